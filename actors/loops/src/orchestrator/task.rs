@@ -37,15 +37,16 @@ pub(super) struct TaskTemplate {
 }
 
 impl TaskTemplate {
-    /// Returns the template for regular tasks, which shares equal parts with an `existing` task.
+    /// Returns the template for tasks that are not canaries. It shares equal parts with an `existing` task,
+    /// to save memory. Tests can inject the bug of using the canaries' spec, to check that they notice it.
     pub(super) fn new(view: &View, service: &Arc<Service>, existing: Option<&Arc<Task>>) -> Self {
         let role =
             if injected_bug!(UnpromotedSpecUsed) { TaskRole::Canary } else { TaskRole::Regular };
         Self::for_role(view, service, role, existing)
     }
 
-    /// Combines the spec for a role with the defaults of the cluster. Reuses the parts of an
-    /// existing task that are equal, so that all tasks share them.
+    /// Returns the template for canaries or for regular tasks, whose specs differ during a trial, completed
+    /// with the defaults of the cluster. It shares equal parts with an `existing` task, to save memory.
     pub(super) fn for_role(
         view: &View,
         service: &Arc<Service>,
@@ -61,6 +62,8 @@ impl TaskTemplate {
         let mut annotations = source.annotations.clone().unwrap_or_default();
         let cluster = view.default_cluster();
         if cluster.is_some_and(|cluster| cluster.spec.task_docker_api == Some(false)) {
+            // The cluster does not replace a mounted Docker socket by its own API. This label tells the
+            // node to give the task the engine's real socket by default.
             let socket_role = SocketRole::Engine.name().to_owned();
             annotations.labels.insert(DEFAULT_ROLE_LABEL.to_owned(), socket_role);
         }
@@ -213,9 +216,9 @@ pub fn awaits_its_node(view: &View, task: &Task) -> bool {
         && VolumeUser::of(view, task).is_some_and(|user| user.is_required)
 }
 
-/// Whether a task was rejected although it had run. Agents reject tasks only before their start, so
-/// this was the constraint enforcer. Released managers do not store since when a task runs, but its
-/// process.
+/// Whether a task was rejected although it had run. Agents reject tasks only before their start, so this
+/// was the constraint enforcer. Managers of older releases do not store `running_since`, so a container in
+/// the status also shows that the task ran.
 pub(super) fn is_evicted(task: &Task) -> bool {
     let status = &task.status;
     let had_process = status.container.is_some() && task.reason() == Some(StatusReason::Evicted);

@@ -64,7 +64,8 @@ impl Autoscaler {
         }
     }
 
-    /// Takes note of the stored replicas of a service, or forgets one that is not autoscaled.
+    /// Tells the history of a service how many replicas are stored, because updates and the route broker
+    /// change them too. Forgets a service that is gone or not autoscaled, so that no round measures it.
     fn follow(&mut self, view: &View, id: &ServiceId) {
         let Some(replicas) = logic::autoscaled_replicas(view, id) else {
             self.services.remove(id);

@@ -125,6 +125,8 @@ fn obstacle_is_reported_once_in_its_fifth_round() {
 #[test]
 fn deviation_under_a_tenth_changes_nothing() {
     let mut service = ScaledService::new("1-30", 20);
+    // A tenth of the 20 replicas is 2, so only the last load deviates enough. The low load lasts a whole
+    // cooldown.
     let reactions = service.react_to([21.9, 18.1, 18.1, 18.1, 22.1].map(needs));
 
     assert_eq!(reactions, [Stays, Stays, Stays, Stays, ScalesTo(23)]);
@@ -141,6 +143,7 @@ fn new_leader_shrinks_to_the_minimum_only_after_a_cooldown() {
 #[test]
 fn service_shrinks_to_the_highest_need_of_the_cooldown() {
     let mut service = ScaledService::new("1-9", 8);
+    // Each need counts for three rounds: the 8 expires in the fourth round, and the 4 in the sixth.
     let reactions = service.react_to([8.0, 1.0, 4.0, 1.0, 1.0, 1.0].map(needs));
 
     assert_eq!(reactions, [Stays, Stays, Stays, ScalesTo(4), Stays, ScalesTo(1)]);
@@ -182,6 +185,8 @@ fn service_sleeps_only_when_it_is_surely_idle_and_not_updated() {
         // The first cooldown of the leader has not passed in these two rounds.
         without_requests(needs(0.0)),
         without_requests(needs(0.0)),
+        // The next three rounds each have one reason to stay awake: a recent request, a missing
+        // measurement, an update.
         needs(0.0),
         partly_measured(without_requests(needs(0.0))),
         during_update(without_requests(needs(0.0))),

@@ -267,7 +267,8 @@ fn is_alive(view: &View, task: &Task) -> bool {
         && !is_node_invalid(view, &task.node_id)
 }
 
-/// Whether a setting may have changed that decides when tasks leave drained or lost nodes.
+/// Whether a setting may have changed that decides when tasks leave drained or lost nodes. The tasks on
+/// such nodes must then be examined again, although neither they nor their nodes have changed.
 fn affects_leaving(changes: &Changes) -> bool {
     let mut services = changes.services.values();
     let mut clusters = changes.clusters.values();

@@ -106,7 +106,7 @@ impl ScheduledJob {
         }
     }
 
-    /// Lists the due times and the state of each run: the open runs, then the newest result first.
+    /// Lists the due times and the state of each run: the unfinished runs, then the newest result first.
     fn listed_runs(&self) -> Vec<String> {
         let runs = self.stored().runs().unwrap().all();
         let described = runs.map(|run| {
@@ -190,6 +190,8 @@ fn only_the_newest_of_many_due_times_runs() {
     assert_eq!(job.listed_runs(), ["1000000000 running", "10-999999990 missed"]);
 }
 
+/// At second 24, the due time 20 is 4 seconds old, which is too late. At second 33, the due time 30 is just
+/// in time.
 #[test]
 fn due_times_past_the_deadline_are_missed() {
     let mut job = ScheduledJob::every_ten_seconds();
@@ -200,6 +202,7 @@ fn due_times_past_the_deadline_are_missed() {
     assert_eq!(job.listed_runs(), ["30 running", "10-20 missed"]);
 }
 
+/// No orchestrator runs in these tests, so the run of second 10 still has no task 4 seconds later.
 #[test]
 fn run_without_a_task_fails_after_the_deadline() {
     let mut job = ScheduledJob::every_ten_seconds();
@@ -260,6 +263,8 @@ fn changed_schedule_repeats_no_time_after_the_clock_is_set_back() {
     job.set_clock(10);
     job.end_task(TaskState::COMPLETE);
     job.set_clock(5);
+    // A new time zone makes the job compute its next due time again, while the clock is before the finished
+    // run.
     job.set_option("timezone", "Asia/Tokyo");
     job.set_clock(10);
 
@@ -269,6 +274,7 @@ fn changed_schedule_repeats_no_time_after_the_clock_is_set_back() {
 #[test]
 fn schedule_begins_again_after_a_clock_was_over_a_day_ahead() {
     let mut job = ScheduledJob::every_ten_seconds();
+    // The wrong clock is 25 hours ahead, and is then corrected to second 15.
     job.set_clock(90_000);
     job.end_task(TaskState::COMPLETE);
     job.set_clock(15);

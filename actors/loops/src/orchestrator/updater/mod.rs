@@ -96,7 +96,8 @@ impl Updater {
         Self { meter: Some(meter), ..self }
     }
 
-    /// Passes the answers of the proxies to the judges of those services that are still updated.
+    /// Gives the request counts of the proxies to the canary judge of each service. Skips the services
+    /// whose update has ended since `asked_at`, the uptime at which the proxies were asked.
     fn record_requests(
         &mut self,
         view: &View,
@@ -240,6 +241,7 @@ impl Reconciler for Updater {
             return Vec::new();
         }
 
+        // Canaries are not judged by processor time or memory, so no node is asked for its usage.
         let nodes_with_usage = BTreeSet::new();
         let with_proxies = true;
         let measurement = meter.measure(view.clone(), nodes_with_usage, with_proxies);

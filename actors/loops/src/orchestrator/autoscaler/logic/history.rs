@@ -95,7 +95,9 @@ impl ScalingHistory {
         self.report_lasting_obstacle(&recommendation, load)
     }
 
-    /// Computes how many replicas a load needs, and remembers that for a cooldown.
+    /// Computes how many replicas a load needs, and remembers that need for a cooldown, during which the
+    /// service does not shrink below it. A load near the target needs the present replicas, so that noise
+    /// changes nothing.
     fn record_round(
         &mut self,
         rules: &Autoscale,

@@ -171,7 +171,8 @@ impl<'v> ServiceUsage<'v> {
         usage
     }
 
-    /// Counts a running task for its slot, and notes if a needed measurement is missing.
+    /// Counts a running task for its slot. A missing measurement counts as zero, so the task is noted as
+    /// unmeasured, which keeps the service from shrinking.
     fn add_running(&mut self, task: &'v Task, rules: &Autoscale, measured: &NodeUsage) {
         // The settled processor time leaves out the start of a task, so a new task has no value yet.
         let nano_cpus = measured.settled_nano_cpus.get(task.id.as_str()).copied();

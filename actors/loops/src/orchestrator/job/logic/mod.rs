@@ -55,7 +55,9 @@ pub(super) struct JobLimits {
     pub(super) total: u64,
 }
 
-/// The limits of a service that is a replicated job. Between two runs, they allow no task.
+/// The limits of a replicated job; `None` for other modes. A scheduled or one-off job has the limits with
+/// which its active run started, and may have no task between two runs. A `max_concurrent` of 0 means all
+/// tasks at once.
 pub(super) fn limits(service: &Service) -> Option<JobLimits> {
     match &service.spec_for(TaskRole::Regular).spec.mode {
         Some(Mode::ReplicatedJob(job)) => {

@@ -142,9 +142,9 @@ impl ServiceScan {
         Some((slot, tasks))
     }
 
-    /// Returns the tasks by which a slot is ranked when the service scales down. Canaries beside a
-    /// regular task are left out: slots with several tasks are removed first, and a canary must not
-    /// cause the removal of its slot.
+    /// Returns the tasks by which a slot is ranked when the service scales down. These are the tasks that
+    /// keep the slot in use, but canaries beside a regular task are left out: slots with several tasks are
+    /// removed first, and a canary must not cause the removal of its slot.
     fn ranked_tasks<'t>(&self, tasks: &[&'t Arc<Task>]) -> Vec<&'t Arc<Task>> {
         let mut standing = updatable(tasks);
         let Some(DesiredService { service, .. }) = &self.wanted else { return standing };

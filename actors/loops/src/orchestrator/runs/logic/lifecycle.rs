@@ -107,7 +107,8 @@ pub fn fail_active(job: &mut Service, reason: &str) {
     }
 }
 
-/// Skips the waiting run and fails the active run, each only if `is_selected` accepts it.
+/// Cancels the runs that `is_selected` accepts, with `reason` in their results. A waiting run has no tasks,
+/// so it ends at once as skipped. The active run is marked as failed, and ends when its tasks have stopped.
 pub fn stop(job: &mut Service, is_selected: impl Fn(&JobRun) -> bool, reason: &str, now: i64) {
     if let Some(waiting) = runs_mut(job).waiting.take_if(|run| is_selected(run)) {
         skip(job, waiting, reason.to_owned(), now);
@@ -124,7 +125,8 @@ pub(super) fn end_active(view: &View, job: &mut Service, now: i64) {
         return;
     }
 
-    // The spec with which the run started was kept as the stable spec. No task needs it any more.
+    // The run has pinned the spec with which it started, as the job's stable spec. No task needs that spec
+    // any more, so the current spec takes its place.
     job.mark_current_stable();
     if let Some(run) = runs_mut(job).active.take() {
         finish(job, run, now);
@@ -149,7 +151,8 @@ pub(super) fn finish(job: &mut Service, mut run: JobRun, now: i64) {
     add_result(&mut runs_mut(job).results, run);
 }
 
-/// Records the start or the end of a run as a decision, which users see as an event.
+/// Records the start (outcome `Open`) or the end of a run among the job's decisions, which users see as
+/// events.
 fn record_run(job: &mut Service, run: &JobRun, now: i64) {
     let event = match run.outcome() {
         Outcome::Open => DecisionEvent::RunStarted,

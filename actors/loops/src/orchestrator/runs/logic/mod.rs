@@ -49,7 +49,8 @@ fn runs_mut(job: &mut Service) -> &mut JobRuns {
     job.workload_mut().runs.get_or_insert_default()
 }
 
-/// When a one-off job is removed; `None` before its end, and for a scheduled job.
+/// When a one-off job is removed: a while after its only run, so that users can still read its result and
+/// logs. `None` before the end of that run, and for a scheduled job.
 fn removal_time(runs: &JobRuns) -> Option<i64> {
     if !runs.is_one_off() {
         return None;

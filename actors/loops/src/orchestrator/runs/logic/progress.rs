@@ -35,7 +35,8 @@ pub(super) enum RunVerdict {
     Failed { reason: String },
 }
 
-/// The tasks of any run that run, will run, or may be restarted.
+/// Returns the tasks of a job that are running, will start, or may be restarted, including those left from
+/// earlier runs. Only a task of the current run that has ended without completing may be restarted.
 pub(super) fn open_tasks<'v>(
     view: &'v View,
     job: &'v Service,
@@ -127,7 +128,9 @@ fn stall_reason(
     Some(late_start_reason(deadline, obstacle))
 }
 
-/// Judges a run by the results of its tasks; `None` until all of them have ended for good.
+/// Judges a run by the results of its tasks; `None` until all of them have ended for good. The run succeeds
+/// if every instance has a completed task, even after failed attempts. Otherwise the newest failure gives
+/// the reason.
 fn verdict_of_tasks(view: &View, job: &Service) -> Option<RunVerdict> {
     // A task that was told to stop may still complete.
     if !is_quiet(view, job) {

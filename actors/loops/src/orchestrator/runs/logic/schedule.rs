@@ -30,7 +30,8 @@ pub(super) fn is_due(job: &Service, now: i64) -> bool {
     job.runs().is_some_and(|runs| has_come(runs.next_at, now))
 }
 
-/// Decides on all due times up to now. Only the newest can get a run, and the others are missed.
+/// Handles all due times up to now; several have piled up if the cluster had no leader. Only the newest can
+/// get a run, so that an outage is not followed by a burst of runs. The others are recorded as missed.
 pub(super) fn take_due_times(job: &mut Service, times: &DueTimes, now: i64) {
     let runs = runs_mut(job);
     let oldest = runs.next_at;
@@ -58,7 +59,8 @@ pub(super) fn take_due_times(job: &mut Service, times: &DueTimes, now: i64) {
     }
 }
 
-/// Records any number of missed due times as one result.
+/// Records a range of missed due times as one result, so that a long outage does not push out all other
+/// results.
 fn record_missed(job: &mut Service, due_times: RangeInclusive<i64>, reason: String, now: i64) {
     let missed = JobRun {
         due_at: *due_times.start(),

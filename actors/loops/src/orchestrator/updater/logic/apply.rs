@@ -288,7 +288,9 @@ fn completed(view: &View, service: &Service, now: Timestamp) -> Service {
     service
 }
 
-/// The service with its stable spec restored, or paused if that spec cannot be used any more.
+/// Returns the service as it begins to roll back to its stable spec, the last one known to work. Pauses the
+/// update instead if that spec is missing, needs a removed object, or claims the HTTP host of another
+/// service.
 pub(super) fn rolled_back(
     view: &View,
     service: &Service,

@@ -44,9 +44,9 @@ struct MovingTasks<'t> {
 }
 
 impl<'t> MovingTasks<'t> {
-    /// Sorts the regular tasks of an instance. Returns `None` if one is outdated: the update
-    /// replaces it, whatever node it is on. During a trial the update waits, so outdated tasks move
-    /// too.
+    /// Divides the tasks of an instance, apart from canaries, into those that must leave their node, those
+    /// that stay, and failed successors. Returns `None` if a task is outdated: the update replaces it,
+    /// whatever node it is on. During a trial the update waits, so outdated tasks move too.
     fn of(view: &View, service: &Service, tasks: &[&'t Arc<Task>]) -> Option<Self> {
         let wanted: Vec<_> = tasks
             .iter()

@@ -218,7 +218,7 @@ impl ServiceUpdate {
         service: &Service,
         now: ClockReading,
     ) -> UpdateDecision {
-        let update = self.decide_rollout(view, service, now);
+        let update = self.decide_trial_or_rolling_update(view, service, now);
         let until = match update {
             UpdateDecision::Write(_) => return update,
             UpdateDecision::Wait(until) => until,
@@ -243,10 +243,11 @@ impl ServiceUpdate {
         UpdateDecision::Wait(times.into_iter().flatten().min())
     }
 
-    /// Decides the next step of an update. A write for the canaries comes first. During their trial,
-    /// the rolling update replaces no task, and the service is examined again at the next round of
-    /// measurements.
-    fn decide_rollout(
+    /// Decides the next step of an update, which has up to two parts: the trial of its canaries, then the
+    /// rolling update. The judge is asked even without a trial, because it also stops the tasks that a
+    /// trial has left over. During a trial no old task may be replaced, so the service waits for the
+    /// judge's next round.
+    fn decide_trial_or_rolling_update(
         &mut self,
         view: &View,
         service: &Service,
@@ -260,10 +261,13 @@ impl ServiceUpdate {
         if let RolloutPhase::Trial(_) = service.rollout_phase() {
             return UpdateDecision::Wait(Some(next_round(now.uptime)));
         }
-        self.decide_update(service, now.uptime)
+        self.decide_rolling_update(service, now.uptime)
     }
 
-    fn decide_update(&mut self, service: &Service, now: i64) -> UpdateDecision {
+    /// Decides the next step in replacing the outdated tasks; `now` is an uptime. Too many failures or a
+    /// missed progress deadline pause or roll back the update. It completes only a monitor period after the
+    /// last replacement, so that an early failure of the last tasks still counts.
+    fn decide_rolling_update(&mut self, service: &Service, now: i64) -> UpdateDecision {
         let (policy, basis) = (UpdatePolicy::of(service), self.basis);
         let write = |step| UpdateDecision::Write(PlannedStep { basis, step });
         self.progress.release(now);

@@ -60,8 +60,9 @@ fn is_completed_unproven(service: &Service) -> bool {
         && stable_version(service) != service.spec_version.unwrap_or_default()
 }
 
-/// The service with its current spec as the stable one, if its update has completed without a task
-/// that worked, and a task has worked since.
+/// Returns the service with its current spec as the stable one, if its update completed while all new tasks
+/// failed, but a task has worked since. No loop watches a completed update, so this check is made when a
+/// client next changes the service.
 pub fn with_proven_spec(view: &View, service: &Service, now: Timestamp) -> Service {
     let mut service = service.clone();
     if is_completed_unproven(&service) && is_proven(view, &service, now) {
@@ -81,13 +82,15 @@ pub(super) fn with_final_stable_spec(view: &View, service: &Service, now: Timest
     if !has_tasks || is_proven(view, &service, now) {
         service.mark_current_stable();
     } else if service.stable_version().is_none() {
-        // Without a record, the current spec would count as stable once the update has completed.
+        // An update that a Docker manager began has no recorded stable version. Record the version that is
+        // inferred now, because after the update the failing current spec would be inferred.
         service.set_stable(stable_version(&service), None);
     }
     service
 }
 
-/// Whether a task of the current spec has outlasted the monitor period.
+/// Whether the current spec is known to work, and so may become stable: one of its tasks has run for longer
+/// than the monitor period, within which an end counts as a failure of the update.
 fn is_proven(view: &View, service: &Service, now: Timestamp) -> bool {
     let monitor = nanoseconds(UpdatePolicy::of(service).monitor);
     let has_lasted = |task: &Task| {
@@ -225,8 +228,8 @@ fn spec_of_version(service: &Service, version: u64) -> Option<&ServiceSpec> {
     previous.or(service.stable_spec_copy())
 }
 
-/// Whether two specs give their tasks the same content, so that changing between them replaces
-/// none.
+/// Whether two specs give their tasks the same content, so that changing between them replaces no task. Of
+/// the service's labels, only the one with the tasks' role at the Docker API counts.
 pub fn has_same_tasks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     one.task == other.task
         && one.endpoint == other.endpoint

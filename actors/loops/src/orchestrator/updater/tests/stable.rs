@@ -1,8 +1,8 @@
 //! Which spec an automatic rollback restores, after changes through the control service.
 //!
-//! The tests number their specs as revisions: a service begins with `ORIGINAL`, and is updated to
-//! `BAD`. `act(5, BAD_FAILS)` plays the nodes for 5 seconds, in which the tasks of `BAD` fail. With
-//! `RUNS`, all tasks run.
+//! The tests number the variants of a spec: a service begins with `ORIGINAL`, and is updated to `BAD`.
+//! `act(5, BAD_FAILS)` plays the nodes for 5 seconds, in which the tasks of `BAD` fail. With `RUNS`, all
+//! tasks run.
 
 use actors_manager::control::{
     logic::service::{UpdateKind, to_response, update},
@@ -24,10 +24,10 @@ use crate::orchestrator::{
     updater::rollback_target,
 };
 
-/// The tasks of odd revisions fail.
+/// The tasks of odd variants fail.
 const BAD: u64 = 1;
 
-/// The revision with which every service begins.
+/// The variant with which every service begins.
 const ORIGINAL: u64 = 0;
 
 const RUNS: Fate = |_| "running";
@@ -37,8 +37,8 @@ fn is_bad(task: &Task) -> bool {
     task.spec.force_update % 2 == BAD
 }
 
-/// Returns the revision of a spec, which these tests store in `force_update`.
-fn revision_of(spec: &ServiceSpec) -> u64 {
+/// Returns the variant of a spec, which these tests store in `force_update`.
+fn variant_of(spec: &ServiceSpec) -> u64 {
     spec.task.as_ref().unwrap().force_update
 }
 
@@ -84,8 +84,8 @@ impl Cluster {
         .await;
     }
 
-    async fn revise(&self, revision: u64) {
-        self.request(move |spec| spec.task.as_mut().unwrap().force_update = revision).await;
+    async fn update_to_variant(&self, variant: u64) {
+        self.request(move |spec| spec.task.as_mut().unwrap().force_update = variant).await;
     }
 
     async fn scale(&self, replicas: u64) {
@@ -93,13 +93,13 @@ impl Cluster {
         self.request(move |spec| spec.mode = mode).await;
     }
 
-    /// Lets the bad tasks fail, and checks the revision and the replicas after the rollback.
-    async fn check_rollback(&self, revision: u64, count: u64) {
+    /// Lets the bad tasks fail, and checks the variant and the replicas after the rollback.
+    async fn check_rollback(&self, variant: u64, count: u64) {
         self.act(20, BAD_FAILS).await;
         assert_eq!(self.status(), "RollbackCompleted: rollback completed");
         let service = self.service();
         let restored = (service.task_spec().unwrap().force_update, replicas(&service));
-        assert_eq!(restored, (revision, Some(count)));
+        assert_eq!(restored, (variant, Some(count)));
         assert_eq!(rollback_target(&service), None);
     }
 }
@@ -109,12 +109,12 @@ fn scaling_during_an_update_neither_hides_its_failures_nor_is_undone() {
     for parallelism in [0, 1] {
         run(async |tree| {
             let cluster = start(tree, parallelism, THREE).await;
-            cluster.revise(BAD).await;
+            cluster.update_to_variant(BAD).await;
             cluster.act(1, RUNS).await;
             cluster.scale(4).await;
 
             let previous = cluster.service().previous_spec.unwrap();
-            assert_eq!(revision_of(&previous), ORIGINAL);
+            assert_eq!(variant_of(&previous), ORIGINAL);
             cluster.check_rollback(ORIGINAL, 4).await;
         });
     }
@@ -124,10 +124,10 @@ fn scaling_during_an_update_neither_hides_its_failures_nor_is_undone() {
 fn rollback_passes_over_updates_that_have_not_completed() {
     run(async |tree| {
         let cluster = start(tree, 1, THREE).await;
-        cluster.revise(2).await;
+        cluster.update_to_variant(2).await;
         cluster.act(10, RUNS).await;
-        for revision in [3, 4, 5] {
-            cluster.revise(revision).await;
+        for variant in [3, 4, 5] {
+            cluster.update_to_variant(variant).await;
             cluster.act(1, RUNS).await;
         }
         assert_eq!(to_response(&cluster.service()).stable, None);
@@ -144,13 +144,13 @@ fn spec_that_replaces_no_task_is_stable_at_once() {
     run(async |tree| {
         let cluster = start(tree, 1, THREE).await;
         cluster.request(label).await;
-        cluster.revise(BAD).await;
+        cluster.update_to_variant(BAD).await;
         cluster.check_rollback(0, 3).await;
         assert_eq!(cluster.service().spec.annotations.as_ref().unwrap().labels.len(), 1);
     });
     run(async |tree| {
         let cluster = start(tree, 1, "").await;
-        cluster.revise(2).await;
+        cluster.update_to_variant(2).await;
         assert_eq!(rollback_target(&cluster.service()), None, "there are no tasks");
     });
 }
@@ -164,9 +164,9 @@ fn stable_spec_is_dropped_if_three_specs_exceed_a_transaction() {
             spec.annotations.as_mut().unwrap().labels.insert("a".to_owned(), large);
         };
         cluster.request(label).await;
-        cluster.revise(3).await;
+        cluster.update_to_variant(3).await;
         assert!(rollback_target(&cluster.service()).is_some(), "it is the previous one");
-        cluster.revise(5).await;
+        cluster.update_to_variant(5).await;
         cluster.act(5, BAD_FAILS).await;
         assert!(cluster.status().starts_with("Paused"), "{}", cluster.status());
     });
@@ -176,7 +176,7 @@ fn stable_spec_is_dropped_if_three_specs_exceed_a_transaction() {
 fn update_pauses_if_the_stable_spec_needs_a_removed_network() {
     run(async |tree| {
         let cluster = start(tree, 1, THREE).await;
-        cluster.revise(BAD).await;
+        cluster.update_to_variant(BAD).await;
         let attach = |service: &mut Service| {
             let stable = std::sync::Arc::make_mut(service.previous_spec.as_mut().unwrap());
             let network = NetworkAttachmentConfig { target: "gone".into(), ..Default::default() };
@@ -190,10 +190,10 @@ fn update_pauses_if_the_stable_spec_needs_a_removed_network() {
 }
 
 impl Cluster {
-    /// Begins an update to `revision` that reacts to failures with `action`.
-    async fn revise_with(&self, revision: u64, action: FailureAction) {
+    /// Begins an update to `variant` that reacts to failures with `action`.
+    async fn update_to_with_action(&self, variant: u64, action: FailureAction) {
         self.request(move |spec| {
-            spec.task.as_mut().unwrap().force_update = revision;
+            spec.task.as_mut().unwrap().force_update = variant;
             spec.update.as_mut().unwrap().set_failure_action(action);
         })
         .await;
@@ -204,7 +204,7 @@ impl Cluster {
 async fn paused_by_failure(tree: &Tree) -> Cluster {
     let one_at_a_time = 1;
     let cluster = start(tree, one_at_a_time, THREE).await;
-    cluster.revise_with(BAD, FailureAction::Pause).await;
+    cluster.update_to_with_action(BAD, FailureAction::Pause).await;
     cluster.act(5, BAD_FAILS).await;
 
     assert!(cluster.status().starts_with("Paused"), "{}", cluster.status());
@@ -225,7 +225,7 @@ fn scaling_and_labels_keep_the_pause_and_the_previous_spec() {
         assert_eq!(cluster.status(), paused);
         let service = cluster.service();
         let previous = service.previous_spec.unwrap();
-        assert_eq!(revision_of(&previous), ORIGINAL);
+        assert_eq!(variant_of(&previous), ORIGINAL);
         assert_eq!(previous.mode, service.spec.mode, "a rollback must not undo the scaling");
     });
 }
@@ -242,24 +242,25 @@ fn unchanged_spec_resumes_a_paused_update_as_in_docker() {
     });
 }
 
-/// A cluster whose update to the revision `BAD` has completed although all new tasks have failed.
+/// A cluster whose update to the variant `BAD` has completed although all new tasks have failed.
 async fn completed_despite_failures(tree: &Tree) -> Cluster {
     let all_at_once = 0;
     let cluster = start(tree, all_at_once, THREE).await;
-    cluster.revise_with(BAD, FailureAction::Continue).await;
+    cluster.update_to_with_action(BAD, FailureAction::Continue).await;
     cluster.act(20, BAD_FAILS).await;
 
     assert_eq!(cluster.status(), "Completed: update completed");
     cluster
 }
 
-/// Begins another update, and returns the revision to which its failure would roll back.
-async fn stable_revision_of_next_update(cluster: &Cluster) -> u64 {
-    let next_revision = 3;
-    cluster.revise_with(next_revision, FailureAction::Rollback).await;
+/// Begins another update, and returns the variant to which its failure would roll back.
+async fn stable_variant_of_next_update(cluster: &Cluster) -> u64 {
+    // Any variant other than `ORIGINAL` and `BAD` begins a new update.
+    let next_variant = 3;
+    cluster.update_to_with_action(next_variant, FailureAction::Rollback).await;
 
     let (_version, target) = rollback_target(&cluster.service()).unwrap();
-    revision_of(&target)
+    variant_of(&target)
 }
 
 #[test]
@@ -268,7 +269,7 @@ fn completed_update_whose_tasks_keep_failing_is_not_stable() {
         let cluster = completed_despite_failures(tree).await;
         cluster.act(20, BAD_FAILS).await;
 
-        assert_eq!(stable_revision_of_next_update(&cluster).await, ORIGINAL);
+        assert_eq!(stable_variant_of_next_update(&cluster).await, ORIGINAL);
     });
 }
 
@@ -278,6 +279,6 @@ fn completed_update_becomes_stable_when_its_tasks_work_later() {
         let cluster = completed_despite_failures(tree).await;
         cluster.act(20, RUNS).await;
 
-        assert_eq!(stable_revision_of_next_update(&cluster).await, BAD);
+        assert_eq!(stable_variant_of_next_update(&cluster).await, BAD);
     });
 }

@@ -134,8 +134,8 @@ impl CanaryJudge {
         self.last_measurement.take_if(|last| last.requests.sum.canary_iteration != iteration);
     }
 
-    /// Names what proves that the canaries have failed: one has ended, or they have too many
-    /// errors.
+    /// Returns why the canaries have failed, if they have: one has ended, or they have too many HTTP
+    /// errors. The text continues "update rolled back due to".
     fn failure(&self, survey: &CanarySurvey<'_>, rules: &Canary) -> Option<String> {
         if let Some(task) = survey.failed {
             let error = &task.status.err;
@@ -147,7 +147,9 @@ impl CanaryJudge {
         has_more_errors(load, rules.errors).then(|| load.comparison())
     }
 
-    /// Creates the missing canaries and waits for all to run, until the progress deadline.
+    /// Returns the step for a trial in which some canary does not run yet: create the missing canaries,
+    /// wait, or fail at the progress deadline. The message quotes the error of the canary that has waited
+    /// longest.
     fn judge_starting(
         &mut self,
         service: &Service,
@@ -156,6 +158,7 @@ impl CanaryJudge {
     ) -> CanaryStep {
         let oldest = survey.starting.iter().copied().min_by_key(|task| created_at(task));
         let since = *self.starting_since.get_or_insert_with(|| start_of_wait(oldest, now));
+        // Canaries must run for a whole period without a break, so that period begins again.
         self.ready_since = None;
 
         let error = oldest.map(error_suffix).unwrap_or_default();
@@ -244,7 +247,8 @@ fn start_of_wait(oldest_canary: Option<&Task>, now: ClockReading) -> i64 {
     now.uptime
 }
 
-/// The error of a task, to append to a message; empty if the task has none.
+/// The error of a task, to append to the update's message; empty if the task has none. The detailed cause
+/// is cut off, because it can quote values that viewers must not read.
 fn error_suffix(task: &Task) -> String {
     let error = without_cause(&task.status.err);
     if error.is_empty() { String::new() } else { format!(": {error:.300}") }

@@ -54,8 +54,9 @@ fn begin_phase(service: &mut Service, phase: Phase, message: &str, now: Timestam
     });
 }
 
-/// Begins, replaces or ends the canaries of a service whose spec a client has changed. A spec that
-/// is rolled back to, or `is_restored` from an earlier revision, gets no trial.
+/// Begins, replaces or ends the canaries of a service whose spec a client has changed. A spec that is
+/// rolled back to, or `is_restored` from an earlier revision of its stack, gets no trial, so that a way
+/// back is not delayed.
 pub fn follow_spec(old: &Service, new: &mut Service, is_restored: bool, now: Timestamp) {
     let rules = new.spec.canary_rules();
     let was_on_trial = matches!(old.rollout_phase(), RolloutPhase::Trial(_));
@@ -130,7 +131,8 @@ pub fn promote(service: &mut Service, reason: &str, now: Timestamp) {
     }
 }
 
-/// Makes the canaries regular tasks, and lets the rolling update replace the old ones.
+/// Accepts the new spec without checking the canaries. Outside a trial they count as regular tasks, so no
+/// task has to be written, and the rolling update goes on to replace the old tasks.
 pub fn end_trial(service: &mut Service, reason: &str, now: Timestamp) {
     begin_phase(service, Phase::None, "update in progress", now);
     service.record_decision(now.seconds, DecisionEvent::CanaryPromoted, reason.to_owned());

@@ -10,7 +10,8 @@ const ERRORS_MIN: u64 = 5;
 /// The quantile of the normal distribution for a confidence of 99%.
 const Z: f64 = 2.576;
 
-/// Whether the error rate of the canaries surely exceeds that of the old tasks by over `margin`.
+/// Whether the error rate of the canaries exceeds that of the old tasks by over `margin`, beyond what
+/// chance explains. A true result rolls the update back, so a few errors are never enough.
 pub(super) fn has_more_errors(load: &ServiceLoad, margin: f64) -> bool {
     if load.canary_errors < ERRORS_MIN {
         return false;
@@ -74,6 +75,7 @@ mod tests {
         MeasuredRequests { sum, silent_node: None }
     }
 
+    /// A service that gets few requests must still be able to finish its update.
     #[test]
     fn canaries_without_requests_pass() {
         let requests = measured(ErrorRate { errors: 0, requests: 0 }, FLAWLESS_OLD_TASKS);
@@ -118,6 +120,8 @@ mod tests {
         assert!(promotion_obstacle(&requests).is_none());
     }
 
+    /// The canaries fail 22% of their requests and the old tasks 20%. With 1000 requests, chance explains
+    /// that gap.
     #[test]
     fn high_rate_near_that_of_the_old_tasks_passes() {
         let requests = measured(

@@ -126,8 +126,8 @@ fn create_missing(
     Ok(true)
 }
 
-/// The service with a new message on what its canaries wait for. Once they all run, the message is
-/// also recorded as a decision.
+/// Returns the service with a new message on what its canaries wait for. If they all run (`is_ready`), the
+/// message also becomes an event for users, because it then says what the promotion depends on.
 fn waiting(service: &Service, is_ready: bool, message: &str, now: Timestamp) -> Service {
     let mut next = with_status(service, UpdateState::Updating, message);
     change_status(&mut next, |status| status.is_ready = is_ready);
@@ -138,7 +138,9 @@ fn waiting(service: &Service, is_ready: bool, message: &str, now: Timestamp) -> 
     next
 }
 
-/// The service with its traffic back on the old tasks, and its trial at the beginning.
+/// Returns the service with its traffic back on the old tasks, and its trial at the beginning. A blue/green
+/// update needs this when the canaries have all traffic but none of them runs, as after the loss of their
+/// node.
 fn switched_back(service: &Service, now: Timestamp) -> Service {
     let mut next = service.clone();
     begin_phase(&mut next, Phase::Testing, STARTING, now);

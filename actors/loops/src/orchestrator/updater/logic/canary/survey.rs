@@ -82,7 +82,8 @@ impl<'v> SurveyedSlot<'_, 'v> {
         }
     }
 
-    /// Offers the slot for a canary if its task is outdated, or has ended for good.
+    /// Offers the slot for a canary if its task is outdated, or has ended for good. A promoted canary
+    /// replaces the task of its slot, so only a slot that needs a new task may get one.
     fn as_candidate(&self) -> Option<CanaryCandidate> {
         let needs_new_task =
             |task: &Task| is_outdated(self.view, self.service, task) || !is_wanted(task);
@@ -95,7 +96,8 @@ impl<'v> SurveyedSlot<'_, 'v> {
     }
 }
 
-/// How many canaries a service should have. Once the traffic is switched, every slot needs one.
+/// How many canaries a service should have: the configured number while they are tested. Once a blue/green
+/// update has switched the traffic, the canaries carry the whole load, so every slot needs one.
 fn canaries_wanted(service: &Service, replicas: u64) -> usize {
     let is_testing = service.rollout_phase() == RolloutPhase::Trial(TrialStage::Testing);
     match service.spec.canary_rules() {
