@@ -147,11 +147,14 @@ fn add_default_bodies(generated: &Path) -> Result<(), Box<dyn Error>> {
     Ok(fs::write(generated, code)?)
 }
 
+/// Returns the settings of the code generator that all `.proto` packages share.
 fn configure() -> tonic_prost_build::Builder {
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
     let mut builder = builder.codec_path("crate::codec::CompactCodec");
 
-    // The released `ExecInput` has these traits, which prost does not derive for a message that leads to a map.
+    // Programs that were built on an older release may rely on `ExecInput` being `Eq` and `Hash`. It now
+    // contains a map, through the two other messages, and prost does not derive these traits for such a
+    // message.
     let traits = "#[derive(Eq, Hash)]";
     for message in [".swarm.v1.ExecInput", ".swarm.v1.VolumeTransfer", ".swarm.v1.LocalVolume"] {
         builder = builder.message_attribute(message, traits);

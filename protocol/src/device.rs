@@ -105,7 +105,8 @@ fn is_permissions(text: &str) -> bool {
         && text.chars().all(|letter| ALL_PERMISSIONS.contains(letter))
 }
 
-/// Returns the parts that [`DeviceMapping::parse`] finds, in the order in which users write them.
+/// Splits `PATH[:PATH][:PERMISSIONS]` into the path on the node, the path in the container and the
+/// permissions, with defaults for omitted parts. [`DeviceMapping::parse`] returns the same parts by name.
 pub fn mapping(device: &str) -> Option<[&str; 3]> {
     let DeviceMapping { on_node, in_container, permissions } = DeviceMapping::parse(device)?;
     Some([on_node, in_container, permissions])

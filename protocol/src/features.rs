@@ -34,12 +34,14 @@ pub fn contains(list: &str, feature: &str) -> bool {
 }
 
 /// Returns the settings of `table` that a node supports only if it reports their name as a feature. The
-/// settings up to `RELEASED_LEVEL` are older than these reports, and need no feature.
+/// settings up to `RELEASED_LEVEL` date from before release 0.3, which introduced these reports, and need
+/// no feature.
 pub fn gated<S>(table: &[Setting<S>]) -> impl Iterator<Item = &Setting<S>> {
     table.iter().filter(|setting| setting.level > RELEASED_LEVEL)
 }
 
-/// Returns the features that a node needs to run a task.
+/// Returns the features that a node must report to get this task. A node of an older release would ignore
+/// the fields that it does not know, and run the task without them.
 pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static str> {
     // Settings can only be read from the spec of a service.
     let spec = LazyCell::new(|| ServiceSpec { task: Some(task.clone()), ..Default::default() });
@@ -59,7 +61,8 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
 }
 
 impl NodeDescription {
-    /// Adds the version and the features of this release.
+    /// Adds the version and the features of this release, as engine labels. A leader of Docker or of an
+    /// older release stores labels, but would drop a new field.
     pub fn set_own_version(&mut self) {
         let labels = &mut self.engine.get_or_insert_default().labels;
         labels.insert(VERSION_LABEL.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
@@ -92,6 +95,7 @@ impl NodeDescription {
 
         match engine.labels.get(VERSION_LABEL) {
             Some(version) => format!("swarmd {version}"),
+            // Release 0.3.0 introduced the label.
             None => "swarmd before 0.3.0".to_owned(),
         }
     }

@@ -172,6 +172,8 @@ mod tests {
         }
     }
 
+    /// Only volumes bind a slot to a node (`binds`). A mount of a host path (`Type::Bind`) does not,
+    /// despite its name.
     #[test]
     fn bind_mount_never_keeps_a_task_on_its_node() {
         for mount in lasting_volumes_on_the_node().into_iter().chain(temporary_or_remote_volumes())

@@ -39,7 +39,8 @@ pub enum StatusReason<'a> {
 }
 
 impl Task {
-    /// Returns the reason for the status of the task, if the reason has a code.
+    /// Recognizes the fixed texts in the status of the task, so that control loops need not compare texts.
+    /// `None` for any other status.
     pub fn reason(&self) -> Option<StatusReason<'_>> {
         match &*self.status.message {
             PULLED => Some(StatusReason::Pulled),

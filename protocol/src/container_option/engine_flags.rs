@@ -105,7 +105,8 @@ impl<'a> EngineFlags<'a> {
 }
 
 impl<'a> HostConfigField<'a> {
-    /// Decodes `NAME=VALUE`; `None` for a valid option that the node applies in another way.
+    /// Converts a stored `NAME=VALUE` to its field in the engine's `HostConfig`. Returns `None` for a valid
+    /// option without such a field, like `gpus`, which the node applies in another way.
     fn decode(item: &'a str) -> Result<Option<Self>, String> {
         let (option, text) = read(item)?;
         if option.field.is_empty() {

@@ -39,6 +39,8 @@ fn reserved_counts(task: &TaskSpec) -> Vec<i64> {
     counts.collect()
 }
 
+/// Nodes of release 0.3 read these texts, so the encoding must not change. The instructions are added in
+/// reverse order.
 #[test]
 fn instructions_are_stored_sorted_in_the_released_encoding() {
     let mut container = ContainerSpec::default();
@@ -111,6 +113,8 @@ fn flags_are_decoded_into_fields_of_the_engine() {
 
 #[test]
 fn unknown_option_is_an_error_among_the_fields_of_the_engine() {
+    // `later` stands for an option of a later release. The node must refuse the container, not run it
+    // without the option.
     let container = container_with(&["later=1"]);
     let fields = Vec::from_iter(container.engine_flags().host_config_fields());
     assert_eq!(fields, [Err("later is no option of containers".to_owned())]);
@@ -162,6 +166,7 @@ fn disabled_network_is_stored_as_none_and_read_back() {
 
 #[test]
 fn second_value_replaces_the_first_unless_the_option_can_repeat() {
+    // `shm-size` has one value. `unpack` can repeat, and its values are sorted and stored once each.
     let options = parse_list("shm-size=1;unpack=/b;shm-size=2;unpack=/a;unpack=/b").unwrap();
     assert_eq!(options, ["shm-size=2", "unpack=/a", "unpack=/b"]);
 }

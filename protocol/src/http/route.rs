@@ -56,6 +56,8 @@ fn parse_host(text: &str) -> Result<String, Invalid> {
     Ok(host.to_ascii_lowercase())
 }
 
+/// Whether a text may stand between two slashes of a route's path. Empty segments, `.`, `..` and percent
+/// escapes are refused, because they would give one path several spellings.
 fn is_path_segment(segment: &str) -> bool {
     !matches!(segment, "" | "." | "..") && is_alphanumeric_or(segment, b"-._~@+")
 }

@@ -85,7 +85,8 @@ impl HttpSettings {
         ports(&self.ports).unwrap_or([DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT])
     }
 
-    /// Whether a node listens and gets private keys. Without a constraint, all nodes do.
+    /// Whether the setting `http-nodes` lets a node accept HTTP requests, and so get the private keys of
+    /// certificates. Without a constraint all nodes do; with an invalid one, none does.
     pub fn selects(&self, node: &Node) -> bool {
         self.nodes.is_empty() || constraint(&self.nodes).is_some_and(|rule| rule.matches(node))
     }

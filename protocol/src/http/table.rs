@@ -19,8 +19,9 @@ pub fn proxy_address(ingress: Ipv4Addr) -> Ipv4Addr {
 }
 
 impl HttpTask {
-    /// Returns the port on which the task serves a route, if it does. A task from before a change
-    /// of the route's target keeps the old port.
+    /// Returns the port on which the task serves a route; `None` if the task was created without that port.
+    /// A task from before a change of the route's target port keeps the old port, so that it serves until
+    /// it is replaced.
     pub fn port(&self, route: &HttpRoute) -> Option<u16> {
         // Proxies call this for requests, so the usual case does not allocate the route's name.
         let target = if self.earlier_targets.is_empty() {

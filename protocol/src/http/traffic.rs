@@ -24,7 +24,9 @@ impl HttpTraffic {
         self.combine(earlier, u64::saturating_sub);
     }
 
-    /// Applies `operation` to each cumulative counter and its counterpart in `other`.
+    /// Adds or subtracts, by `operation`, the counters that only grow: the requests in each bucket of
+    /// response times, the errors and the total time. Missing buckets, as in a default value, count as
+    /// zero.
     fn combine(&mut self, other: &Self, operation: fn(u64, u64) -> u64) {
         self.buckets.resize(BUCKETS_MS.len() + 1, 0);
         for (count, other_count) in self.buckets.iter_mut().zip(&other.buckets) {

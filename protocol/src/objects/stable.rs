@@ -13,8 +13,8 @@ use crate::{
 };
 
 impl Service {
-    /// The recorded version of the stable spec. There may be none before the first update, and
-    /// after an update by another kind of manager.
+    /// The recorded version of the stable spec. There may be none before the first update, and after an
+    /// update by a Docker manager, which does not know the field.
     pub fn stable_version(&self) -> Option<u64> {
         self.stable.as_ref().map(|record| record.version)
     }
@@ -95,14 +95,16 @@ pub(super) struct StableFields {
     pub(super) workload: Option<Box<WorkloadStatus>>,
 }
 
-/// Splits the record of a service into the fields of its message.
+/// Splits `Service.stable` into the stable spec and the workload status, which are separate fields on the
+/// wire.
 pub(super) fn split_record(service: &Service) -> StableFields {
     let mut stable = service.stable.as_deref().cloned().map(Box::new);
     let workload = stable.as_mut().and_then(|record| record.workload.take());
     StableFields { stable, workload }
 }
 
-/// Moves the stable spec and the workload status out of a message, into one record.
+/// Takes the stable spec and the workload status out of a wire message, and joins them as the value of
+/// `Service.stable`.
 pub(super) fn take_record(message: &mut wire::Service) -> Option<Arc<StableSpec>> {
     let stable = message.stable.take();
     let Some(workload) = message.workload.take() else { return stable.map(Arc::from) };

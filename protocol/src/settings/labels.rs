@@ -1,5 +1,5 @@
-//! The labels `swarm.NAME`, through which clients without our fields write the settings of
-//! services.
+//! The labels `swarm.NAME`, through which clients that lack our fields, such as Docker's, write the
+//! settings of services.
 
 use super::{DEFAULT, Setting};
 use crate::wire::ServiceSpec;
@@ -12,7 +12,8 @@ struct SettingLabel {
 }
 
 impl Setting<ServiceSpec> {
-    /// Returns the label for the setting, under its name or an alias.
+    /// Returns the label of `spec` that stands for this setting, such as `swarm.strategy`. An alias of the
+    /// setting's name counts too.
     fn label(&self, spec: &ServiceSpec) -> Option<SettingLabel> {
         let is_own = |key: &str| self.names().any(|name| key.strip_prefix("swarm.") == Some(name));
 

@@ -22,7 +22,7 @@ pub const DEFAULT: &str = "default";
 /// The level of a client that knows no settings, such as Docker's.
 const SWARMKIT_LEVEL: u32 = 0;
 
-/// The level of the settings from before nodes reported their features.
+/// The level of the settings of the releases before 0.3, whose nodes report no features.
 pub const RELEASED_LEVEL: u32 = 1;
 
 /// The level of the settings that release 0.3 has added.
@@ -93,14 +93,15 @@ impl Setting<ServiceSpec> {
     }
 }
 
-/// The highest level of this release.
+/// The level of the newest settings that this release knows.
 pub fn own_level() -> u32 {
     let of_services = SERVICE.iter().map(|setting| setting.level);
     let of_cluster = CLUSTER.iter().map(|setting| setting.level);
     of_services.chain(of_cluster).max().unwrap_or(SWARMKIT_LEVEL)
 }
 
-/// The user agent of a client that knows all settings of this release.
+/// The user agent by which a client says that it knows all settings of this release. The leader then treats
+/// a setting that the client omits as removed, instead of keeping it.
 pub fn user_agent() -> String {
     format!("{LEVEL_PREFIX}{}", own_level())
 }

@@ -1,8 +1,9 @@
 //! Tests of what becomes of the settings in a write.
 //!
-//! Most tests use the placement strategy, which a spec can have as a field, as the label
-//! `swarm.strategy`, or as both. A client of `SWARMKIT_LEVEL`, such as Docker's, does not know the
-//! field. A client of `RELEASED_LEVEL` does.
+//! Most tests use the placement strategy, which a spec can have as a field, as the label `swarm.strategy`,
+//! or as both. A client of `SWARMKIT_LEVEL`, such as Docker's, does not know the field. A client of
+//! `RELEASED_LEVEL`, ours from before 0.3, does. `stored` is the service before an update, and `sent` is
+//! what the client writes.
 
 use proptest::prelude::*;
 
@@ -86,6 +87,8 @@ fn client_that_knows_a_field_removes_it_by_omission() {
     update.assert_stores(NEITHER);
 }
 
+/// A client that announces no level, such as a user's own gRPC program, may still know the field and send
+/// it.
 #[test]
 fn field_that_is_sent_counts_at_any_level() {
     let update =
@@ -107,6 +110,7 @@ fn label_with_default_removes_the_field() {
     update.assert_stores(only_label(DEFAULT));
 }
 
+/// Docker's clients see only the label, so removing the label must remove the setting.
 #[test]
 fn client_that_cannot_know_a_field_removes_it_with_its_label() {
     let update = Update { stored: both("binpack"), sent: NEITHER, level: SWARMKIT_LEVEL };
@@ -123,27 +127,33 @@ fn client_that_knows_a_field_can_remove_only_its_label() {
 #[test]
 fn label_follows_a_changed_field() {
     let sent = FieldAndLabel { field: Some("spread"), label: Some("binpack") };
+    // The client has changed the field to `spread`, and sends the stored label back unchanged.
     let update = Update { stored: both("binpack"), sent, level: RELEASED_LEVEL };
     update.assert_stores(both("spread"));
 }
 
+/// A leader of Docker or of an older release stores the label without setting the field. After the upgrade,
+/// the next write sets the field, even if the client changes nothing.
 #[test]
 fn label_from_before_an_upgrade_is_applied() {
-    let stored = only_label("binpack");
-    let update = Update { stored, sent: stored, level: RELEASED_LEVEL };
+    let from_older_leader = only_label("binpack");
+    let update =
+        Update { stored: from_older_leader, sent: from_older_leader, level: RELEASED_LEVEL };
     update.assert_stores(both("binpack"));
 }
 
+/// A leader of Docker or of an older release does not check the label, so it may have stored any text.
 #[test]
 fn invalid_stored_label_blocks_no_update() {
-    let stored = only_label("x");
+    let stored = only_label("no-such-strategy");
     let update = Update { stored, sent: stored, level: SWARMKIT_LEVEL };
     update.assert_stores(stored);
 }
 
 #[test]
 fn invalid_new_label_is_refused() {
-    let update = Update { stored: NEITHER, sent: only_label("x"), level: SWARMKIT_LEVEL };
+    let update =
+        Update { stored: NEITHER, sent: only_label("no-such-strategy"), level: SWARMKIT_LEVEL };
     assert_eq!(
         update.resolved().unwrap_err(),
         "the label swarm.strategy must be spread, binpack or default"

@@ -78,7 +78,8 @@ impl Canary {
         }
     }
 
-    /// Whether every slot gets a canary without traffic, so that all traffic switches at once.
+    /// Whether the update is blue/green: every slot gets a canary, and the canaries get no traffic until
+    /// all of it switches to them at once.
     pub fn is_blue_green(&self) -> bool {
         self.tasks == CanaryTasks::Percent(100) && !self.is_tested_with_traffic()
     }

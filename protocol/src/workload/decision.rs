@@ -109,7 +109,8 @@ impl Service {
         decisions.truncate(KEPT_MAX);
     }
 
-    /// Changes the replicas of an autoscaled service and records why. The spec keeps its version.
+    /// Changes the replicas of an autoscaled service and records why. The spec keeps its version, because
+    /// this is no update: the tasks stay current, and the target of a rollback stays the same.
     pub fn autoscale(&mut self, replicas: u64, time: i64, reason: &str) {
         let before = self.spec.replicas().unwrap_or_default();
         Arc::make_mut(&mut self.spec).autoscale_to(replicas);

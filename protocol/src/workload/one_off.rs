@@ -83,7 +83,8 @@ impl StartRunRequest {
         container.image.clone_from(&self.image);
     }
 
-    /// Sets the entrypoint, the command and the variables of the request.
+    /// Sets the entrypoint, the command and the variables of the request. The request uses Docker's terms:
+    /// its entrypoint is the spec's `command`, and its command is the spec's `args`.
     fn override_command(&self, container: &mut ContainerSpec) {
         if !self.entrypoint.is_empty() {
             container.command = vec![self.entrypoint.clone()];
@@ -100,7 +101,8 @@ impl StartRunRequest {
     }
 }
 
-/// The spec that the job copies: the current one, unless only canaries have it so far.
+/// The spec that the job copies. During a trial the current spec may still be rolled back, so the job gets
+/// the spec of the old tasks.
 fn source_spec(service: &Service) -> &ServiceSpec {
     match service.rollout_phase() {
         RolloutPhase::Trial(_) => service.spec_for(TaskRole::Regular).spec,
@@ -140,7 +142,8 @@ fn remove_service_settings(container: &mut ContainerSpec) {
     container.healthcheck = Some(disabled);
 }
 
-/// The values that templates have in the first task of the service.
+/// The values that templates have in the lowest slot of the service. If each slot has its own volume, the
+/// job thus gets the data of that slot.
 fn first_task_context(service: &Service, source: &ServiceSpec) -> Context {
     // Jobs number their slots from 0, and replicated services from 1.
     let first_slot = if source.is_job() { "0" } else { "1" };
@@ -172,7 +175,8 @@ fn escape_template(text: &str) -> String {
     text.replace("{{", r#"{{"{{"}}"#)
 }
 
-/// The registry of an image, or its account at Docker Hub.
+/// The registry of an image, or its account at Docker Hub, which decides whether the same credentials
+/// apply. `None` for a plain name such as `nginx`.
 fn image_owner(image: &str) -> Option<&str> {
     image.split_once('/').map(|(owner, _path)| owner)
 }

@@ -1,5 +1,6 @@
-//! The rollout phase of a service and the roles of its tasks. Together they say which spec a new
-//! task gets.
+//! The rollout phase of a service and the roles of its tasks. Together they say which spec a new task gets:
+//! the current spec, or the stable one, which is the last that is known to work or the one with which a
+//! job's run started. The rollout phase is unrelated to the rollout of a stack.
 
 use crate::{
     objects::{Service, Task},
@@ -107,7 +108,8 @@ impl Service {
         }
     }
 
-    /// The stable spec; `None` if it is the current one, or was too large to be kept.
+    /// Finds the stable spec if it is older than the current one. It is either the previous spec or a
+    /// stored copy. `None` also if it was too large for a copy to be stored.
     fn earlier_stable_spec(&self) -> Option<VersionedSpec<'_>> {
         let version = self.stable_version()?;
         if self.spec_version == Some(version) {
@@ -128,7 +130,7 @@ impl Service {
         self.workload()?.canary.as_ref()
     }
 
-    /// Whether the service is in the phase [`RolloutPhase::Trial`].
+    /// Whether canaries are being judged, so that no other task may get the current spec yet.
     pub fn is_on_trial(&self) -> bool {
         matches!(self.rollout_phase(), RolloutPhase::Trial(_))
     }

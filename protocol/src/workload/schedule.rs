@@ -220,7 +220,8 @@ impl ServiceSpec {
         timestamp.to_zoned_datetime(self.zone()).strftime("%F %T %Z").to_string()
     }
 
-    /// Lists three due times from `first` on, for people.
+    /// Lists the due time `first` and the two after it, in the schedule's time zone, so that users can
+    /// check their cron expression. `None` if the schedule is missing or paused.
     pub fn next_runs(&self, first: i64) -> Option<String> {
         let times = self.due_times()?;
         let coming = iter::successors(Some(first), |time| times.after(*time));

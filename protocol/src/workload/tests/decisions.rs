@@ -15,6 +15,7 @@ fn service_after(events: &[DecisionEvent]) -> Service {
     service
 }
 
+/// Existing clusters have stored these names, and users filter events by them, so none may change.
 #[test]
 fn released_names_decode_and_encode_unchanged() {
     for name in [
@@ -53,6 +54,8 @@ fn service_keeps_only_its_newest_decisions() {
     assert_eq!(decisions[0].number, KEPT_MAX as u64 + 1);
 }
 
+/// Decisions and the stable spec share the field `Service.stable`, so each of these setters could lose the
+/// decisions.
 #[test]
 fn decisions_outlast_changes_of_the_stable_spec() {
     let mut service = service_after(&[DecisionEvent::RunStarted]);

@@ -71,6 +71,8 @@ fn promoted_canaries_are_regular_tasks() {
     }
 }
 
+/// If canaries fail and no rollback is possible, the service stays on trial, and lists its current update
+/// as withdrawn.
 #[test]
 fn withdrawn_task_is_no_canary_although_its_trial_goes_on() {
     let mut service = updated_service(Phase::Testing);
@@ -95,6 +97,7 @@ fn regular_tasks_get_the_current_spec_after_the_promotion() {
     }
 }
 
+/// The run has started with the spec `previous`, and the job was updated during the run.
 #[test]
 fn active_run_keeps_the_stable_spec() {
     let mut job = updated_service(Phase::None);
@@ -115,6 +118,8 @@ fn stable_spec_from_before_the_previous_one_comes_from_its_copy() {
 #[test]
 fn current_spec_stands_in_for_a_stable_one_that_was_not_kept() {
     let mut service = updated_service(Phase::Testing);
+    // The stable spec is older than the previous one, and `None` says that it was too large for a copy to
+    // be stored.
     service.set_stable(OLDEST_VERSION, None);
 
     assert_eq!(service.spec_for(TaskRole::Regular).version, Some(CURRENT_VERSION));

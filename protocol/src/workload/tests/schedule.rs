@@ -46,6 +46,7 @@ fn fixed_time_in_the_repeated_hour_is_due_once() {
 
 #[test]
 fn fixed_time_is_not_due_in_the_second_pass_of_the_repeated_hour() {
+    // 01:10 UTC is 02:10 CET, in the second pass. The 02:30 that follows 20 minutes later must not be due.
     let times = times_after("30 2 * * *", "2027-10-31T01:10:00Z");
     assert_eq!(times, "11-01 02:30:00 CET, 11-02 02:30:00 CET, 11-03 02:30:00 CET");
 }
