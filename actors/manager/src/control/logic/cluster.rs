@@ -114,7 +114,8 @@ fn check_encryption(view: &View) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a task is a live container in an overlay network that is not encrypted.
+/// Whether a task is a live container in an overlay network that is not encrypted. A task with the image `host` is a
+/// plain process, and does not count.
 fn uses_plain_overlay(task: &Task) -> bool {
     let is_process = task.spec.container().is_some_and(|container| is_host(&container.image));
     if is_process || !is_live(task) {

@@ -15,7 +15,7 @@ use protocol::{
 
 use crate::control::Error;
 
-/// Returns the features that a node has reported, separated by commas.
+/// Returns the features that a node has reported, separated by commas. The text is empty before its first report.
 pub(super) fn features(node: &Node) -> &str {
     node.description.as_ref().map_or("", |description| description.features())
 }
@@ -34,6 +34,8 @@ pub(crate) fn manager_without<'v>(view: &'v View, feature: &str) -> Option<&'v N
 }
 
 /// Refuses to add a setting to a spec while a manager lacks the feature for that setting, and would drop the setting.
+/// `table` lists the settings of this kind of spec. A setting that `before` already has is accepted, so that an old
+/// manager does not block other changes.
 pub(super) fn check_settings<S>(
     view: &View,
     table: &[Setting<S>],
@@ -134,12 +136,14 @@ mod tests {
         };
 
         let refusal = "manager n would lose the setting later: upgrade or demote it first";
+        // The older manager has only an unrelated feature. The upgraded manager also has `later`.
         assert_eq!(check("stacks").unwrap_err().to_string(), refusal);
         assert_eq!(check("stacks,later"), Ok(()));
     }
 
     #[test]
     fn setting_that_a_spec_already_has_needs_no_feature() {
+        // This manager is too old for the setting: it reports no features.
         let store = store_with_node(NodeRole::Manager, "");
         let spec = spec_with_setting();
 
@@ -155,6 +159,7 @@ mod tests {
 
     #[test]
     fn new_manager_needs_no_feature_that_is_unused() {
+        // Node `n` reports no features, and the empty store has no service with the setting.
         assert_eq!(check_keeps_settings(LATER, &View::default(), "n", ""), Ok(()));
     }
 

@@ -62,14 +62,16 @@ pub(super) fn check_cluster(view: &View, spec: &ClusterSpec) -> Result<(), Error
         }
     }
 
+    // Without any route, the HTTP proxy needs no ports, so there is no conflict.
     let Some(routed) = all_specs(view).find(|service| !service.http.is_empty()) else {
         return Ok(());
     };
     check_proxy_ports_free(all_specs(view), &http.port_numbers(), routed.name())
 }
 
-/// Refuses to remove the last version of a secret that a route uses for TLS, or would use after an
-/// automatic rollback.
+/// Refuses to remove the last version of a secret that a route uses for TLS, or would use after an automatic rollback.
+/// Versions such as `cert.1` and `cert.2` share the name `cert`, and a route names only that, so any remaining version
+/// is enough.
 pub(super) fn check_secret_unused(view: &View, secret: &Secret) -> Result<(), Error> {
     let name = shared_name(secret);
     let uses_secret =

@@ -54,6 +54,7 @@ pub(super) fn check_unused(
 /// Returns an earlier spec whose secrets and configs a service still needs: the spec that new tasks
 /// get beside canaries or during a run, or else the spec to which a failing update would return.
 pub(super) fn fallback(service: &Service) -> Option<ServiceSpec> {
+    // Regular tasks are those that are not canaries. Their spec lags behind during a trial or the run of a job.
     let regular = service.spec_for(TaskRole::Regular);
     if regular.version != service.spec_version {
         return Some(regular.spec.clone());

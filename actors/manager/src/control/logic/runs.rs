@@ -27,8 +27,8 @@ const JOBS_MAX: usize = 256;
 /// The allowed lengths of the ID of a request.
 const REQUEST_ID_BYTES: RangeInclusive<usize> = 8..=32;
 
-/// Returns the job that has accepted a request: the service itself, or the one-off job that was
-/// made for the command of the request.
+/// Returns the job that has accepted a request: the service itself, or the one-off job that was made for the command of
+/// the request. Returns `None` for a new request, which is how a repeated request is recognized.
 pub fn job_of<'v>(view: &'v View, request: &StartRunRequest) -> Option<&'v Service> {
     let source = view.service(&request.service_id.as_str().into())?;
     let job = if request.command.is_empty() {
@@ -130,6 +130,7 @@ fn check_cluster_allows_one_offs(view: &View) -> Result<(), Error> {
         return Err(Error::FailedPrecondition(text.to_owned()));
     }
 
+    // One-off jobs have no feature of their own: a manager that supports schedules also supports them.
     if let Some(node) = manager_without(view, SCHEDULE.name()) {
         return Err(Error::FailedPrecondition(format!(
             "manager {} does not know one-off runs: upgrade or demote it first",

@@ -123,6 +123,7 @@ pub fn update(
     http::check_service(transaction, Some(&stored.spec), &service.spec)?;
     workloads::check(transaction, &service)?;
 
+    // Adapt the state that depends on the spec: the next run, the last spec known to work, and the trial of canaries.
     follow_schedule(Some(&stored), &mut service, now.seconds);
     follow_stable_spec(transaction, &stored, &mut service);
     follow_canary_spec(&stored, &mut service, valid.is_restored, now);
@@ -160,7 +161,8 @@ fn check_change(view: &View, stored: &Service, new: &ServiceSpec) -> Result<(), 
     Ok(())
 }
 
-/// Returns the service with a new spec, and with the previous spec to which a rollback returns.
+/// Returns the service with a new spec, and with the previous spec to which a rollback returns. `version` is the
+/// version at which the client has read the service; it also becomes the version of the new spec.
 fn with_new_spec(
     view: &View,
     stored: &Service,
@@ -198,8 +200,8 @@ fn with_new_spec(
     Ok(service)
 }
 
-/// Returns the service after a manual rollback: with its previous spec, or with its stable spec if
-/// canaries are running.
+/// Returns the service after a manual rollback: with its previous spec or, if canaries are running, with its *stable*
+/// spec, which the old tasks beside them have.
 fn with_earlier_spec(
     view: &View,
     stored: &Service,

@@ -326,7 +326,8 @@ mod tests {
         }
     }
 
-    /// Returns an attachment to a network in which every map of options has a confidential value.
+    /// Returns an attachment to a network in which every map of options has a confidential value. Each map has the
+    /// single entry `key`, with the value `SECRET`.
     fn attachment_with_option(key: &str) -> wire::NetworkAttachment {
         let options = BTreeMap::from([(key.to_owned(), SECRET.to_owned())]);
         let driver = Some(wire::Driver { options: options.clone(), ..Default::default() });

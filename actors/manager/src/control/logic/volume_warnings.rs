@@ -27,7 +27,8 @@ const WARNINGS_MAX: usize = 10;
 /// How many copies of volumes are compared with their definitions. Each costs a call to a node.
 const COMPARED_MAX: usize = 4 * WARNINGS_MAX;
 
-/// Returns the tasks of a service that should run and have local volumes, each with its user.
+/// Returns the tasks of a service that should run and have local volumes, each with its user. To save time, no task is
+/// read if the service has no local volumes.
 fn tasks_with_users<'v>(
     view: &'v View,
     service: &Service,
@@ -148,7 +149,8 @@ fn unusable_node(
     Some(format!("the constraints exclude {here}: {consequence}"))
 }
 
-/// Says what a drain of its node means for a task with local volumes.
+/// Says what a drain of its node means for a task with local volumes. The text names only the first volume, as an
+/// example.
 pub fn of_drain(view: &View, task: &Task) -> Option<String> {
     let user = VolumeUser::of(view, task)?;
     let volume = user.volumes.first()?;
@@ -194,7 +196,8 @@ pub fn hint(view: &View, service: &Arc<Service>) -> Option<String> {
     ))
 }
 
-/// Whether the constraints of a spec name a node, or allow only one of the present nodes.
+/// Whether the constraints already keep the tasks of a spec on one node: they name a node, or allow only one of the
+/// present nodes. A single node without constraints does not count, because the task could move once another joins.
 fn is_pinned(view: &View, spec: &TaskSpec, constraints: &[String]) -> bool {
     if constraints.is_empty() {
         return false;

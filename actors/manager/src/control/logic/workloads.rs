@@ -24,6 +24,7 @@ use crate::control::Error;
 /// rest of its spec.
 pub(super) fn check(view: &View, service: &Service) -> Result<(), Error> {
     let spec = &service.spec;
+    // A group is a setting that consists of several options, such as the schedule. Each group checks its own options.
     for group in GROUPS.iter() {
         if let Err(why) = group.check(spec) {
             return Err(Error::invalid(format!("the setting {} {why}", group.name())));
@@ -65,7 +66,8 @@ fn check_room_for_canary(spec: &ServiceSpec, task: &TaskSpec) -> Result<(), Erro
     Ok(())
 }
 
-/// Checks that a spec with a schedule is a job without update settings.
+/// Refuses a schedule unless the spec is a job, because only a job ends and can run again. Also refuses update
+/// settings, which would have no effect: a new spec applies from the next run.
 fn check_schedule(spec: &ServiceSpec) -> Result<(), Error> {
     if !spec.has_schedule() {
         return Ok(());
@@ -111,6 +113,7 @@ fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<
         ));
     }
 
+    // The volumes that the image declares with `VOLUME` can be set to outlast a task, and are then shared data too.
     if task.instructions().keeps_image_volumes() {
         return Err(Error::invalid(
             "a canary would have the volumes of the image open beside the old task: set canary in \
@@ -180,7 +183,8 @@ pub(super) fn with_kept_replicas(old: &ServiceSpec, new: &Arc<ServiceSpec>) -> A
     new
 }
 
-/// Checks an update that adds a schedule: the service must be a job whose tasks have ended.
+/// Checks an update that adds a schedule. The service must be a job already, because its mode cannot change. Its tasks
+/// must have ended, because a schedule stops the tasks that belong to none of its runs.
 pub(super) fn check_new_schedule(
     view: &View,
     old: &Service,
@@ -215,6 +219,8 @@ pub(super) fn check_trial(old: &Service, new: &Service) -> Result<(), Error> {
         return Ok(());
     }
 
+    // A blue/green update switches all traffic to its canaries. Its old tasks then stand by (`Switched`), and finally
+    // stop (`Retiring`).
     if let RolloutPhase::Trial(TrialStage::Switched) | RolloutPhase::Retiring = old.rollout_phase()
     {
         let text = "the tasks from before the last switch still stand by: wait, or end that with \
@@ -222,6 +228,7 @@ pub(super) fn check_trial(old: &Service, new: &Service) -> Result<(), Error> {
         return Err(Error::FailedPrecondition(text.to_owned()));
     }
 
+    // The spec of the old tasks, which keep running beside the canaries.
     let stable = new.spec_for(TaskRole::Regular).spec;
     let keeps_names = network_names(stable).is_subset(&network_names(&new.spec));
     if !has_same_ports(stable, &new.spec) || !keeps_names {

@@ -288,6 +288,7 @@ fn send_encryption(view: &View, sent: Option<bool>) -> Result<View, Error> {
 #[test]
 fn encryption_ends_only_on_request() {
     let mut view = stored();
+    // Three updates in a row: one turns encryption on, an older client omits the field, and one turns it off.
     for (sent, expected) in [(Some(true), true), (None, true), (Some(false), false)] {
         view = send_encryption(&view, sent).unwrap();
         assert_eq!(found(&view).spec.encrypt_networks, Some(expected));
@@ -296,6 +297,7 @@ fn encryption_ends_only_on_request() {
 
 #[test]
 fn encryption_is_refused_while_a_node_that_cannot_encrypt_has_containers_in_networks() {
+    // A node that has reported no description has no tunnel key, so it cannot encrypt.
     let node_without_key = wire::Node { id: "n".into(), ..Default::default() };
     // A network without a driver counts as an overlay network, and is not encrypted.
     let network = Some(wire::Network::default());

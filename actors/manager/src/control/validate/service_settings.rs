@@ -94,8 +94,9 @@ fn check_cluster_image(image: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks that the container options are valid, fit the order of updates, and belong to a
-/// container.
+/// Checks that the container options are valid, and refuses them for a plain process (the image `host`). Also refuses
+/// start-first updates if the volumes that the image declares pass from task to task, because both tasks would use
+/// them.
 fn check_options(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), Error> {
     if container.instructions().keeps_image_volumes() && has_start_first_order(spec) {
         return Err(Error::invalid(

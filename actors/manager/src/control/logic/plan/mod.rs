@@ -67,7 +67,9 @@ pub fn answer(
     Ok(PlanResponse { kept: kept.count() as u64, tasks, left_out, notes })
 }
 
-/// Creates or updates the service of a request, with the checks of the real call. Returns its ID.
+/// Writes the spec of a dry run into `tx`, which is never committed, with the checks of the real call. A request
+/// without a service ID creates a service. Returns the ID. With `own_level()`, the client counts as knowing all
+/// settings of this release.
 fn write_spec(
     tx: &mut Transaction,
     request: PlanRequest,
