@@ -67,7 +67,8 @@ impl CertificateKeeper {
         }
     }
 
-    /// Starts the steps that are due, and sets the timer for the next one.
+    /// Starts the steps that are due, and sets the timer for the next step. Each plan covers all hosts, so its timer
+    /// replaces that of the previous plan.
     fn run_plan(&mut self, ctx: &mut Context<Self>) {
         self.is_plan_scheduled = false;
         let view = self.runner.store.view();

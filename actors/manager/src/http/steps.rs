@@ -248,7 +248,8 @@ impl StepRunner {
         Ok(order)
     }
 
-    /// Waits until every listening proxy can answer a challenge.
+    /// Polls until every listening proxy has received the ACME challenge, because the authority may validate the host
+    /// through any of them. The caller limits the wait.
     async fn await_proxies(&self, challenge: &String) {
         loop {
             sleep(CHALLENGE_INTERVAL).await;

@@ -88,6 +88,7 @@ impl PlanInputs {
 #[test]
 fn routed_host_gets_the_first_step_that_is_due() {
     let backing_off = HostCertificate { next_attempt_at: NOW + 1, ..local() };
+    // A back-off binds only the account that caused it, and a certificate of a former authority is replaced at once.
     let other_account = HostCertificate { account_key: "other".into(), ..backing_off.clone() };
     let other_authority = HostCertificate { issuer: "https://other.test".into(), ..trusted() };
     let expired = HostCertificate { renew_at: NOW - DAY, expires_at: NOW, ..trusted() };
@@ -108,6 +109,7 @@ fn routed_host_gets_the_first_step_that_is_due() {
     }
 }
 
+/// ACME cannot validate these names. Any other host with only a `local()` certificate would get the step `Order`.
 #[test]
 fn wildcards_and_localhost_are_never_ordered() {
     for host in ["*.a.test", "localhost", "a.localhost"] {
@@ -130,6 +132,7 @@ fn certificate_without_a_route_stays_while_it_could_save_an_order() {
     }
 }
 
+/// All three hosts need an order. The renewal comes first even though it has the most failed `attempts`.
 #[test]
 fn renewals_start_first_and_hosts_that_keep_failing_last() {
     let inputs = PlanInputs::new()
@@ -195,6 +198,7 @@ fn loop_without_hosts_sets_no_timer() {
     assert_eq!(plan(&View::default(), &RunningSteps::new(), NOW).wait, None);
 }
 
+/// `attempts` counts the failures of the host before this order. They must not shorten the life of the order.
 #[test]
 fn stuck_order_gets_its_attempts_whatever_came_before() {
     for attempts in 0..20 {

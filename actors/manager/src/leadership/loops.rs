@@ -229,7 +229,8 @@ impl LeaderLoops {
     }
 }
 
-/// Starts the actor that orders the certificates of HTTP routes, if the manager has authorities.
+/// Starts the actor that orders the certificates of HTTP routes. Tests that need no certificates pass no authorities,
+/// and get no such actor.
 fn start_certificate_keeper(tree: &Tree, store: &Store, dependencies: &LeaderDependencies) {
     let Some(authorities) = dependencies.authorities.clone() else { return };
     let clock = dependencies.environment.clock.clone();

@@ -27,7 +27,8 @@ impl CurrentAccount {
         Self { key, next_order_at: next_order_at(&stored) }
     }
 
-    /// Returns when this account next tries to get a host's certificate from `directory`.
+    /// Returns when this account next tries to get a host's certificate from `directory`. A new order waits until the
+    /// certificate needs renewal, the back-off has ended, and the rate limit allows it.
     pub(in crate::http) fn attempt_at(&self, stored: &HostCertificate, directory: &str) -> i64 {
         // Resuming an order does not count against the rate limit.
         let made_last_attempt = stored.account_key == self.key;

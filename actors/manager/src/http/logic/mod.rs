@@ -47,7 +47,7 @@ pub(super) fn automatic_hosts(view: &View) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Whether the daemon of a node can serve HTTP routes.
+/// Whether the daemon of a node can serve HTTP routes. Docker engines and older releases do not report that feature.
 pub(super) fn has_proxy(node: &Node) -> bool {
     let Some(description) = &node.description else { return false };
     features::contains(description.features(), FEATURE)

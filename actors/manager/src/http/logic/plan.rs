@@ -64,7 +64,8 @@ struct ScheduledStep {
     due_at: i64,
 }
 
-/// Plans for every host that has or needs an automatic certificate.
+/// Returns the steps to start now, and the time until another becomes due. A host with a `tls=auto` route has its
+/// certificate obtained or renewed; a stored certificate whose route is gone is eventually removed.
 pub(in crate::http) fn plan<'v>(
     view: &'v View,
     running: &RunningSteps,
@@ -102,8 +103,9 @@ pub(in crate::http) fn plan<'v>(
     CertificatePlan { starts: select_starts(due, running), wait }
 }
 
-/// Returns the steps that keep a routed host's certificate valid. If several are due, the first
-/// runs.
+/// Returns the steps that keep a routed host's certificate valid. If several are due, the first runs. Local signing
+/// comes first, so that the host has some certificate while an order is pending. `directory` is `None` if the host gets
+/// no ACME certificate.
 fn schedule_renewal(
     stored: &HostCertificate,
     directory: Option<&str>,

@@ -127,6 +127,8 @@ pub(in crate::http) fn record_window(
 ) {
     match answer {
         Ok(Some(RenewalWindow { window, retry_after })) => {
+            // A window that reaches the expiry could renew too late. A renewal that an operator has asked for must not
+            // be postponed.
             let is_usable = !window.is_empty() && *window.end() < stored.expires_at;
             let is_requested_by_operator = stored.renew_at == AT_ONCE;
             if is_usable && !is_requested_by_operator {

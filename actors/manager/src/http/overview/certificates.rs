@@ -40,7 +40,8 @@ impl OverviewSources<'_> {
         ));
     }
 
-    /// Describes a certificate that the leader obtains and renews.
+    /// Adds the issuer, the expiry and any problem of a `tls=auto` certificate to `status`. The leader obtains such a
+    /// certificate itself, so the store has all facts. An overdue attempt is shown as due now.
     pub(super) fn add_automatic_certificate(&self, status: &mut HttpRouteStatus, host: &str) {
         let stored: HostCertificate = self.view.state(host).unwrap_or_default();
         if !stored.pem.is_empty() {
@@ -101,6 +102,7 @@ pub fn renew(transaction: &mut Transaction, host: &str) -> Result<(), Error> {
     }
 
     let mut stored: HostCertificate = transaction.state(&host).unwrap_or_default();
+    // The request would have no effect: the local authority replaces an ACME certificate only after its expiry.
     if is_from_acme(&stored) && settings(transaction).directory_for(&host).is_none() {
         return Err(Error::FailedPrecondition(format!(
             "the certificate of {host} is from ACME, which is off: see --acme of \

@@ -136,7 +136,8 @@ impl OverviewSources<'_> {
         sum
     }
 
-    /// Returns the figures by which the canaries of a service are judged and the service is scaled.
+    /// Returns lines of text that explain the leader's decisions to an operator: how the requests to canaries compare
+    /// with those to the old tasks, and the load that the autoscaler sees.
     fn measurements(&self, service: &Service) -> Vec<String> {
         let loads = self.proxy_statuses().filter_map(|proxy| proxy.loads.get(service.id.as_str()));
         let load = ServiceLoad::sum(loads, service.update_iteration);
@@ -162,6 +163,7 @@ impl OverviewSources<'_> {
 
         for node in self.view.nodes() {
             let Some(description) = &node.description else { continue };
+            // `--http-nodes` includes this node, but it is a Docker engine or runs a release without the HTTP proxy.
             if self.settings.selects(node) && !has_proxy(node) {
                 warnings.push(format!(
                     "HTTP on node {:.64}: {:.64} serves no routes; upgrade it, or exclude it with \
