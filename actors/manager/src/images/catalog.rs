@@ -71,7 +71,8 @@ fn has_blob(view: &View, image: &str, digest: &str) -> bool {
     stored.blobs.iter().any(|blob| blob.digest == digest)
 }
 
-/// Whether a caller who may push images counts as an admin. Only operators have roles, so any other such caller does.
+/// Whether a caller who may push images counts as an admin. Such a caller is an operator or a manager, and a manager
+/// has all rights.
 pub fn is_admin(caller: &Caller) -> bool {
     let Caller::Operator { role, .. } = caller else { return true };
     *role >= OperatorRole::Admin
@@ -82,6 +83,7 @@ pub fn check_push(view: &View, pushed: &StoredImage) -> Result<(), Error> {
     check_name(pushed)?;
     check_content(pushed)?;
 
+    // Every manager keeps a copy of each image, which a manager of an older release cannot do.
     if let Some(node) = manager_without(view, FEATURE) {
         return Err(Error::FailedPrecondition(format!(
             "manager {} cannot keep images: upgrade or demote it first",
@@ -159,7 +161,8 @@ fn has_same_blobs(one: &StoredImage, other: &StoredImage) -> bool {
     digests.eq(other.blobs.iter().map(|blob| &blob.digest))
 }
 
-/// Stores a pushed image. If another version has the pushed tag, that version loses the tag.
+/// Stores a pushed image. If another version has the pushed tag, that version loses the tag. The tags of an admin's
+/// push are also recorded in `admin_tags`, which keeps deployers from moving them.
 pub fn commit(tx: &mut Transaction, mut pushed: StoredImage) -> Result<(), Error> {
     check_push(tx, &pushed)?;
 

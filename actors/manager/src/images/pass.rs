@@ -49,7 +49,8 @@ impl PassRunner {
         Self { replication, images: Vec::new(), started_at, next_collection_at }
     }
 
-    /// Deletes and fetches blobs until they match the store. The leader then updates the records of the images.
+    /// Deletes and fetches blobs until they match the store. The leader then records which managers have each image,
+    /// and removes unused images. Returns `Incomplete`, which brings the next pass forward, while a copy is missing.
     pub(super) async fn run(&mut self) -> PassOutcome {
         let has_images = self.replication.store.view().states::<StoredImage>("").next().is_some();
         if !has_images && self.replication.blobs.is_empty() {
@@ -99,8 +100,10 @@ impl PassRunner {
         }
     }
 
-    /// Fetches the blobs that this manager lacks. One that fails does not hold up the others.
+    /// Fetches the blobs that this manager lacks. A blob that fails does not hold up the others, and only the last
+    /// error is logged.
     async fn fetch_missing(&self) -> PassOutcome {
+        // The simulation switches this bug on, to prove that its checks notice a missing copy.
         if injected_bug!(LostImageNotFetched) {
             return PassOutcome::Complete;
         }

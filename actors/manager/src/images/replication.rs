@@ -132,7 +132,9 @@ impl ImageReplication {
         Err(PushError::TooFewCopies { reasons })
     }
 
-    /// Answers the leader with the blobs that this manager lacks, after fetching them if the request says so.
+    /// Answers the leader's call `HoldBlobs` with the blobs that this manager lacks. Without `fetch`, the leader only
+    /// counts copies. With `fetch`, a push needs a copy here: present blobs are leased and the others fetched, so none
+    /// is lacking.
     pub async fn hold(&self, request: HoldBlobsRequest) -> Result<Vec<Blob>, BlobError> {
         if let Some(index) = request.applied_index {
             // Waits until entry `index` is applied; `changed` returns at any entry after its argument. The wait needs
@@ -152,7 +154,8 @@ impl ImageReplication {
         Ok(Vec::new())
     }
 
-    /// Calls [`Self::hold`] on any member, which may be this manager.
+    /// Asks a member which blobs it lacks, after fetching them if the request says so. This manager answers itself
+    /// without a network call.
     pub(super) async fn hold_on(
         &self,
         raft_id: u64,
@@ -168,6 +171,7 @@ impl ImageReplication {
     /// Deletes blobs of this manager that no image needs. An image counts as removed if it is in `earlier_images` but
     /// no longer in the store.
     pub async fn sweep(&self, earlier_images: &[StoredImage], scope: SweepScope) {
+        // The time is read before the view, so that a blob which a push leases in between counts as in use.
         let began = self.now();
         let sweep = Sweep::new(&self.store.view(), earlier_images, scope, began);
         self.blobs.sweep(sweep).await;

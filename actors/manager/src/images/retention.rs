@@ -175,7 +175,8 @@ pub fn collect(view: &View, now: Timestamp) -> Vec<ImageChange> {
     changes
 }
 
-/// Returns the keys of the last `PUSHES_KEPT` pushes of each name that still has a tag or a user.
+/// Returns the keys of the last `PUSHES_KEPT` pushes of each name that still has a tag or a user. The garbage
+/// collection spares these versions even if nothing runs them.
 fn recent_pushes(
     newest_first: &[StoredImage],
     users: &BTreeMap<String, String>,

@@ -39,12 +39,14 @@ fn collect_at(tx: &mut Transaction, seconds: i64) -> Vec<u8> {
 fn unused_image_goes_after_a_day_unless_it_is_among_the_last_three() {
     let mut tx = with_images(4);
 
+    // The day counts from this first collection, which marks version 0, and not from the push.
     assert_eq!(collect_at(&mut tx, 2 * DAY), [0, 1, 2, 3]);
     assert_eq!(collect_at(&mut tx, 3 * DAY - 1), [0, 1, 2, 3]);
     assert_eq!(collect_at(&mut tx, 3 * DAY), [1, 2, 3]);
     assert_eq!(collect_at(&mut tx, 10 * DAY), [1, 2, 3]);
 }
 
+/// The first collection marks version 2, the only unused version, and the second removes it.
 #[test]
 fn images_of_a_service_and_of_its_previous_spec_stay() {
     let mut tx = with_images(6);
@@ -73,6 +75,7 @@ fn all_versions_with_the_tag_of_an_admin_stay() {
         commit(&mut tx, tagged).unwrap();
     }
 
+    // No version is marked as unused, although only three of the five are kept for being recent.
     assert!(collect(&tx, Timestamp::default()).is_empty());
 }
 

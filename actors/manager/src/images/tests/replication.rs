@@ -27,7 +27,8 @@ const STORED: u8 = 0;
 const REMOVED: u8 = 1;
 const NEVER_COMMITTED: u8 = 2;
 
-/// Whether a sweep keeps the blob of a version, which was last used this long before the sweep began.
+/// Whether a sweep keeps the blob of a version, which was last used this long before the sweep began. The store has
+/// only the version `STORED`; earlier it also had `REMOVED`.
 fn is_kept(version: u8, unused_for: Duration, scope: SweepScope) -> bool {
     let began = SystemTime::UNIX_EPOCH + 10 * LEASE;
     let sweep = Sweep::new(&with_images(1), &[image(STORED), image(REMOVED)], scope, began);
@@ -47,6 +48,7 @@ fn blob_of_a_removed_image_goes_at_once() {
 
 #[test]
 fn blob_of_a_removed_image_stays_if_a_push_leases_it_during_the_sweep() {
+    // Unused for no time at all: a push has used the blob at the moment when the sweep began.
     assert!(is_kept(REMOVED, Duration::ZERO, Removed));
 }
 

@@ -31,6 +31,7 @@ fn with_admin_image() -> Transaction {
 fn deployer_cannot_move_the_tag_of_an_admin() {
     let mut tx = with_admin_image();
 
+    // `image(3)` is a deployer's push of `a:latest`. An admin has given that tag to version 2.
     let refusal = commit(&mut tx, image(3)).unwrap_err();
 
     assert!(refusal.to_string().contains("cannot move"));
@@ -96,6 +97,7 @@ fn manager_needs_the_feature_to_join_a_cluster_with_images() {
     let tx = with_images(1);
     let can_join_with = |features| check_manager(&tx, "new", features).is_ok();
 
+    // A manager of an older release reports no features.
     assert!(!can_join_with(""));
     assert!(can_join_with("images"));
 }
