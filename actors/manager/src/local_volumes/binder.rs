@@ -104,7 +104,8 @@ impl VolumeBinder {
     }
 }
 
-/// Asks all nodes that have ever reported for their copies of the wanted volumes, at once.
+/// Asks all nodes that have ever reported for their copies of the wanted volumes, at once. A node that fails to answer
+/// stays in the result with `copies: None`, because it may have a copy.
 async fn ask_nodes<'v>(
     broker: &ExecBrokerHandle,
     view: &'v View,
@@ -157,6 +158,7 @@ impl Reconciler for VolumeBinder {
             }
             BinderKey::Found { volume } => self.found.contains_key(volume),
             BinderKey::Hold { id, .. } => {
+                // A transfer renews its lease while it makes progress. Leases are in memory, so a new leader has none.
                 let is_abandoned = !self.broker.has_lease(id);
                 if !is_abandoned {
                     self.retry(key.clone());
@@ -172,7 +174,8 @@ impl Reconciler for VolumeBinder {
         ReconcilePlan { keys, remaining: None }
     }
 
-    /// Writes as many keys as fit into one transaction.
+    /// Returns the transaction that writes the bindings and records for as many keys as fit. The other keys are left
+    /// for a later transaction.
     fn reconcile(
         &mut self,
         keys: BTreeSet<BinderKey>,

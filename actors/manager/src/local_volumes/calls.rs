@@ -63,7 +63,8 @@ impl VolumeCalls {
         }
     }
 
-    /// Returns a node's copies of these volumes. Fails if the node lacks any of the volumes.
+    /// Like `Self::find`, but requires every volume: returns a node's copies of these volumes, and fails if one is
+    /// missing.
     pub(super) async fn copies(
         &self,
         node: &str,
@@ -92,7 +93,8 @@ impl VolumeCalls {
         self.broker.find_volumes(&view, node, volumes, ANSWER_TIMEOUT).await.map_err(refused)
     }
 
-    /// Lists the volumes of one node with their bindings, or those of all nodes if the ID is empty.
+    /// Lists the volumes of one node with their bindings, or those of all nodes if the ID is empty. The request names
+    /// the volumes that tasks have used, because a node otherwise omits those that no task has created.
     pub async fn list(self, node_id: String) -> Result<ListLocalVolumesResponse, exec::Error> {
         let view = self.store.view();
         let request = ListLocalVolumesRequest {
@@ -134,7 +136,8 @@ impl VolumeCalls {
         Ok(removed)
     }
 
-    /// Whether a node answers that both of its executors have a volume with this name.
+    /// Whether a node answers that both of its executors have a volume with this name. The process executor and the
+    /// Docker executor keep separate volumes.
     async fn has_several_copies(&self, volume: &str, node: &str) -> bool {
         self.find(node, &[volume.to_owned()]).await.is_ok_and(|copies| copies.len() > 1)
     }
@@ -202,7 +205,8 @@ impl VolumeCalls {
         let volumes = &choice.group.volumes;
         let node = &request.node_id;
 
-        // If the node cannot be asked, the admin is trusted that it has the copies.
+        // A Docker engine or a node of an older release cannot be asked, so the admin is trusted that it has the
+        // copies.
         if choice.can_be_verified() {
             self.copies(node, volumes).await?;
         }

@@ -53,7 +53,8 @@ pub(crate) enum RebindCause {
 }
 
 impl VolumeGroup {
-    /// Returns the group of one volume and its users on a node.
+    /// Returns a group with just this volume, and the users of its copy on `node`. Unlike `Self::around`, it leaves out
+    /// the other volumes of these users.
     pub(crate) fn single(view: &View, volume: &str, node: &str) -> Self {
         // A user whose first task still waits has no binding yet, so the services are searched too.
         let first_slots = view
@@ -170,8 +171,8 @@ impl VolumeGroup {
         None
     }
 
-    /// Fails if the volumes or users of the group have changed since it was built, because the caller has checked only
-    /// the earlier members.
+    /// Fails if the volumes or users of the group have changed since it was built, because the caller's checks have
+    /// covered only the earlier volumes and users.
     pub(crate) fn check_current(&self, view: &View) -> Result<(), Error> {
         let named_volume = &self.volumes[0];
         let current = Self::around(view, named_volume, &self.node)?;
@@ -207,7 +208,8 @@ impl VolumeGroup {
         Ok(())
     }
 
-    /// Stops the tasks that use the volumes, and creates replacements, which follow the bindings.
+    /// Stops the tasks that use the volumes, and creates replacements, which go to the nodes that the bindings then
+    /// name. A task that is already being stopped needs no replacement.
     pub(crate) fn replace_tasks(
         &self,
         tx: &mut Transaction,
@@ -288,6 +290,7 @@ fn uses_copy_on(view: &View, volume: &str, user: &VolumeUser, node: &str) -> boo
     bound.is_some_and(|bound| bound.node_id == node)
 }
 
+/// Returns the newest task of a user that should run or is waiting to start.
 fn newest_wanted_task<'v>(view: &'v View, user: &VolumeUser) -> Option<&'v Task> {
     let wanted = user.tasks(view).into_iter().filter(|task| is_wanted(task));
     wanted.max_by_key(|task| creation_order(task)).map(Arc::as_ref)

@@ -26,7 +26,8 @@ pub enum BinderKey {
 }
 
 impl BinderKey {
-    /// Writes what this key needs. `found` has the results of the searches, by volume.
+    /// Makes the write for this key: binds a slot to the data that it has, stores what a search of the nodes has found,
+    /// ends an abandoned hold, or deletes the bindings of removed services. `found` has the search results, by volume.
     pub(crate) fn write(
         &self,
         tx: &mut Transaction,

@@ -35,7 +35,8 @@ pub(crate) fn known_names(view: &View) -> Vec<String> {
     names
 }
 
-/// Returns the names of the volumes that have a record, and whose data is on nodes.
+/// Returns the names of the volumes that the store knows. Remote volumes, as on NFS, are left out, because they are
+/// never bound to a node.
 fn recorded_local_volumes(view: &View) -> impl Iterator<Item = &str> {
     let names = view.states::<VolumeRecord>("").map(|(name, _)| name);
     names.filter(|name| !record(view, name).is_remote)
@@ -45,6 +46,7 @@ fn recorded_local_volumes(view: &View) -> impl Iterator<Item = &str> {
 /// name can belong to containers outside the cluster.
 pub(crate) fn is_adopted(view: &View, name: &str, node: &str) -> bool {
     let record = record(view, name);
+    // A remote volume, as on NFS, has no data on the node.
     if record.is_remote {
         return false;
     }
@@ -87,7 +89,8 @@ fn bound_users(view: &View) -> BTreeMap<&str, UsersByNode> {
     bound
 }
 
-/// Fills in the users and the state of one copy of a volume that has bindings.
+/// Fills in the users and the state of one copy of a volume that has bindings. The copy is `held` during a move or an
+/// export, and `left behind` if the bindings name only other nodes.
 fn describe_binding(view: &View, copy: &mut LocalVolume, users_by_node: &UsersByNode) {
     let users = users_by_node.get(&copy.node_id);
     let state = match users {

@@ -84,13 +84,14 @@ impl CopyChoice {
         Some(format!("{sibling} has that copy open"))
     }
 
-    /// Whether the chosen node can be asked if it has the copies.
+    /// Whether the chosen node can be asked if it has the copies. A Docker engine or a node of an older release cannot.
     pub(crate) fn can_be_verified(&self) -> bool {
         let description = self.target.description.as_ref();
         description.is_some_and(|description| features::contains(description.features(), FEATURE))
     }
 
-    /// Binds the users to the chosen node, and replaces their tasks if these run elsewhere.
+    /// Binds the users to the chosen node, and replaces their tasks if these run elsewhere. The group was built before
+    /// this transaction, so the write fails if a transfer has begun or the users have changed since.
     pub(crate) fn write(
         &self,
         tx: &mut Transaction,
@@ -158,6 +159,8 @@ pub(crate) fn release(
         forget_copy(tx, name, &group.node)?;
     }
 
+    // The answers of the nodes are dropped, which ends any doubt. `is_released` keeps a later search from binding the
+    // old data again.
     let released = VolumeRecord {
         is_released: true,
         constraints: stored.constraints,

@@ -91,7 +91,8 @@ pub(crate) struct SearchResult {
     task_index: u64,
 }
 
-/// Turns the answers of the nodes into a result for each wanted volume.
+/// Turns the answers of the nodes into a result for each wanted volume. Each result also names the nodes that have not
+/// answered, which may have a copy too, and the constraints that the node of a new volume should meet.
 pub(crate) fn results(
     view: &View,
     wanted: WantedVolumes,

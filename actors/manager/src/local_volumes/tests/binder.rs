@@ -59,6 +59,8 @@ fn slot_is_bound_to_the_node_of_its_live_task() {
     assert_eq!(bound_node(&tx, MAIN).unwrap(), "a");
 }
 
+/// A volume without a record stands for one that was used under an older release, which stored no bindings. A volume
+/// with a record may be unbound on purpose, as after `volume release`.
 #[test]
 fn ended_task_binds_only_a_volume_without_a_record() {
     for (has_record, expected) in [(false, Some("a")), (true, None)] {
@@ -81,6 +83,7 @@ fn volume_of_a_running_task_is_searched_for_until_it_has_a_record() {
     let unknown_in_first_slot = |view: &View| search::unknown_volumes(view, &"db".into(), 1);
     assert_eq!(unknown_in_first_slot(&tx)[0].name, DATA);
 
+    // Even a search without any answer leaves a record.
     write_search(&mut tx, &[]);
 
     assert!(unknown_in_first_slot(&tx).is_empty());
@@ -106,6 +109,7 @@ fn search_binds_only_a_local_copy_that_is_certainly_the_only_one() {
     }
 }
 
+/// The search has found the only copy on node `a`, but the volume was bound to node `b` before the result is written.
 #[test]
 fn search_keeps_a_binding_from_the_meantime() {
     let mut tx = cluster_bound_to("b");
@@ -125,6 +129,7 @@ fn search_keeps_a_hold_from_the_meantime() {
     assert_eq!(record(&tx, DATA).hold_id, "move");
 }
 
+/// `move` and `earlier move` are the IDs of two transfers. The volume is held by `move`.
 #[test]
 fn abandoned_transfer_ends_only_its_own_hold() {
     for (abandoned, has_ended) in [("move", true), ("earlier move", false)] {
@@ -137,6 +142,7 @@ fn abandoned_transfer_ends_only_its_own_hold() {
     }
 }
 
+/// The main binding names node `a`, and `db` is the only service that still exists.
 #[test]
 fn only_bindings_of_removed_services_that_repeat_the_main_one_are_pruned() {
     for (user, node, is_pruned) in [

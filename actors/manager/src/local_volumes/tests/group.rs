@@ -17,6 +17,7 @@ fn group_has_the_volumes_that_are_connected_through_users_on_its_node() {
         bind(&mut tx, volume, MAIN, node);
     }
 
+    // `backup` connects `DATA` to `dumps`, and `upload` connects `dumps` to `queue`. `elsewhere` is on another node.
     let group = VolumeGroup::around(&tx, DATA, "a").unwrap();
 
     assert_eq!(group.volumes, [DATA, "dumps", "queue"]);
@@ -53,6 +54,8 @@ fn move_must_not_replace_data_that_was_left_behind() {
     assert_eq!(group.rival(&tx, "new"), None);
 }
 
+/// The slot goes from node `b` to node `new`, by `volume move` or by the choice of `volume use`. Operators are warned
+/// about the data on the `left_behind` nodes; the copies on the `former` nodes are given up.
 #[test]
 fn only_the_choice_of_an_admin_gives_up_data_that_was_left_behind() {
     for (cause, left_behind, former) in

@@ -43,6 +43,8 @@ fn choice_of_a_copy_replaces_only_tasks_on_another_node() {
     }
 }
 
+/// `volume use --node a` could mean `db.1`, whose data was left on `a`, or the main copy on node `other`. Only `db.1`
+/// moves.
 #[test]
 fn choice_of_a_copy_means_the_warned_users_before_those_of_the_main_copy() {
     let mut tx = cluster_with_data_left_behind();
@@ -103,6 +105,7 @@ fn release_without_a_node_ends_a_doubt_and_spares_the_copy_in_use() {
     assert_eq!(bound_node(&tx, "db.1").unwrap(), "a");
 }
 
+/// Without a record, the leader would bind the volume to the node of its ended task again.
 #[test]
 fn removal_of_the_last_copy_deletes_the_record_unless_an_ended_task_needs_it() {
     for has_ended_task in [false, true] {
@@ -118,6 +121,8 @@ fn removal_of_the_last_copy_deletes_the_record_unless_an_ended_task_needs_it() {
     }
 }
 
+/// The container of the ended task keeps Docker from removing the copy on `a`. `superseded_tasks` returns the tasks to
+/// delete for that reason; the task on `b` is the successor.
 #[test]
 fn removal_of_an_old_copy_deletes_its_ended_task_only_if_that_has_a_successor() {
     let mut tx = cluster_with_data_left_behind();
