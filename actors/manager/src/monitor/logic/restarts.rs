@@ -33,9 +33,10 @@ struct ServiceRestarts {
 }
 
 impl ServiceRestarts {
-    /// Counts a restart of an instance. `at` is its time in seconds since 1970.
+    /// Counts a restart of an instance: a slot, or a node of a global service. `at` is its time in seconds since 1970.
     fn count(&mut self, instance: Instance, at: i64) {
-        // If the previous restart of this instance is recent too, the service counts as restarting again and again.
+        // The time of the restart before this one is kept: while that time is recent, the instance has had two recent
+        // restarts.
         let previous_at = self.last_at.insert(instance.clone(), at);
         self.repeated_after = self.repeated_after.max(previous_at);
 
@@ -92,8 +93,8 @@ impl RestartCounts {
         }
     }
 
-    /// Counts each new task whose predecessor needed a restart, and forgets instances without
-    /// tasks.
+    /// Counts a restart for each task, created at `since` or later, whose predecessor needed one. Forgets each instance
+    /// (a slot, or a node of a global service) that has no task left, as after scaling down.
     fn record_tasks(&mut self, view: &View, changes: &Changes, since: Timestamp) {
         for change in changes.tasks.values().filter(|change| change.is_creation_or_removal()) {
             let Some(task) = change.latest() else { continue };

@@ -95,7 +95,7 @@ pub fn list(
     response
 }
 
-/// The tasks whose usage a request asks for.
+/// Returns the tasks whose CPU and memory usage a request asks for. Only active tasks of services are measured.
 pub fn metered(view: &View, request: &GetUsageRequest) -> Vec<Arc<Task>> {
     select(view, id_filter(&request.service_id), id_filter(&request.node_id))
         .filter(|task| is_active(task) && !task.service_id.is_empty())
