@@ -224,6 +224,7 @@ fn deployer_cannot_replace_a_host_process() {
     assert!(refusal.contains("service a_web, which has host"), "{refusal}");
 }
 
+/// To *forget* a stack is to delete its revisions. That needs the right to remove all its services.
 #[test]
 fn deployer_cannot_forget_a_stack_with_a_host_process() {
     let mut rig = StackRig::with_revision(HOST_PROCESS);
@@ -242,12 +243,14 @@ fn deployer_cannot_roll_back_to_a_host_process() {
     rig.settle();
 
     let ticket = Some(rig.ticket());
+    // A request without a revision number means the previous revision, which has the host process.
     let request = RollbackStackRequest { name: STACK.into(), ticket, ..Default::default() };
     let rollback = Submission::rollback(&rig.view, request, deployer, NOW).unwrap();
 
     assert!(matches!(rig.check(&rollback), Err(Error::PermissionDenied(_))));
 }
 
+/// The *places* of a stack map a path of the compose file to the path on a node that later deployments bind-mount.
 #[test]
 fn deployer_cannot_choose_the_paths_that_an_admin_mounts_later() {
     let deployer = RevisionAuthor { is_deployer: true, ..Default::default() };
@@ -274,6 +277,8 @@ fn rollout_ends_when_its_author_is_removed() {
     assert_eq!(rig.view.count(Kind::Service), 0);
 }
 
+/// The control loop first sees the revision after 121 seconds, as if the leader until then ran a release without
+/// rollouts. The client has given up by then, so no service may be created.
 #[test]
 fn first_revision_that_no_leader_has_begun_expires_after_two_minutes() {
     let mut rig = StackRig::with_revision(CONTAINER);

@@ -61,6 +61,7 @@ pub(super) fn advance(
     }
 
     let revision = &stack.revisions[0];
+    // The rights borrow a copy of the view, because the loop changes the transaction.
     let before = View::clone(tx);
     let rights = AuthorRights::new(&before, &revision.author.clone().unwrap_or_default());
     let mut bytes = stack.encoded_len();
@@ -98,8 +99,8 @@ fn has_room(tx: &Transaction, total_bytes: usize) -> bool {
     total_bytes <= BYTES_MAX || tx.is_empty()
 }
 
-/// Marks an operation as made. The step remembers its service as it is now, so that later changes
-/// by other clients can be recognized.
+/// Marks an operation as done. The step remembers its service as it is now, so that later changes by other clients can
+/// be recognized.
 fn record_progress(view: &View, step: &mut RolloutStep, operation: Operation) {
     if let Some(service) = view.service_named(&step.name) {
         step.service_id = service.id.to_string();
@@ -112,7 +113,8 @@ fn record_progress(view: &View, step: &mut RolloutStep, operation: Operation) {
     }
 }
 
-/// Whether an operation must wait until the allocator has taken a port from another service.
+/// Whether an operation must wait until the allocator has taken a port from another service. The allocator frees a port
+/// only after the update of its old owner. A release of ports never waits.
 pub(super) fn lacks_port(
     view: &View,
     stack: &Stack,

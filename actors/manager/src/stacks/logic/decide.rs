@@ -107,7 +107,8 @@ impl Rollouts {
     }
 }
 
-/// Whether another client has removed the last service of a stack, as `docker stack rm` does.
+/// Whether another client has removed the last service of a stack, as `docker stack rm` does. A stack that was deployed
+/// without services has lost none, and keeps its revisions.
 fn has_lost_all_services(view: &View, stack: &Stack) -> bool {
     let has_lost_any = stack.steps.iter().any(|step| observe::is_removed(view, step));
     has_lost_any && observe::running(view, &stack.name).is_empty()
@@ -160,8 +161,8 @@ impl FollowedRollout {
         now: Instant,
     ) -> Option<StackWrite> {
         let options = revision.options.unwrap_or_default();
-        // The option `wait` only says what each write waits for. Once all services are written, the outcome depends on
-        // all.
+        // While services remain to be written, the option `wait` says which are watched. After the last write, all are
+        // watched, because the outcome of the rollout depends on every service.
         let wait = if revision.is_written { Wait::All } else { options.wait() };
 
         let failure = if now >= self.next_poll { self.poll(view, stack, wait, now) } else { None };
@@ -190,7 +191,8 @@ impl FollowedRollout {
         }
     }
 
-    /// Whether a failure may only mean that nodes have yet to report to this leader.
+    /// Whether a failure may only mean that nodes have yet to report to this leader. After an election, a healthy node
+    /// is UNKNOWN until it calls the new leader.
     fn is_waiting_for_nodes(&self, view: &View, now: Instant) -> bool {
         now - self.start < RECONNECT_TIMEOUT
             && view.nodes().any(|node| node.status.state() == node_status::State::Unknown)

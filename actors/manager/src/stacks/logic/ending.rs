@@ -76,13 +76,14 @@ pub(super) fn finish(view: &View, stack: &mut Stack, end: RolloutEnd, now: Times
 /// Adds a revision that restores the last good specs after a failure, or returns why that is not possible. The new
 /// revision has the ID and the author of the failed revision, so it has no more rights than that author.
 fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), String> {
+    // A rollback must not undo the work of another client.
     for step in &stack.steps {
         if observe::is_removed(view, step) || observe::is_rewritten(view, step) {
             return Err(format!("another client has changed service {}", step.name));
         }
     }
 
-    let target = revisions::fallback(stack)?;
+    let target = revisions::automatic_rollback_target(stack)?;
     let steps = steps_back_to(view, stack, target)?;
 
     let failed = &stack.revisions[0];

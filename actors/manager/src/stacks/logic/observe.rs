@@ -19,7 +19,8 @@ use rollout::{
 
 use crate::control::logic::{service::to_response, service_status};
 
-/// Returns the services with the label of a stack, as a client would list them.
+/// Returns all existing services with the label of a stack, as a client would list them. "Running" sets them apart from
+/// the specs of a revision; their tasks need not run.
 pub(super) fn running(view: &View, stack: &str) -> Running {
     view.services()
         .filter(|service| service.spec.label(NAMESPACE_LABEL) == Some(stack))

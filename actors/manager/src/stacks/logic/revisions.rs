@@ -35,7 +35,8 @@ fn is_good(revision: &StackRevision) -> bool {
     matches!(revision.state(), State::Completed | State::Adopted)
 }
 
-/// Whether a revision was written without a known failure.
+/// Whether all services got the specs of a revision, and no failure is known. Unlike `is_good`, this includes a
+/// revision whose rollout is still waiting for tasks, or was superseded meanwhile.
 fn may_be_good(revision: &StackRevision) -> bool {
     revision.is_written && revision.state() != State::Failed
 }
@@ -149,7 +150,7 @@ pub(super) fn restoration(
 
 /// Returns the target of `stack rollback`: the latest revision that was written without a failure, and whose specs
 /// differ from those of the newest revision.
-pub(super) fn previous(stack: &Stack) -> Option<&StackRevision> {
+pub(super) fn manual_rollback_target(stack: &Stack) -> Option<&StackRevision> {
     let (newest, earlier) = stack.revisions.split_first()?;
     earlier
         .iter()
@@ -158,7 +159,7 @@ pub(super) fn previous(stack: &Stack) -> Option<&StackRevision> {
 
 /// Returns the target of an automatic rollback: the last good revision, or else the last that has
 /// not failed. The error says why no rollback would help.
-pub(super) fn fallback(stack: &Stack) -> Result<&StackRevision, &'static str> {
+pub(super) fn automatic_rollback_target(stack: &Stack) -> Result<&StackRevision, &'static str> {
     let newest = &stack.revisions[0];
     let earlier = &stack.revisions[1..];
 
@@ -172,7 +173,8 @@ pub(super) fn fallback(stack: &Stack) -> Result<&StackRevision, &'static str> {
     Ok(target)
 }
 
-/// Whether a new revision would only repeat the newest one, with the same outcome.
+/// Whether a new revision would only repeat the newest one, with the same outcome. Such a revision is not stored, so
+/// that repeated deployments do not push older revisions out of the history.
 pub(super) fn is_repetition(stack: &Stack, new: &StackRevision) -> bool {
     let Some(newest) = stack.revisions.first() else { return false };
     if is_rollback(new) || newest.content_id != new.content_id {

@@ -25,7 +25,9 @@ const STACKS_MAX: usize = 10_000;
 /// How much of a hostname the name of an author contains.
 const HOSTNAME_CHARS_MAX: usize = 64;
 
-/// Returns the author that a revision records for a caller, which is an operator or a manager.
+/// Returns the author that a revision records for a caller, which is an operator or a manager. An operator is recorded
+/// with its ID, so that the rollout can check its role again later. A manager has all rights, and needs only a name to
+/// show.
 pub fn author(view: &View, caller: &Caller) -> Result<RevisionAuthor, Error> {
     if let Caller::Operator { name, role } = caller {
         let id = view.named(Kind::Resource, &resource_name(name)).ok_or_else(|| revoked(name))?;

@@ -37,8 +37,8 @@ const STACKS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 61;
 
 impl Submission {
-    /// Prepares a revision with the specs of a request. `level` says which settings its client
-    /// knows.
+    /// Checks a deployment, and prepares a revision with its specs. `level` says which settings the client knows; newer
+    /// settings keep their present values, so that an older client does not reset them.
     pub fn deployment(
         view: &View,
         request: DeployStackRequest,
@@ -113,7 +113,8 @@ impl Submission {
         Ok(())
     }
 
-    /// Prepares a revision with the services as they run, so that a rollback can return to them.
+    /// Prepares a revision for services that were deployed without one, as by `docker stack deploy` or an older
+    /// release. It has their present specs, so that a rollback can return to them.
     fn adopt(&mut self, running: &Running, random: &mut impl RngCore) -> Result<(), Error> {
         let services = running.values().map(as_deployed).collect();
         let content = StackContent { services, ..Default::default() };

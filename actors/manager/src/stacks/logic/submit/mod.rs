@@ -111,7 +111,8 @@ impl Submission {
         self.planner.steps(running, is_pruned)
     }
 
-    /// Stores the revision, unless it is stored already or changes nothing.
+    /// Stores the revision, unless it is stored already or changes nothing. The ticket and the places are stored even
+    /// if no service changes, so that a deployment which began earlier is still refused.
     pub fn commit(self, tx: &mut Transaction) -> Result<(), Error> {
         let mut stack = stored_or_empty(tx, &self.name);
         if has_revision_for(&stack, &self.ticket) {

@@ -47,7 +47,7 @@ fn requested_target(stack: &Stack, number: u64) -> Result<&StackRevision, Error>
         return revisions::numbered(stack, number);
     }
 
-    revisions::previous(stack).ok_or_else(|| {
+    revisions::manual_rollback_target(stack).ok_or_else(|| {
         let name = &stack.name;
         Error::FailedPrecondition(format!(
             "no earlier revision of stack {name} has worked: name one of \
