@@ -86,12 +86,13 @@ fn inherit_platforms(running: &TaskSpec, wanted: &mut TaskSpec) {
     }
 }
 
-/// Unsets a message that has no content.
+/// Unsets a message that has no content, so that it compares equal to an absent message.
 fn unset_empty<M: Default + PartialEq>(message: &mut Option<M>) {
     message.take_if(|message| *message == M::default());
 }
 
-/// Returns one form for all specs that mean the same.
+/// Returns one form for all specs that mean the same, for comparisons. Clients differ in the order of lists, and in
+/// whether an unused message is empty or absent; either form will do, as long as all specs get the same.
 pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     // Older leaders store a setting only as its label, so labels are turned into settings here.
@@ -107,7 +108,7 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     });
 
     if let Some(container) = spec.container_mut() {
-        make_canonical(container);
+        canonicalize_container(container);
     }
     let task = spec.task.get_or_insert_default();
     task.networks.sort_by(|one, other| one.target.cmp(&other.target));
@@ -120,7 +121,7 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
 
 /// Gives equivalent container specs one form: sorts their lists, and removes the difference between empty and absent
 /// messages.
-fn make_canonical(container: &mut ContainerSpec) {
+fn canonicalize_container(container: &mut ContainerSpec) {
     container.env.sort();
     container.ulimits.sort_by(|one, other| one.name.cmp(&other.name));
     container.secrets.sort_by_cached_key(|secret| format!("{secret:?}"));

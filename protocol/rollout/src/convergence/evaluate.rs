@@ -273,8 +273,8 @@ fn progress(
     text
 }
 
-/// Returns the blocker if a task waits with its volumes on a lost node, or should stop and still
-/// runs.
+/// Returns `Stuck` if a task has yet to leave its node: it waits with its volumes on a node that is down, or it should
+/// stop and still runs. Other tasks on lost nodes are ignored, because their stop will not be reported.
 fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
     if let Some(task) = seen.with_volumes().find(|task| seen.lost_nodes.contains(&task.node_id)) {
         let why = format!("task {} is on a node that is down, with its volumes", task.id);

@@ -55,7 +55,8 @@ impl ServiceWait {
         }
     }
 
-    /// Evaluates a snapshot. A failure does not count once the service has reached its goal.
+    /// Evaluates one poll of the service. `now` is the time since the start of the wait. A failure does not count once
+    /// the service has reached its goal, because the rollout has asked for no more than that.
     pub fn update(&mut self, mut seen: ServiceSnapshot, now: Duration) -> Step {
         self.current.extend(seen.up_to_date.iter().cloned());
         let has_completed = is_one_shot(&seen) && self.count_completed_as_running(&mut seen);
@@ -69,8 +70,9 @@ impl ServiceWait {
         }
     }
 
-    /// Rewrites the current tasks that have exited with 0 as running ones, so that their end is no
-    /// failure. Returns whether every instance has such a task.
+    /// For a service that is meant to run once: edits the snapshot so that tasks of the current spec which have exited
+    /// with 0 appear to run. The tracker would otherwise count their exit as a failure. Returns whether all instances
+    /// have completed.
     fn count_completed_as_running(&self, seen: &mut ServiceSnapshot) -> bool {
         let is_global = is_global(&seen.service);
         let version = seen.service.spec_version;
@@ -79,6 +81,7 @@ impl ServiceWait {
 
         // This key puts the newest task first.
         seen.tasks.sort_by_key(created);
+        // Tasks that are marked for deletion, as after scaling down, do not count.
         for task in seen.tasks.iter_mut().filter(|task| !evaluate::is_to_go(task)) {
             let is_newest = instances.insert(Instance::of(task, is_global));
             let is_current = self.current.contains(&task.id)
@@ -122,7 +125,8 @@ fn no_slot() -> Slot {
     Slot { number: 0, state: TaskState::New, error: String::new() }
 }
 
-/// Whether a service is no job, and its tasks are not replaced after they exit with 0.
+/// Whether a service is meant to run once, although its mode is not that of a job: its restart policy does not replace
+/// tasks that exit with 0. Compose files declare steps such as migrations in this way.
 fn is_one_shot(seen: &ServiceSnapshot) -> bool {
     let restart = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref()?.restart);
     !is_job(&seen.service)
@@ -138,6 +142,7 @@ pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
         .is_some_and(|container| container.healthcheck.is_some());
     let first = if has_check { TaskState::Starting } else { TaskState::Running };
     let is_started = |task: &&Task| {
+        // `up_to_date` can omit a task that has ended, so its spec version counts too.
         let is_current = seen.up_to_date.contains(&task.id)
             || task.spec_version.is_some() && task.spec_version == seen.service.spec_version;
         let is_up = is_wanted(task) && (first..=TaskState::Running).contains(&state(task));

@@ -72,7 +72,8 @@ pub fn replicas(service: &Service, status: &ServiceStatus) -> String {
     }
 }
 
-/// Describes a job that has no active run, and so no tasks to count: its schedule and its last run.
+/// Describes a job that has no active run, and so no tasks to count: its schedule and its last run. A one-off job has
+/// no schedule, so only its run is shown.
 fn state_between_runs(service: &Service, runs: &JobRuns) -> String {
     let last_run = runs.all().next().map(|run| run.state());
     let has_schedule = service.spec.as_ref().is_some_and(|spec| spec.has_schedule());

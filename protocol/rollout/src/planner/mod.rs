@@ -71,7 +71,8 @@ impl Planner {
         }
     }
 
-    /// Returns a step for each running service without a spec, then a step for each spec.
+    /// Returns the steps of the rollout. Running services without a spec come first, so that a removal frees its ports
+    /// before other writes; `is_pruned` says which of them are removed. A step for each spec follows.
     pub fn steps(&self, running: &Running, is_pruned: impl Fn(&str) -> bool) -> Vec<RolloutStep> {
         let mut steps = Vec::new();
         for (name, service) in running {

@@ -107,7 +107,8 @@ impl<'s> StepProgress<'s> {
     }
 }
 
-/// Returns the stage at which a service meets a condition.
+/// Returns the stage at which a service meets a condition. A task is RUNNING only after it has passed its health check,
+/// so `Healthy` needs no stage of its own.
 fn stage(condition: DependencyCondition) -> Stage {
     match condition {
         DependencyCondition::Unconditional => Stage::Written,

@@ -91,6 +91,7 @@ fn service_waits_for_the_holder_of_a_conflicting_route() {
     }
 }
 
+/// The HTTP proxy needs the ports 80 and 443 as soon as any service has a route.
 #[test]
 fn route_waits_for_the_holder_of_an_http_port() {
     for (port, waits) in [(80, true), (443, true), (8080, false)] {
@@ -103,6 +104,7 @@ fn route_waits_for_the_holder_of_an_http_port() {
     }
 }
 
+/// The HTTP proxy keeps the ports 80 and 443 as long as any service has a route.
 #[test]
 fn http_port_waits_for_the_holder_of_a_route() {
     let running = running([routed("old", route("a.test", "/api"))]);
@@ -119,6 +121,7 @@ fn port_counts_as_held_while_it_is_allocated() {
     assert!(waits_for_old(publishing("new", [ingress(53)]), &running));
 }
 
+/// Port 53 changes from host to ingress mode, so the same service both gives it up and needs it.
 #[test]
 fn service_does_not_wait_for_its_own_port() {
     let running = running([publishing("old", [host(53)])]);
@@ -146,6 +149,7 @@ fn holder_is_written_before_the_service_that_takes_its_port() {
     }
 }
 
+/// Each service needs the port of the other, so neither can be updated until one has given up its port.
 #[test]
 fn swap_of_ports_begins_with_one_release() {
     let running = running([publishing("a", [ingress(53)]), publishing("b", [ingress(54)])]);
@@ -175,6 +179,8 @@ fn release_removes_only_the_fixed_ports_that_the_planned_spec_lacks() {
     }
 }
 
+/// A manager reads routes from the label `swarm.http` too, so that label would bring the route back. The planned image
+/// `v2` must not be written yet.
 #[test]
 fn release_removes_a_route_with_its_label_and_keeps_the_tasks() {
     let mut running = routed("old", route("a.test", "/api"));

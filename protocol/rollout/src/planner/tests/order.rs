@@ -22,6 +22,7 @@ pub(super) fn all_at(reached: Stage) -> impl Fn(&str, Stage) -> bool {
     move |_name, stage| reached >= stage
 }
 
+/// Returns a step whose dependent services wait for the condition `awaited`. `Unconditional` means that none waits.
 fn step(action: Action, awaited: DependencyCondition) -> RolloutStep {
     RolloutStep { action: action.into(), awaited: awaited.into(), ..Default::default() }
 }
@@ -65,6 +66,7 @@ fn dependencies_only_order_the_writes_if_nothing_is_waited_for() {
     }
 }
 
+/// `web` depends on `db`, for which the rollout has no spec, as when a rollback leaves out a job.
 #[test]
 fn dependency_without_a_spec_delays_nothing() {
     let planner = Planner::new(vec![depending_on_db(spec("web", "v1"), Completed)]);
