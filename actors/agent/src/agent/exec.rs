@@ -84,7 +84,8 @@ async fn serve(
     }
 }
 
-/// Runs a command in a task and sends its result. The command is killed if the session ends first.
+/// Runs a command in a task and sends its result. The command is killed if its exec session, the client's
+/// call for this one command, ends first.
 async fn serve_command(
     start: ExecStart,
     inputs: ManagerStream<ExecInput>,

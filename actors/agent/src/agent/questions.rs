@@ -1,5 +1,6 @@
-//! Answers the questions of the leader about this node's local volumes, usage and proxy. Each
-//! question has an exec session of its own.
+//! Answers the questions of the leader about this node's local volumes, usage and proxy. A question travels
+//! like a command for a task, in an *exec session* of its own. "Session" here means that one call,
+//! and not the agent's registration with the dispatcher.
 
 use std::pin::pin;
 
@@ -44,8 +45,8 @@ async fn pass_archive(mut inputs: ManagerStream<ExecInput>, archive: mpsc::Sende
     }
 }
 
-/// Sends the answer to a question in parts. The last message is that of a command: exit code 0 if
-/// the answer is complete, or else the failure.
+/// Sends the answer to a question in parts. Like every exec session, the answer ends with exit code 0 or with
+/// a failure, so that the leader can tell a complete answer from an interrupted one.
 async fn answer(
     question: Input,
     archive: mpsc::Receiver<ArchivePart>,

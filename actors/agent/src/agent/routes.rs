@@ -1,4 +1,7 @@
 //! Receives the routes of published ports from a manager, while a session is open.
+//!
+//! Such a route leads from a published port to the tasks that serve it. The same updates carry the *HTTP
+//! routes*, which lead from a host and a path to a service.
 
 use std::time::Duration;
 
@@ -24,7 +27,10 @@ const WAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Asks a manager to wake the sleeping services (scaled to zero) for which the proxy holds
 /// requests. A failed call needs no retry, because the proxy reports these services again every
 /// second.
-pub(super) async fn report_demand(manager: &dyn Manager, mut status: watch::Receiver<ProxyStatus>) {
+pub(super) async fn wake_requested_services(
+    manager: &dyn Manager,
+    mut status: watch::Receiver<ProxyStatus>,
+) {
     // Requests may have arrived before this session.
     status.mark_changed();
     while status.changed().await.is_ok() {
@@ -40,14 +46,15 @@ fn apply_http_update(http: &watch::Sender<Option<HttpTable>>, update: &mut Route
     if let Some(changes) = update.http.take() {
         http.send_modify(|table| table.get_or_insert_default().apply(changes, &update.leader_ip));
     } else if update.complete {
-        // A complete update without an HTTP part comes from a leader that does not know HTTP
-        // routes. It would never remove the routes of earlier leaders, so they are cleared here.
+        // A complete update without an HTTP part comes from a leader of an older release. That leader would
+        // never remove the HTTP routes of earlier leaders, so they are cleared here.
         http.send_replace(Some(HttpTable::default()));
     }
 }
 
-/// Writes the routes that a manager sends to `table`, `callers` and `http`. These channels keep
-/// their last values when this future is dropped.
+/// Passes on what a manager sends: the routes of published ports to `table`, the addresses that may call this
+/// node's relay to `callers`, and the HTTP routes to `http`. These channels keep their last values when this
+/// future is dropped, so traffic continues while the node has no manager.
 pub(super) async fn follow_routes(
     listen: impl Fn() -> ManagerStream<RouteUpdate>,
     table: watch::Sender<RouteTable>,
@@ -83,6 +90,7 @@ mod tests {
     use super::*;
     use crate::published_ports::table::Route;
 
+    /// The empty stream stands for a manager that does not offer routes at all, such as Docker's.
     #[tokio::test]
     async fn routes_are_forgotten_under_a_manager_that_has_none() {
         let table = watch::Sender::new(RouteTable::from([(80, Route::default())]));

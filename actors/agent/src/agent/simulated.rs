@@ -87,12 +87,13 @@ impl SimulatedExecutor {
         machine
     }
 
-    /// Makes processes take this much longer to stop.
+    /// Makes processes take this much longer to stop, so that a replacement can arrive while its predecessor
+    /// still runs.
     pub fn stop_slowly(&self, time: Duration) {
         self.0.stop_time.set(time);
     }
 
-    /// Lets all tasks report these ports.
+    /// Lets all tasks report these ports. The leader sends traffic only to tasks that report a relay.
     pub fn report_ports(&self, ports: wire::PortStatus) {
         self.0.ports.replace(Some(ports));
     }

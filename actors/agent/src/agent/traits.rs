@@ -153,8 +153,8 @@ pub trait Manager: Send + Sync + 'static {
         Box::pin(stream::empty())
     }
 
-    /// Asks the leader to give one task to each of these services that is scaled to zero. The
-    /// default does nothing.
+    /// Asks the leader to give one task to each of these services that is scaled to zero, because an HTTP
+    /// request waits for it. The default does nothing, for managers without HTTP routes.
     fn wake(&self, _service_ids: Vec<String>) -> ManagerFuture<()> {
         Box::pin(async { Ok(()) })
     }

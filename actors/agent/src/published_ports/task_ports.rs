@@ -1,4 +1,7 @@
 //! The ports of a process that nodes forward, and the variables that tell it where to listen.
+//!
+//! A process has no network of its own, so two replicas on a machine cannot both listen on the spec's target
+//! port. Each task therefore gets a free *own port* in a variable such as `SWARM_PORT_80`.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -58,7 +61,8 @@ impl TaskPort {
         Self { published, target, variable, own: None, listener }
     }
 
-    /// Whether this port is the target of HTTP routes.
+    /// Whether this port is the target of HTTP routes. Such a port is reached through the proxy, so it has no
+    /// published number.
     pub fn is_http(&self) -> bool {
         self.published == NOT_PUBLISHED
     }
@@ -73,13 +77,14 @@ impl TaskPort {
         }
     }
 
-    /// Returns the addresses that the node tries for this port. A process may open its own port
-    /// with either IP version.
+    /// Returns the addresses to which the node tries to forward a connection for this port. A process may
+    /// open its own port with either IP version.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         if let TaskListener::Fixed(address) = self.listener {
             return vec![address];
         }
 
+        // A task that an earlier release has prepared has no own port.
         let Some(own) = self.own else { return Vec::new() };
         vec![(Ipv4Addr::LOCALHOST, own).into(), (Ipv6Addr::LOCALHOST, own).into()]
     }

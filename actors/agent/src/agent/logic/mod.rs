@@ -188,7 +188,9 @@ impl TaskTable {
         }
     }
 
-    /// Records a task that a manager has sent, unless this would lower the task's desired state.
+    /// Records a task that a manager has sent. A version with a lower desired state is ignored, so that a
+    /// task that was told to stop never runs again. The manager's status counts only for a new task, because
+    /// afterwards this node observes the status itself.
     fn update(&mut self, id: TaskId, mut task: wire::Task) {
         let status = task.status.take().unwrap_or_default();
         let task = without_bookkeeping(task);

@@ -15,7 +15,8 @@ pub(super) struct StoppingTask {
 }
 
 impl TaskTable {
-    /// Adds a task to `stopping` once it should stop, and removes it once it has ended.
+    /// Adds a task to `stopping` once it should stop, and removes it once it has ended. With that index,
+    /// `is_slot_taken` need not read all tasks of the node.
     pub(super) fn update_stopping(&mut self, id: &TaskId) {
         let Some(Assignment { task, is_assigned, .. }) = self.assignment(id) else { return };
         // Slots are identified by the name of the service, so a task without that name is in no

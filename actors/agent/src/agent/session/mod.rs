@@ -26,7 +26,7 @@ use super::{
     heartbeats::{RESPONSE_TIMEOUT, send_heartbeats},
     logs::follow_subscriptions,
     networks::follow_networks,
-    routes::{follow_routes, report_demand},
+    routes::{follow_routes, wake_requested_services},
     traits::{Manager, ManagerError, ManagerStream, SessionUpdate},
     volumes::VolumePublisher,
 };
@@ -415,7 +415,8 @@ impl Session {
         id
     }
 
-    /// Follows the routes of the manager, and tells it which sleeping services have requests.
+    /// Starts to receive the routes of published ports and of HTTP for this session. Also asks the manager to
+    /// wake the services that are scaled to zero when requests for them arrive.
     fn read_routes(&mut self, ctx: &mut Context<Self>) {
         let facilities = &self.shared.dependencies.facilities;
         let Some((table, callers)) = facilities.ingress.clone() else { return };
@@ -424,7 +425,7 @@ impl Session {
 
         let followed = async move {
             let routes = follow_routes(|| manager.listen_routes(), table, callers, proxy.table);
-            let demand = report_demand(&*manager, proxy.status.subscribe());
+            let demand = wake_requested_services(&*manager, proxy.status.subscribe());
             join(routes, demand).await;
         };
         self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));

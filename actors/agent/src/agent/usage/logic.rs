@@ -48,8 +48,8 @@ struct MeasuredTask {
 }
 
 impl MeasuredTask {
-    /// Turns a reading of the task's counters into a sample. `elapsed` is the time since the
-    /// previous reading.
+    /// Derives the task's current use (a sample) from its cumulative counters (a reading). `elapsed` is the
+    /// time since the previous reading.
     fn record(&mut self, reading: UsageReading, elapsed: Duration) {
         let cpus = reading.cpu_time.saturating_sub(self.cpu_time).div_duration_f64(elapsed);
         let nano_cpus = (cpus * 1e9) as u64;
@@ -57,6 +57,7 @@ impl MeasuredTask {
         self.sample = Some(UsageSample { nano_cpus, memory_bytes: reading.memory_bytes });
 
         self.recent.insert(0, nano_cpus);
+        // The average always skips the oldest `STARTUP_SAMPLES`, so these are kept in addition.
         self.recent.truncate(AVERAGED_SAMPLES + STARTUP_SAMPLES);
     }
 
@@ -80,6 +81,7 @@ pub(in crate::agent) struct UsageHistory {
 impl UsageHistory {
     /// Records the readings of all running tasks, `elapsed` after the previous ones.
     pub(super) fn record(&mut self, readings: Vec<(MeteredTask, UsageReading)>, elapsed: Duration) {
+        // Each service gets an empty newest sample, to which its tasks are added below.
         for history in self.services.values_mut() {
             history.insert(0, UsageSample::default());
             history.truncate(SAMPLES_MAX);
@@ -106,6 +108,8 @@ impl UsageHistory {
             self.tasks.insert(id, task);
         }
 
+        // A running task always uses memory, so this forgets the services that ran no task in their whole
+        // history.
         self.services.retain(|_, history| history.iter().any(|sample| sample.memory_bytes > 0));
     }
 
@@ -123,8 +127,8 @@ impl UsageHistory {
         parts.chain([sum]).collect()
     }
 
-    /// Returns one message for the leader with these samples by task ID. It adds the average
-    /// processor use of each task that is past its start.
+    /// Returns one message for the leader with these samples by task ID. For the autoscaler, it adds the
+    /// average processor use of each task that is past its start.
     fn report_part(&self, samples: &[(String, UsageSample)]) -> NodeUsage {
         let mut part = NodeUsage::default();
         for (id, sample) in samples {
