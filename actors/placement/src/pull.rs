@@ -32,7 +32,8 @@ pub fn has_image(task: &Task) -> bool {
 
     match task.status.state {
         TaskState::PREPARING => task.reason() == Some(StatusReason::Pulled),
-        // An agent that cannot stop after the pull prepares the whole task.
+        // Docker engines and older releases cannot stop after the pull. They prepare the whole task, which
+        // includes the image.
         TaskState::READY => true,
         _ => false,
     }

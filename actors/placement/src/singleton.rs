@@ -17,7 +17,8 @@ pub fn is_singleton(view: &View, task: &Task) -> bool {
     current.unwrap_or(&task.spec).is_singleton() && !injected_bug!(LostSingletonReplaced)
 }
 
-/// Whether a task may have a process.
+/// Whether a task may have a process. That holds from its assignment on, because a node can start the task
+/// without being able to report it.
 pub fn is_live(task: &Task) -> bool {
     (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
 }
@@ -43,7 +44,8 @@ pub fn awaited<'v>(view: &'v View, task: &Task) -> Option<&'v Arc<Task>> {
     })
 }
 
-/// Returns the IDs of the services with this name that have tasks, including removed services.
+/// Returns the IDs of the services with this name that have tasks. Removed services are included, because
+/// their tasks may still run when the service is created again.
 fn services_named(view: &View, name: &str) -> impl Iterator<Item = ServiceId> {
     let all_ids =
         iter::successors(view.service_after(None), move |last| view.service_after(Some(last)));
@@ -55,8 +57,9 @@ fn services_named(view: &View, name: &str) -> impl Iterator<Item = ServiceId> {
     })
 }
 
-/// Whether the restart supervisor already keeps a replacement from starting until `old` has ended.
-/// The replacement may then get a node, and pull its image meanwhile.
+/// Whether the restart supervisor already keeps a replacement from starting until `old` has ended. The
+/// replacement may then get a node, and pull its image meanwhile. If the node of `old` is down, that end may
+/// never be reported, so the replacement stays pending.
 fn is_delayed_for(view: &View, replacement: &Task, old: &Task) -> bool {
     let is_same_slot = old.service_id == replacement.service_id && old.slot == replacement.slot;
     let is_delayed = replacement.desired_state < TaskState::RUNNING;

@@ -43,8 +43,9 @@ impl BindingChange {
             None => {}
             Some(before) if before.node_id == binding.node_id => {
                 binding.left_node_ids = before.left_node_ids;
-                // If the node rejects the task in `task_id`, the binding is undone. An earlier task
-                // may have written data on this node, so a later task is not recorded.
+                // `task_id` is set only while the user has had a single task on this node: if the node
+                // rejects that task, no data exists there and the binding is undone. With a second task, data
+                // may exist, so the binding becomes final.
                 if before.task_id != binding.task_id {
                     binding.task_id.clear();
                 }
@@ -64,7 +65,7 @@ impl BindingChange {
         Self { volume: volume.to_owned(), user: user.to_owned(), binding, left }
     }
 
-    /// Whether the store has this binding already.
+    /// Whether the store has this binding already, so that the write can be skipped.
     fn is_stored(&self, view: &View) -> bool {
         view.state(&key(&self.volume, &self.user)).as_ref() == Some(&self.binding)
     }
@@ -80,9 +81,9 @@ impl BindingChange {
     }
 }
 
-/// Whether a task has kept running on its node while its binding moved to the node of a replacement
-/// task. The binding returns only if the replacement was given up, so the replacement's node does
-/// not count as having data.
+/// Whether a task has kept running on its old node while the binding pointed to the node of its replacement.
+/// This happens when a replacement is assigned and then given up. The data is still with the old task, so the
+/// replacement's node must not be recorded as having data left behind.
 fn has_never_left(task: &Task, binding: &VolumeBinding) -> bool {
     let has_run = task.running_since != 0;
     has_run && binding.left_node_ids.last().is_some_and(|left| left == task.node_id.as_str())

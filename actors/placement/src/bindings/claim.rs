@@ -31,7 +31,8 @@ pub enum Claim {
 }
 
 impl Claim {
-    /// Whether the task may run on a node now.
+    /// Whether the task may run on a node now. A waiting task may run nowhere, and a preference excludes no
+    /// node.
     pub fn admits(&self, node: &NodeId) -> bool {
         match self {
             Self::Search | Self::Wait(_) => false,
@@ -116,8 +117,9 @@ impl RankedHomes {
         Continue(())
     }
 
-    /// Adds the nodes that have reported a volume for which the task has no binding to follow.
-    /// Breaks with the claim if the task has to wait.
+    /// Handles a volume for which the task has no binding to follow. Data may exist all the same, for example
+    /// from before the cluster, so this ranks the nodes on which the search has found a copy. Breaks with the
+    /// claim if the task has to wait.
     fn add_unbound(
         &mut self,
         view: &View,
@@ -127,8 +129,8 @@ impl RankedHomes {
         record: VolumeRecord,
     ) -> ControlFlow<Claim> {
         let name = &volume.name;
-        // No old copy is wanted if an admin has released the volume. Nor is one wanted if a main
-        // copy exists: this task does not follow it, and so gets separate data.
+        // No old copy is wanted if an admin has given up the data with `swarmctl volume release`. Nor is one
+        // wanted if a main copy exists: this task does not follow it, and so gets separate data.
         let starts_empty = record.is_released || binding(view, name, MAIN).is_some();
         if starts_empty {
             return Continue(());
@@ -207,6 +209,8 @@ pub(super) fn followed_main(
 
     let node = view.node(&main.node_id.as_str().into());
     let is_excluded = node.is_some_and(|node| !satisfies_constraints(&task.spec, node));
+    // If only the task's own service uses the main copy, the data is the task's own. The task keeps following
+    // it, so that a changed constraint does not silently give the task an empty volume.
     let is_other_service = |user: VolumeUser| user.service.id != task.service_id;
     if is_excluded && users_on(view, &volume.name, &main.node_id).any(is_other_service) {
         return None;

@@ -55,8 +55,8 @@ pub fn binding(view: &View, volume: &str, user: &str) -> Option<VolumeBinding> {
     Some(binding)
 }
 
-/// Whether a task was rejected by its node before it ever ran. An evicted task is also REJECTED,
-/// but by a manager, so it does not count.
+/// Whether a task was rejected by its node before it ever ran, and so has written no data there. An evicted
+/// task is also REJECTED, but by a manager, so it does not count.
 fn was_refused(task: &Task) -> bool {
     task.status.state == TaskState::REJECTED
         && task.running_since == 0

@@ -55,7 +55,8 @@ impl VolumeUser {
         Self::new(view, service, &task.spec, &task.service_annotations, task.slot)
     }
 
-    /// The user in a slot, with the volumes of the current spec.
+    /// Returns the user in a slot, with the volumes that a new task would mount there: those of the service's
+    /// current spec.
     pub fn in_slot(view: &View, service: &Arc<Service>, slot: u64) -> Option<Self> {
         Self::new(view, service, service.task_spec()?, service.spec.annotations.as_ref()?, slot)
     }
@@ -119,7 +120,8 @@ impl VolumeUser {
         self.service.spec.constraints()
     }
 
-    /// Returns the tasks of the user, including those that have ended.
+    /// Returns the tasks of the user, including those that have ended. A job is one user, whatever slots its
+    /// tasks have.
     pub fn tasks<'v>(&self, view: &'v View) -> Vec<&'v Arc<Task>> {
         if self.is_job() {
             view.tasks_of_service(&self.service.id).collect()
@@ -228,6 +230,7 @@ mod tests {
     fn second_replica_follows_the_main_copy_only_of_its_own_volume() {
         let user = VolumeUser::named(&store_with_database(), "db.2").unwrap();
 
+        // Both replicas mount `all`, whose main copy goes to slot 1. Only slot 2 mounts `db-2`.
         let [common, per_slot] = &user.volumes[..] else { panic!("{:?}", user.volumes) };
         assert!(!common.follows_main);
         assert!(per_slot.follows_main);

@@ -1,4 +1,6 @@
 //! The subnets in use, and the choice of the next one.
+//!
+//! A "route" here is an entry in the IP routing table of a node, and not an HTTP route.
 
 use std::{
     collections::BTreeMap,
@@ -71,7 +73,9 @@ pub(crate) struct SubnetSources {
 }
 
 impl SubnetSources {
-    /// Reads the address pools of the cluster and the routes of all nodes.
+    /// Reads the address pools of the cluster, and the IP routes of all nodes, which new subnets should
+    /// avoid. Narrow routes are also kept apart, so that they can still be avoided if a wide route covers all
+    /// pools.
     pub(crate) fn of(view: &View) -> Self {
         let mut routed = RangeSet::default();
         let mut narrowly_routed = RangeSet::default();
@@ -87,8 +91,9 @@ impl SubnetSources {
     }
 }
 
-/// Returns the subnets to which nodes have routes. Each node lists them in a label, such as
-/// `10.0.0.0/16,192.168.1.0/24`. Invalid entries are skipped.
+/// Returns the subnets to which nodes have IP routes. Each node lists them in a label, such as
+/// `10.0.0.0/16,192.168.1.0/24`. The label is among the engine labels also on a `swarmd` node. Invalid and
+/// surplus entries are skipped, so that a faulty node cannot stop the allocator.
 fn routes_of_nodes(view: &View) -> impl Iterator<Item = IpNet> {
     let engines = view.nodes().filter_map(|node| node.description.as_ref()?.engine.as_ref());
     let lists = engines.filter_map(|engine| engine.labels.get(SUBNETS_LABEL));

@@ -1,4 +1,7 @@
 //! Subnets, gateways and VXLAN IDs of networks.
+//!
+//! A "route" here is an entry in the IP routing table of a node. A subnet that overlaps such a route hides
+//! its addresses from containers. `subnet_beside_routes(pool, routes)` returns `SUBNET GATEWAY`.
 
 use super::*;
 

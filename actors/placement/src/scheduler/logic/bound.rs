@@ -73,7 +73,7 @@ impl SchedulerState {
             // The nodes are being asked for the volume, which is quick. The task gets no reason,
             // because the updater reads any reason on a pending task as "no node has room".
             Claim::Search if self.needs_searches => return BoundPlacement::WaitSilently,
-            // This state only computes a plan, for which the nodes are never asked.
+            // The placement is only a preview. The nodes are never asked for it, so waiting would not end.
             Claim::Search => Vec::new(),
             Claim::Wait(reason) => return BoundPlacement::Wait(reason.into()),
             Claim::Require(home) => return self.place_required(kind, &home),
@@ -123,14 +123,15 @@ impl SchedulerState {
         Some(DataNode { id: last.node_id.clone(), volume: None })
     }
 
-    /// Whether the rules for singletons and local volumes let a task that only pulls take the room
-    /// of its predecessor on this node.
+    /// Whether a replacement task may be assigned to the node of its predecessor, to pull its image there
+    /// while the predecessor still runs. That shortcut bypasses `place_bound`, so the rules for singletons
+    /// and local volumes are checked here.
     pub(super) fn may_substitute(&self, task: &Task, node: &NodeId) -> bool {
         singleton::awaited(&self.view, task).is_none() && claim(&self.view, task).admits(node)
     }
 
-    /// Applies all filters to one node. The error is the first filter that fails; a removed node
-    /// counts as not ready.
+    /// Checks whether one given node can run a task of the class, and chooses the task's cluster volumes
+    /// there. The error is the first filter that fails; a removed node counts as not ready.
     fn try_node(&self, kind: &EquivalenceClass, node_id: &NodeId) -> Result<ChosenNode, Filter> {
         let index = self.nodes.index_of(node_id).ok_or(Filter::Ready)?;
         let info = self.nodes.at(index).ok_or(Filter::Ready)?;
@@ -242,7 +243,9 @@ impl SchedulerState {
         usize::MAX - steps_left
     }
 
-    /// Returns the constraints of the services with which a task shares its local volumes.
+    /// Returns the constraints of the services with which a task shares its local volumes. These services
+    /// must later run where the task creates the data. Invalid constraints yield none, because the result is
+    /// only a preference.
     fn constraints_of_sharers(&self, task: &Task) -> Vec<Constraint> {
         let Some(user) = VolumeUser::of(&self.view, task) else { return Vec::new() };
         Constraint::parse_all(&shared_constraints(&self.view, &user)).unwrap_or_default()

@@ -1,5 +1,8 @@
 //! The pending tasks with local volumes, and the singletons. They do not wait in the queue of their
 //! class, because the nodes that can run them differ from slot to slot.
+//!
+//! A *round* evaluates each queued task once, and a task is *due* until the round has reached it. A round
+//! always finishes before the next begins, so that frequent changes cannot starve the last tasks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,8 +12,9 @@ use std::{
 
 use protocol::{id::TaskId, objects::Task};
 
-/// Whether the node of a pending task depends on its slot, so that it belongs in the
-/// [`BoundQueue`].
+/// Whether a pending task belongs in the [`BoundQueue`], because its slot decides where or when it can run. A
+/// singleton waits for the slot's previous task. The others return to the slot's data, which is in local
+/// volumes or in volumes that the image declares.
 pub(super) fn is_placed_alone(task: &Task) -> bool {
     task.spec.is_singleton()
         || task.spec.binding_mounts().next().is_some()
@@ -51,7 +55,8 @@ pub(crate) struct BoundQueue {
 }
 
 impl BoundQueue {
-    /// Adds a task to the queue and to the current round.
+    /// Adds a task to the queue and to the current round. The reason for waiting that its status already
+    /// gives is remembered, so that it is not written again.
     pub(super) fn insert(&mut self, task: &Arc<Task>) {
         let waiting = BoundTask { task: task.clone(), reason: task.status.err.clone() };
         self.tasks.insert(SlotTurn::of(task), waiting);
@@ -65,7 +70,7 @@ impl BoundQueue {
         self.due.remove(&turn);
     }
 
-    /// Schedules all tasks for an evaluation after the current round.
+    /// Requests another round, after a change that may let waiting tasks run. An empty queue needs none.
     pub(super) fn all_due(&mut self) {
         self.needs_another_round = !self.is_empty();
     }

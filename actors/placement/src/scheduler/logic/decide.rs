@@ -208,7 +208,9 @@ impl SchedulerState {
         }
     }
 
-    /// Assigns a singleton or a task with local volumes to a node, or records why the task waits.
+    /// Assigns a singleton or a task with local volumes to a node, or records why the task waits. `slice` is
+    /// what is left of this pass's budget, and collects the decision. A decision about a large task weighs
+    /// more.
     fn decide_bound(&mut self, task: Arc<Task>, slice: &mut PassBudget) {
         slice.steps = slice.steps.saturating_sub(BOUND_STEPS);
         let kind = self.queue.kind(&task);

@@ -124,7 +124,7 @@ pub(crate) fn write(
         // in the same transaction as its assignment.
         let mut new_bindings = Vec::new();
         if result.status.state == TaskState::ASSIGNED && is_placed_alone(&result) {
-            if !is_slot_unchanged(tx, basis, &decision.task) {
+            if !is_bound_placement_current(tx, basis, &decision.task) {
                 failed.push(position);
                 continue;
             }
@@ -159,7 +159,7 @@ pub(crate) fn write(
 /// Whether a placement that was decided on the view `basis` still holds: the task's volumes ask for
 /// the same nodes, and a singleton has no other task to wait for. Without this check, two tasks
 /// that share a new volume could get different nodes.
-fn is_slot_unchanged(current: &View, basis: &View, task: &Task) -> bool {
+fn is_bound_placement_current(current: &View, basis: &View, task: &Task) -> bool {
     claim(current, task) == claim(basis, task) && singleton::awaited(current, task).is_none()
 }
 

@@ -155,10 +155,13 @@ impl Platform {
     }
 }
 
-/// Converts one reservation of a generic resource in a spec into a request.
+/// Converts one reservation of a generic resource, such as two GPUs, into what the scheduler looks for on a
+/// node.
 fn wanted(resource: &wire::GenericResource, spec: &TaskSpec) -> Option<GenericRequest> {
     Some(match resource.resource.as_ref()? {
         Resource::DiscreteResourceSpec(wanted) => {
+            // `gpus=all` is stored as a reservation of one GPU. The task also gets the other free GPUs of its
+            // node.
             let takes_all =
                 wanted.kind == GPU && spec.engine_flags().gpus() == Some(GpuRequest::AllFree);
             GenericRequest { kind: wanted.kind.clone(), count: Some(wanted.value), takes_all }

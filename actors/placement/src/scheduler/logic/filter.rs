@@ -237,7 +237,8 @@ pub(crate) fn missing_plugin<'k>(
     wanted.into_iter().find(|(of, name)| lacks(of, name))
 }
 
-/// Returns the first feature that the settings of a class need and that a node does not report.
+/// Returns the first feature that the tasks of a class need and that a node does not report. A feature names
+/// a service setting that the node must apply; a Docker engine or an older release would ignore the setting.
 fn missing_feature(kind: &EquivalenceClass, node: &Node) -> Option<&'static str> {
     let is_reported = |name: &str| {
         let description = node.description.as_ref();
@@ -356,6 +357,8 @@ mod tests {
         }
     }
 
+    /// A later setting is newer than the last release. `old_node` stands for that release, and reports no
+    /// features. The scheduler reports a missing feature as a missing plugin.
     #[test]
     fn task_with_a_later_setting_needs_a_node_with_its_feature() {
         // `stacks` is one of the features that `set_own_version` reports.

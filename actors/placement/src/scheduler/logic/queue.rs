@@ -313,7 +313,9 @@ impl SchedulingQueue {
         Some((kind, line))
     }
 
-    /// Removes the queue of a class, or returns an empty one. [`Self::put_back`] adds it again.
+    /// Takes out the queue of a class, or an empty one, so that the caller can change it together with the
+    /// rest of the scheduler's state. Its evaluated nodes do not count in `known` until [`Self::put_back`]
+    /// adds it again.
     pub(crate) fn take(&mut self, kind: &Arc<EquivalenceClass>) -> ClassQueue {
         let line = self.queues.remove(kind).unwrap_or_default();
         self.known -= line.candidates.len();

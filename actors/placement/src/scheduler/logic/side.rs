@@ -217,6 +217,8 @@ impl NetworkSide {
             (Self::Engines(Some(of_engines)), Some(network)) => Self::Split(of_engines, network),
             // Only `swarmd` nodes with WireGuard follow the setting of the cluster.
             (_, Some(network)) => Self::Encrypted(network),
+            // From here on only network specs can ask for encryption. Every engine can provide it, but a
+            // `swarmd` node needs WireGuard.
             (engines @ Self::Engines(_), None) => engines,
             (side, None) => encrypted_by_spec(kind).map_or(side, Self::Encrypted),
         }

@@ -84,9 +84,9 @@ impl InFlightAssignment {
 }
 
 impl SchedulerState {
-    /// Returns the empty state for the scheduler of a leader. Unlike a state that only computes a
-    /// plan, it lets a task with a new local volume wait until the nodes were asked for existing
-    /// copies.
+    /// Returns the empty state for the scheduler of a leader. It lets a task with a new local volume wait
+    /// until the nodes were asked for existing copies. The default state does not wait, because it only
+    /// previews placements.
     pub fn of_leader() -> Self {
         Self { needs_searches: true, ..Self::default() }
     }

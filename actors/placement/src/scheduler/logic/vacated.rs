@@ -1,4 +1,7 @@
 //! Keeps the room of an ended task with local volumes for its successor, which needs the same node.
+//!
+//! *Room* is what the task had reserved on its node, such as memory and host ports. Each pass of the
+//! scheduler counts it as used only while it places the tasks without local volumes.
 
 use actors_state::store::{Changes, View};
 use protocol::objects::{Task, TaskState};
