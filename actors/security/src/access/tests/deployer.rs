@@ -326,6 +326,8 @@ fn is_allowed(method: &str, request: &impl Message, view: &View) -> bool {
     check(rpc, &request.encode_to_vec(), view).is_ok()
 }
 
+/// The leader turns this label into the container's field `options`, in which a deployer may set `shm-size`
+/// but not `privileged`. The request must be refused with an error that names `privileged`.
 #[test]
 fn label_gives_no_option_that_the_field_would_not() {
     let spec = spec_with_label("swarm.container-options", "shm-size=1;privileged=true");
@@ -344,6 +346,8 @@ fn view_with_routes_of_admin() -> View {
     View::clone(&tx)
 }
 
+/// The leader turns the label `swarm.http` into the field `http`, so a route in either could take requests
+/// from an admin's service.
 #[test]
 fn hosts_of_admins_are_protected_in_the_field_and_in_the_label() {
     let view = view_with_routes_of_admin();
@@ -397,6 +401,7 @@ fn deployer_cannot_run_a_service_of_admins() {
     assert!(!is_allowed("/StartRun", &run_of("agent"), &view()));
 }
 
+/// An admin could write that version between the check and the run, so an unchecked spec would run.
 #[test]
 fn deployer_cannot_run_a_future_version_of_its_service() {
     let mut request = run_of("web");

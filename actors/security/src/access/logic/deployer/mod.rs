@@ -117,7 +117,8 @@ impl<'v> DeployerLimits<'v> {
         Self { view, volumes: SharedVolumes::of(view) }
     }
 
-    /// Checks that a deployer may give a service a spec. The ID of a new service is empty.
+    /// Checks that a deployer may give a service a spec that is not written yet: that of a preview or of a
+    /// stack's revision. The ID of a new service is empty.
     pub fn check_planned(&self, id: &str, mut spec: wire::ServiceSpec) -> Result<(), Error> {
         let is_update = !id.is_empty();
         if is_update {
@@ -196,6 +197,7 @@ fn service<'a>(id: &str, view: &'a View) -> Result<&'a Service, Error> {
 }
 
 /// The spec that an automatic rollback restores, unless it is the current one. Tasks may still run with it.
+/// The service stores a separate copy only if this stable spec is neither its current nor its previous spec.
 fn stable_spec(service: &Service) -> Option<&wire::ServiceSpec> {
     if let Some(copy) = service.stable_spec_copy() {
         return Some(copy);

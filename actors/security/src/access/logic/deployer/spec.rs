@@ -1,5 +1,8 @@
 //! The fields of a spec that a deployer may set. The patterns name every field, so that a new one does not
 //! compile until it is decided here. Errors name what is not allowed.
+//!
+//! A service is *an admin's* if its spec has anything that a deployer may not set, whichever operator has
+//! created it.
 
 use std::cell::OnceCell;
 
@@ -40,13 +43,14 @@ impl<'a> SharedVolumes<'a> {
         Self { view: Some(view), sources: OnceCell::new() }
     }
 
-    /// Returns a set without volumes. A check with this set ignores which other services mount the
-    /// volumes of a spec.
+    /// Returns a set without volumes, for judging a spec by its own fields. The real set is built from such
+    /// judgements, so using it for them would recurse.
     fn none() -> Self {
         Self { view: None, sources: OnceCell::new() }
     }
 
-    /// Whether a service with access to its nodes may use the volume with this name.
+    /// Whether a service with access to its nodes may use the volume with this name. A deployer must not
+    /// mount such a volume, because that service might run what the deployer writes there.
     fn contains(&self, name: &str) -> bool {
         let Some(view) = self.view else { return false };
         if owner_of_image_volume(name, view).is_some_and(|owner| has_node_access(&owner.spec, view))
@@ -186,6 +190,7 @@ pub(super) fn check_routes(
     // The leader later turns this label into routes, so the routes in the label are checked too.
     let label = spec.label("swarm.http");
     let labelled = label.and_then(|text| read_routes(text).ok()).unwrap_or_default();
+    // The limit bounds the work below, which compares each route with those of all services.
     if spec.http.len() > ROUTES_MAX || labelled.len() > ROUTES_MAX {
         return Err("that many HTTP routes");
     }
