@@ -43,7 +43,8 @@ impl ExecBrokerHandle {
         HoldLease::new(&self.shared.leases, id)
     }
 
-    /// Whether this process has a transfer with this ID that makes progress.
+    /// Whether the move or export of volumes with this ID is open in this process and makes progress.
+    /// Otherwise it counts as abandoned, and the leader lets the tasks of its volumes start again.
     pub fn has_lease(&self, id: &str) -> bool {
         let leases = self.shared.leases.borrow();
         leases.get(id).is_some_and(|renewed_at| renewed_at.elapsed() < STALL_TIMEOUT)

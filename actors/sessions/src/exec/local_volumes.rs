@@ -99,8 +99,8 @@ impl ExecBrokerHandle {
         Ok(response)
     }
 
-    /// Returns the volumes of a node that have one of these names, also if no task has created
-    /// them.
+    /// Asks a node for its volumes with these names, and waits at most `limit`. Unlike a listing, this also
+    /// finds volumes of the node's engine that no task has created, such as those of `docker compose`.
     pub async fn find_volumes(
         &self,
         view: &View,
@@ -116,6 +116,8 @@ impl ExecBrokerHandle {
         let Some(description) = description else {
             return Err(node_error("it is not in the cluster"));
         };
+        // An older release would ignore the names and list only the volumes of tasks, so existing data could
+        // be missed.
         if !features::contains(description.features(), FEATURE) {
             return Err(node_error("it needs swarmd 0.3.0 or later"));
         }

@@ -1,5 +1,6 @@
-//! A question of the leader to a node. The node answers in a session of its own, which begins with the question
-//! instead of a command.
+//! A question of the leader to a node. It travels like a command for a task, in an *exec session*
+//! that begins with the question. "Session" here means that one call, and not the agent's registration with
+//! the dispatcher.
 
 use actors_state::store::View;
 use futures_util::{
@@ -44,7 +45,8 @@ impl AskedNode {
         Self { name: name(view, node), docker_command }
     }
 
-    /// Attributes the error of a session to this node or to the broker.
+    /// Decides whether an error concerns only this node or the leader's exec broker. A caller that asks many
+    /// nodes continues after the first kind, and gives up after the second.
     fn attribute(&self, error: Error) -> QuestionError {
         match reason(&error, self.docker_command) {
             Some(reason) => QuestionError::Node(self.name.clone(), reason),

@@ -56,7 +56,8 @@ impl ExecBrokerHandle {
         Ok((sum, warnings))
     }
 
-    /// Asks one node for its usage. Figures about the tasks of other nodes are ignored.
+    /// Asks one node for the processor and memory use of its tasks. Figures about other tasks are ignored, so
+    /// that a faulty node cannot overwrite what their nodes report.
     async fn node_usage(
         &self,
         view: &View,

@@ -20,13 +20,15 @@ pub struct RoutesInterrupted;
 pub type RouteBrokerHandle = LeaderHandle<RouteBroker>;
 
 impl RouteBrokerHandle {
-    /// Scales each of these services to one task if it sleeps, because a request waits for it.
+    /// Gives one task to each of these services that is autoscaled to zero, because an HTTP request waits for
+    /// it.
     pub async fn wake(&self, service_ids: Vec<String>) -> Result<(), RoutesInterrupted> {
         self.send(WakeServices(service_ids)).await.ok_or(RoutesInterrupted)
     }
 
-    /// Streams the routes: complete at first, then as changes. The last item is an error. Only a
-    /// call that names the node of a `proxy` gets HTTP routes.
+    /// Streams the routes of published ports: complete at first, then as changes. The last item is an error,
+    /// so that the agent calls again. `proxy` is the calling node if that node should also get the HTTP
+    /// routes.
     pub async fn listen(
         &self,
         proxy: Option<NodeId>,

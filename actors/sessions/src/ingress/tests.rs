@@ -303,6 +303,8 @@ fn relays_accept_the_addresses_of_all_nodes_once_every_running_daemon_reports_th
     }
 }
 
+/// The private TLS keys are in `hosts`. The filter belongs to the node `own`. Only a complete update says
+/// which nodes are selected to serve HTTP, so a partial update is filtered like the last complete one.
 #[test]
 fn only_selected_nodes_get_keys() {
     let with_keys = HttpTable {

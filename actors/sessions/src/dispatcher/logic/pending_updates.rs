@@ -230,7 +230,9 @@ pub(crate) fn write(
     }
 }
 
-/// Marks the tasks of a lost node as orphaned. Returns the batch again if not all of them fit.
+/// Marks the tasks of a node that is down or removed as orphaned, which ends them without a report of the
+/// node. If the transaction has no room for all of them, returns the batch that continues in the next
+/// transaction.
 fn write_orphans(
     tx: &mut Transaction,
     node: NodeId,

@@ -1,4 +1,7 @@
 //! The routes that the leader derives from the store.
+//!
+//! A route here leads from a published port to the relays of the tasks that serve it; HTTP routes are in the
+//! field `http`. The *callers* are the addresses from which relays accept connections.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +42,9 @@ impl ClusterRoutes {
         self.http.observe(changes);
 
         for (id, change) in &changes.services {
-            if self.services.contains_key(id) || change.after.as_deref().is_some_and(has_ports) {
+            if self.services.contains_key(id)
+                || change.after.as_deref().is_some_and(has_ports_or_http_routes)
+            {
                 self.outdated.insert(id.clone());
             }
         }
@@ -63,7 +68,7 @@ impl ClusterRoutes {
     /// Marks every service that has or needs routes.
     pub(in crate::ingress) fn resync(&mut self, view: &View) {
         self.http.resync(view);
-        let publishing = view.services().filter(|service| has_ports(service));
+        let publishing = view.services().filter(|service| has_ports_or_http_routes(service));
         self.outdated.extend(publishing.map(|service| service.id.clone()));
         self.outdated.extend(self.services.keys().cloned());
         self.are_callers_outdated = true;
@@ -114,7 +119,7 @@ impl ClusterRoutes {
 }
 
 /// Whether a service has published ports or HTTP routes. Both can use the relays of nodes.
-fn has_ports(service: &Service) -> bool {
+fn has_ports_or_http_routes(service: &Service) -> bool {
     service.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
         || !service.spec.http.is_empty()
 }

@@ -9,7 +9,8 @@ use protocol::{
     wire::node_status::State,
 };
 
-/// Whether a task should get new connections.
+/// Whether a task should get new connections. The state RUNNING is not enough: the task may be about to stop,
+/// a canary update may withhold its traffic, and a task on a node that is down keeps its last reported state.
 pub(super) fn is_serving(view: &View, task: &Task) -> bool {
     task.status.state == TaskState::RUNNING
         && task.desired_state < TaskState::SHUTDOWN

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use actors_state::store::{Error, Transaction, View};
 use protocol::objects::Service;
 
-/// Returns the service with this ID if it sleeps.
+/// Returns the service with this ID if it is autoscaled and has zero replicas. A request wakes no other
+/// service.
 pub(in crate::ingress) fn sleeping_service<'v>(
     view: &'v View,
     id: &str,

@@ -1,4 +1,7 @@
 //! The check of a network: which machines take part, and what their results mean.
+//!
+//! Each machine sends test packets to all others. Several nodes can share a machine; `host` is the machine's
+//! data path address, the IPv4 address of its overlay traffic.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -43,7 +46,8 @@ impl CheckedMachine {
         self.result.as_ref().filter(|result| result.error.is_empty())
     }
 
-    /// Says what is wrong on the machine itself.
+    /// Returns the operator's message about a fault of this machine alone, as opposed to a fault of a path
+    /// between two machines.
     fn failure(&self) -> Option<String> {
         let name = &self.name;
         let Some(NetworkCheckResult { error, firewall, .. }) = &self.result else {
@@ -111,9 +115,11 @@ impl NetworkCheck {
     /// Records the result of a node. Returns whether the check is complete.
     pub(in crate::overlay) fn record(&mut self, node: &NodeId, result: NetworkCheckResult) -> bool {
         let NetworkCheckResult { check, mut failed_hosts, error, firewall } = result;
+        // The response looks up each of these addresses, so those that are not part of the check are dropped.
         failed_hosts.retain(|host, _| self.machines.contains_key(host));
 
         let machine = self.nodes.get(node).and_then(|host| self.machines.get_mut(host));
+        // A late result of an earlier check is ignored.
         let is_for_this_check = check == self.settings.check;
         if is_for_this_check && let Some(machine) = machine {
             machine.result = Some(NetworkCheckResult {
@@ -165,7 +171,8 @@ impl NetworkCheck {
         paths
     }
 
-    /// Says what it means that packets were answered only up to a size.
+    /// Returns the advice for a path on which test packets were answered only up to `size` bytes. The MTU of
+    /// a path and the driver option both include the tunnel's headers, so these are added.
     fn cause(&self, size: u32) -> String {
         let OverlaySettings { port, mtu, encrypted, .. } = self.settings;
         let headers = TUNNEL_BYTES + if encrypted { ENCRYPTION_BYTES } else { 0 };

@@ -266,8 +266,9 @@ impl ClusterNetworks {
         self.set_machine_settings(common.machines);
     }
 
-    /// Stores the settings that all machines share. Keys are left out while no network is
-    /// encrypted, so that a new key then causes no update.
+    /// Stores the settings that all machines share, and notes the version of a change so that nodes are sent
+    /// it. WireGuard keys are left out while no network is encrypted, so that a new key then causes no
+    /// update.
     fn set_machine_settings(&mut self, mut settings: MachineSettings) {
         if !self.networks.values().any(CarriedNetwork::is_encrypted) {
             settings.public_keys.clear();

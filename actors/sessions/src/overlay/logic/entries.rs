@@ -52,11 +52,13 @@ pub(super) struct RoutingNode {
 }
 
 impl RoutingNode {
-    /// Reads what a node has reported. Returns `None` if it has no usable data path address.
+    /// Reads what a node has reported. Returns `None` if it has no usable data path address, the IP to which
+    /// other machines send its overlay traffic. Docker engines and older releases report none.
     pub(super) fn of(node: &Node) -> Option<Self> {
         let description = node.description.as_ref()?;
         let DataPath { address, mtu, obstacle } = DataPath::of(description)?;
-        // One route that cannot be added fails a router, on every machine.
+        // The kernel may refuse an IP route to an address such as 0.0.0.0, which would fail the routers of
+        // all machines.
         if !is_data_path_address(address) {
             return None;
         }
@@ -69,6 +71,7 @@ impl RoutingNode {
             is_down: node.status.state() == node_status::State::Down,
             key: description.tunnel_key().ok(),
             private_address: labels.get(PRIVATE_ADDRESS_LABEL).and_then(|text| ipv4(text)),
+            // A node on its manager's machine may call over loopback, which means nothing to other machines.
             seen_address: ipv4(&node.status.addr).filter(|ip| !ip.is_loopback()),
         })
     }
@@ -126,7 +129,7 @@ fn nat_sources<'n>(nodes: impl Iterator<Item = &'n RoutingNode> + Clone) -> Vec<
     distinct.into_iter().collect()
 }
 
-/// Returns the settings that apply to each machine as a whole.
+/// Returns the settings that belong to no single network. All machines get the same ones.
 fn machine_settings<'n>(
     view: &View,
     nodes: impl Iterator<Item = &'n RoutingNode> + Clone,
@@ -186,6 +189,8 @@ impl CommonSettings {
 
         let ingress = body.is_ingress();
         let is_being_checked = check != 0;
+        // `hosts` lists the machines that carry the network even without a task in it. Published ports answer
+        // on every machine, and a connectivity check (`check` is its number) tests all machines.
         let is_on_all_machines = ingress || is_being_checked;
         let can_carry = |host: &u32| !encrypted || self.machines.public_keys.contains_key(host);
         let hosts = if is_on_all_machines {
@@ -292,7 +297,8 @@ pub(super) fn endpoints(
     task.networks.iter().filter_map(endpoint).collect()
 }
 
-/// Whether a task is a canary that runs and is not about to stop.
+/// Whether a task is a canary that runs and is not about to stop, so that the name `canary.SERVICE` may lead
+/// to it.
 fn is_running_canary(view: &View, task: &Task) -> bool {
     task.status.state == TaskState::RUNNING
         && task.desired_state < TaskState::SHUTDOWN

@@ -64,7 +64,8 @@ fn is_container_service(service: &Service) -> bool {
     service.task_spec().and_then(container).is_some()
 }
 
-/// Whether a service has a port in ingress mode, or is a container with HTTP routes.
+/// Whether nodes forward outside traffic to a service: it has a port in ingress mode, or is a container with
+/// HTTP routes, which proxies reach through the ingress network.
 fn is_published(service: &Service) -> bool {
     // The ports are read from the spec, because a service that was just written has no allocated ports yet.
     let mut requested = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
@@ -150,7 +151,9 @@ fn is_on_host(task: &Task) -> bool {
     networks.filter_map(|network| network.driver_state.as_ref()).any(|driver| driver.name == "host")
 }
 
-/// Finds the nodes that cannot route, if a task with an overlay network waits for a node.
+/// Finds the nodes that cannot run the router of an overlay network, or cannot encrypt it. They are reported
+/// only while a task with such a network waits for a node, because otherwise the scheduler has found other
+/// nodes.
 fn find_missing_routers<'v>(view: &'v View, service: &Service, findings: &mut Findings<'v>) {
     let attachments = networks_of_service(&service.spec).iter();
     let mut networks =
@@ -195,7 +198,8 @@ pub fn obstacle(node: &Node) -> Option<String> {
     }
 }
 
-/// Returns why a node cannot carry the encrypted networks of `swarmd` nodes.
+/// Returns why a node has no WireGuard key, without which it cannot take part in an encrypted network of
+/// `swarmd` nodes; `None` if it has one.
 pub fn encryption_obstacle(node: &Node) -> Option<String> {
     let reason = match &node.description {
         Some(description) => description.tunnel_key().err()?,
@@ -204,7 +208,8 @@ pub fn encryption_obstacle(node: &Node) -> Option<String> {
     Some(format!("it cannot encrypt: {reason}"))
 }
 
-/// Returns what a problem breaks for a service, if anything.
+/// Returns the start of the warning about a problem that a node has reported, or `None` if the service does
+/// not use the port or network with the problem. A process uses no overlay network, so only its ports count.
 fn subject(
     view: &View,
     service: &Service,

@@ -11,6 +11,8 @@ use protocol::{
 
 use super::*;
 
+/// Lets a node report a label. `swarmd` nodes also put what they report about their network into the engine
+/// labels.
 fn with_engine_label(mut node: Node, (key, value): (String, String)) -> Node {
     let description = Arc::make_mut(node.description.as_mut().unwrap());
     description.engine.as_mut().unwrap().labels.insert(key, value);
@@ -62,6 +64,7 @@ fn machines_with_keys(rig: &Rig) -> Vec<u32> {
     received_settings(rig).public_keys.keys().map(|host| host & 0xff).collect()
 }
 
+/// In `cluster_with_keys`, nodes report WireGuard keys, but no network is encrypted.
 #[test]
 fn no_keys_are_sent_while_nothing_is_encrypted() {
     assert!(machines_with_keys(&cluster_with_keys()).is_empty());
@@ -108,6 +111,8 @@ fn key_of_a_removed_node_is_withdrawn() {
     assert_eq!(machines_with_keys(&rig), [1]);
 }
 
+/// The node `d` calls its manager from `public`. That address becomes an accepted source of tunnel packets
+/// only when `e` reports a private address, which shows that the cluster has NAT.
 #[test]
 fn machines_accept_private_and_public_sources_while_one_is_behind_nat() {
     let private = Ipv4Addr::new(10, 1, 0, 8);

@@ -381,6 +381,8 @@ fn node_with_an_address_that_kernels_refuse_is_no_peer() {
     }
 }
 
+/// DNS names must not lead to a machine that does not answer. The task `client` only makes the node `a`
+/// receive the network `front`.
 #[test]
 fn task_on_a_node_that_is_down_has_no_names() {
     let mut down = node("d", 4, 1500, None);

@@ -1,4 +1,6 @@
 //! The certificates and private keys of hosts, and which nodes get them.
+//!
+//! A *host* is the domain name in an HTTP route, and not a machine.
 
 use std::{cell::LazyCell, collections::BTreeMap, mem};
 
@@ -29,7 +31,8 @@ fn version_number(secret: &Secret) -> Option<u64> {
     }
 }
 
-/// Returns the newest version of each secret, by the name that its versions share.
+/// Returns the newest version of each secret, by the name that its versions share. A route uses that version,
+/// so adding `cert.2` renews the certificate `cert` without a change of the service.
 pub fn newest_secrets(view: &View) -> BTreeMap<&str, &Secret> {
     let mut newest: BTreeMap<&str, &Secret> = BTreeMap::new();
     for secret in view.secrets() {
@@ -56,7 +59,9 @@ pub fn secret_pem(secret: &Secret) -> Option<String> {
     has_chain_and_key.then(|| text.into_owned())
 }
 
-/// Returns the certificate and the open challenge of each host that these routes serve over TLS.
+/// Returns the certificate of each host that these routes serve over TLS. It comes from the secret that the
+/// route names, or else the cluster obtains it automatically. While an ACME order is open, the entry also has
+/// the challenge with which proxies prove control of the host. A missing certificate is empty.
 pub(super) fn host_entries<'r>(
     view: &View,
     routes: impl Iterator<Item = &'r HttpRoute>,

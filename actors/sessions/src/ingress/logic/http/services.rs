@@ -19,7 +19,9 @@ use crate::ingress::logic::serving::{is_serving, relay_of};
 /// The `canary_iteration` of a service without canaries.
 const NO_CANARIES: u32 = 0;
 
-/// Returns the entry of a service in the table of proxies.
+/// Returns the entry of a service in the table of proxies. `canary_iteration` identifies the current trial,
+/// so that proxies count the requests of each trial separately. `can_sleep` tells them to hold requests while
+/// the service is scaled to zero.
 pub(super) fn service_entry(view: &View, service: &Service) -> HttpService {
     let tasks = serving_tasks(view, service);
     let autoscale = service.spec.autoscale_rules();
@@ -96,6 +98,8 @@ fn serving_address(view: &View, task: &Task) -> Option<String> {
 /// Returns the target that each route had when an outdated task was created, so that the task keeps
 /// serving on its old ports during an update. The map is empty if the routes are the same.
 fn earlier_targets(service: &Service, task: &Task) -> BTreeMap<String, u32> {
+    // A task stores only its target ports, and not the routes. These are read from the newest spec with the
+    // same ports.
     let has_targets_of_task = |spec: &&ServiceSpec| {
         spec.task.as_ref().is_some_and(|template| template.http_targets == task.spec.http_targets)
     };

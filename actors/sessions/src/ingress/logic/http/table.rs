@@ -28,6 +28,8 @@ impl ClusterTable {
     /// Marks the parts of the table that the changes concern, for the next refresh.
     pub(in crate::ingress) fn observe(&mut self, changes: &Changes) {
         for (id, change) in &changes.services {
+            // The routes of a service also decide which hosts need certificates, and the table has settings
+            // only while some service has routes.
             if self.has_entry(id) || change.after.as_deref().is_some_and(has_routes) {
                 self.outdated_services.insert(id.clone());
                 self.are_hosts_outdated = true;
@@ -52,6 +54,8 @@ impl ClusterTable {
         let changes_certificate =
             changes.resources.keys().any(|id| state_key::<HostCertificate>(id).is_some());
         self.are_hosts_outdated |= changes_certificate || !changes.secrets.is_empty();
+        // The settings select the listening nodes by a constraint, so a changed node can change the
+        // selection.
         self.are_settings_outdated |= !changes.nodes.is_empty() || !changes.clusters.is_empty();
     }
 
@@ -157,7 +161,7 @@ impl ClusterTable {
         has_changed
     }
 
-    /// Returns the whole table, as of the last refresh.
+    /// Returns the whole table as of the last refresh, as an update that replaces all that an agent has.
     pub(in crate::ingress) fn complete(&self) -> HttpUpdate {
         HttpUpdate {
             complete: true,
