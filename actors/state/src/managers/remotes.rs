@@ -89,15 +89,17 @@ impl Remotes {
         ordered
     }
 
-    /// Adds a manager by its address alone, with an empty node ID and the initial weight. Does
-    /// nothing if a known manager has that address.
+    /// Adds an address that an operator has given, unless a known manager has it. The node ID stays empty,
+    /// because only a manager's list of managers tells it.
     pub fn add_address(&mut self, addr: &str) {
         if !self.known().any(|remote| remote.addr == addr) {
             self.observe(Remote { node_id: NodeId::default(), addr: addr.to_owned() }, WEIGHT);
         }
     }
 
-    /// Records an observation of a manager, unless it is no longer known.
+    /// Records whether an attempt to use a manager has succeeded, which makes the manager more or less likely
+    /// to be selected next. A manager that was dropped from the list during the attempt is ignored, so that
+    /// it is not added again.
     pub fn observe_if_known(&mut self, remote: &Remote, outcome: Observation) {
         if !self.weights.contains_key(remote) {
             return;
@@ -105,6 +107,8 @@ impl Remotes {
 
         match outcome {
             Observation::Success => {
+                // `failed` only orders the attempts of one search for a working manager, and this success
+                // ends the search. The lowered weights remain.
                 self.failed.clear();
                 self.observe(remote.clone(), SUCCESS);
             }
@@ -224,6 +228,8 @@ mod tests {
         assert_eq!(chosen(&Remotes::new([remote("self")]), 0.5), "", "a node does not ask itself");
     }
 
+    /// The random draw 0.0 always selects `a`, so only the recorded failures can bring `b` and `c` to the
+    /// front.
     #[test]
     fn managers_that_fail_take_turns_whatever_is_drawn() {
         let mut remotes = Remotes::new(["a", "b", "c", "self"].map(remote));

@@ -158,6 +158,7 @@ mod tests {
         tx.put_state("ac", &StackPart::default()).unwrap();
 
         let keys: Vec<&str> = tx.states::<Stack>("a").map(|(key, _)| key).collect();
+        // `ac` has the prefix but is of another kind, and `A` differs in case.
         assert_eq!(keys, ["a", "ab"]);
     }
 

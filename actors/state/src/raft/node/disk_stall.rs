@@ -1,4 +1,7 @@
 //! What a member does while a write of its log does not complete.
+//!
+//! After a few seconds the disk counts as *stalled*, and a leader may give up its leadership. After
+//! `HANG_TIMEOUT` it *hangs*, and a follower stops taking entries.
 
 use std::time::Duration;
 
@@ -77,7 +80,9 @@ impl RaftCore {
         }
     }
 
-    /// Whether the disk has hung for so long that this member takes no entries and sends nothing.
+    /// Whether the disk has hung for so long that this member takes no entries and sends nothing, because
+    /// both would pile up in its memory. A leader is exempt: it must keep sending heartbeats for as long as
+    /// it leads.
     pub(super) fn only_listens(&self) -> bool {
         self.disk_wait.pending >= HANG_TIMEOUT && self.node.raft.state != StateRole::Leader
     }

@@ -157,7 +157,9 @@ impl RaftCore {
         }
     }
 
-    /// Records that the sender of a message is reachable and, if it leads, what it has committed.
+    /// Records that the sender of a message is reachable, which membership changes check. If the sender
+    /// leads, also records its commit index: this member applies its own removal only once a leader is known
+    /// to have committed it.
     fn record_sender(&mut self, message: &Message) {
         let kind = message.get_msg_type();
         let leads = matches!(
@@ -192,7 +194,8 @@ impl RaftCore {
             return;
         }
 
-        // Skipping ticks lengthens the election timeout of raft-rs.
+        // Skipping ticks lengthens the election timeout of raft-rs. That is needed after elections without a
+        // winner, and under a SwarmKit leader, which sends heartbeats only once a second.
         self.skipped_ticks += 1;
         let is_swarmkit = group.is_swarmkit(self.node.raft.leader_id);
         if self.skipped_ticks >= self.campaign.timeout_factor()

@@ -116,7 +116,8 @@ impl SelectorEntry {
     }
 
     fn matches(&self, action: WatchActionKind, object: &objects::Object) -> bool {
-        // Reserved kinds hold the cluster's own state, including private keys.
+        // No watch may see the reserved kinds of resources: they hold the cluster's own state, including
+        // private keys.
         if let objects::Object::Resource(resource) = object
             && is_reserved(&resource.body.kind)
         {
