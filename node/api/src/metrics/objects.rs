@@ -79,8 +79,8 @@ fn desired_tasks(service: &ServiceSummary) -> u64 {
     if is_between_runs { 0 } else { service.desired.saturating_sub(service.completed) }
 }
 
-/// Returns the runs of a job with an active schedule. `next_at` is 0 without a schedule, and while
-/// the schedule is paused.
+/// Returns the runs of a job whose schedule is active. Other services, and jobs with a paused schedule, give
+/// `None`, so that no alert expects a run of them.
 fn scheduled_runs(service: &ServiceSummary) -> Option<&JobRuns> {
     service.runs.as_ref().filter(|runs| runs.next_due().is_some())
 }

@@ -112,8 +112,8 @@ impl ApiState {
         let view = (self.access.view)();
         let client =
             arrival.remote_client(&view, &self.access.own).unwrap_or_else(|| local_client(request));
-        let is_known = arrival.is_own() || client.node.is_some() || client.operator.is_some();
-        if !is_known || is_watch(arrival.rpc) {
+        let is_identified = arrival.is_own() || client.node.is_some() || client.operator.is_some();
+        if !is_identified || is_watch(arrival.rpc) {
             return Some(PendingLine::Deferred(client));
         }
 

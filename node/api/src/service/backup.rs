@@ -185,7 +185,8 @@ impl BackupService {
     }
 }
 
-/// Returns the parts of a backup in order. Each part is encoded or read only when it is needed.
+/// Returns the parts of a backup in order. Each part is encoded or read only when it is needed. Objects are
+/// gathered up to about `PART_BYTES`, so that a small object does not cost a message of its own.
 fn backup_parts(
     header: BackupHeader,
     view: View,

@@ -62,7 +62,7 @@ impl HttpRoutes for HttpRouteCalls {
         run_blocking(move || Ok(overview::overview(&view, &service_id, &proxies, now))).await
     }
 
-    /// Makes the next attempt to get a certificate for a host due now.
+    /// Has the leader request the certificate of a host now, without waiting for the next scheduled attempt.
     async fn renew_host(
         &self,
         request: Request<RenewHostRequest>,

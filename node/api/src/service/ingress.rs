@@ -35,7 +35,7 @@ fn status(error: RoutesInterrupted) -> Status {
 impl ingress_server::Ingress for IngressService {
     type ListenRoutesStream = ResponseStream<RouteUpdate>;
 
-    /// Gives a task to services that have scaled to zero.
+    /// Starts services that have scaled to zero. A node calls this when its proxy has a request for such a service.
     async fn wake(&self, request: Request<WakeRequest>) -> Result<Response<WakeResponse>, Status> {
         self.handle.wake(request.into_inner().service_ids).await.map_err(status)?;
         Ok(Response::new(WakeResponse {}))

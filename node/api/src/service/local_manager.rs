@@ -1,4 +1,6 @@
 //! `swarm.v1.LocalManager`: what a manager answers from its own state, also without a leader.
+//!
+//! The key file has a manager's private key and the key of its raft log. With autolock, the unlock key encrypts it.
 
 use std::{sync::Arc, time::Duration};
 

@@ -125,7 +125,8 @@ impl VolumeData for LocalVolumeService {
     type MoveVolumeStream = ResponseStream<MoveProgress>;
     type ExportVolumeStream = ResponseStream<ArchivePart>;
 
-    /// Tells where the tasks of a service do not have the data that its spec suggests.
+    /// Returns warnings about tasks of a service whose local volumes do not have the data that a user would expect
+    /// from the spec. Such a volume exists separately on each node.
     async fn list_volume_warnings(
         &self,
         request: Request<ListVolumeWarningsRequest>,
@@ -134,6 +135,7 @@ impl VolumeData for LocalVolumeService {
         checked(warnings).map(Response::new)
     }
 
+    /// Moves the data of a volume to another node, and streams the progress to the client.
     async fn move_volume(
         &self,
         request: Request<BindVolumeRequest>,
@@ -158,6 +160,7 @@ impl VolumeData for LocalVolumeService {
         changed(self.calls().await?.release(request.into_inner()).await)
     }
 
+    /// Streams the content of a volume as a tar archive, which `import_volume` accepts.
     async fn export_volume(
         &self,
         request: Request<ExportVolumeRequest>,

@@ -82,7 +82,8 @@ impl StackCalls {
         }
     }
 
-    /// Waits for the caller's earlier calls, and then for room among all calls.
+    /// Waits until a call may hold the specs of a stack. It first waits for the operator's own earlier calls, so
+    /// that one operator cannot take all the permits of the listener.
     async fn turn(&self, caller: &Caller) -> Result<StackTurn, Status> {
         let of_operator = self.turns.take(Some(caller)).await?;
         let of_listener = self.permits.clone().acquire_owned().await.expect("it is never closed");
@@ -173,7 +174,8 @@ fn forget_unless_deployed(
     Ok(tx.remove_state::<Stack>(name)?)
 }
 
-/// Joins the messages of a deployment into one request: the first message, with the services of all.
+/// Joins the messages of a deployment into one request: the first message, with the services of all. The limits are
+/// checked after each message, so that a client cannot fill the manager's memory.
 async fn collect(mut stream: Streaming<DeployStackRequest>) -> Result<DeployStackRequest, Status> {
     let mut request = stream.message().await?.unwrap_or_default();
     let mut bytes = request.encoded_len();
@@ -224,6 +226,8 @@ impl Stacks for StackCalls {
         .await
     }
 
+    /// Validates a deployment without storing it, so that a client learns of a refusal before it creates the
+    /// objects that the services need.
     async fn check(
         &self,
         request: Request<Streaming<DeployStackRequest>>,
@@ -232,6 +236,7 @@ impl Stacks for StackCalls {
         Ok(Response::new(CheckStackResponse {}))
     }
 
+    /// Stores a deployment as a new revision. The answer does not wait for the rollout.
     async fn deploy(
         &self,
         request: Request<Streaming<DeployStackRequest>>,

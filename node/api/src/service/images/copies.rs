@@ -151,6 +151,8 @@ impl LocalBlobs for BlobFiles {
         })
     }
 
+    /// Deletes the files of the blobs that `sweep` does not keep. No failure is reported: the next sweep finds them
+    /// again.
     fn sweep(&self, sweep: Sweep) -> BoxFuture<'_, ()> {
         let store = self.store.clone();
         let deletion = blocking(move || {

@@ -127,7 +127,8 @@ fn blob_error(error: BlobError) -> Status {
 impl ClusterImages for ImageCalls {
     type FetchBlobStream = ResponseStream<BlobPart>;
 
-    /// Returns the named image, or all images if the name is empty, with the use of the quota.
+    /// Returns the named image, or all images if the name is empty, and how much of the disk quota is used.
+    /// `with_users` adds what refers to each image and so keeps it from being removed.
     async fn list_images(&self, request: Request<ImageRequest>) -> ImageResult<ImageList> {
         let turn = self.turns.take(Some(&caller(&request)?)).await?;
         let view = self.control.read().await?;
