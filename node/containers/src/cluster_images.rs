@@ -31,6 +31,7 @@ pub(super) async fn hand_over(
     let temporary = |why: &str| ExecutorError::Temporary(format!("cannot get image {name}: {why}"));
     let image = match sources.get(name).await {
         Ok(image) => image,
+        // All managers have answered and none knows the image, so another attempt would not help.
         Err(status) if status.code() == Code::NotFound => {
             return Err(ExecutorError::Failed(status.message().to_owned()));
         }

@@ -14,8 +14,9 @@ pub(super) fn subnets(network: &Network) -> impl Iterator<Item = Ipv4Net> {
     configs.filter_map(|config| config.subnet.as_ref()?.parse().ok())
 }
 
-/// Returns the address that the machine has on a bridge.
-pub(super) fn router_of(bridge: &Value) -> Option<String> {
+/// Returns the address that the machine has on a bridge of the engine, which is the default gateway of its
+/// containers.
+pub(super) fn machine_address_on(bridge: &Value) -> Option<String> {
     let config = &bridge["IPAM"]["Config"][0];
     if let Some(address) = config["Gateway"].as_str() {
         return Some(address.to_owned());
@@ -34,7 +35,8 @@ pub(super) fn is_outdated(network: &Network, configured: Option<Ipv4Net>) -> boo
         return false;
     }
 
-    // Earlier releases created the bridge without this option.
+    // Earlier releases created the bridge without this option, which keeps a container's interface to the bridge
+    // from taking the name `eth0`.
     let is_of_earlier_release =
         network.options.as_ref().is_none_or(|options| !options.contains_key(PREFIX_OPTION));
     let has_other_subnet =
@@ -81,6 +83,7 @@ mod tests {
 
         let subnet = select_subnet(&engine_info, &[from_value(at_end_of_first_pool).unwrap()]);
 
+        // An existing network covers the last /26 of the first pool, so this is the last /26 of the second pool.
         assert_eq!(subnet.unwrap().to_string(), "203.0.113.192/26");
     }
 }

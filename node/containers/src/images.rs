@@ -250,7 +250,8 @@ fn validity(image: &str, result: &Result<(), ExecutorError>, earlier_failures: u
     }
 }
 
-/// Gets an image into the engine: from its registry, or from the managers if the cluster keeps it.
+/// Gets an image into the engine from wherever it is stored. An image of the cluster comes from the managers,
+/// through a temporary registry on loopback. Any other image is pulled from its own registry.
 async fn fetch(
     engine: &Engine,
     sources: &ImageSources,
@@ -267,6 +268,7 @@ async fn fetch(
     cluster_images::hand_over(engine, sources, image, pull_from_loopback).await
 }
 
+/// Pulls an image from its own registry, and falls back on a copy that the engine already has.
 async fn pull(
     engine: &Engine,
     image: &str,

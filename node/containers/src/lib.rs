@@ -382,7 +382,8 @@ async fn ask_description(engine: Rc<Engine>) -> Result<wire::NodeDescription, En
 }
 
 impl NodeEngine {
-    /// Records a task of this node, and tells the Docker API its networks.
+    /// Records a task of this node, and tells the Docker API its networks. On a worker, that API learns of the
+    /// cluster's networks only from tasks.
     fn remember(&self, task: &wire::Task) {
         self.tasks.borrow_mut().insert(task.id.clone());
 
@@ -392,7 +393,8 @@ impl NodeEngine {
         });
     }
 
-    /// Forgets a task that is being removed.
+    /// Forgets a task that is being removed, so that it no longer keeps its networks on the engine or in the Docker
+    /// API.
     fn forget(&self, task_id: &str) {
         self.tasks.borrow_mut().remove(task_id);
         self.networks.release(task_id);

@@ -1,4 +1,7 @@
 //! Creates the networks of containers, and removes them when no container needs them.
+//!
+//! The gateway bridge is the network through which containers in overlay networks reach the outside. An attachment
+//! is a task that reserves an address for a container that a user runs directly.
 
 use std::{
     cell::{Cell, RefCell},
@@ -106,7 +109,7 @@ impl EngineNetworks {
             if network.name == GATEWAY {
                 network.ipam = Box::pin(self.make_room_for_gateway(engine, outdated)).await?;
             }
-            provide(engine, node_id, &network).await?;
+            create_if_missing(engine, node_id, &network).await?;
         }
 
         // Both locks become shared. For the file, taking a shared lock replaces the exclusive lock.
@@ -213,7 +216,7 @@ impl EngineNetworks {
 
 /// Creates the wanted network unless it exists, after removing earlier networks with its name. The
 /// networks are listed again after each step, because other daemons may share the engine.
-async fn provide(
+async fn create_if_missing(
     engine: &Engine,
     node_id: &str,
     wanted: &NetworkCreateRequest,
@@ -250,8 +253,8 @@ async fn provide(
     Err(ExecutorError::Temporary(text))
 }
 
-/// Tries to remove the networks in order, and stops after the first success. Returns whether a
-/// network is gone.
+/// Removes the first of the networks that the engine lets go, and returns whether there was one. The others stay,
+/// because they may be duplicates of one network, of which a copy is still needed.
 async fn remove_one(engine: &Engine, ids: &[String]) -> Result<bool, EngineError> {
     for id in ids {
         if remove(engine, id).await? {

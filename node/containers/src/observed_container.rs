@@ -296,6 +296,8 @@ mod tests {
 
     use super::*;
 
+    /// The engine also sets its flag `OOMKilled` if only a child process was killed, as in the case with exit code
+    /// 1.
     #[test]
     fn only_a_kill_with_the_flag_of_the_engine_names_the_memory_limit() {
         let names_limit = |state| exit(&state).unwrap_err().to_string().contains("memory limit");

@@ -123,8 +123,8 @@ impl TaskOverlays<'_> {
         }
     }
 
-    /// Whether a container is also in a network whose names only the engine knows, such as a
-    /// bridge.
+    /// Whether a container is also in a network of the engine itself, such as a bridge. Our resolver does not know
+    /// the containers there, and has to ask the engine for their names.
     fn has_engine_names(&self, container: Option<&ObservedContainer>) -> bool {
         // An operator may have connected the container to more networks than its task has.
         let observed = container.and_then(|container| container.settings.networks.clone());

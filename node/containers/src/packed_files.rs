@@ -187,7 +187,9 @@ mod tests {
 
     #[test]
     fn link_that_would_be_followed_on_the_node_is_refused() {
+        // The engine would follow this link, because `content` is the source of the mount.
         assert!(!is_accepted(&[("content", Symlink)]));
+        // The daemon would follow the link `content/b` while it unpacks the last entry.
         assert!(!is_accepted(&[TOP, ("content/b", Symlink), ("content/b/a", Regular)]));
         assert!(!is_accepted(&[TOP, ("content/b", Symlink), ("content/b/", Directory)]));
     }

@@ -39,8 +39,8 @@ impl EngineVolumes {
             return Ok(false);
         }
 
-        let is_left_alone = self.is_left_alone().await.map_err(|error| failed(&error))?;
-        Ok(!is_left_alone)
+        let is_engine_unused = self.is_engine_unused().await.map_err(|error| failed(&error))?;
+        Ok(!is_engine_unused)
     }
 
     /// Creates a volume with the label of this executor unless it exists, and returns its
@@ -72,7 +72,8 @@ impl EngineVolumes {
         Ok(path)
     }
 
-    /// Returns the volumes of tasks, and those with these names. Without an engine there are none.
+    /// Returns the volumes that tasks have created, and those in `names` even if they are foreign: created by
+    /// another user of the engine. A node without an engine has no volumes here.
     pub async fn list(&self, names: &BTreeSet<&str>) -> Result<Vec<LocalVolume>, StorageError> {
         if !self.is_available().await? {
             return Ok(Vec::new());
@@ -91,7 +92,7 @@ impl EngineVolumes {
     }
 
     /// Whether the engine gets no containers from this node, because it is in swarm mode.
-    async fn is_left_alone(&self) -> Result<bool, EngineError> {
+    async fn is_engine_unused(&self) -> Result<bool, EngineError> {
         // With `--executor docker`, the node uses its engine in any case.
         if self.kind == ExecutorKind::Docker {
             return Ok(false);
@@ -124,6 +125,8 @@ impl EngineVolumes {
                     Some(task) => volume.task_ids.push(task.to_owned()),
                     None => volume.containers.push(name.to_owned()),
                 }
+                // A volume cannot move while a running container has it open. If that container is no task, the
+                // error names it, because the operator has to stop it.
                 volume.is_open |= is_running;
                 if is_running && task.is_none() {
                     volume.outside_containers.push(name.to_owned());

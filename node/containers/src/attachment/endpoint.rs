@@ -87,8 +87,9 @@ impl Attachment {
         self.network.address.is_some() || container["Labels"][TASK_LABEL].is_null()
     }
 
-    /// Sets up the name resolution, the routes and the packet rules of a container. The routes and
-    /// rules are added only once for each start or reconnection.
+    /// Adds what the engine does not set up for a container in an overlay network: its name resolution, IP routes
+    /// and packet rules. This is called after every event of the container, so it skips an endpoint that is set up
+    /// already.
     pub(super) async fn complete(&self, container: &Value) -> Result<(), ExecutorError> {
         let observed = ObservedContainer::new(container);
         self.overlays().set_name_sources(Some(&observed)).await;
@@ -110,6 +111,7 @@ impl Attachment {
     /// Takes the attachment's address, routes and rules away from the container, because the
     /// cluster may give the address to another container next.
     pub(super) async fn disconnect(&self) -> Result<(), EngineError> {
+        // A task gets its record before its network is created, so without a record no container can have joined.
         let is_prepared = self.node.records.contains(&self.task.id);
         let holds_address = self.network.address.is_some() && !self.is_released.get();
         if !is_prepared || !holds_address {

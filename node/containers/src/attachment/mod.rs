@@ -126,6 +126,7 @@ impl AttachmentController {
     /// Creates the controller, and keeps the networks of the task from being removed before its
     /// container has joined them.
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task) -> Self {
+        // The ingress network carries the published ports of services, and an attachment has none.
         let has_ingress = false;
         let mut names = network_names(&task, has_ingress);
         node.networks.hold(&task.id, names.clone());

@@ -1,6 +1,8 @@
 //! Writes the `resolv.conf` and the `hosts` of a container in an overlay network. With the engine's
 //! own files, the container would resolve the names of all containers on the gateway bridge, and
 //! its host name would resolve to its addresses on that bridge and in the ingress network.
+//!
+//! A "name file" is either of these two files.
 
 use std::{
     fs,
@@ -136,7 +138,7 @@ impl TaskContainer {
 
         let bridge =
             read(&self.node.engine, |docker| answers::get(docker, "/networks/bridge")).await?;
-        Ok(gateway::router_of(&bridge).unwrap_or_default())
+        Ok(gateway::machine_address_on(&bridge).unwrap_or_default())
     }
 
     /// Writes a file that belongs to the root of the container, also under `userns-remap`. Returns

@@ -115,8 +115,8 @@ impl<'a> VolumeFiller<'a> {
         self.node.engine.call(CHANGE_TIMEOUT, create).await
     }
 
-    /// Removes the marker, and only then the container that proves the copy complete. Errors are
-    /// ignored, because another task may have been faster.
+    /// Ends a fill. The marker is removed before the container, because a marker without a container means that the
+    /// copy is incomplete. Errors are ignored, because another task may have been faster.
     async fn finish(&self) {
         if fs::remove_file(self.markers.join(self.volume)).is_ok() {
             sync_folder(&self.markers).ok();

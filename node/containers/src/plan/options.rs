@@ -1,4 +1,6 @@
 //! Translates the engine flags of a container. `cdi.rs` adds the GPUs and the CDI devices.
+//!
+//! Engine flags are options of `docker run` for which SwarmKit's spec has no field.
 
 use bollard::models::{ContainerCreateBody, DeviceMapping, HostConfig};
 use protocol::{

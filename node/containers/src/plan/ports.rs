@@ -18,7 +18,8 @@ pub(super) fn port_bindings(task: &wire::Task) -> BTreeMap<String, Vec<PortBindi
     bindings
 }
 
-/// Returns one binding for each address to which a port is limited, or else one for all addresses.
+/// Returns where the engine listens for a port: on each IP address to which the spec limits the port, such as
+/// `127.0.0.1`, or else on all addresses. A published port of 0 lets the engine choose the number.
 fn bindings_of(task: &wire::Task, port: &wire::PortConfig) -> Vec<PortBinding> {
     let host_port = (port.published_port != 0).then(|| port.published_port.to_string());
     let binding = |host_ip| PortBinding { host_ip, host_port: host_port.clone() };
