@@ -46,7 +46,7 @@ pub(super) fn delete_images(state: &Path) {
     BlobStore::open(state.join(IMAGES), quota_bytes).retain(|_digest, _modified| false);
 }
 
-/// Deletes a raft folder that has been renamed for deletion.
+/// Deletes the raft folder that `delete` has renamed, if there is one. A crash may have left it behind.
 pub(super) fn finish_deletion(state: &Path) -> Result<()> {
     match fs::remove_dir_all(state.join(RAFT_GONE)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

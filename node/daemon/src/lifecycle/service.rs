@@ -117,6 +117,7 @@ impl LocalNode for LocalNodeService {
         Ok(Response::new(LeaveClusterResponse {}))
     }
 
+    /// Tells this node where to find a manager after the managers have moved, for `swarmctl cluster reconnect`.
     async fn add_manager_address(
         &self,
         request: Request<AddManagerAddressRequest>,

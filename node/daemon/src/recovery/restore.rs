@@ -152,7 +152,8 @@ impl BlobRestorer {
     }
 }
 
-/// Whether a state directory can have an entry of this name although its node has no cluster.
+/// Whether a state directory can have an entry of this name although its node has no cluster. Such an entry does
+/// not prevent a restore. `lost+found` exists if the directory is the root of a file system.
 fn is_leftover(name: &str) -> bool {
     let names = [
         LOCK,

@@ -82,8 +82,8 @@ fn backup_service(
 }
 
 impl ManagerRuntime {
-    /// Returns the routes of the control socket and of the remote API: `services`, and the further
-    /// services that need the files or the engine of this node.
+    /// Returns all gRPC services of the control socket and of the remote API, as tonic's `Routes`. To `services`,
+    /// it adds those that need the files or the engine of this node.
     pub(super) fn routes(
         &self,
         node: &NodeContext,
