@@ -51,6 +51,8 @@ pub(crate) struct EndpointRequest {
 }
 
 impl EndpointRequest {
+    /// Keeps the settings that a client has chosen in `endpoint`, and drops those that the engine fills in at a
+    /// start.
     pub(crate) fn new(
         network_id: &str,
         endpoint: &Value,

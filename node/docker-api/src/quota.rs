@@ -110,6 +110,7 @@ mod tests {
     #[test]
     fn dropped_permits_return_to_the_total() {
         let quota = Quota::new(LIMIT);
+        // Four sockets are more than enough to use up the shared total, which is twice `LIMIT`.
         let permits = Vec::from_iter((0..4).map(|_| exhaust(&quota.sibling())));
 
         drop(permits);

@@ -276,6 +276,8 @@ async fn client_that_stops_reading_is_closed() {
     assert!(rest.len() < 5_000_000, "{}", rest.len());
 }
 
+/// Acts like a script with `nc`: it does not escape the query, and closes its sending side before it reads the
+/// answer.
 #[tokio::test]
 async fn request_with_plain_quotes_is_answered_after_a_half_close() {
     let has_engine = true;

@@ -34,6 +34,8 @@ pub(crate) async fn substitute(
 ) -> Result<Option<String>> {
     let requested = logic::requested_role(body)?;
     let Some(socket) = shared_socket(config, requested.unwrap_or(SocketRole::Full)) else {
+        // Nothing can be substituted. A viewer is refused, because the engine's own socket would give it full
+        // access.
         if requested == Some(SocketRole::Viewer) {
             return Err(Error::invalid(
                 "this node cannot enforce the role viewer: its engine has no Unix socket",

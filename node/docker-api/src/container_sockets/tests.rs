@@ -61,6 +61,7 @@ async fn second_request_for_a_socket_waits_until_the_first_has_failed() {
     let folder = TempDir::new().unwrap();
     let engine = UnixListener::bind(folder.path().join("engine")).unwrap();
     let stall_then_stop_engine = async move {
+        // The fake engine never answers. Its sockets close at the end of this block, which fails both requests.
         let _first = engine.accept().await.unwrap();
         let second = timeout(Duration::from_millis(100), engine.accept()).await;
         assert!(second.is_err(), "two requests have reached the engine at once");

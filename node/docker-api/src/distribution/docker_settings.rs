@@ -53,6 +53,7 @@ impl<'a> DockerSettings<'a> {
 /// Whether all addresses of a host are in `ranges`. A single match is not enough, because the
 /// connection may go to any address of the host.
 async fn is_within(host: &str, ranges: &[IpNet]) -> bool {
+    // This saves the DNS query in the usual case.
     if ranges.is_empty() {
         return false;
     }

@@ -180,8 +180,10 @@ impl Registry {
             .map_err(failed)?;
         let mut client = Client::builder()
             .use_preconfigured_tls(tls)
+            // `send_as` follows redirections itself, to keep the login from other hosts.
             .redirect(reqwest::redirect::Policy::none())
             .user_agent(concat!("swarmd/", env!("CARGO_PKG_VERSION")));
+        // An HTTP proxy from the environment would reach its own loopback, and not this machine's.
         if is_loopback {
             client = client.no_proxy();
         }
@@ -196,7 +198,8 @@ impl Registry {
         })
     }
 
-    /// Returns the answer of `/distribution` for a tag or a digest of the repository.
+    /// Returns the answer of `/distribution` for a tag or a digest of the repository: the digest of the image,
+    /// which is the SHA-256 of its manifest, and its platforms.
     async fn describe(mut self, reference: &str) -> Result<Value> {
         let manifest = self.get(&format!("manifests/{reference}")).await?;
         let platforms = self.platforms(&manifest).await?;

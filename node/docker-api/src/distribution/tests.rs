@@ -189,6 +189,8 @@ fn serve_tls(certificate: &Certificate, key: &KeyPair, client: &Certificate) -> 
     serve("Basic", Some(config.into()))
 }
 
+/// In `VALID`, the client has the registry's certificate as `ca.crt`, and its own as `client.cert` with
+/// `client.key`.
 #[tokio::test]
 async fn self_signed_registry_is_reached_with_its_certificate_and_a_client_certificate() {
     VALID.connect().await.unwrap();

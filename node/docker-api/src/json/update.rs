@@ -24,7 +24,7 @@ fn with_hidden_fields(stored: ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec
     if sent.task == seen.task {
         sent.task = stored.task;
     } else if let Some((sent, stored)) = sent.task.as_mut().zip(stored.task) {
-        keep_hidden(sent, stored);
+        keep_hidden_task_fields(sent, stored);
     }
     #[expect(deprecated, reason = "the networks of old clients")]
     if sent.networks == seen.networks {
@@ -54,7 +54,7 @@ fn with_hidden_fields(stored: ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec
 }
 
 /// Copies the fields that Docker's JSON cannot express into a task spec that a client has changed.
-fn keep_hidden(sent: &mut TaskSpec, stored: TaskSpec) {
+fn keep_hidden_task_fields(sent: &mut TaskSpec, stored: TaskSpec) {
     sent.http_targets = stored.http_targets;
     sent.resource_references = stored.resource_references;
     for network in &mut sent.networks {

@@ -8,7 +8,7 @@ use network::GATEWAY;
 use node_containers::NETWORK_LABEL;
 use serde_json::Value;
 
-use super::networks::{is_helper, of_engine, shared};
+use super::networks::{is_helper, known_cluster_networks, of_engine};
 use crate::{
     attachments::EndpointRequest,
     call::Call,
@@ -18,8 +18,8 @@ use crate::{
     response,
 };
 
-/// Answers with the engine's list of containers, or with one container, after [`translate`]. An
-/// answer that needs no change stays as the engine wrote it.
+/// Answers with the engine's list of containers, or with one container, showing the mounts and networks that
+/// clients have asked for. An answer that needs no change stays as the engine wrote it.
 pub(super) async fn read(call: Call, mut request: Request) -> Result<Response> {
     let target = engine_target(&call).await?;
     *request.uri_mut() =
@@ -29,6 +29,7 @@ pub(super) async fn read(call: Call, mut request: Request) -> Result<Response> {
         return Ok(response);
     }
 
+    // The whole answer is held in memory, so the socket limits how many are read at once, and below, their bytes.
     let _turn = call.socket.lists.turn().await;
     let mut bytes = engine::read(response).await?;
     let mut answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -52,7 +53,7 @@ pub(super) async fn engine_target(call: &Call) -> Result<String> {
     }
 
     let is_selected = |network: &Value| ids.iter().any(|id| text(&network["Id"]).starts_with(id));
-    let selected = shared(call).await?.into_iter().filter(is_selected);
+    let selected = known_cluster_networks(call).await?.into_iter().filter(is_selected);
     let names = selected.map(|network| text(&network["Name"]).to_owned());
     Ok(call.target_with("filters", filters.extended("network", names)))
 }
@@ -100,7 +101,8 @@ fn show_networks(container: &mut Value, helpers: &[Value]) {
     }
 }
 
-/// Writes what the client has asked for over the settings that this API gave to the engine.
+/// Makes an endpoint show what the client has asked for. The engine has got other settings from this API: no
+/// aliases, an address that the cluster has chosen, and an internal driver option.
 fn show_request(endpoint: &mut Value, request: &EndpointRequest) {
     if let Some(Value::Array(names)) = endpoint.get_mut("DNSNames") {
         names.extend(items(&request.settings["Aliases"]).cloned());

@@ -47,6 +47,8 @@ pub(super) async fn read(call: Call, request: Request) -> Result<Response> {
     Ok(response::value(StatusCode::OK, &usage))
 }
 
+/// Adds the totals that an engine sends itself from API version 1.52 on, computed from the lists of an older
+/// engine.
 fn add_totals(usage: &mut Value) {
     for kind in KINDS {
         usage[kind.totals] = kind.totals_of(usage);
@@ -103,6 +105,7 @@ fn number(value: &Value, pointer: &str) -> u64 {
 mod tests {
     use super::*;
 
+    /// The second container does not run, so its 2 bytes are reclaimable.
     #[test]
     fn disk_usage_gets_its_totals() {
         let mut usage =

@@ -107,13 +107,13 @@ struct EngineEvents {
     body: Option<BodyDataStream>,
     /// What has arrived of the next events.
     line: Vec<u8>,
-    /// The result of [`carried_id`] for each network of the engine, by its ID. It is kept because
+    /// The result of [`cluster_network_of_helper`] for each network of the engine, by its ID. It is kept because
     /// the engine no longer knows a network when it reports the removal.
     helpers: BTreeMap<String, Option<Value>>,
 }
 
 /// Returns the ID of the cluster's network that a helper carries, or `None` for any other network.
-fn carried_id(network: &Value) -> Option<Value> {
+fn cluster_network_of_helper(network: &Value) -> Option<Value> {
     is_helper(network).then(|| network["Labels"][NETWORK_LABEL].clone())
 }
 
@@ -132,7 +132,8 @@ impl EngineEvents {
         let networks = engine.get(call.version, "/networks").await.unwrap_or_default();
         let networks = networks.as_array().into_iter().flatten();
         let id = |network: &Value| network["Id"].as_str().unwrap_or_default().to_owned();
-        self.helpers.extend(networks.map(|network| (id(network), carried_id(network))));
+        self.helpers
+            .extend(networks.map(|network| (id(network), cluster_network_of_helper(network))));
     }
 
     /// Returns the engine's next event as the client may see it, or `None` if the stream has ended.
@@ -154,7 +155,7 @@ impl EngineEvents {
                 continue;
             }
 
-            if let Some(network_id) = self.carried_by(&event).await {
+            if let Some(network_id) = self.cluster_network_of_event(&event).await {
                 // Of a helper's events, clients see only the connections and disconnections of
                 // containers, because the cluster itself reports creations and removals. The
                 // gateway bridge is hidden entirely.
@@ -174,7 +175,8 @@ impl EngineEvents {
         }
     }
 
-    /// Makes the event of a helper name the network of the cluster that the helper carries.
+    /// Makes the event of a helper name the network of the cluster that the helper carries. The engine reports the
+    /// helper's own ID and driver, which clients never see in the list of networks.
     fn show_carried_network(&self, event: &mut Value, network_id: Value) {
         let executor = &self.call.socket.api.config.executor;
         let overlay =
@@ -186,7 +188,7 @@ impl EngineEvents {
     }
 
     /// Returns the ID of a network of the cluster if an event is about the helper that carries it.
-    async fn carried_by(&mut self, event: &Value) -> Option<Value> {
+    async fn cluster_network_of_event(&mut self, event: &Value) -> Option<Value> {
         if event["Type"] != "network" {
             return None;
         }
@@ -197,7 +199,7 @@ impl EngineEvents {
 
         let target = format!("/networks/{}", escaped(id));
         let network = self.call.engine().get(self.call.version, &target).await;
-        let carried = network.ok().as_ref().and_then(carried_id);
+        let carried = network.ok().as_ref().and_then(cluster_network_of_helper);
 
         if self.helpers.len() >= NETWORKS_MAX {
             self.helpers.clear();

@@ -1,4 +1,6 @@
 //! `/networks`: those of the cluster and those of the engine, except the helpers that carry the former.
+//!
+//! A helper is a network that this node creates in the engine to stand for a network of the cluster.
 
 use std::time::Duration;
 
@@ -50,7 +52,7 @@ fn is_predefined(network: &Network) -> bool {
 /// Describes the network of the cluster for which a helper stands in the engine. A worker cannot
 /// ask the managers, so the description comes from a task of this node in that network, or else
 /// from the helper itself.
-fn carried(call: &Call, mut helper: Value) -> Option<Value> {
+fn describe_from_helper(call: &Call, mut helper: Value) -> Option<Value> {
     let id = helper["Labels"][NETWORK_LABEL].as_str().filter(|id| *id != GATEWAY)?.to_owned();
     let executor = &call.socket.api.config.executor;
     if let Some(network) = executor.find_network(|network| network.id == id) {
@@ -93,7 +95,7 @@ pub(super) async fn of_cluster(
 }
 
 /// Returns the networks of the cluster that this node knows.
-pub(super) async fn shared(call: &Call) -> Result<Vec<Value>> {
+pub(super) async fn known_cluster_networks(call: &Call) -> Result<Vec<Value>> {
     let listed = match call.control_if_any().await {
         Ok(Some(control)) => of_cluster(&control).await.ok(),
         Ok(None) | Err(_) => None,
@@ -105,7 +107,7 @@ pub(super) async fn shared(call: &Call) -> Result<Vec<Value>> {
 
     // The node is a worker or has no leader, so it knows only the networks that have a helper in its engine.
     let local = of_engine(call, "/networks").await?;
-    Ok(local.into_iter().filter_map(|network| carried(call, network)).collect())
+    Ok(local.into_iter().filter_map(|network| describe_from_helper(call, network)).collect())
 }
 
 /// Lists the engine's own networks and those of the cluster, without the helpers.
@@ -115,7 +117,12 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 
     let mut networks = of_engine(&call, call.target()).await?;
     networks.retain(|network| !is_helper(network) && network["Scope"] != "swarm");
-    networks.extend(shared(&call).await?.into_iter().filter(|network| matches(network, &filters)));
+    networks.extend(
+        known_cluster_networks(&call)
+            .await?
+            .into_iter()
+            .filter(|network| matches(network, &filters)),
+    );
 
     let visible = networks.into_iter().map(|network| visible_network(&call, network));
     Ok(response::value(StatusCode::OK, &visible.collect()))
@@ -171,7 +178,7 @@ pub(super) async fn whole_id(call: &Call, name: &str) -> Result<String> {
         Some(control) => found(control.id_of::<Network>(name).await)?,
         None => find_helper(call, name)
             .await?
-            .and_then(|helper| carried(call, helper))
+            .and_then(|helper| describe_from_helper(call, helper))
             .filter(|network| network["Name"] != name)
             .map(|network| text(&network["Id"]).to_owned()),
     };
@@ -200,7 +207,7 @@ async fn find(call: &Call) -> Result<FoundNetwork> {
                 return Ok(FoundNetwork::Shared(control, Box::new(network)));
             }
         } else if let Some(helper) = find_helper(call, name).await?
-            && let Some(network) = carried(call, helper)
+            && let Some(network) = describe_from_helper(call, helper)
         {
             return Ok(FoundNetwork::Carried(network));
         }

@@ -55,7 +55,8 @@ impl ApiVersions {
         Ok(Self { client: call.version, engine: call.engine().ping().await?.version })
     }
 
-    /// Whether the client knows what the version `since` has added, and the engine does not.
+    /// Whether the client knows what the version `since` has added, and the engine does not. Only then can an
+    /// option get lost: a client of an earlier version does not expect it to work.
     pub(super) fn is_known_only_to_client(self, since: u32) -> bool {
         self.engine < since && since <= self.client
     }
@@ -125,9 +126,9 @@ pub(super) fn check_query(call: &Call, path: &[&str], engine: u32) -> Result<()>
     versions.require(&format!("the parameter {name}"), since)
 }
 
-/// Returns the one network in which an old engine creates a container: the network that
-/// `NetworkMode` names, or else the first of the endpoints.
-fn first_network(body: &Value) -> Option<String> {
+/// Returns the primary network of a new container, the only one that an engine before version 44 accepts at the
+/// creation. It is the network that `NetworkMode` names, or else any one of the requested networks.
+fn primary_network(body: &Value) -> Option<String> {
     let endpoints = body["NetworkingConfig"]["EndpointsConfig"].as_object()?;
     let mode = text(&body["HostConfig"]["NetworkMode"]);
     if endpoints.contains_key(mode) {
@@ -151,10 +152,11 @@ pub(super) fn adapt_container(body: &mut Value, versions: ApiVersions) -> Result
     Ok(warnings)
 }
 
-/// Checks the endpoints of a new container, and moves the MAC address of its first network to
-/// where an old engine reads it. Returns warnings about the other MAC addresses.
+/// Checks a new container's settings in each network. An engine before version 44 reads only one MAC address, at
+/// the top of the request, for the primary network (`NetworkMode`). That address is copied there, and the others
+/// are returned as warnings.
 fn adapt_endpoints(body: &mut Value, versions: ApiVersions) -> Result<Vec<String>> {
-    let first = first_network(body);
+    let primary = primary_network(body);
     let endpoints =
         body["NetworkingConfig"]["EndpointsConfig"].as_object().cloned().unwrap_or_default();
 
@@ -163,7 +165,7 @@ fn adapt_endpoints(body: &mut Value, versions: ApiVersions) -> Result<Vec<String
         check_endpoint(&endpoint, versions)?;
         let Some(loss) = versions.describe_loss(&endpoint, &ENDPOINT_MAC) else { continue };
 
-        if first.as_ref() == Some(&name) {
+        if primary.as_ref() == Some(&name) {
             body["MacAddress"] = endpoint["MacAddress"].clone();
         } else {
             // The loss is only a warning, because clients copy MAC addresses from an earlier
@@ -174,17 +176,17 @@ fn adapt_endpoints(body: &mut Value, versions: ApiVersions) -> Result<Vec<String
     Ok(warnings)
 }
 
-/// Leaves only the first network in the request for a container, because an old engine accepts no
-/// more. Returns the other endpoints, which have to be connected after the creation.
+/// Leaves only the primary network (`NetworkMode`) in the request for a container, because an engine before version
+/// 44 accepts no more. Returns the other endpoints, which have to be connected after the creation.
 pub(super) fn take_further_endpoints(body: &mut Value) -> Map<String, Value> {
-    let Some(first) = first_network(body) else { return Map::new() };
+    let Some(primary) = primary_network(body) else { return Map::new() };
     let Some(Value::Object(endpoints)) = body.pointer_mut("/NetworkingConfig/EndpointsConfig")
     else {
         return Map::new();
     };
 
-    let only_first = Map::from_iter(endpoints.remove_entry(&first));
-    std::mem::replace(endpoints, only_first)
+    let only_primary = Map::from_iter(endpoints.remove_entry(&primary));
+    std::mem::replace(endpoints, only_primary)
 }
 
 #[cfg(test)]
@@ -200,6 +202,7 @@ mod tests {
         json!({ "HostConfig": { "Mounts": [{ "VolumeOptions": { "Subpath": "a" } }] } })
     }
 
+    /// The option `Subpath` exists since version 45, and `OLD_ENGINE` has version 41.
     #[test]
     fn mount_option_that_the_engine_would_ignore_is_refused() {
         adapt_container(&mut request_with_subpath(), OLD_ENGINE).unwrap_err();
@@ -231,8 +234,10 @@ mod tests {
         assert_eq!(body, original);
     }
 
+    /// `NetworkMode` makes `b` the primary network. An old engine reads one MAC address, at the top of the request,
+    /// so that of `a` is lost. `GwPriority` is too new as well, but 0 counts as not set.
     #[test]
-    fn mac_address_of_the_first_network_is_kept_and_another_causes_a_warning() {
+    fn mac_address_of_the_primary_network_is_kept_and_another_causes_a_warning() {
         let mut body = json!({
             "HostConfig": { "NetworkMode": "b" },
             "NetworkingConfig": { "EndpointsConfig": {

@@ -115,6 +115,7 @@ async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpe
         ));
     }
 
+    // A manager of an earlier release, or a Docker engine, would drop the settings that it does not know.
     let list_managers = async |request| Some(control.list::<Node>(request).await.ok()?.collect());
     let lost_setting =
         spec_warnings::lost_setting(settings::SERVICE, before, &[after], list_managers).await;

@@ -2,6 +2,8 @@
 //! of `?filters={"a":[]}`.
 //!
 //! It follows the framing of requests only to find these lines. hyper still judges every request.
+//!
+//! Docker's own server is written in Go, so clients of its API may send these characters.
 
 /// How much of a line is remembered. That is enough for the headers that frame a body.
 const LINE_BYTES_MAX: usize = 256;

@@ -25,9 +25,9 @@ pub(super) struct JoiningContainer<'a> {
     pub(super) endpoint: &'a Value,
 }
 
-/// Returns an attachment if `network` is a network of the cluster. Without a joining container,
-/// the attachment only checks the network and prepares it on the engine.
-pub(super) async fn attach_if_shared(
+/// Returns an attachment if `network` is a network of the cluster, and `None` if the request is left to the engine.
+/// Without a joining container, the attachment only checks the network and prepares it on the engine.
+pub(super) async fn attach_if_cluster_network(
     call: &Call,
     network: &str,
     joining: Option<JoiningContainer<'_>>,
@@ -55,11 +55,14 @@ async fn is_of_engine(call: &Call, network: &str) -> Result<bool> {
     }
 
     let Some(local) = find_local(call, network).await? else { return Ok(false) };
+    // The engine also finds a network by a prefix of its ID, but that text may be the name of a network of the
+    // cluster.
     let is_exact = local["Name"] == network || local["Id"] == network;
     Ok(is_exact && !is_helper(&local))
 }
 
 impl JoiningContainer<'_> {
+    /// Returns the name of the container without the slash that the engine puts before it.
     fn name(&self) -> &str {
         text(&self.container["Name"]).trim_start_matches('/')
     }

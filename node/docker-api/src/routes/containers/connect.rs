@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{
     SHORT_ID_BYTES,
-    attach::{JoiningContainer, attach_if_shared},
+    attach::{JoiningContainer, attach_if_cluster_network},
     inspect, join, post,
 };
 use crate::{
@@ -32,7 +32,7 @@ pub(crate) async fn connect(call: Call, JsonBody(body): JsonBody) -> Result<()> 
     let is_running = container["State"]["Running"] == true;
     let joining =
         is_running.then_some(JoiningContainer { container: &container, endpoint: &endpoint });
-    let Some(mut attachment) = attach_if_shared(&call, &call.id, joining).await? else {
+    let Some(mut attachment) = attach_if_cluster_network(&call, &call.id, joining).await? else {
         return post(&call, call.target(), &body).await.map(drop);
     };
 

@@ -1,4 +1,7 @@
 //! Creates a container, which may be in networks of the cluster.
+//!
+//! An endpoint has the settings of a container in one network. An attachment is a task that prepares a network of
+//! the cluster on this node, and reserves an address if that is an overlay network.
 
 use axum::response::Response;
 use http::StatusCode;
@@ -10,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     BUILT_IN,
-    attach::{JoiningContainer, attach_if_shared},
+    attach::{JoiningContainer, attach_if_cluster_network},
     discard, join, post, texts,
 };
 use crate::{
@@ -32,6 +35,8 @@ pub(crate) async fn create(call: Call, JsonBody(mut body): JsonBody) -> Result<R
     warnings.extend(container_sockets::substitute(config, sockets, &mut body).await?);
     let mut attachments = Box::pin(prepare_networks(&call, &mut body)).await?;
 
+    // Before API version 1.44, an engine creates a container in only one network. A newer client may ask for more,
+    // and a network of the cluster may bring the gateway bridge with it.
     let may_have_several_networks = !attachments.is_empty() || versions.client >= ENDPOINTS_VERSION;
     let mut created = if may_have_several_networks && versions.engine < ENDPOINTS_VERSION {
         create_then_join(&call, body).await?
@@ -51,8 +56,8 @@ pub(crate) async fn create(call: Call, JsonBody(mut body): JsonBody) -> Result<R
     Ok(response::value(StatusCode::CREATED, &created))
 }
 
-/// Creates a container in its first network and then connects the others, for an engine that
-/// accepts only one network at first. A failure leaves no container behind.
+/// Creates a container in its primary network and then connects the others, because an engine before API version
+/// 1.44 accepts only one network at the creation. A failure leaves no container behind.
 async fn create_then_join(call: &Call, mut body: Value) -> Result<Value> {
     let further = old_engines::take_further_endpoints(&mut body);
     let created = post(call, call.target(), &body).await?;
@@ -81,12 +86,12 @@ async fn prepare_networks(call: &Call, body: &mut Value) -> Result<Vec<Attachmen
         let is_fixed = needs_fixed_endpoint(call, body, &endpoint).await?;
         let joining =
             is_fixed.then_some(JoiningContainer { container: &container, endpoint: &endpoint });
-        match attach_if_shared(call, &name, joining).await? {
+        match attach_if_cluster_network(call, &name, joining).await? {
             Some(mut attachment) => {
                 // A lasting attachment stays while the container is stopped. Outside overlay
                 // networks every attachment lasts, because it has no address to release.
                 attachment.is_lasting = is_fixed || attachment.network.address.is_none();
-                networking.add_shared(&name, endpoint, attachment);
+                networking.add_cluster_network(&name, endpoint, attachment);
             }
             None => networking.add_endpoint(name, endpoint),
         }
@@ -146,8 +151,15 @@ impl Networking {
     }
 
     /// Adds a network of the cluster, which the client has named by the name or ID `requested_as`.
-    fn add_shared(&mut self, requested_as: &str, mut endpoint: Value, attachment: Attachment) {
+    fn add_cluster_network(
+        &mut self,
+        requested_as: &str,
+        mut endpoint: Value,
+        attachment: Attachment,
+    ) {
         let network = &attachment.network;
+        // `NetworkMode` names the primary network. It needs the name, because the engine does not know the
+        // cluster's IDs.
         let has_default_mode = ["", "default"].contains(&self.mode.as_str());
         if self.mode == requested_as || has_default_mode {
             self.mode.clone_from(&network.name);
@@ -160,7 +172,8 @@ impl Networking {
             return;
         }
 
-        if network.address.is_some() {
+        let is_overlay = network.address.is_some();
+        if is_overlay {
             endpoint = self.overlay_endpoint(&endpoint, &attachment);
         }
         self.add_endpoint(network.name.clone(), endpoint);
@@ -184,16 +197,17 @@ impl Networking {
         endpoint
     }
 
-    fn shared_networks(&self) -> impl Iterator<Item = &AttachedNetwork> {
+    fn cluster_networks(&self) -> impl Iterator<Item = &AttachedNetwork> {
         self.attachments.iter().map(|attachment| &attachment.network)
     }
 
     /// Whether the container needs the gateway bridge to reach the outside: it is only in networks
     /// of the cluster, and at least one of them asks for the bridge.
     fn needs_gateway(&self) -> bool {
-        let is_shared = |name: &String| self.shared_networks().any(|network| network.name == *name);
-        self.endpoints.keys().all(is_shared)
-            && self.shared_networks().any(|network| network.needs_gateway)
+        let is_of_cluster =
+            |name: &String| self.cluster_networks().any(|network| network.name == *name);
+        self.endpoints.keys().all(is_of_cluster)
+            && self.cluster_networks().any(|network| network.needs_gateway)
     }
 
     /// Replaces the networks and name servers in a request, and returns the attachments.
@@ -204,7 +218,7 @@ impl Networking {
 
         let mut host = body["HostConfig"].as_object().cloned().unwrap_or_default();
         // The resolver of the engine passes the names that it does not know on to the router.
-        if let Some(router) = self.shared_networks().find_map(|network| network.name_server) {
+        if let Some(router) = self.cluster_networks().find_map(|network| network.name_server) {
             host.insert("Dns".into(), json!([router]));
         }
         host.insert("NetworkMode".into(), self.mode.into());

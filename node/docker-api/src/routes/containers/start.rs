@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::{
-    attach::{JoiningContainer, attach_if_shared},
+    attach::{JoiningContainer, attach_if_cluster_network},
     discard, inspect, join, post,
 };
 use crate::{
@@ -62,6 +62,7 @@ async fn attach_stopped(call: &Call, container: &Value) -> Result<Vec<Attachment
     let container = &inspect(call, text(id)).await?;
 
     let mut attachments = Vec::new();
+    // Another client may have started the container during the wait.
     if is_stopped(container) {
         for (network, endpoint) in endpoints(container) {
             if let Some(request) = EndpointRequest::of(endpoint) {
@@ -88,7 +89,8 @@ async fn attach_endpoint(
 ) -> Result<Attachment> {
     let id = &container["Id"];
     let joining = JoiningContainer { container, endpoint: &request.settings };
-    let Some(mut attachment) = attach_if_shared(call, network, Some(joining)).await? else {
+    let Some(mut attachment) = attach_if_cluster_network(call, network, Some(joining)).await?
+    else {
         return Err(Error::not_found(format!(
             "network {network} not found in the cluster: create it, or disconnect the container"
         )));

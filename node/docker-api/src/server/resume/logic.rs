@@ -17,12 +17,14 @@ pub(super) fn standalone_containers(list: &Value) -> Vec<&str> {
         .collect()
 }
 
-/// Whether the engine has failed to restart an exited container that is in an overlay network.
+/// Whether the engine has failed to restart an exited container that is in an overlay network. The engine cannot
+/// create that network itself, so this API has to start the container.
 pub(super) fn needs_resume(container: &Value) -> bool {
     // A container that an operator has stopped has no error.
     let has_failed = !text(&container["State"]["Error"]).is_empty();
     let policy = text(&container["HostConfig"]["RestartPolicy"]["Name"]);
     let has_restart_policy = !["", "no"].contains(&policy);
+    // This API stores the client's request only in the endpoints of overlay networks.
     let is_in_overlay =
         endpoints(container).any(|(_, endpoint)| EndpointRequest::of(endpoint).is_some());
 
@@ -59,6 +61,7 @@ mod tests {
     #[test]
     fn container_that_an_operator_has_stopped_is_not_resumed() {
         let mut container = failed_container();
+        // Unlike a failed restart, `docker stop` leaves no error.
         container["State"]["Error"] = json!("");
 
         assert!(!needs_resume(&container));
@@ -91,6 +94,7 @@ mod tests {
 
     #[test]
     fn start_is_repeated_after_an_outage_but_not_after_a_refusal() {
+        // 503 means that the engine or the leader is missing, while the engine refuses a start with 500.
         assert!(is_temporary(StatusCode::SERVICE_UNAVAILABLE));
         assert!(!is_temporary(StatusCode::INTERNAL_SERVER_ERROR));
         assert!(!is_temporary(StatusCode::NOT_FOUND));

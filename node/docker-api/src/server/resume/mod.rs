@@ -21,7 +21,8 @@ use crate::{
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Repeats [`resume_all`] with a growing delay until no start is worth another attempt.
+/// Starts the containers that wait for their overlay networks. After a boot, the engine or the leader may still be
+/// missing, so this retries with a growing delay.
 pub(super) async fn resume_containers(api: &Arc<Api>) {
     let mut delay = RETRY_DELAY;
     loop {
@@ -40,6 +41,7 @@ async fn resume_all(api: &Arc<Api>) -> Result<()> {
 
     let mut outcome = Ok(());
     for container in logic::standalone_containers(&exited) {
+        // The release of an old address briefly removes the container's endpoint, which `needs_resume` looks for.
         await_release(&api.config, container).await;
         let target = format!("/containers/{container}/json");
         let inspected = api.engine.get(VERSION_MAX, &target).await?;
