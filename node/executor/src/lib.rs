@@ -62,7 +62,7 @@ impl NodeExecutor {
 
     /// Describes the machine, and adds the labels about its overlay networks. The labels include
     /// the obstacle, if any, that keeps the engine's containers out of these networks.
-    fn describe_network(
+    fn describe_machine_and_network(
         &self,
     ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
         let kind = self.kind;
@@ -97,7 +97,8 @@ impl NodeExecutor {
 impl Executor for NodeExecutor {
     /// Describes the node to the managers: its machine and network, and its CSI plugins, version and devices.
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
-        let machine = self.describe_network();
+        let machine = self.describe_machine_and_network();
+        // Only tests build an executor without volumes.
         let Some(volumes) = self.volumes.clone() else { return machine };
         Box::pin(async move {
             let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;

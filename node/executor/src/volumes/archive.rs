@@ -282,6 +282,7 @@ mod tests {
         for (case, script) in [
             ("empty", "true"),
             ("text", "seq 5000"),
+            // A tar archive ends with zeros. The header and the data of `file` take 512 bytes each.
             ("text with an end mark", "seq 5000; head -c 9000 /dev/zero"),
             ("cut after a file", "tar c file | head -c 1024"),
             ("compressed", "tar cz file"),

@@ -110,7 +110,8 @@ impl NodeVolumes {
             return Err(StorageError(text));
         }
 
-        // A volume that no task has created may be removed only if the cluster has adopted it.
+        // A volume that no task has created may be removed only if tasks have used it, which the leader says with
+        // `is_adopted`.
         let adopted = if is_adopted { BTreeSet::from([name.as_str()]) } else { BTreeSet::new() };
         let mut volumes = self.list_completely(&executor, &adopted).await?;
         volumes.retain(|volume| volume.name == name);

@@ -69,7 +69,8 @@ impl Drop for StagingGuard {
 }
 
 impl NodeVolumes {
-    /// Returns the space that is free for a volume, or fails if the volume could not be received.
+    /// Returns the space that is free for a volume, or fails if the volume could not be received. The volume may
+    /// not exist yet, so the space is measured in a staging directory on the same file system.
     pub(super) async fn free_bytes(&self, volume: &LocalVolume) -> Result<u64, StorageError> {
         // Files in the volume are no obstacle yet, because the transfer may set them aside.
         self.inspect_target(volume).await?;

@@ -19,7 +19,8 @@ use super::{
 };
 
 impl NodeVolumes {
-    /// Carries out one request, and sends its answer as the last message of the session.
+    /// Carries out one request, and sends its answer as the last message on `output`. An archive arrives in
+    /// `parts`, or leaves on `output` before the answer.
     pub(super) async fn run_transfer(
         &self,
         request: VolumeTransfer,
