@@ -1,4 +1,6 @@
 //! Reads a blob in parts, and notices damage on the disk.
+//!
+//! A blob is a layer or the configuration of an image.
 
 use std::{
     fs::{self, File},

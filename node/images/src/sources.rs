@@ -78,7 +78,8 @@ impl ImageSources {
         Self { managers: Arc::new(managers), preferred: Arc::default() }
     }
 
-    /// Returns all managers, beginning with the one that has answered last.
+    /// Returns all managers, beginning with the one that has answered last, so that a dead manager does not delay
+    /// every request.
     fn candidates(&self) -> Vec<Candidate> {
         let managers = (self.managers)().into_iter().enumerate();
         let mut candidates =
@@ -111,7 +112,8 @@ impl ImageSources {
         Err(other_failure.or(not_found).unwrap_or_else(no_manager))
     }
 
-    /// Streams a blob of an image. If a manager fails, the next one continues.
+    /// Streams a blob from `offset` on. If a manager fails, the next one continues. The managers need `image` to
+    /// check that a worker may read the blob.
     pub fn fetch(&self, image: &str, digest: &str, offset: u64) -> PartStream {
         self.stream(FetchBlobRequest { image: image.to_owned(), digest: digest.to_owned(), offset })
     }

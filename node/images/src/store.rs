@@ -1,4 +1,7 @@
 //! The folder of blobs and its quota. A file is named after its digest once it is verified and synced.
+//!
+//! A push leases a blob by renewing the modification time of its file. That protects the blob from a sweep, which
+//! deletes the blobs that no image needs.
 
 use std::{
     fs::{self, DirBuilder, DirEntry, File},

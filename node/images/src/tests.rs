@@ -69,6 +69,7 @@ fn interrupted_upload_continues_only_where_it_has_stopped() {
     let fixture = Fixture::with(part(0, "ab"));
     assert_eq!(fixture.store.size(&digest()), None);
 
+    // The store has two bytes, so it refuses offset 0 and accepts offset 2.
     assert_eq!(fixture.transfer(part(0, "ab")), Err(Code::Aborted));
 
     assert_eq!(fixture.transfer(last_part(2, "cd")), Ok(()));
@@ -111,6 +112,8 @@ fn sweep_deletes_an_unwanted_blob() {
 fn blob_stays_if_it_is_leased_after_a_sweep_has_read_its_time() {
     let fixture = Fixture::with(last_part(0, "abcd"));
 
+    // `retain` is the sweep, and has read the file's time when it calls this closure. The closure asks for the
+    // deletion, but first changes that time with a lease, as a concurrent push would.
     fixture.store.retain(|digest, _| {
         fixture.store.lease(digest, SystemTime::UNIX_EPOCH).unwrap();
         false
@@ -146,6 +149,7 @@ fn end_of_the_disk_is_kept_for_the_log() {
     let [free, _] = node_os::free_space::available_and_size(folder.path()).unwrap();
     let store = BlobStore::open(folder.path().join("absent"), u64::MAX);
 
+    // These bytes fit on the disk and into the unlimited quota, but would leave the raft log no space.
     let refusal = store.check_room(free - 1).unwrap_err();
 
     assert!(refusal.message().contains("free for its log"));

@@ -60,6 +60,7 @@ impl BlobStore {
         }
 
         if !paths.partial.exists() {
+            // Even an empty file counts against the quota, which so limits the number of files.
             self.reserve(FILE_BYTES)?;
         }
         let opened = File::options().read(true).append(true).create(true).open(&paths.partial);
@@ -109,7 +110,8 @@ impl BlobWriter {
         Ok(())
     }
 
-    /// Writes a part. Syncs after the last one, and whenever the size passes a multiple of `UNSYNCED_BYTES_MAX`.
+    /// Writes a part to the file. It syncs after the last part, and also every `UNSYNCED_BYTES_MAX`, because a sync
+    /// of the raft log on the same disk may have to wait for all unsynced data.
     fn append(&mut self, part: &BlobPart) -> Result<(), Status> {
         let bytes = part.data.len() as u64;
         self.store.reserve(bytes)?;
