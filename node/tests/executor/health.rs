@@ -274,6 +274,7 @@ async fn check_over_the_process_limit_of_its_user_fails() {
     neighbour.remove().await.expect("removed");
 }
 
+/// Without control groups, the shim recognises the processes of a health check by a variable in their environment.
 #[tokio::test]
 async fn processes_that_a_check_leaves_are_killed() {
     check_leaves_no_processes(Tracking::Environment).await;
