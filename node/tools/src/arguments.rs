@@ -171,6 +171,8 @@ mod tests {
             .title("Commands and flags of swarmd".into())
             .show_footer(false)
             .show_table_of_contents(false);
+        // The generator makes labels such as "Options:" into headings of level six, which are turned into plain
+        // lines.
         let page = clap_markdown::help_markdown_command_custom(&command(), &options)
             .replace("###### ", "");
 
