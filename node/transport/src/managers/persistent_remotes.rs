@@ -82,7 +82,7 @@ impl PersistentRemotes {
         self.0.remotes.load().in_order(own, draw)
     }
 
-    /// Adds and saves the address of a manager.
+    /// Adds the address of a manager, and saves the list so that the node also knows the address after a restart.
     pub fn add_address(&self, address: &str) {
         self.0.remotes.rcu(|remotes| {
             let mut remotes = Remotes::clone(remotes);

@@ -239,6 +239,7 @@ impl Manager for RemoteDispatcherConnection {
         })
     }
 
+    /// Asks the leader to start services that have scaled to zero, because requests for them have arrived.
     fn wake(&self, service_ids: Vec<String>) -> ManagerFuture<()> {
         let mut client = self.routes.clone();
         let request = WakeRequest { service_ids };

@@ -54,8 +54,9 @@ impl Removal {
         self.not_found.store(0, Ordering::Relaxed);
     }
 
-    /// Reads the error of a session, and returns whether it shows that the node was removed. A
-    /// forgotten node that cannot join again keeps its tasks, and only tells the operator.
+    /// Reads the error with which a manager has ended or refused a session, and returns whether the node now counts
+    /// as removed. Repeated "node not found" errors mean that the node is forgotten. If it cannot join again, it
+    /// keeps its tasks and only tells the operator.
     pub(super) fn observe_session(&self, refusal: &str) -> bool {
         if !refusal.ends_with(&dispatcher::Error::NodeNotFound.to_string()) {
             return self.observe(refusal);
