@@ -1,6 +1,6 @@
 //! Promotes canaries.
 //!
-//! Canaries are the first tasks with a new spec. The rest of the update waits until they are promoted.
+//! Canaries are tasks with the new spec that run beside the old tasks. No old task is replaced until their promotion.
 
 use protocol::{swarm::PromoteRequest, wire::Service};
 

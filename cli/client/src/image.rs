@@ -40,7 +40,8 @@ impl Client {
         }
     }
 
-    /// Has the manager look up an image without a digest. `registry_auth` is used only for that.
+    /// Asks the manager which digest the tag of `image` has now, and returns the image pinned to that digest. The
+    /// credentials in `registry_auth` serve only this request.
     pub async fn resolve_image(
         &self,
         image: &str,

@@ -131,8 +131,8 @@ impl Client {
         Ok(answer.statuses.into_iter().next().unwrap_or_default())
     }
 
-    /// Returns where the volumes, networks and published ports of a service do not work. Managers of Docker and of
-    /// earlier releases know of nothing.
+    /// Returns warnings about the nodes on which the volumes, networks or published ports of a service do not work.
+    /// Failed calls add no warnings, because Docker and earlier releases lack these calls.
     pub async fn service_warnings(&mut self, service_id: &str) -> Vec<String> {
         let mut warnings = self.volume_warnings(service_id).await.warnings;
 
@@ -241,7 +241,7 @@ impl NodeNames {
         self.known.insert(node.id, name);
     }
 
-    /// Whether a node was down when its name was requested.
+    /// Whether a node was down when it was read for its name. A node that was never read does not count as down.
     pub fn is_down(&self, id: &str) -> bool {
         self.down.contains(id)
     }

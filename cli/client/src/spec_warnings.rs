@@ -80,7 +80,8 @@ fn workload_warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     warnings.into_iter().map(str::to_owned)
 }
 
-/// Whether neither the restart policy nor a timeout of the schedule ends a run that keeps failing.
+/// Whether neither the restart policy nor a timeout of the schedule ends a run that keeps failing. A `max_attempts`
+/// of 0 means no limit.
 fn can_restart_forever(spec: &ServiceSpec) -> bool {
     let restart = spec.task.as_ref().and_then(|task| task.restart).unwrap_or_default();
     restart.condition() != RestartCondition::None
@@ -118,8 +119,9 @@ fn shared_volume(spec: &ServiceSpec) -> Option<String> {
     ))
 }
 
-/// Warns if one of the specs in `after` gains a setting of `table` that some manager would lose.
-/// `list_nodes` is called only for a new setting, so that other changes cost no request.
+/// Warns if a spec in `after` has one of swarmd's own settings (`table`) that `before` lacks, while a manager is
+/// Docker or an older swarmd. Such a manager drops the settings that it does not know. Only the first new setting
+/// is checked, and `list_nodes` is called only then, so that other changes cost no request.
 pub async fn lost_setting<S, F: Future<Output = Option<Vec<Node>>>>(
     table: &[Setting<S>],
     before: &S,
@@ -173,8 +175,8 @@ fn docker_manager_warning<S>(setting: &Setting<S>, managers: &[Node]) -> Option<
 }
 
 impl Client {
-    /// Warns if one of the specs in `after` gains a setting that a manager of this cluster would lose.
-    /// There is no warning if the managers cannot be listed.
+    /// Warns if a spec in `after` gains a setting that a manager would drop, because that manager is Docker or an
+    /// older swarmd. There is no warning if the managers cannot be listed.
     pub async fn lost_setting<S>(
         &self,
         table: &[Setting<S>],
@@ -188,7 +190,8 @@ impl Client {
     }
 }
 
-/// Returns all warnings for the services of a stack.
+/// Returns all warnings for the services of a stack. The specs are compared with an empty one, so that every
+/// deployment repeats the warning about a setting that Docker or an older manager would drop.
 pub async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
     let mut found = Vec::new();
     for spec in specs {

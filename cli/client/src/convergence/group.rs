@@ -15,6 +15,7 @@ struct AwaitedService {
 }
 
 impl AwaitedService {
+    /// Whether the service has yet to reach the stage that the caller waits for.
     fn is_pending(&self) -> bool {
         self.wait.reached < self.wait.goal
     }
@@ -35,7 +36,7 @@ impl Default for ServiceWaits {
 }
 
 impl ServiceWaits {
-    /// Follows a service until it has reached `goal` with the spec of a version.
+    /// Adds a service to the wait, until it reaches the stage `goal`. `version` is that of the spec just written.
     pub fn add(&mut self, name: &str, id: &str, version: Option<u64>, goal: Stage) {
         let wait = ServiceWait::new(version, goal);
         let poller = ServicePoller::without_watch(id);
@@ -46,7 +47,7 @@ impl ServiceWaits {
         self.waits.get(name).is_some_and(|service| service.wait.reached >= stage)
     }
 
-    /// Returns what the first service waits for; none if all have reached their goals.
+    /// Returns `NAME: STATUS` for one service that has not reached its goal; `None` once all services have.
     pub fn status(&self) -> Option<String> {
         let (name, service) = self.waits.iter().find(|(_, service)| service.is_pending())?;
         Some(format!("{name}: {}", service.wait.status))

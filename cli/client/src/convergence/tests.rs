@@ -1,5 +1,7 @@
 //! Tests of when the wait for a service polls the manager, and of which errors it takes for temporary.
 //!
+//! `unreachable` returns `Ok` for a temporary error, with `is_cut` if the client must reconnect.
+//!
 //! The expected times are milliseconds. After a poll, the wait pauses for 250 (`REQUEST_INTERVAL`), and then waits
 //! up to 3000 (`CHANGE_TIMEOUT`) for a change, so polls without changes are 3250 apart. Once a task has run for
 //! 5000 it counts as stable, and a last poll confirms that.

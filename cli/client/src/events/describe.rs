@@ -161,8 +161,9 @@ impl ObjectState {
         self.properties.iter().map(|(value, _)| *value).collect()
     }
 
-    /// Returns the events of the properties that have changed, then those of new decisions. `before` has the
-    /// earlier values of the properties; missing ones are the default.
+    /// Returns the events for an update of an object: one for each changed property whose new value has an event,
+    /// then one for each new decision of the leader, such as an autoscaling step, oldest first. `before` has the
+    /// earlier values of the properties in the same order; a missing value counts as 0.
     fn changed(self, before: &[u64]) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
         let old_values = before.iter().chain(iter::repeat(&0));
