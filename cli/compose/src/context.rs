@@ -110,7 +110,8 @@ impl<'r> Context<'r> {
         self.read(path, asker, true)
     }
 
-    /// Reads a text file. One that is missing and not required is empty.
+    /// Reads a text file, or takes the text that `peek` has kept, because a pipe can be read only once. A file that
+    /// is missing and not required is empty. `asker` is the place that names the file, for errors.
     pub(crate) fn text(&mut self, path: &Path, asker: &Place, is_required: bool) -> Result<String> {
         match self.peeked.remove(path) {
             Some(text) => Ok(text),

@@ -102,7 +102,8 @@ impl Build {
         Ok(())
     }
 
-    /// Adds a flag for each entry of the keys that have a mapping, such as `args`.
+    /// Adds a builder flag for each entry of the keys that have a mapping: `args: {A: 1}` gives `--build-arg=A=1`.
+    /// An entry without a value gives only its name.
     fn add_mapping_flags(&mut self, keys: &mut Keys<'_>) -> Result<()> {
         for (key, flag) in MAPPING_FLAGS {
             for (name, value) in keys.take(key).entries()? {
@@ -123,7 +124,8 @@ impl Build {
         Ok(())
     }
 
-    /// Adds the flags for the keys with plain values, for switches, and for `ulimits`.
+    /// Adds the builder flags for keys with a scalar or a list (`target: dev` gives `--target=dev`), for keys that
+    /// are true or false, and for `ulimits`.
     fn add_plain_flags(&mut self, keys: &mut Keys<'_>) -> Result<()> {
         for (key, flag) in PLAIN_FLAGS {
             for value in keys.take(key).one_or_more() {

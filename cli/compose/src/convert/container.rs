@@ -178,6 +178,8 @@ fn privileges(
 ) -> Result<Privileges> {
     let mut privileges = Privileges::default();
     for option in options.list()? {
+        // A seccomp option names a profile file, which the parser reads through `read`. That callback can return
+        // only an `io::Error`, so the error with the place in the compose file is kept here.
         let mut unreadable = None;
         let mut has_profile = false;
         let read = |path: &str| {

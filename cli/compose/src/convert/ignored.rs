@@ -72,7 +72,8 @@ const REFUSED_BY_UP: [&str; 7] = [
 /// The values of `pull_policy` that `swarmctl up` accepts without a warning.
 const PULL_POLICIES: [&str; 4] = ["always", "build", "if_not_present", "missing"];
 
-/// Reports each key of a service that has no effect.
+/// Reports the keys of a service that have no effect. A stack ignores all keys of `IGNORED` with a warning. A
+/// Compose project (`swarmctl up`) supports some of them, and is refused for those that it cannot work without.
 pub(super) fn warn(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) {
     for (names, instead) in IGNORED {
         for name in *names {

@@ -93,7 +93,8 @@ pub struct StackService {
 }
 
 impl StackService {
-    /// Returns this service as the leader takes it. `spec` is its spec with resolved references.
+    /// Returns this service as a part of the request that deploys its stack. The caller passes `spec`, because only
+    /// it knows the IDs of the networks, secrets and configs that the files refer to by name.
     pub fn message(&self, spec: ServiceSpec) -> protocol::swarm::StackService {
         let depends_on = self
             .depends_on

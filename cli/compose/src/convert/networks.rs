@@ -83,7 +83,8 @@ pub(super) fn attachments(
     Ok((attachments, false))
 }
 
-/// Returns why a service of a Compose project cannot have its `network_mode`, if it cannot.
+/// Returns why a service of a Compose project cannot have its `network_mode`, if it cannot. The caller has already
+/// accepted `host` without `networks`. No mode can be combined with the key `networks`.
 fn network_mode_refusal(mode: &str, has_networks: bool, service: &Node) -> Option<&'static str> {
     if has_networks || !matches!(mode, "none" | "bridge" | "default") {
         Some(

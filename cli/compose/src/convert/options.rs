@@ -11,7 +11,8 @@ use crate::{
     tree::{Field, Node},
 };
 
-/// Adds a container option for each key of a service that stands for one, such as `privileged`.
+/// Adds a container option for each key of a service that stands for one, such as `privileged`. An empty value, as
+/// from an unset variable, counts as a missing key.
 pub(super) fn add(service: &Node, container: &mut ContainerSpec) -> Result<()> {
     for option in OPTIONS {
         let Some(node) = service.get(option.compose_key) else { continue };

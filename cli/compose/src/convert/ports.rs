@@ -80,7 +80,7 @@ fn limit_to_address(
     container.add_instruction(limit).map_err(|why| item.error(why))
 }
 
-/// Whether a port asks for one address of its node, instead of all.
+/// Whether the `host_ip` of a port limits it to one address of its node. The wildcard addresses do not.
 fn has_address(port: &Node) -> bool {
     !matches!(port.text_of("host_ip"), "" | "0.0.0.0" | "::")
 }

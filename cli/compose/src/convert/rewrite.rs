@@ -55,7 +55,8 @@ pub(super) fn resolve_references(
     Ok(())
 }
 
-/// Turns each link, `SERVICE[:ALIAS]`, into a dependency on that service, and collects its alias.
+/// Turns each link, `SERVICE[:ALIAS]`, into a dependency on that service, and collects its alias. `aliases` is
+/// keyed by the linked service, which later gets the alias as a DNS name.
 fn resolve_links(service: &mut Node, aliases: &mut LinkAliases) -> Result<()> {
     let links = Field(service.get("links")).list()?.to_vec();
     for link in links {

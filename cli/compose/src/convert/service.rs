@@ -105,7 +105,8 @@ fn image_name(
     Ok(name)
 }
 
-/// Records how a Compose project builds the image of a service. A stack builds nothing, and gets a warning.
+/// Records how a Compose project builds the image of a service. A stack builds nothing, and gets a warning. `docker
+/// stack deploy` ignores `build` too.
 fn add_build(
     key: &str,
     service: &Node,

@@ -76,7 +76,8 @@ impl FileScope {
         Ok(merged)
     }
 
-    /// Replaces the key `include` of a file by the objects of the files that it names.
+    /// Replaces the key `include` of a file by the objects of the files that it names. In a stack, they are added
+    /// to the file directly. In a Compose project, they form the base into which the file is merged.
     fn with_includes(&self, mut root: Node, context: &mut Context<'_>) -> Result<Node> {
         let Some(includes) = root.remove("include") else { return Ok(root) };
 

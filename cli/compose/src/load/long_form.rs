@@ -42,7 +42,8 @@ impl LongForm<'_, '_> {
         Ok(())
     }
 
-    /// Makes the `device` of a volume absolute if the volume binds a folder, as Compose does.
+    /// Makes `device` absolute in the `driver_opts` of a volume, as Compose does. Only with the mount option `o:
+    /// bind` is the device a folder, which may be relative to this file.
     fn volume_options(&self, options: &mut Node) -> Result<()> {
         if options.text_of("o") == "bind"
             && let Some(device) = options.get_mut("device")
@@ -94,7 +95,8 @@ impl LongForm<'_, '_> {
         Ok(())
     }
 
-    /// Expands the key `build`, whose short form is its context.
+    /// Rewrites the key `build` to its long form, with absolute paths: `build: ./app` stands for `build: {context:
+    /// ./app}`.
     fn build(&mut self, build: &mut Node) -> Result<()> {
         if let Some(context) = build.as_text() {
             build.value = build.with_fields([("context", context)]).value;

@@ -33,7 +33,8 @@ fn remove_overridden_variables(base: &mut Node, over: &Node) {
     }
 }
 
-/// Merges two definitions of a network, volume, secret or config. Later subnets replace the earlier ones.
+/// Merges a later definition of a network, volume, secret or config (`over`) into the earlier one. The earlier
+/// subnets are removed first if `over` has its own, so that the network does not get both lists.
 fn definition(base: &mut Node, over: Node) {
     let has_subnets = over.get("ipam").is_some_and(|ipam| ipam.get("config").is_some());
     if has_subnets && let Some(ipam) = base.get_mut("ipam") {

@@ -198,6 +198,8 @@ fn settings_come_from_x_swarm_and_from_labels() {
 #[test]
 fn progress_deadline_keeps_the_default_of_one_update_at_a_time() {
     let spec = service("x-swarm: {progress_deadline: 2m}").spec();
+    // The deadline is a field of `spec.update`, so it creates that message, in which a parallelism of 0 would mean
+    // all tasks at once.
     assert_eq!(spec.update.unwrap().parallelism, 1);
 }
 

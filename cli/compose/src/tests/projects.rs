@@ -66,6 +66,8 @@ fn folder_outside_any_project_is_refused_with_advice() {
     assert!(folder.error().contains("name a file with -f"));
 }
 
+/// The keys belong to the service `a`, and `b` is the only other service. So `volumes_from: [a]` is a cycle, and
+/// `depends_on: [c]` names no service.
 #[test]
 fn key_whose_loss_exposes_or_breaks_a_service_is_refused() {
     for keys in [
@@ -107,7 +109,7 @@ fn project_with_address(address: &str, replicas: u64) -> Folder {
 }
 
 #[test]
-fn fixed_address_is_outside_the_range_of_all_others() {
+fn range_for_automatic_addresses_excludes_a_fixed_address() {
     let stack = project_with_address("10.9.0.2", 1).stack();
 
     let ipam = stack.networks[0].value.ipam.as_ref().unwrap();

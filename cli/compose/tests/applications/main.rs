@@ -123,7 +123,8 @@ fn check_same_services(ours: &Stack, resolved: &Stack) {
     }
 }
 
-/// Checks that the original files and Compose's output give the same networks, and that all are overlays.
+/// Checks that the original files and Compose's output give the same networks. All must be overlays, although
+/// Compose would create bridges, so that services reach each other across nodes.
 fn check_same_overlays(ours: &Stack, resolved: &Stack) {
     assert_eq!(ours.networks.len(), resolved.networks.len());
 
