@@ -43,7 +43,8 @@ impl Signals {
         .await
     }
 
-    /// Waits for a signal that would end this process, and returns its number.
+    /// Waits for a signal that would end this process if it were not caught, and returns its number. Changes of the
+    /// terminal size are skipped.
     pub(crate) async fn next_ending(&mut self) -> i32 {
         loop {
             if let CaughtSignal::Ending(number) = self.next().await {

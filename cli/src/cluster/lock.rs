@@ -46,11 +46,11 @@ pub(super) async fn print_key(
         retry_on_conflict(async || rotated(client, Some(rotation)).await).await?;
     }
 
-    let answer = match cluster_key(client).await {
+    let answer = match key_from_leader(client).await {
         // Without a leader, the connected manager's copy of the key is shown. That is not done after a rotation,
         // because the copy may still be the old key.
         Err(no_leader) if no_leader.code() == Code::Unavailable && !arguments.rotate => {
-            local_key(client).await.map_err(|_| no_leader)?
+            key_from_connected_manager(client).await.map_err(|_| no_leader)?
         }
         answer => answer.map_err(|status| Error::of_call("unlock keys", status))?,
     };
@@ -73,15 +73,16 @@ pub(super) async fn print_key(
 /// printed before the wait: even if the wait fails, some managers may already be locked with the new key.
 pub(super) async fn confirm_change(client: &mut Client, prints_key: bool) -> Result<(), Error> {
     let answer =
-        cluster_key(client).await.map_err(|status| Error::of_call("unlock keys", status))?;
+        key_from_leader(client).await.map_err(|status| Error::of_call("unlock keys", status))?;
     if prints_key {
         text::print_line(key_line(&answer)?)?;
     }
     await_key_files(client, &answer).await
 }
 
-/// Waits until the managers have rewritten their key files for this unlock key, and reports the managers that have
-/// not. If the connected manager is too old to know this call, the wait is skipped.
+/// Waits until the managers have rewritten their key files, which the unlock key encrypts, and reports the managers
+/// that have not: they would still need the old key after a restart. If the connected manager is too old to know
+/// this call, the wait is skipped.
 async fn await_key_files(client: &Client, key: &GetUnlockKeyResponse) -> Result<(), Error> {
     let request = AwaitKeyFilesRequest { cluster_version: key.version.unwrap_or_default().index };
     let mut manager = LocalManagerClient::new(client.channel.clone());
@@ -95,13 +96,13 @@ async fn await_key_files(client: &Client, key: &GetUnlockKeyResponse) -> Result<
 }
 
 /// Asks the leader for the unlock key.
-async fn cluster_key(client: &mut Client) -> Result<GetUnlockKeyResponse, Status> {
+async fn key_from_leader(client: &mut Client) -> Result<GetUnlockKeyResponse, Status> {
     Ok(client.authority.get_unlock_key(GetUnlockKeyRequest {}).await?.into_inner())
 }
 
 /// Asks the connected manager for its copy of the unlock key, and warns that the copy may be outdated. The key must
 /// be available without a leader, because an election may first need other managers to be unlocked.
-async fn local_key(client: &Client) -> Result<GetUnlockKeyResponse, Status> {
+async fn key_from_connected_manager(client: &Client) -> Result<GetUnlockKeyResponse, Status> {
     let mut manager = LocalManagerClient::new(client.channel.clone());
     let answer = manager.get_local_unlock_key(GetUnlockKeyRequest {}).await?;
 
@@ -142,7 +143,7 @@ pub(super) async fn unlock(client: Client) -> Result<(), Error> {
     let call = node.unlock_manager(UnlockManagerRequest { unlock_key });
     match unless_interrupted(signals, call).await.unwrap_or_else(|signal| signal.exit()) {
         Ok(_) => text::print_line("Manager unlocked"),
-        // Only a daemon that has started locked or idle has the service on this socket.
+        // Only a daemon that has started locked or idle serves this call on the socket.
         Err(status) if status.code() == Code::Unimplemented => {
             Err(Error::Failed("swarm is not locked".to_owned()))
         }

@@ -138,7 +138,8 @@ pub(super) async fn leave(client: Client, force: bool) -> Result<(), Error> {
     text::print_line("This node left the cluster.")
 }
 
-/// Tells this node another address of a manager, for when the addresses that it knows no longer answer.
+/// Tells this node another address of a manager, for when the addresses that it knows no longer answer. A daemon
+/// that lacks the call takes such an address only at its start.
 pub(super) async fn reconnect(client: Client, address: String) -> Result<(), Error> {
     let request = AddManagerAddressRequest { address: address.clone() };
     match LocalNodeClient::new(client.channel).add_manager_address(request).await {

@@ -157,9 +157,12 @@ fn check_all_stored(wanted: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Er
     check_stored("--task-docker-api", lost_off(wanted.task_docker_api, stored.task_docker_api))
 }
 
-/// Applies the flags of `cluster update`, and prints the ID of the cluster.
+/// Applies the flags of `cluster update`, and prints the ID of the cluster. A change of autolock or of the unlock
+/// key is complete only when the managers have applied it on disk, so the command waits for that.
 async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Result<(), Error> {
     let id = retry_on_conflict(async || Box::pin(write_spec(client, name, changes)).await).await?;
+    // `--replace-silent` is no part of the spec. It ends a suspected partition, which the API calls a doubt, so
+    // that the tasks of unresponsive nodes are replaced.
     if changes.replace_silent {
         let ended = client.doubt.end_doubt(EndDoubtRequest {}).await;
         ended.map_err(|status| Error::of_call("suspected partitions", status))?;
@@ -175,6 +178,7 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
 }
 
 /// Reads a cluster, writes its changed spec, and prints the warnings about the change. Returns the cluster's ID.
+/// Fails if an older leader has silently dropped a setting that it does not know.
 async fn write_spec(
     client: &mut Client,
     name: &str,

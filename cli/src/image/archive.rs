@@ -108,7 +108,8 @@ impl ImageArchive {
         Ok(Self { names: Vec::new(), platform, blobs })
     }
 
-    /// Returns the digest of the configuration, which identifies the image with all its layers.
+    /// Returns the digest of the configuration, which identifies the image with all its layers. The configuration
+    /// is always the first blob.
     pub(crate) fn config_digest(&self) -> &str {
         &self.blobs[0].digest
     }
@@ -213,6 +214,8 @@ enum VariantRank {
 }
 
 impl VariantRank {
+    /// Ranks the variant of an image for one platform; the highest rank is pushed. An unreadable variant is normal,
+    /// because an index can list platforms whose data the archive lacks.
     fn of(variant: &io::Result<ImageArchive>, preferred: &Platform) -> Self {
         match variant {
             Ok(image) if image.platform == *preferred => Self::PreferredPlatform,

@@ -46,7 +46,8 @@ fn run(command: &mut Command) -> io::Result<String> {
 }
 
 impl Builder {
-    /// Returns Docker if its engine answers, and otherwise buildah if it is installed.
+    /// Returns Docker if its engine answers, and otherwise buildah if it is installed. `OldDocker` is a client from
+    /// before buildx became the default, which has to be asked to use BuildKit.
     pub(crate) fn find() -> Result<Self, Error> {
         match run(Command::new("docker").args(["version", "--format={{.Client.Version}}"])) {
             Ok(version) if version.as_str() < FIRST_BUILDX_VERSION => Ok(Self::OldDocker),
@@ -124,7 +125,8 @@ impl Builder {
         run(self.command().args(inspect).args(["--", image]))
     }
 
-    /// Exports a local image, given by its name or ID, so that it can be pushed.
+    /// Exports a local image, given by its name or ID, so that it can be pushed. If the image has variants for
+    /// several platforms, `preferred` is chosen where possible.
     pub(crate) fn save(self, image: &str, preferred: &Platform) -> Result<ImageArchive, Error> {
         let file = self.write_archive(&with_default_tag(image)).map_err(|error| {
             Error::Failed(format!("cannot read the local image {image}: {error}"))

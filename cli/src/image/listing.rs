@@ -60,7 +60,8 @@ fn table(list: &ImageList) -> Page {
     table.align(Layout::LIST)
 }
 
-/// Returns the columns of an image for `--format json`, with its exact size and time.
+/// Returns the columns of an image for `--format json`, with its exact size and time. `copies` counts the managers
+/// that have the image.
 fn json_object(image: &StoredImage, list: &ImageList) -> Value {
     json!({
         "name": format!("{PREFIX}{}", image.name),

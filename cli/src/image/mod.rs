@@ -107,7 +107,8 @@ pub(crate) fn stored_name(image: &str) -> StoredName {
 }
 
 /// Stores a local image, or all images of an archive, in the cluster. Prints the reference by which services can
-/// use each image: `swarm.invalid/NAME:TAG@DIGEST`.
+/// use each image: `swarm.invalid/NAME:TAG@DIGEST`. Without `name`, a local image keeps its own name, and the
+/// images of an archive get all names that the archive records.
 async fn push(
     client: &mut Client,
     source: String,

@@ -67,7 +67,8 @@ pub(crate) struct Pusher {
 }
 
 impl Pusher {
-    /// Reads the images and nodes of the cluster, once for all pushes of a command.
+    /// Reads the images and nodes of the cluster, once for all pushes of a command. The default platform of images
+    /// is that of the oldest node, so that it does not change when other nodes join.
     pub(crate) async fn new(client: &mut Client, is_quiet: bool) -> Result<Self, Error> {
         let stored = client.stored_images(ImageRequest::default()).await?.images;
         let mut nodes = client.all_nodes().await?;
@@ -160,7 +161,9 @@ impl ImagePush<'_> {
         }
     }
 
-    /// Sends the blobs that the leader lacks, several at once, and then asks the leader to store the image.
+    /// Sends the blobs that the leader lacks, several at once, and then asks the leader to store the image. The
+    /// reported total includes what earlier attempts have sent. It is a lower bound, because compressed layers grow
+    /// when they are unpacked.
     async fn attempt(&self, client: &Client) -> Result<StoredImage, Error> {
         let uploads = self.begin(client).await?;
         let remaining_bytes: u64 = uploads.iter().map(BlobUpload::remaining_bytes_min).sum();

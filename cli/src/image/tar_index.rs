@@ -53,7 +53,8 @@ impl TarIndex {
         Ok(index)
     }
 
-    /// Returns the data of a file, following links.
+    /// Returns the data of a file, following links. At most `LINKS_MAX` are followed, so a cycle counts as a
+    /// missing file.
     pub(super) fn file(&self, name: &str) -> io::Result<FileRange> {
         let mut path = &normalized(name.as_ref());
         for _ in 0..LINKS_MAX {

@@ -153,8 +153,8 @@ pub(super) fn demotion_warning(name: &str, node: &Node, spec: &NodeSpec) -> Opti
     let was_manager =
         node.role() == NodeRole::Manager && node.spec.as_ref()?.desired_role() == NodeRole::Manager;
     let is_demoted = was_manager && spec.desired_role() == NodeRole::Worker;
-    let has_vote = node.manager_status.is_some();
-    if !is_demoted || has_vote {
+    let is_raft_member = node.manager_status.is_some();
+    if !is_demoted || is_raft_member {
         return None;
     }
 
@@ -173,7 +173,9 @@ mod tests {
         NodeSpec { desired_role: desired_role.into(), ..Default::default() }
     }
 
-    fn manager_without_vote() -> Node {
+    /// Returns a manager as a forced recovery leaves it: it has its role, but no `manager_status`, which only
+    /// members of the raft group have.
+    fn manager_outside_raft() -> Node {
         Node {
             role: NodeRole::Manager.into(),
             spec: Some(spec(NodeRole::Manager)),
@@ -183,25 +185,25 @@ mod tests {
     }
 
     #[test]
-    fn demotion_of_a_manager_without_a_vote_warns() {
-        assert!(demotion_warning("m", &manager_without_vote(), &spec(NodeRole::Worker)).is_some());
+    fn demotion_of_a_manager_outside_the_raft_group_warns() {
+        assert!(demotion_warning("m", &manager_outside_raft(), &spec(NodeRole::Worker)).is_some());
     }
 
     #[test]
-    fn demotion_of_a_manager_with_a_vote_does_not_warn() {
-        let voter = Node { manager_status: Some(Default::default()), ..manager_without_vote() };
-        assert_eq!(demotion_warning("m", &voter, &spec(NodeRole::Worker)), None);
+    fn demotion_of_a_raft_member_does_not_warn() {
+        let member = Node { manager_status: Some(Default::default()), ..manager_outside_raft() };
+        assert_eq!(demotion_warning("m", &member, &spec(NodeRole::Worker)), None);
     }
 
     #[test]
     fn update_that_keeps_the_role_of_a_manager_does_not_warn() {
-        assert_eq!(demotion_warning("m", &manager_without_vote(), &spec(NodeRole::Manager)), None);
+        assert_eq!(demotion_warning("m", &manager_outside_raft(), &spec(NodeRole::Manager)), None);
     }
 
     #[test]
     fn demotion_of_a_worker_that_awaits_its_promotion_does_not_warn() {
         // The spec still asks for the role manager, which the node does not have yet.
-        let worker = Node { role: NodeRole::Worker.into(), ..manager_without_vote() };
+        let worker = Node { role: NodeRole::Worker.into(), ..manager_outside_raft() };
         assert_eq!(demotion_warning("m", &worker, &spec(NodeRole::Worker)), None);
     }
 }

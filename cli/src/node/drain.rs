@@ -124,7 +124,8 @@ pub(super) async fn run(
         warn_of_volumes(&tasks);
     }
 
-    // Draining a node twice is an error, unless the command is there to wait or to move volumes.
+    // `update` refuses a node that is already drained. The user should get that error, unless the command has
+    // another purpose: to wait (up to `limit`) or to move volumes.
     let limit = options.limit();
     let changes_spec = !is_drained(&node) || options.deadline.is_some();
     let has_other_purpose = limit.is_some() || options.move_volumes;

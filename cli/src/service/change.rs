@@ -95,8 +95,9 @@ impl ApplyOptions {
         }
     }
 
-    /// Waits for the tasks of a service if requested, and warns where its volumes, networks and ports do not work.
-    /// `written` is the spec version that was just written, if any.
+    /// Ends a command that has changed a service: waits for its tasks if requested, and then reports its next runs
+    /// or canaries, its warnings and its routes. The warnings follow a failed wait too, because they may explain
+    /// it. `written` is the spec version that was just written, if any.
     pub(super) async fn await_tasks(
         self,
         client: &mut Client,

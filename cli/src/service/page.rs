@@ -79,7 +79,8 @@ fn update_lines(status: &UpdateStatus) -> Page {
     lines
 }
 
-/// Returns one line for each of swarmd's own settings that a service has, labelled after its flag.
+/// Returns a line for each setting of a service that only swarmd has, not Docker. The line is titled with the words
+/// of its flag.
 fn setting_lines(service: &Service) -> Page {
     let mut lines = Page::default();
     let Some(spec) = &service.spec else { return lines };

@@ -33,24 +33,25 @@ pub(crate) fn has_digest(spec: &ServiceSpec) -> bool {
 
 /// Pins the image of a spec to the digest that its tag has now. This needs `--resolve-image`, unless the command
 /// names an image that was pushed to the cluster. A digest on the command line is kept. A digest from an earlier
-/// pinning is looked up again if the image also has a tag.
+/// pinning is looked up again if the image also has a tag. `before` is the stored spec; `None` for a new service.
 pub(super) async fn apply(
     client: &Client,
     changes: &ServiceChanges,
     spec: &mut ServiceSpec,
     before: Option<&ServiceSpec>,
 ) {
-    let is_named = before.is_none() || changes.has("image");
-    let is_fixed = has_digest(spec) && (is_named || !has_tag(image(spec.task.as_ref())));
-    let names_cluster_image =
-        is_named && image(spec.task.as_ref()).starts_with(protocol::cluster_image::PREFIX);
+    let command_names_image = before.is_none() || changes.has("image");
+    let keeps_digest =
+        has_digest(spec) && (command_names_image || !has_tag(image(spec.task.as_ref())));
+    let names_cluster_image = command_names_image
+        && image(spec.task.as_ref()).starts_with(protocol::cluster_image::PREFIX);
     let wants_digest = names_cluster_image || changes.is_on("resolve-image");
-    if !wants_digest || is_fixed {
+    if !wants_digest || keeps_digest {
         return;
     }
 
     let Some(pinned) = resolve(client, spec).await else { return };
-    // The platforms of a pinned service are those of its earlier image.
+    // Pinning has limited the service to the platforms of its earlier image, which need not fit the new one.
     let is_replaced =
         |old: &ServiceSpec| has_digest(old) && image(old.task.as_ref()) != pinned.image;
     if before.is_some_and(is_replaced)

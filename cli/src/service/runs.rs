@@ -71,7 +71,8 @@ struct StartedRun {
 }
 
 /// Starts a run, prints the output of its tasks, and ends this process with the run's exit code. With `--detach`,
-/// only the ID of the job is printed.
+/// only the ID of the job is printed. Errors of swarmctl itself give `UNKNOWN_EXIT_CODE`, so that scripts can tell
+/// them from a command that exits with 1.
 pub(super) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Error> {
     let mut signals = Signals::catch()
         .map_err(|error| Error::Failed(format!("cannot catch signals: {error}")))?;
@@ -155,7 +156,8 @@ async fn handle_signals(mut client: Client, signals: &mut Signals, run: &Started
     Error::Failed("interrupted, and the run may go on".to_owned())
 }
 
-/// Prints the output of each task of a run, including those that replace a failed one. Returns the exit code.
+/// Prints the output of each task of a run, including those that replace a failed one. Returns the exit code. The
+/// run is read before its tasks, so that no task is missed when the run has ended.
 async fn follow(client: &mut Client, started: &StartedRun) -> Result<i32, Error> {
     let mut followed_tasks = BTreeSet::new();
     let mut shown_reasons = BTreeSet::new();

@@ -327,8 +327,9 @@ mod tests {
     #[test]
     fn restored_spec_without_update_settings_stays_without_them() {
         let present = created("--env A=2").unwrap();
-        let of_others = ServiceSpec { update: None, ..created("--env A=1").unwrap() };
-        let change = SpecChange::Earlier(Box::new(of_others));
+        // swarmctl gives this service update settings, but another client may have left them out.
+        let from_other_client = ServiceSpec { update: None, ..created("--env A=1").unwrap() };
+        let change = SpecChange::Earlier(Box::new(from_other_client));
         let spec = change.apply(&service(present.clone()), present).unwrap();
         assert_eq!(spec.update, None);
     }

@@ -56,7 +56,8 @@ impl ObjectChange {
         Self { action, kind, name: name.to_owned(), fields: Vec::new() }
     }
 
-    /// Describes how a service gets from one spec to another. `None` means that the service does not exist.
+    /// Describes how a service gets from one spec to another. `None` means that the service does not exist. Specs
+    /// are compared in canonical form, so that two spellings of one setting are no change.
     pub(super) fn of_service(before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) -> Self {
         let name = before.or(after).map_or("", ServiceSpec::name);
         let Some(before) = before else { return Self::new(ChangeAction::Create, "service", name) };

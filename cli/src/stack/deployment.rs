@@ -184,6 +184,7 @@ impl Deployment {
             plan.check_each(client).await?;
         }
 
+        // Only the first plan is recorded: a plan after a retry lacks the objects that are already written.
         self.changes.get_or_insert_with(|| changes::changes(&plan));
         Ok(plan)
     }
@@ -198,7 +199,8 @@ impl Deployment {
         }
     }
 
-    /// Has the leader store the services of a plan and roll them out. Returns `None` if the leader cannot.
+    /// Has the leader store the services of a plan as a revision and roll them out. Returns `None` if the leader
+    /// stores no revisions, as under Docker or an older swarmd; this process must then write the services itself.
     async fn store_revision(
         &mut self,
         client: &mut Client,
@@ -282,7 +284,9 @@ impl Deployment {
         Ok(())
     }
 
-    /// Writes the secrets and configs of a plan, and records new versions for the specs of its services.
+    /// Writes the secrets and configs of a plan, and records new versions for the specs of its services. The data
+    /// of a payload cannot change, so new data becomes a new object, called a version. The specs refer to it by the
+    /// name that all versions share.
     async fn write_payloads(
         &mut self,
         client: &mut Client,
@@ -328,7 +332,8 @@ impl Deployment {
     }
 }
 
-/// Returns a view that waits as far as the flags say. A Compose project also waits without a terminal.
+/// Returns the view that shows the rollout and waits for it. By default, a stack waits for all its services only on
+/// a terminal, whereas a Compose project always does.
 fn rollout_view(stack: &Stack, flags: &DeployOptions) -> RolloutView {
     let on_failure = if flags.rollback_on_failure { OnFailure::RollBack } else { OnFailure::Stop };
     let is_compose = stack.project_folder.is_some();

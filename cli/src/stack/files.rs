@@ -46,7 +46,8 @@ pub(crate) struct ProjectFiles {
 }
 
 impl ProjectFiles {
-    /// Returns the files as `stack deploy --compose` would name them, and the project name if a flag gives it.
+    /// Converts the flags of `up` and `down` to those of `stack deploy --compose`, so that these commands share one
+    /// loader. The second value is the project name, if a flag gives it.
     pub(super) fn split(self) -> (ComposeFiles, Option<String>) {
         let files =
             ComposeFiles { compose_file: self.file, compose: true, selection: self.selection };

@@ -86,7 +86,9 @@ pub(super) struct RolloutView {
 }
 
 impl RolloutView {
-    /// Returns a view that waits as far as the flags say. An automatic rollback needs a wait for all services.
+    /// Returns a view whose wait follows the flags in `manner`. With `--detach`, nothing is awaited. All services
+    /// are awaited with `--wait`, on a terminal, or to detect the failure that starts an automatic rollback.
+    /// Otherwise, only the dependencies of other services are awaited.
     pub(super) fn new(stack: &str, manner: ApplyOptions, on_failure: OnFailure) -> Self {
         // Only a flag ends the wait for dependencies; a missing terminal does not.
         let limit = manner.wait_unless_detached();
@@ -132,7 +134,8 @@ impl RolloutView {
         })
     }
 
-    /// Prints the line of a step once, and begins to wait for its service.
+    /// Prints the line of a step, and begins to wait for its service. Every poll returns the completed steps again,
+    /// so a service that was already shown is skipped.
     fn show(&mut self, step: &RolloutStep) -> Result<(), Error> {
         let RolloutStep { name, service_id, .. } = step;
         if !self.shown.insert(name.clone()) {
@@ -196,7 +199,8 @@ impl RolloutView {
         }
     }
 
-    /// Tells the user what goes on after the command has stopped waiting.
+    /// Tells the user what goes on after the command has stopped waiting. The leader's rollout goes on by itself.
+    /// If this process executes the steps (`is_local`), no further service is written.
     fn what_continues(&self) -> String {
         let what =
             if self.is_local { "written services continue" } else { "the rollout continues" };
@@ -247,6 +251,7 @@ impl RolloutView {
 
     /// Shows the services of a deployment that changes nothing, and waits for them. Fails if the services differ
     /// from the plan by now: another client has then changed them, and this deployment must not undo that change.
+    /// The leader starts no rollout for such a deployment, so this process does the waiting.
     async fn await_unchanged(
         &mut self,
         client: &mut Client,
@@ -273,7 +278,9 @@ impl RolloutView {
         Ok(())
     }
 
-    /// Polls the leader and shows its progress, until the revision has come far enough or has failed.
+    /// Polls the leader and shows its progress, until the revision has come far enough or has failed. The pause
+    /// between polls starts short and doubles, so that a quick rollout returns quickly and a long one causes few
+    /// requests.
     async fn follow_leader(
         &mut self,
         client: &mut Client,
@@ -300,8 +307,9 @@ impl RolloutView {
         }
     }
 
-    /// Prints the steps that the leader has completed. Returns the newest revision, which is the one with
-    /// this ID or its automatic rollback. Fails if another client has replaced or removed the stack.
+    /// Prints the steps that the leader has completed. Returns the newest revision, which is the one with this ID
+    /// or its automatic rollback. Fails if another client has replaced or removed the stack. The steps are cleared
+    /// first, so that such an error lists no outdated steps as not deployed yet.
     fn show_progress(&mut self, stack: Stack, id: &str) -> Result<StackRevision, Error> {
         self.steps.clear();
         let mut revisions = stack.revisions.into_iter();
@@ -397,7 +405,8 @@ async fn read_stack(client: &mut Client, name: &str) -> Result<Stack, Error> {
     Ok(answer.into_inner().stack.unwrap_or_default())
 }
 
-/// Returns the error for a rollout that neither the present leader nor this process can continue.
+/// Returns the error for a leader that knows no rollouts, when this process cannot take over: only a leader can
+/// roll back. The stored revision waits for a newer leader.
 fn older_leader_error() -> Error {
     let text = "an older manager has become the leader: the rollout continues under a newer one";
     Error::Failed(text.to_owned())

@@ -1,4 +1,4 @@
-//! Writes the services of a stack from this process, when the leader cannot roll out stacks itself.
+//! Writes the services of a stack from this process, when the leader (Docker or an older swarmd) cannot roll it out.
 //!
 //! Each service has one step. `Operation::Apply` completes the step. `Operation::ReleasePorts` can come first, and
 //! only takes away the published ports that move to another service.

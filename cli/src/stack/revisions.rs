@@ -86,7 +86,7 @@ pub(super) async fn history(client: &mut Client, name: &str, format: Format) -> 
     text::print(&table.align(Layout::LIST))
 }
 
-/// Describes what has happened to a service since a revision.
+/// Describes how a service has changed from its spec in a revision (`deployed`) to its spec now (`running`).
 fn change_since_revision(difference: &ServiceDifference) -> ObjectChange {
     ObjectChange::of_service(difference.deployed.as_ref(), difference.running.as_ref())
 }
@@ -149,7 +149,8 @@ fn revision_page(
     Layout::PAGE.align(&page)
 }
 
-/// Returns the part of `stack inspect` that lists the changes from the revision to the cluster.
+/// Returns the part of `stack inspect` that lists the changes from the revision to the cluster. So `Create` means
+/// that a service was created after the revision, and `Remove` that it was removed since.
 fn difference_lines(differences: &[ObjectChange]) -> Page {
     if differences.is_empty() {
         return Page::of_lines(["No differences from the cluster."]);

@@ -43,6 +43,7 @@ async fn report_warnings(client: &mut Client, services: &[Service], created: &[&
     for service in services {
         let Some(spec) = &service.spec else { continue };
         let has_volumes = has_named_volumes(spec);
+        // Such a service can have none of these warnings, which saves the requests.
         if !has_volumes && !is_networked(spec) {
             continue;
         }
@@ -78,7 +79,8 @@ pub(super) fn is_networked(spec: &ServiceSpec) -> bool {
     is_attached || has_ingress_port
 }
 
-/// Returns the lines for the warnings of a service, after `shown` warnings of other services.
+/// Returns the lines for the warnings of a service. All services of a stack share `WARNINGS_MAX` lines, of which
+/// `shown` are used. If warnings do not fit, a last line says where to find them.
 pub(super) fn warning_lines(name: &str, warnings: &[String], shown: usize) -> Vec<String> {
     let room = WARNINGS_MAX.saturating_sub(shown);
     let mut lines: Vec<_> =

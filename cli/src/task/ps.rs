@@ -223,7 +223,8 @@ mod tests {
     }
 
     #[test]
-    fn task_that_stays_is_above_a_newer_one_that_was_given_up() {
+    fn task_that_should_run_is_above_a_newer_one_that_was_shut_down() {
+        // Both tasks are in slot 1, and were created at seconds 1 and 2. A rollback can leave a slot like this.
         let staying = task("a", 1, 1, TaskState::Running, 0);
         let mut newer = task("b", 1, 2, TaskState::Shutdown, 0);
         newer.set_desired_state(TaskState::Shutdown);

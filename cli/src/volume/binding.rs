@@ -38,7 +38,8 @@ pub(super) async fn node_id(client: &mut Client, name: Option<String>) -> Result
     if is_removed_node { Ok(name) } else { Err(lookup_error) }
 }
 
-/// Builds the request that `volume move`, `use` and `release` share, with the IDs of the named nodes.
+/// Builds the request that `volume move`, `use` and `release` share, with the IDs of the named nodes. `node` is the
+/// node to move to, use or release. `from` selects the volume's users by their present node.
 pub(super) async fn request(
     client: &mut Client,
     name: String,
@@ -52,7 +53,8 @@ pub(super) async fn request(
     })
 }
 
-/// Has the leader move a volume, and prints the progress. The move is cancelled if this process ends first.
+/// Has the leader move a volume, and prints the progress. The move is cancelled if this process ends first. A new
+/// step is printed at once, and the growing byte count of one step at most once per `STATUS_INTERVAL`.
 pub(super) async fn move_volume(client: &Client, request: BindVolumeRequest) -> Result<(), Error> {
     let mut updates =
         client.volume_data().move_volume(request).await.map_err(call_error)?.into_inner();

@@ -52,7 +52,9 @@ fn local_status(volume: &LocalVolume) -> &'static str {
     if is_used_by_container || !volume.task_ids.is_empty() { "in use" } else { "created" }
 }
 
-/// Returns the table of `volume ls`: the cluster volumes, then the local volumes.
+/// Returns the table of `volume ls`: the cluster volumes, then the local volumes. The column `Type` has `cluster`,
+/// or the executor that keeps a local volume. Only cluster volumes have an ID and an availability, and only local
+/// volumes have a binding and users.
 pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNames) -> Page {
     let mut table = Table::new(&[
         "ID",

@@ -149,6 +149,7 @@ impl ServiceChanges {
     /// are tried on an empty spec here.
     pub(super) fn is_scheduled(&self) -> bool {
         let mut spec = ServiceSpec::default();
+        // The spec is only a placeholder, not that of a real service.
         let is_stored = false;
         for flag in flags().filter(|flag| matches!(flag.name, "label" | "schedule")) {
             // An invalid value is reported when all flags are applied.
@@ -220,6 +221,8 @@ impl ServiceChanges {
         if self.force_update {
             task(spec).force_update += 1;
         }
+        // By default, swarmctl's updates and rollbacks ignore failures. Any flag for them switches to the API's
+        // defaults.
         if self.has_prefix("update-") {
             rollout::make_explicit(&mut spec.update);
         }
@@ -227,6 +230,7 @@ impl ServiceChanges {
             rollout::make_explicit(&mut spec.rollback);
         }
 
+        // All replaced lists are emptied first, so that one flag cannot erase what another has added.
         flags().try_for_each(|flag| flag.clear(&self.given, spec))?;
         flags().try_for_each(|flag| flag.apply(&self.given, spec, &self.files, is_stored))?;
         if self.no_args {

@@ -65,7 +65,8 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
 ];
 
-/// Applies `--device`, `--device-add` or `--device-rm`. Each device is one container option.
+/// Applies `--device`, `--device-add` or `--device-rm`. Each device is a container option of its own, so all are
+/// taken out, edited as one list, and added again.
 fn edit_devices(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
     let container = container(spec)?;
     let mut devices: Vec<_> = container.option(DEVICE).map(str::to_owned).collect();

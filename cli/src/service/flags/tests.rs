@@ -438,6 +438,7 @@ fn updates_replace_all_tasks_at_once_by_default() {
 
 #[test]
 fn service_of_another_client_keeps_the_settings_that_no_flag_names() {
+    // swarmctl gives this service update, rollback and restart settings. Other clients may leave all three out.
     let mut before = ServiceSpec { update: None, rollback: None, ..created("").unwrap() };
     before.task.as_mut().unwrap().restart = None;
 
