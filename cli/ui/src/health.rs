@@ -64,7 +64,8 @@ impl Health {
     }
 
     /// Returns the health of a scheduled or one-off job. It is judged by its runs, because such a job has no tasks
-    /// between runs. A failed run stays visible while the next run is active.
+    /// between runs. A failed run stays visible while the next run is active. A job without a next run is either a
+    /// one-off job that has ended, or has a paused schedule.
     fn of_runs(runs: &JobRuns) -> Self {
         let last = runs.results.first();
         let has_next_run = runs.next_due().is_some();

@@ -28,7 +28,9 @@ enum ServiceAction {
     Update(Box<ServiceSpec>, Rollback),
 }
 
-/// Returns the action that the URL asks for, after the words that begin the title of the confirmation page.
+/// Returns the verb for the title of the confirmation page, and the action that the URL asks for. Scaling,
+/// restarting and restoring are all updates of the spec; a restart changes only the counter `force_update`, which
+/// makes managers replace every task.
 async fn requested(
     visit: &Visit,
     service: &Service,
@@ -145,7 +147,7 @@ async fn plan_update(
     })
 }
 
-/// Lists the tasks that an update would change. Global tasks have no slot.
+/// Lists the tasks that an update would change. A task with an `instance_node_id` is global, and has no slot.
 fn planned_tasks(visit: &Visit, tasks: &[PlannedTask]) -> Markup {
     let rows = html! {
         @for task in tasks.iter().take(ROWS_MAX) {
@@ -181,7 +183,7 @@ pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
             let force = false;
             client.promote(&service, force).await?;
         }
-        // An update would replace the spec that a rollback restores.
+        // An unchanged spec is not written, because it would displace the previous spec that a rollback restores.
         ServiceAction::Update(spec, _) if service.spec.as_ref() == Some(&*spec) => {}
         ServiceAction::Update(spec, rollback) => {
             let request = UpdateServiceRequest {

@@ -69,7 +69,7 @@ impl TaskLines {
     }
 
     /// Returns the name of a task, `SERVICE.SLOT` or `SERVICE.NODE`, and caches the name. A deleted task is called
-    /// by its ID.
+    /// by its ID. A full cache is emptied, so that a service that keeps replacing its tasks cannot fill the memory.
     async fn task_name(&mut self, id: String) -> Result<String, Error> {
         if let Some(name) = self.names.get(&id) {
             return Ok(name.clone());

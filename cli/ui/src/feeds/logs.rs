@@ -42,7 +42,7 @@ pub(crate) struct LogFilter {
 
 impl LogFilter {
     /// Selects all tasks that the filter asks for, however many they are.
-    fn selector(&self) -> LogSelector {
+    fn full_selector(&self) -> LogSelector {
         match &self.task_id {
             Some(id) => LogSelector { task_ids: vec![id.clone()], ..Default::default() },
             None => {
@@ -54,8 +54,8 @@ impl LogFilter {
     /// Opens all matching lines that the nodes have kept. Fails for a service that is too large to
     /// be read as a whole.
     pub(crate) async fn all_lines(&self, client: Client) -> Result<TaskLines, Error> {
-        let selector = in_time(select(client.clone(), self)).await?;
-        let leaves_tasks_out = selector != self.selector();
+        let selector = in_time(bounded_selector(client.clone(), self)).await?;
+        let leaves_tasks_out = selector != self.full_selector();
         if leaves_tasks_out {
             return Err(Error::usage(format!(
                 "The service has more than {SERVICE_TASKS_MAX} tasks. \
@@ -127,9 +127,9 @@ pub(super) async fn follow(
 /// Selects the tasks whose logs are read. Normally these are all tasks that the filter asks for. A service with
 /// more than `SERVICE_TASKS_MAX` tasks is limited to its first `TASKS_MAX`, which bounds the load that a page
 /// causes.
-async fn select(mut client: Client, filter: &LogFilter) -> Result<LogSelector, Error> {
+async fn bounded_selector(mut client: Client, filter: &LogFilter) -> Result<LogSelector, Error> {
     if filter.task_id.is_some() {
-        return Ok(filter.selector());
+        return Ok(filter.full_selector());
     }
 
     let request = ListTaskSummariesRequest {
@@ -140,7 +140,7 @@ async fn select(mut client: Client, filter: &LogFilter) -> Result<LogSelector, E
     };
     let listed = client.summaries.list_task_summaries(request).await?.into_inner();
     if listed.total <= SERVICE_TASKS_MAX {
-        return Ok(filter.selector());
+        return Ok(filter.full_selector());
     }
 
     let task_ids = listed.tasks.into_iter().map(|task| task.id).collect();
@@ -154,7 +154,7 @@ async fn read(
     filter: &LogFilter,
     publisher: &Publisher<LogTail>,
 ) -> Result<(), Error> {
-    let selector = select(client.clone(), filter).await?;
+    let selector = bounded_selector(client.clone(), filter).await?;
 
     tokio::select! {
         biased;
@@ -172,13 +172,14 @@ async fn until_selection_changes(
 ) -> Result<(), Error> {
     loop {
         sleep(SELECTION_INTERVAL).await;
-        if select(client.clone(), filter).await? != *current {
+        if bounded_selector(client.clone(), filter).await? != *current {
             return Ok(());
         }
     }
 }
 
-/// Follows the logs of the selected tasks, and publishes the tail after each batch of lines.
+/// Follows the logs of the selected tasks, and publishes the last lines for open pages after each batch. For a
+/// large service, `selector` has fewer tasks than the filter asks for, and a warning says so.
 async fn publish_lines(
     client: &Client,
     filter: &LogFilter,
@@ -186,7 +187,7 @@ async fn publish_lines(
     publisher: &Publisher<LogTail>,
 ) -> Result<(), Error> {
     let mut tail = LogTail::default();
-    if *selector != filter.selector() {
+    if *selector != filter.full_selector() {
         tail.warning = Some(format!("Only the first {TASKS_MAX} tasks are shown."));
     }
 

@@ -90,7 +90,8 @@ pub(crate) struct Feeds {
 }
 
 impl Feeds {
-    /// Begins to record events. The other feeds start with their first reader.
+    /// Starts the feed of events at once, so that the timeline also covers the time in which no page is open. The
+    /// other feeds start with their first reader. Requests initially go to the first of `managers`.
     pub(crate) fn start(managers: Vec<Client>) -> Self {
         let client = watch::Sender::new(managers[0].clone());
 

@@ -56,7 +56,8 @@ pub(crate) async fn render(Visit { feeds, cluster, query, .. }: Visit) -> Result
     Ok(Content { title: "Events".to_owned(), body })
 }
 
-/// Returns the events of the selected type that match the search, newest first.
+/// Returns the events of the selected type that match the search, newest first. An event shows the present name of
+/// its node, or the recorded name if the node has left the cluster.
 fn matching_events<'e>(
     timeline: &'e Timeline,
     cluster: &'e ClusterState,

@@ -169,8 +169,8 @@ fn node_card(node: &NodeSummary, tasks: &[TaskSummary]) -> Markup {
     }
 }
 
-/// Renders a task in the colour of its state. On a crowded node, only tasks that replace a failed
-/// task show their names.
+/// Renders a task in the colour of its state. A crowded node has no room for all names, so only the tasks that need
+/// attention keep theirs: those that replace a failed task.
 fn tile(node: &NodeSummary, task: &TaskSummary) -> Markup {
     let Health(severity, state) = Health::of_task(task);
     let address = path("tasks", &task.id);

@@ -14,7 +14,8 @@ use crate::{
     widgets::{ROWS_MAX, UsageLimits, card, more, path, reservations, short},
 };
 
-/// Renders the page of a node. Its charts are scaled to what the node has.
+/// Renders the page of a node. The usage charts cover the tasks of all services (the empty service ID), and are
+/// scaled to the node's processors and memory.
 pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     let node = visit.node()?;
     let request = ListTaskSummariesRequest { node_ids: vec![node.id.clone()], ..visit.task_page() };

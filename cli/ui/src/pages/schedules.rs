@@ -30,7 +30,8 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     Ok(list_page(&visit, "Schedules", "Job or state", list))
 }
 
-/// Renders a job as the cells under [`HEADINGS`].
+/// Renders a job as the cells under [`HEADINGS`]. The next run is in UTC, without the letters of
+/// `2026-01-31T08:00:00Z`; a paused schedule has none.
 fn cells(job: &ServiceSummary, runs: &JobRuns) -> Markup {
     let has_next_run = runs.next_due().is_some();
     let has_succeeded = runs.last_success_at != 0;

@@ -55,7 +55,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
             @if is_deployer { (actions(service, details)) }
         }
         (facts(service))
-        (update(service, details))
+        (update_card(service, details))
         @if let Some(details) = details {
             (explanation(&visit.cluster, details))
             (http_card(&details.http))
@@ -93,7 +93,8 @@ fn facts(service: &ServiceSummary) -> Markup {
     }
 }
 
-/// Renders the controls for those actions that the mode and the state of a service allow.
+/// Renders the controls for those actions that the mode and the state of a service allow. A job with `runs` has no
+/// Restart, because its schedule or `service run` starts its tasks.
 fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
     let state = service.update.as_ref().map(|update| update.state()).unwrap_or_default();
     let is_updating = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);
@@ -124,7 +125,7 @@ fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup
 }
 
 /// Renders the state and the progress of the last update, if the service has had one.
-fn update(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
+fn update_card(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
     let Some(status) = &service.update else { return html! {} };
     let Some(health) = Health::of_update(service) else { return html! {} };
     let replaced = service.desired.saturating_sub(service.outdated);
@@ -146,8 +147,8 @@ fn update(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup 
     card("Update", body)
 }
 
-/// Renders the leader's explanations of an update, without repeating the `message` that is shown
-/// above them.
+/// Renders what the leader's explanations of an update add to its status `message`, which the page shows above
+/// them. A reason that is part of the message is dropped, and `MESSAGE: DETAIL` is cut to its detail.
 fn further_reasons(reasons: &[String], message: &str) -> Markup {
     let further = reasons
         .iter()
@@ -176,7 +177,9 @@ fn explanation(
         ul.problems {
             @for warning in warnings.iter().take(ITEMS_MAX) { li { strong { "Network" } div { (short(warning)) } } }
             @for (reason, count) in &reasons { li { strong { (counted(*count, "task")) } div { (reason) } } }
-            @for node in excluded.iter().take(ITEMS_MAX) { li { strong { "No task" } div { (lacks(cluster, node)) } } }
+            @for node in excluded.iter().take(ITEMS_MAX) {
+                li { strong { "No task" } div { (unmet_requirements(cluster, node)) } }
+            }
         }
         (more(explanation.tasks.len() + explanation.left_out as usize, shown as usize))
         (more(excluded.len() + explanation.excluded_nodes_left_out as usize, ITEMS_MAX))
@@ -184,8 +187,8 @@ fn explanation(
     html! { @if reasons.len() + warnings.len() + excluded.len() > 0 { (card("What does not run", list)) } }
 }
 
-/// Renders the traffic, the routes and the problems of a service, if it has figures of HTTP
-/// traffic.
+/// Renders the HTTP traffic, routes and problems of a service. `http` covers only this service, so its first entry
+/// of traffic is the only one. Without that entry there is no card.
 fn http_card(http: &HttpOverview) -> Markup {
     let Some(traffic) = http.traffic.first() else { return html! {} };
     let [rate, errors, median, percentile_99] = traffic.figures();
@@ -208,7 +211,8 @@ fn http_card(http: &HttpOverview) -> Markup {
     card("HTTP", body)
 }
 
-/// Renders one route, as a link if a browser can open its URL.
+/// Renders one route with its number of tasks and the issuer of its certificate. The URL is a link only if a
+/// browser can open it, which excludes a wildcard host such as `*.example.com`.
 fn route_line(route: &HttpRouteStatus) -> Markup {
     let can_be_opened = route.url.starts_with("http") && !route.url.contains('*');
     html! {
@@ -239,7 +243,7 @@ pub(super) fn why_not_running(cluster: &ClusterState, task: &TaskExplanation) ->
             }
             Restart::Excluded => div { "The restart condition excludes a restart." },
         }
-        @if let Some(node) = &task.nearest { div { "The closest node is " (lacks(cluster, node)) } }
+        @if let Some(node) = &task.nearest { div { "The closest node is " (unmet_requirements(cluster, node)) } }
     }
 }
 
@@ -267,7 +271,7 @@ fn unmentioned_previous_end(task: &TaskExplanation) -> Option<&TaskEnd> {
 }
 
 /// Renders a link to a node that cannot take a task, and each requirement that the node misses, with a remedy.
-fn lacks(cluster: &ClusterState, node: &NearestMiss) -> Markup {
+fn unmet_requirements(cluster: &ClusterState, node: &NearestMiss) -> Markup {
     html! {
         (node_link(&node.node_id, cluster.node_name(&node.node_id)))
         @for lack in node.lacks.iter().take(ITEMS_MAX) { div.muted { (short(&lack.text)) "; " (short(&lack.remedy)) } }

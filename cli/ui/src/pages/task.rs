@@ -30,7 +30,8 @@ struct TaskReport<'t> {
     usage: Option<UsageSample>,
 }
 
-/// Renders the page of the task whose ID is in the address.
+/// Renders the page of the task whose ID is in the address. There are no feeds for the explanation and the usage of
+/// a single task, so both are picked from those of its service.
 pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     let task = read_task(&visit).await?;
     let filter =

@@ -113,7 +113,8 @@ fn cluster_volumes(visit: &Visit, volumes: &[Volume]) -> Markup {
     paged_table(visit, CLUSTER_HEADINGS, matching, |row| cluster_volume_cells(visit, row))
 }
 
-/// Renders a cluster volume as the cells under [`CLUSTER_HEADINGS`].
+/// Renders a cluster volume as the cells under [`CLUSTER_HEADINGS`]. The last cell lists the nodes to which the CSI
+/// plugin makes the volume available, which CSI calls publishing.
 fn cluster_volume_cells(visit: &Visit, row: &ClusterVolumeRow<'_>) -> Markup {
     let published = row.volume.publish_status.iter();
     let nodes = Vec::from_iter(published.map(|status| visit.cluster.node_name(&status.node_id)));

@@ -29,7 +29,7 @@ pub(crate) struct UsageLimits {
 }
 
 impl UsageLimits {
-    /// Reads amounts of the API, where 0 stands for no limit.
+    /// Converts the limits of a task or the capacity of a node from the API, where 0 stands for no limit.
     pub(crate) fn new(nano_cpus: i64, memory_bytes: i64) -> Self {
         let limit = |amount: i64| if amount == 0 { None } else { Some(amount.unsigned_abs()) };
         Self { nano_cpus: limit(nano_cpus), memory_bytes: limit(memory_bytes) }
@@ -102,13 +102,14 @@ impl Chart {
         self.values.iter().copied().max().unwrap_or(0)
     }
 
-    /// Returns the value at the top of the chart: the limit or the default, unless the peak would
-    /// not fit.
+    /// Returns the value at the top of the chart: the limit, or else a default that keeps tiny usage from looking
+    /// large. A higher peak raises the top, so that the line always fits.
     fn top(&self) -> u64 {
         self.limit.unwrap_or(self.default_top).max(self.peak())
     }
 
-    /// Returns the values as the points of an SVG line, from right to left.
+    /// Returns the values as the points of an SVG line. The values begin with the newest, which is drawn at the
+    /// right edge. In SVG, y grows downwards, so a larger value has a smaller y.
     fn points(&self) -> String {
         let top = self.top() as f64;
         let point = |(x, value): (usize, &u64)| {

@@ -37,7 +37,7 @@ pub(crate) fn configuration(spec: &ServiceSpec, networks: &[NetworkSummary]) -> 
     let container_labels =
         spec.container_mut().map(|container| mem::take(&mut container.labels)).unwrap_or_default();
 
-    let fields = set_fields(&spec);
+    let fields = non_default_fields(&spec);
     let mut values = Vec::from_iter(fields.iter().flat_map(field_values));
     values.extend(label_values("labels", service_labels));
     values.extend(label_values("container labels", container_labels));
@@ -56,7 +56,7 @@ fn name_networks(spec: &mut ServiceSpec, networks: &[NetworkSummary]) {
 }
 
 /// Returns the fields that a spec sets, ordered by name.
-fn set_fields(spec: &ServiceSpec) -> Vec<FieldDiff> {
+fn non_default_fields(spec: &ServiceSpec) -> Vec<FieldDiff> {
     let mut fields = spec_changes(&ServiceSpec::default(), spec);
     fields.retain(is_set);
 
@@ -149,7 +149,8 @@ fn value_text(field: &str, value: &Value) -> String {
     }
 }
 
-/// Formats a number in the unit that the name of its field implies.
+/// Formats a number in the unit that the name of its field implies. The permissions of a file are octal, as for
+/// `chmod`.
 fn number_text(field: &str, number: i64) -> String {
     if field.ends_with("bytes") {
         human::bytes(number)
