@@ -90,8 +90,9 @@ fn milliseconds(time: &str) -> f64 {
     }
 }
 
-/// Opens idle connections until there are [`IDLE_CONNECTIONS_MAX`] or a connection fails. First
-/// raises this process's limit on open files, because each connection needs a descriptor.
+/// Opens idle connections, so that the caller can measure their cost in the proxy's memory. Stops
+/// at [`IDLE_CONNECTIONS_MAX`] or at the first failure. Raises this process's limit on open files,
+/// because each connection needs a descriptor.
 pub(crate) fn idle_connections(port: u16, root: CertificateDer<'_>) -> Vec<TcpStream> {
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit).expect("it is the hard limit");

@@ -38,7 +38,8 @@ fn swarmctl(daemon: &Swarmd, line: &str) -> bool {
     command.output().expect("swarmctl starts").status.success()
 }
 
-/// Returns a compose file in which every service has the image of this version.
+/// Returns a compose file in which every service has the image `x:VERSION`, so that another version
+/// updates all services. They are spread over networks, because one has too few addresses.
 fn compose_file(services: u32, version: u32) -> String {
     let mut text = "services:\n".to_owned();
     for number in 0..services {

@@ -89,7 +89,8 @@ fn run(hosts: &Hosts, builder: usize, folder: &Path, script: &str) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Writes a project whose image has a large layer `base`, and a small layer `line` for edits.
+/// Writes a project whose image has a large layer `base` and a small layer `line`, like the
+/// dependencies and the code of an application. Each measured edit writes the file `line`.
 fn create_project(hosts: &Hosts, folder: &Path) {
     let dockerfile = format!("FROM {IMAGE}\nCOPY base /\nCOPY line /");
     fs::write(folder.join("compose.yml"), FILE).expect("a file");

@@ -46,6 +46,7 @@ async fn measure_common_due_time(daemon: &Swarmd) {
     let due_at = leader_time(daemon).await + LEAD_SECONDS as i64;
     let second_of_minute = due_at % 60;
     create_jobs(daemon, 1_000, &format!("{second_of_minute} * * * * *")).await;
+    // The first half of the pause reaches the due time, and the second is for creating the tasks.
     sleep(Duration::from_secs(2 * LEAD_SECONDS)).await;
 
     let listed = daemon.client().await.list_tasks(ListTasksRequest::default()).await;
@@ -59,7 +60,8 @@ async fn measure_common_due_time(daemon: &Swarmd) {
     println!("1,000 due together: {} tasks, the last after {longest} ms", tasks.len());
 }
 
-/// Reads the leader's clock, in Unix seconds, from the creation time of a new service.
+/// Returns the time by which the leader starts scheduled jobs, in Unix seconds. The service `clock`
+/// is created only to read the timestamp that the leader gives it.
 async fn leader_time(daemon: &Swarmd) -> i64 {
     let response = daemon.client().await.create_service(service("clock".into())).await;
     let created = response.expect("it is valid").into_inner().service;

@@ -47,7 +47,8 @@ pub(crate) async fn measure() {
     );
 }
 
-/// Creates a sleeping service, and returns how long its first request through the proxy takes.
+/// Creates a service that is scaled to zero, and returns how long its first request takes. The
+/// proxy holds that request until a task has started.
 async fn time_waking(daemon: &Swarmd, proxy_port: u16, name: &str) -> Duration {
     let flags = format!("--name {name} --replicas 0 --autoscale 0-1 --http host={name},tls=off");
     let program = binary().display();
@@ -60,7 +61,8 @@ async fn time_waking(daemon: &Swarmd, proxy_port: u16, name: &str) -> Duration {
     now() - began
 }
 
-/// Starts the server without a cluster, and returns the time until its first response.
+/// Starts the server without a cluster, and returns the time until its first response. No
+/// orchestrator could wake the service faster than this.
 fn time_program_alone(host: &str) -> Duration {
     let port = free_port();
 
