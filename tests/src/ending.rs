@@ -72,7 +72,8 @@ fn requested_exit_code(spec: &TaskSpec) -> Option<i32> {
     spec.container()?.env.iter().find_map(|variable| variable.strip_prefix(EXIT_CODE)?.parse().ok())
 }
 
-/// Reads the revision that [`variable`] has put into a spec. Other specs have the revision 0.
+/// Reads the number with which the simulated operator tells the specs of a service apart, as in
+/// `REVISION=3`. It is not the revision of a stack. A spec without the variable has the number 0.
 fn revision(spec: &TaskSpec) -> u64 {
     let Some(container) = spec.container() else { return 0 };
     let revision = container.env.first().and_then(|variable| variable.strip_prefix(REVISION));

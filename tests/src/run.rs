@@ -290,12 +290,15 @@ async fn inject_single_faults(
     oracle: &Oracle,
     checkers: &mut Checkers,
 ) {
+    // When most agents fall silent at once, the leader must suspect a partition. Under the random
+    // faults, no leader leads long enough for that.
     if plan.family == ClusterSetup::Loops && plan.seed.is_multiple_of(SUSPECTED_PARTITION_INTERVAL)
     {
         fall_silent(cluster, oracle, checkers).await;
         converge(cluster, oracle, checkers).await;
     }
 
+    // This check slows or hangs disks itself, so a plan without such faults does not get it.
     let slows_disk = |fault: &Fault| matches!(fault.kind, FaultKind::SlowDisk { .. });
     if plan.family == ClusterSetup::Members && plan.faults.iter().any(slows_disk) {
         progress::check(cluster, oracle, checkers, plan.seed).await;

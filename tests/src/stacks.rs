@@ -83,8 +83,8 @@ impl Deployment {
         store_revision(submission, tx, random)
     }
 
-    /// Replaces the names of networks in all specs with their IDs, and creates the missing
-    /// networks.
+    /// Creates the missing networks, and replaces the names of networks in all specs with their
+    /// IDs. A real client does this before it deploys, because the leader expects IDs.
     fn resolve_networks(&mut self, tx: &mut Transaction, random: &mut StdRng) -> Result<(), Error> {
         let tasks = self
             .request

@@ -1,4 +1,4 @@
-//! The seeded runs that choose their faults as they go, and so have no plan that could be shortened.
+//! Stories: simulations that choose their faults as they go, and so have no plan that could be shortened.
 
 use std::{panic::catch_unwind, thread, time::Duration};
 
@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use crate::{automation, data, images, run::wall_clock};
 
-/// The subject of a seeded run without a plan.
+/// The subject of a simulation without a plan of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum Story {
@@ -27,6 +27,8 @@ impl Story {
             Self::Images => _ = images::run(seed),
         });
 
+        // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it
+        // is formatted.
         let panic = outcome.err()?;
         if let Some(literal) = panic.downcast_ref::<&str>() {
             return Some(literal.to_string());

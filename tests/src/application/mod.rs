@@ -70,6 +70,7 @@ impl World {
             .await;
 
         for ((profile, id), number) in nodes.iter().zip(node_ids(nodes)).zip(1..) {
+            // Each agent gets random numbers of its own.
             let agent_seed = seed ^ (u64::from(number) << 32);
             world.start_agent(&id, profile.description(number), agent_seed);
             world.admit(profile.node(&id)).await;
@@ -81,7 +82,8 @@ impl World {
         world
     }
 
-    /// Starts a simplified agent on a node without volumes.
+    /// Starts a simulated agent, and beside it a loop that tells the leader that the node has no
+    /// volumes. Tasks with `sticky: require` are not placed without that answer.
     fn start_agent(&self, id: &NodeId, description: NodeDescription, seed: u64) {
         let cluster = &self.cluster;
         let disk = empty_disks::start(cluster.clone(), id.clone());
@@ -89,8 +91,9 @@ impl World {
         cluster.add_background([disk, agent]);
     }
 
-    /// Stores a node, so that the node's agent may register. If the node is already stored, only
-    /// the spec is replaced.
+    /// Stores a node, because the dispatcher refuses the agent of an unknown node. A node that is
+    /// already stored, as a manager may be, only gets the spec with the scenario's labels and
+    /// availability.
     async fn admit(&mut self, node: Node) {
         let admit = move |tx: &mut Transaction| match tx.node(&node.id) {
             Some(stored) => tx.update(Node { spec: node.spec.clone(), ..Node::clone(stored) }),
@@ -166,6 +169,7 @@ impl World {
                 self.revisions(stack).into_iter().next().ok_or("the stack has no revision")?;
             match newest.state() {
                 State::RollingOut => self.watch(POLL_INTERVAL).await,
+                // An adopted revision records what another client has deployed, and has no rollout.
                 State::Completed | State::Adopted => return Ok(()),
                 State::Failed | State::Superseded => return Err(newest.message),
             }

@@ -102,6 +102,8 @@ impl NodeProfile {
             engine: Some(self.engine(number)),
             ..Default::default()
         };
+        // Without a version, the managers would take the node for one that lacks the newer
+        // features.
         description.set_own_version();
         description
     }

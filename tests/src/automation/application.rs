@@ -1,4 +1,4 @@
-//! The services of a seeded run.
+//! The services that a simulation with random faults deploys.
 
 /// The seconds between two due times of the job `cron`.
 pub(super) const PERIOD_SECONDS: i64 = 10;
@@ -49,7 +49,8 @@ fn scheduled_job(mode: &str, overlap: &str) -> ServiceTemplate {
     ServiceTemplate { name: "cron", keys }
 }
 
-/// Returns `web`, which scales with its requests and tries each update on canaries.
+/// Returns `web`, in which autoscaling and canaries meet: its replicas can change during a trial.
+/// `update` is the compose key `update_config` with its value.
 fn autoscaled_service(update: &str) -> ServiceTemplate {
     let keys = format!(
         "deploy: {{{update}}}, x-swarm: {{http: web, canary: {{tasks: 30%, promote: 15s}}, \
@@ -58,7 +59,9 @@ fn autoscaled_service(update: &str) -> ServiceTemplate {
     ServiceTemplate { name: "web", keys }
 }
 
-/// Returns `blue`, whose updates switch all requests at once to a second set of tasks.
+/// Returns `blue`, whose updates are blue/green: a full second set of tasks (`tasks: 100%`) gets no
+/// requests (`traffic: 0`) until its promotion, and then all of them. `update` is the compose key
+/// `update_config` with its value.
 fn blue_green_service(update: &str) -> ServiceTemplate {
     let keys = format!(
         "deploy: {{replicas: 3, {update}}}, \
@@ -67,7 +70,8 @@ fn blue_green_service(update: &str) -> ServiceTemplate {
     ServiceTemplate { name: "blue", keys }
 }
 
-/// Returns `zero`, which has no task while it gets no requests.
+/// Returns `zero`, which has no task while it gets no requests. It also has a canary, so that
+/// updates can meet a service that is scaled to zero.
 fn sleeping_service() -> ServiceTemplate {
     let keys = "x-swarm: {http: zero, canary: {tasks: 1, promote: 5s}, \
                 autoscale: {replicas: 0-1, cooldown: 10s}}";

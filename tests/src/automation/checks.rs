@@ -36,8 +36,8 @@ struct JobObservations {
 }
 
 impl JobObservations {
-    /// Records the due times that a scheduled run covers, or which run a request has started.
-    /// Checks that no request starts two runs (RUN-1).
+    /// Remembers the due times that a scheduled run covers, or which run a request has started. A
+    /// client may repeat a request, but that must not start a second run (RUN-1).
     fn record(&mut self, run: &JobRun) {
         let is_scheduled = run.request_id.is_empty();
         let has_started = run.has_started();
@@ -59,8 +59,9 @@ impl JobObservations {
 }
 
 impl Observations {
-    /// Records the runs of jobs and the tasks on down nodes, and checks the replicas and canaries
-    /// of all services. Skips a view that is no newer than the last checked view.
+    /// Checks the replicas and canaries of all services. Also remembers the runs of jobs and the
+    /// tasks on down nodes for later checks, because the store forgets both. A view that is no
+    /// newer than the last one is skipped: after a crash, the remaining managers can be behind.
     pub(super) fn check_view(&mut self, view: &View) {
         if view.index() <= self.checked_index {
             return;
@@ -94,6 +95,7 @@ impl Observations {
         let is_first_start = self.starts.insert(start.clone());
         let may_restart =
             task.spec.restart.is_some_and(|policy| policy.condition() != RestartCondition::None);
+        // RUN-1 allows one run for each request, and CRON-1 one run for each due time.
         let invariant = if request.is_some() { "RUN-1" } else { "CRON-1" };
         assert!(is_first_start || may_restart, "{invariant}: {start} runs again");
 

@@ -1,7 +1,7 @@
-//! A seeded run in which schedules, one-off runs, canaries and autoscaling meet each other, drains,
+//! A simulation in which schedules, one-off runs, canaries and autoscaling meet each other, drains,
 //! rollbacks, lost nodes and leaders, and steps of clocks.
 //!
-//! The run has four services: the scheduled job `cron`, the autoscaled `web`, `blue` with three
+//! It has four services: the scheduled job `cron`, the autoscaled `web`, `blue` with three
 //! replicas and blue/green updates, and `zero`, which sleeps (has no task) without requests. All
 //! but `cron` try each new version on canaries.
 

@@ -70,7 +70,8 @@ pub struct AutomationWorld {
     seen: Observations,
 }
 
-/// Returns the version of a task, which is its command.
+/// Returns the version of a task, such as `v1`. Simulated tasks execute nothing, so scenarios use
+/// the command to name the version.
 fn version(spec: &TaskSpec) -> &str {
     spec.container().and_then(|container| container.args.first()).map_or("", String::as_str)
 }
@@ -155,7 +156,7 @@ impl AutomationWorld {
         let now = self.world.now();
         let command = Vec::from_iter(command.map(str::to_owned));
 
-        self.change(name, move |tx, source| {
+        self.change_service(name, move |tx, source| {
             let request = StartRunRequest {
                 service_id: source.id.to_string(),
                 service_version: source.meta.version,
@@ -168,10 +169,11 @@ impl AutomationWorld {
         .await
     }
 
-    /// Promotes the canaries of a service, without force.
+    /// Promotes the canaries of a service, like `service promote`. Without `force`, the leader
+    /// refuses while the canaries do not run.
     pub async fn promote(&self, name: &str) -> Result<(), String> {
         let now = self.world.now();
-        self.change(name, move |tx, stored| {
+        self.change_service(name, move |tx, stored| {
             let request = PromoteRequest {
                 service_id: stored.id.to_string(),
                 force: false,
@@ -182,15 +184,16 @@ impl AutomationWorld {
         .await
     }
 
-    /// Rolls a service back if it is on trial, which means that its canaries await their promotion.
-    /// Otherwise does nothing.
+    /// Rolls a service back if its canaries await their promotion. Otherwise does nothing, so that
+    /// a simulation can take this step at any random moment.
     pub async fn roll_back(&self, name: &str) -> Result<(), String> {
         let now = self.world.now();
-        self.change(name, move |tx, stored| {
+        self.change_service(name, move |tx, stored| {
             if !matches!(stored.rollout_phase(), RolloutPhase::Trial(_)) {
                 return Ok(());
             }
 
+            // An update needs a valid spec, even if it is a rollback and restores another one.
             let spec = ValidService::try_from(Some((*stored.spec).clone()))?;
             service::update(
                 tx,
@@ -206,7 +209,7 @@ impl AutomationWorld {
 
     /// Runs `change` on the service `name` in one transaction, without retrying. The service is
     /// read within the transaction, so `change` never gets an outdated `meta.version`.
-    async fn change(
+    async fn change_service(
         &self,
         name: &str,
         change: impl FnOnce(&mut Transaction, &Service) -> Result<(), Error> + Send + 'static,
@@ -219,7 +222,8 @@ impl AutomationWorld {
         self.world.write(read_and_change).await
     }
 
-    /// Lets time pass. Panics with the name of an invariant that does not hold.
+    /// Lets time pass, and meanwhile plays the processes and the proxies, which do nothing by
+    /// themselves. Panics with the name of an invariant that does not hold.
     pub async fn watch(&mut self, seconds: u64) {
         let end = Instant::now() + Duration::from_secs(seconds);
         while Instant::now() < end {
@@ -227,6 +231,7 @@ impl AutomationWorld {
 
             let view = self.world.view();
             self.seen.check_view(&view);
+            // Tasks are remembered, because a process can outlive its task in the store.
             for task in view.tasks() {
                 self.tasks.entry(task.id.clone()).or_insert_with(|| task.clone());
             }
@@ -237,7 +242,8 @@ impl AutomationWorld {
         }
     }
 
-    /// Checks each process that has started since the last tick, and records its start time.
+    /// Checks that no process that has started since the last tick repeats or overlaps a run of its
+    /// job. Records the start times, from which `end_processes` tells when a job is done.
     fn check_new_processes(&mut self) {
         let ids = self.world.nodes.values().flat_map(|node| node.machine.running());
         let running: Vec<&Task> =

@@ -29,7 +29,8 @@ impl AutomationWorld {
     }
 
     /// Returns what a proxy reports after one more tick: the load of each service in its table, and
-    /// the sleeping services for which requests wait.
+    /// in `demanded` the services that have requests but are scaled to zero. The leader wakes those
+    /// services.
     fn next_status(&self, node: &str, proxy: &ProxyChannels) -> ProxyStatus {
         let mut status = ProxyStatus::default();
         let table = proxy.table.borrow();

@@ -165,7 +165,7 @@ impl Options {
 
     /// Returns the flags with which a user can repeat a seed with the same plan of faults. Each has
     /// a leading space, as in `" --loops --minutes 2"`.
-    fn flags(&self, family: ClusterSetup) -> String {
+    fn replay_flags(&self, family: ClusterSetup) -> String {
         let mut flags = family.flag().to_owned();
         if self.minutes != 1 {
             flags += &format!(" --minutes {}", self.minutes);
@@ -179,7 +179,7 @@ impl Options {
     /// Returns the stories (runs without a plan of faults) that `--hunt` includes: all stories, or
     /// none if a flag such as `--loops` or `--faults` narrows the hunt to certain plans.
     fn stories(&self) -> &'static [Story] {
-        let selects_plans = !self.flags(self.family()).is_empty();
+        let selects_plans = !self.replay_flags(self.family()).is_empty();
         if selects_plans { &[] } else { Story::value_variants() }
     }
 
@@ -220,7 +220,7 @@ fn replay(options: &Options, seed: u64) -> Result<()> {
             println!("{}", shrunk.scenario());
             anyhow::bail!("seed {seed} has failed")
         }
-        Err(failure) => Err(report_failure(seed, &options.flags(plan.family), &failure)),
+        Err(failure) => Err(report_failure(seed, &options.replay_flags(plan.family), &failure)),
     }
 }
 
@@ -236,7 +236,7 @@ fn run_all(options: &Options) -> Result<()> {
     let mut catch = run_seeds(options, &hunt);
     match catch.failed.pop() {
         Some(failed) => {
-            Err(report_failure(failed.seed, &options.flags(failed.family), &failed.failure))
+            Err(report_failure(failed.seed, &options.replay_flags(failed.family), &failed.failure))
         }
         None => Ok(()),
     }
@@ -378,10 +378,12 @@ mod options_tests {
 mod hint_tests {
     use super::*;
 
+    /// After a failure, `sim` prints a command that shortens the plan of faults. The plan depends
+    /// on the flags as well as on the seed, so the command must repeat them.
     #[test]
     fn hint_for_shrinking_selects_the_same_plan() {
         let flags = " --networks --minutes 2 --faults crash";
         let options = Options::parse_from(format!("sim 7{flags}").split(' '));
-        assert_eq!(options.flags(options.family()), flags);
+        assert_eq!(options.replay_flags(options.family()), flags);
     }
 }

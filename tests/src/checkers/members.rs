@@ -24,7 +24,8 @@ struct MemberSets {
 }
 
 impl Members {
-    /// Compares the member sets of all machines that answer in time.
+    /// Checks that all machines agree on the members of the raft group. A machine that is down, or
+    /// does not answer because its disk hangs, is left for a later check.
     pub async fn check(&mut self, cluster: &Cluster) {
         for machine in cluster.machines() {
             let id = machine.borrow().id;

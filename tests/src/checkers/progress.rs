@@ -86,7 +86,8 @@ fn has_committed_write(store: &Store) -> bool {
     store.view().services().any(|service| service.id.as_str().starts_with(SERVICE_PREFIX))
 }
 
-/// Begins one of five faults, which the seed selects.
+/// Begins one of five faults, which the seed selects. Each leaves a majority that must still commit
+/// writes. The two faults that need an election on slow disks allow more time for that.
 fn begin_fault(cluster: &Cluster, leader: u64, followers: &[u64], seed: u64) -> TolerableFault {
     let description = match seed % 5 {
         0 => {

@@ -29,6 +29,7 @@ pub(super) fn check(Transition { before, changes, .. }: &Transition, counts: &Co
 
     for change in changes.services.values() {
         let Some(service) = change.after.as_deref() else { continue };
+        // Only the task spec shows from which revision a write comes, so other writes are skipped.
         let keeps_task_spec =
             change.before.as_ref().is_some_and(|old| old.spec.task == service.spec.task);
         if keeps_task_spec {
@@ -122,7 +123,8 @@ fn check_jobs_have_completed(
     }
 }
 
-/// Whether a task of the current run of a job has completed.
+/// Whether a task of the current run of a job has completed. Tasks of earlier runs stay in the
+/// store, and must not satisfy a dependency.
 fn has_completed(view: &View, name: &str) -> bool {
     let Some(job) = view.service_named(name) else { return false };
     view.tasks_of_service(&job.id)

@@ -45,7 +45,8 @@ impl DataWorld {
         node.machine.running().into_iter().filter_map(|task| self.processes.get(&task))
     }
 
-    /// Records new tasks, lets all processes write once, and checks the invariants.
+    /// Lets all processes write one row, and checks the invariants. New tasks are remembered first,
+    /// because a process keeps writing after its task has left the store.
     pub(super) fn tick(&mut self) {
         let view = self.view();
         for task in view.tasks() {

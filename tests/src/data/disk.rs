@@ -147,7 +147,9 @@ impl NodeStorage for VolumeDisk {
         Box::pin(ready(Ok(())))
     }
 
-    /// Does this node's part in the move of a volume: sends it, receives it, or reports a size.
+    /// Does this node's part in the move of a volume: sends it, receives it, or reports a size. The
+    /// sizes are constants with which every volume seems to fit, so that a full disk fails in the
+    /// middle of a copy.
     fn transfer(
         &self,
         request: VolumeTransfer,

@@ -1,4 +1,4 @@
-//! A seeded run in which updates, drains and moves meet faults of workers and managers.
+//! A simulation in which updates, drains and moves meet faults of workers and managers.
 //!
 //! The stack is called `a`, so the store has the service `db` as `a_db`, its first slot as
 //! `a_db.1`, and the volume `data` as `a_data`.
@@ -81,6 +81,7 @@ impl DataWorld {
             (2, _) => self.crash_tasks(node),
             (3, _) => self.disk(node).is_full.set(true),
             (4, _) => _ = self.apply(next_compose_file).await,
+            // Bindings must outlast their services, so that the new `db` finds the old data.
             (5, _) => {
                 _ = self.remove_all().await;
                 _ = self.apply(next_compose_file).await;

@@ -102,7 +102,9 @@ impl DataWorld {
         world
     }
 
-    /// Admits a worker with an empty disk, and starts its daemon.
+    /// Admits a worker with an empty disk, and starts its daemon. Its tasks stop more slowly than
+    /// they start, so an agent that does not wait for the old task of a slot is caught running
+    /// both.
     async fn add_worker(&mut self, id: &'static str) {
         let admitted = self.write(move |tx| Ok(tx.create(worker_node(id.into()))?)).await;
         admitted.expect("no fault has begun");
@@ -122,7 +124,8 @@ impl DataWorld {
         self.start(id);
     }
 
-    /// Starts the daemon of a worker, unless it runs.
+    /// Starts the daemon of a worker, unless it runs. A restarted daemon finds the processes, the
+    /// task database and the volumes of the previous one, as on a real node.
     pub fn start(&mut self, id: &str) {
         let node = self.nodes.get_mut(id).expect("a worker");
         if node.agent.is_some() {
@@ -207,7 +210,9 @@ impl DataWorld {
         store.transact(change).await.map_err(|error| error.to_string())
     }
 
-    /// Creates or updates the services of a compose file, as the stack `a`.
+    /// Creates or updates the services of a compose file, with the names that they have in a stack
+    /// `a`. Unlike a deployment, this writes them all in one transaction, without a revision or a
+    /// rollout.
     pub async fn apply(&mut self, compose: &str) -> Result<(), String> {
         let services = stacks::parse("a", compose).map_err(|error| error.to_string())?.services;
         let now = self.now();
@@ -296,6 +301,7 @@ fn description(hostname: &str) -> wire::NodeDescription {
         engine: Some(wire::EngineDescription { plugins, ..Default::default() }),
         ..Default::default()
     };
+    // Without a version, the managers would take the node for one that lacks the newer features.
     description.set_own_version();
     description
 }

@@ -29,7 +29,7 @@ impl ImageWorld {
     /// Checks IMAGE-1: every acknowledged image would survive the loss of any minority of the managers.
     fn check_majorities(&self) {
         for image in self.acknowledged.borrow().iter() {
-            let holders = self.true_holders(image);
+            let holders = self.holders_on_disk(image);
             assert!(
                 holders.len() > self.hosts.len() / 2,
                 "IMAGE-1: {} is acknowledged, but would be lost with the managers {holders:?}",
@@ -45,7 +45,7 @@ impl ImageWorld {
 
         for image in self.acknowledged.borrow().iter() {
             let name = &image.name;
-            let holders = self.true_holders(image);
+            let holders = self.holders_on_disk(image);
             assert!(holders == managers, "IMAGE-2: {name} is only on the managers {holders:?}");
 
             let Some(stored) = view.state::<StoredImage>(&image.key()) else {
@@ -56,8 +56,9 @@ impl ImageWorld {
         }
     }
 
-    /// The managers whose disks have all blobs of an image.
-    fn true_holders(&self, image: &StoredImage) -> Vec<u64> {
+    /// Returns the managers whose disks have all blobs of an image. The `holders` in the store are
+    /// only what the leader believes.
+    fn holders_on_disk(&self, image: &StoredImage) -> Vec<u64> {
         let holders = self.hosts.iter().filter(|(_, host)| host.borrow().has_image(image));
         holders.map(|(manager, _)| *manager).collect()
     }

@@ -108,7 +108,8 @@ impl LocalBlobs for HostAccess {
         Box::pin(async { Ok(blobs) })
     }
 
-    /// Marks the blobs on this disk as used at `now`, and returns the blobs that the disk lacks.
+    /// Marks the blobs on this disk as used at `now`, which protects them from deletion while their
+    /// push is in progress. Returns the blobs that the disk lacks.
     fn lease(&self, blobs: Vec<Blob>, now: SystemTime) -> BlobFuture<'_, Vec<Blob>> {
         self.own.send_modify(|host| {
             for blob in &blobs {
@@ -157,7 +158,8 @@ impl LocalBlobs for HostAccess {
 }
 
 impl ImagePeers for HostAccess {
-    /// Asks another manager to hold blobs, over a network that delays the request and the answer.
+    /// Asks another manager to keep copies of blobs, over a network that delays the request and the
+    /// answer.
     fn hold(&self, raft_id: u64, request: HoldBlobsRequest) -> BlobFuture<'_, Vec<Blob>> {
         Box::pin(async move {
             sleep(LATENCY).await;

@@ -1,4 +1,4 @@
-//! A seeded run in which pushes and removals of images meet faults, and which ends with the loss of a disk.
+//! A simulation in which pushes and removals of images meet faults, and which ends with the loss of a disk.
 
 use std::time::Duration;
 

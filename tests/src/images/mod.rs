@@ -1,5 +1,8 @@
 //! Three managers with the production image keeper, and clients that push and remove images. The checks of IMAGE-1
 //! and IMAGE-2 look at the disks, not at what the managers believe.
+//!
+//! The keeper is the actor of each manager that fetches missing blobs and deletes unused ones. A
+//! host is the simulated disk and connectivity of a manager.
 
 mod checks;
 mod clients;

@@ -67,6 +67,7 @@ fn blobs_that_vanish_without_an_event_are_replaced() {
     simulate(async || {
         let world = world_with_image().await;
 
+        // This changes only the disk, so no event of the store wakes the keeper.
         world.lose_blobs(followers(&world)[0]);
         // Only the next regular pass can notice the loss.
         sleep(Duration::from_secs(90)).await;
@@ -87,7 +88,7 @@ fn removal_frees_all_disks_without_waiting_for_a_regular_pass() {
     });
 }
 
-/// Each run checks the invariants itself. They hold trivially without images, so the runs must also
+/// Each seed checks the invariants itself. They hold trivially without images, so the seeds must also
 /// end with one image each on average.
 #[test]
 fn invariants_hold_for_the_fixed_seeds() {

@@ -1,5 +1,8 @@
 //! A simulated operator who deploys one stack again and again, rolls the stack back, and removes
 //! it as Docker does. It works beside the operator of services in the parent module.
+//!
+//! `revision` counts this operator's requests and makes their specs differ. It is not the number
+//! under which the stack stores a revision.
 
 use std::{ops::Range, time::Duration};
 

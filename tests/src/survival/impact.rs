@@ -96,6 +96,7 @@ impl ImpactMeter {
     /// to end.
     fn sample(&mut self, world: &World) {
         let view = world.view();
+        // While managers are down, the world has only an older or an empty view.
         if view.index() > self.view.index() {
             self.view = view;
         }

@@ -153,8 +153,9 @@ fn all_trials(nodes: &[NodeProfile]) -> Vec<String> {
     trials
 }
 
-/// Returns the hostnames that the default partition cuts off: less than half of the nodes, with one
-/// manager among them.
+/// Returns the hostnames that the default partition cuts off. They include only one manager, so
+/// that three managers keep their quorum. They are less than half of the nodes, so that the leader
+/// replaces their tasks instead of suspecting a partition.
 fn minority(nodes: &[NodeProfile]) -> Vec<&str> {
     let one_manager = nodes.iter().filter(|node| node.is_manager).take(1);
     let workers = nodes.iter().filter(|node| !node.is_manager);

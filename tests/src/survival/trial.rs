@@ -152,6 +152,7 @@ fn fault_time(world: &World, stack: &str) -> Duration {
 impl fmt::Display for Trial {
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nodes = self.nodes.join(" and ");
+        // Hostnames can come from a file, and must not send control characters to the terminal.
         let nodes = nodes.escape_debug();
         match self.kind {
             TrialKind::Lose => write!(text, "the loss of {nodes}"),
