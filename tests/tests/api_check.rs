@@ -21,12 +21,16 @@ fn is_a_break(lint: &str, file: &str) -> bool {
     has_failed
 }
 
+/// A new call in a gRPC service adds such items, and a user's implementation of that service would
+/// no longer compile.
 #[test]
 fn new_required_item_of_a_generated_trait_is_a_break() {
     assert!(is_a_break("trait_method_added", GENERATED_FILE));
     assert!(is_a_break("trait_associated_type_added", GENERATED_FILE));
 }
 
+/// Protobuf messages and enums gain fields and values in compatible releases, and the generated
+/// types have to follow.
 #[test]
 fn only_generated_structs_and_enums_may_grow() {
     for lint in ["constructible_struct_adds_field", "enum_variant_added"] {

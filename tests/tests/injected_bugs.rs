@@ -115,6 +115,9 @@ fn every_injected_bug_is_found() {
     assert!(missed.is_empty(), "not found as they should be:\n{}", missed.join("\n"));
 }
 
+/// Shows that the checks of the stories, the simulations without a plan of faults, can fail. Each
+/// row switches on a deliberate bug in the production code, and names the invariant that some seed
+/// must then report.
 #[test]
 fn every_injected_bug_of_a_story_is_found() {
     for (bug, story, invariant) in [

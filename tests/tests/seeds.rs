@@ -102,6 +102,8 @@ fn invariants_of_overlay_networks_hold() {
     assert_eq!(missing, Vec::<&str>::new(), "never fired, or never compared");
 }
 
+/// A failure can be replayed only if the seed decides everything. Seed 7 runs twice. Seed 8 runs in
+/// between, and shows that the hash of the events can differ at all.
 #[test]
 fn same_seed_gives_the_same_run() {
     use ClusterSetup::{Loops, Members, Networks, Swarm};

@@ -106,6 +106,8 @@ fn invalid_images_and_options_are_refused(manager: &Daemon) {
     }
 }
 
+/// Changes one byte of a layer, which then no longer matches its digest. It has to be the second
+/// layer: the manager already has the first, so that one is not sent.
 fn damaged_archive_is_refused(manager: &Daemon, folder: &Path) {
     let file = archive(folder, &[1, 2]);
     let mut data = fs::read(&file).expect("it exists");
@@ -163,7 +165,8 @@ fn backup_has_the_image_unless_told_otherwise(manager: &Daemon, folder: &Path) {
     }
 }
 
-/// Flips one bit in each blob of a manager.
+/// Flips an arbitrary bit in each blob of a manager. The files keep their names and sizes, so only
+/// a check of their digests can notice the damage.
 fn damage_blobs(manager: &Daemon) {
     for entry in manager.state().join("images").read_dir().expect("it has images") {
         let blob = entry.expect("an entry").path();

@@ -149,6 +149,9 @@ fn packages_have_the_programs_and_their_files() {
     }
 }
 
+/// When the machine shuts down, a task gets the stop signal of its spec, here SIGUSR2, and time to
+/// finish. It has failed although it exits with 0, so that interrupted work does not count as
+/// complete.
 #[test]
 fn shutdown_gives_a_process_its_own_signal_and_counts_as_a_failure() {
     let mut daemon = Daemon::start();

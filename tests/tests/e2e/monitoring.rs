@@ -141,6 +141,8 @@ fn alert_rules_are_valid_and_fire() {
     }
 }
 
+/// Keeps a new alert rule from going untested. `alerts-test.yml` has the cases for `promtool`, and
+/// names each alert that it expects as `{alertname="NAME"}`.
 #[test]
 fn every_alert_rule_fires_in_the_tests_of_the_rules() {
     let tests = include_str!("../../data/alerts-test.yml");
@@ -153,6 +155,9 @@ fn every_alert_rule_fires_in_the_tests_of_the_rules() {
     }
 }
 
+/// The summary marks a service with recent restarts as `keeps_restarting`. Here `sleep 0.3` ends
+/// again and again. The update to a long sleep repairs the service, so the earlier restarts must
+/// stop counting.
 #[test]
 fn service_keeps_restarting_until_its_spec_changes() {
     let daemon = Daemon::start();

@@ -74,6 +74,8 @@ fn managers_that_a_forced_recovery_removes_set_their_locked_logs_aside() {
     }
 }
 
+/// The raft log of `m2` may have writes that the recovered `m1` lacks. A demoted manager deletes
+/// its log when it starts, so the operator is warned.
 #[test]
 fn demotion_after_a_forced_recovery_says_how_to_keep_the_log() {
     let mut swarm = Swarm::on(["m1", "m2"].map(lasting).into());
@@ -114,6 +116,8 @@ fn manager_without_a_leader_gives_its_key_and_a_backup_and_leaves_while_locked()
     manager.swarmctl("service rm kept");
 }
 
+/// Without a leader, a manager cannot know whether it has all committed writes. It saves what it
+/// has, and marks the backup.
 fn backup_without_a_leader_says_that_it_may_be_behind(manager: &Daemon, folder: &Path) {
     write_backup(manager, folder);
 
@@ -123,6 +127,8 @@ fn backup_without_a_leader_says_that_it_may_be_behind(manager: &Daemon, folder: 
     assert_has(&listing, " kept\n");
 }
 
+/// Autolock is on, so the restarted manager waits for its unlock key. An operator who has lost the
+/// key must still be able to leave, without leaving the process of the service `kept` behind.
 fn locked_manager_leaves_by_force_and_stops_its_task(manager: &mut Daemon) {
     manager.kill();
     start_locked(manager);
@@ -196,6 +202,7 @@ fn silent_managers_do_not_hide_one_that_answers() {
     await_log(&worker, "registered with dispatcher");
 }
 
+/// A manager can listen on 0.0.0.0, but another machine cannot join it at that address.
 #[test]
 fn join_command_has_no_unspecified_address() {
     let mut daemon = Daemon::at(Place { address: "0.0.0.0:0".to_owned(), ..Place::here("m1") });
@@ -205,6 +212,8 @@ fn join_command_has_no_unspecified_address() {
     assert!(!printed.contains(" 0.0.0.0"), "{printed}");
 }
 
+/// As in Docker, a mount without `type` is a volume. A user who writes the path `/srv` as its
+/// source means a bind mount.
 #[test]
 fn path_as_the_source_of_a_volume_is_refused_with_a_hint() {
     let daemon = Daemon::start();

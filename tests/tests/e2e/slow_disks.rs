@@ -99,6 +99,8 @@ fn single_manager_waits_for_its_disk() {
     await_text(manager, "/readyz", "HTTP/1.1 200 ");
 }
 
+/// Each vote and each registration waits for a slow sync, and must not time out for ever. `/readyz`
+/// answers 200 only once the node's agent has a session.
 #[test]
 fn managers_with_slow_disks_elect_a_leader_and_register_their_agents() {
     let mut swarm = start(3);

@@ -137,6 +137,7 @@ fn move_takes_the_task_and_all_its_volumes(manager: &Daemon, m1: &Daemon, origin
     await_starts(manager, m1, 2);
     assert_eq!(fingerprint(&volume_path(m1, "data")), original);
     await_output(manager, "volume ls --node w1", "data process local - created w1 left behind");
+    // The move is in the audit log.
     await_line(manager, &json!({"call": "VolumeData/MoveVolume", "name": "data"}));
 }
 
@@ -208,6 +209,8 @@ fn data_that_stays_behind_is_reported_everywhere() {
     sticky_task_waits_for_its_drained_node(manager);
 }
 
+/// By default a task may move away from its data, so `service create` suggests `--sticky require`.
+/// Waiting for the service must not repeat that hint.
 fn new_service_with_a_volume_gets_one_hint(manager: &Daemon, mount_point: &Path) {
     let top = mount_point.display();
     let line = format!(
@@ -242,6 +245,8 @@ fn return_to_the_data_ends_the_warning(manager: &Daemon) {
     await_left_behind_metric(manager, 0);
 }
 
+/// `db` runs with its data on `m1`. Once `require` is the cluster's default, a drain leaves the
+/// task waiting instead of starting it on the worker with an empty volume.
 fn sticky_task_waits_for_its_drained_node(manager: &Daemon) {
     manager.swarmctl("cluster update default --sticky require");
     manager.swarmctl("node drain m1");

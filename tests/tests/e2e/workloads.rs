@@ -206,6 +206,8 @@ fn signal_client_of_a_run(daemon: &Daemon, signal: Signal) {
     assert_eq!(client.wait().expect("it ends").code(), Some(UNKNOWN_EXIT_CODE), "after {signal}");
 }
 
+/// A one-off run executes any command with the secrets of a service, so the switch for `exec`
+/// forbids it too. `app` is no job, so it cannot be run without a command.
 fn run_needs_exec_and_a_command(daemon: &Daemon) {
     daemon.swarmctl("cluster update default --exec=false");
 

@@ -111,6 +111,8 @@ fn failure_restores_pruned_services_removes_added_ones_and_runs_no_job() {
     });
 }
 
+/// The same broken file is deployed twice, and only the second time with `rollback_on_failure`. The
+/// option must take effect although the specs are unchanged.
 #[test]
 fn failing_deployment_is_rolled_back_if_its_repetition_asks_for_that() {
     simulate(async || {
@@ -203,6 +205,8 @@ fn scaling_by_another_client_does_not_end_a_rollout() {
 fn update_by_another_client_ends_a_rollout_and_is_kept() {
     simulate(async || {
         let mut world = with_stack(&app(1), 3).await;
+        // The file has one replica, so three remaining replicas show that the rollout has not
+        // written `web`.
         world.scale("a_web", 3).await;
         world.deploy(STACK, &app(3)).await;
 

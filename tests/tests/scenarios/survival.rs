@@ -51,6 +51,7 @@ fn report_is_that_of_the_guide_and_its_commands_replay_it() {
     };
 
     assert_guide_shows(&format!("{summary}\n\n{db}"));
+    // `queue` loses its only task, but its outage does not last "as long as the fault".
     assert!(queue.contains("0 of 1"), "{report}");
     assert!(!queue.contains("as long as"), "{report}");
     assert!(web.contains("longest outage: none"), "{report}");

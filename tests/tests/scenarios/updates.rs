@@ -66,7 +66,7 @@ fn delayed_update_keeps_its_pace_although_leaders_crash() {
 
 /// Drains three nodes with tasks at once. Checks that at least `fewest` replicas run all the time,
 /// both in the store and on the agents.
-async fn drain_keeping(mut world: World, fewest: usize) {
+async fn assert_drain_keeps(mut world: World, fewest: usize) {
     world.add_checker(move |view| assert!(running(view, "a_web") >= fewest));
 
     let drained =
@@ -84,14 +84,16 @@ async fn drain_keeping(mut world: World, fewest: usize) {
     world.end().await;
 }
 
+/// A drain follows the order of updates: with `start-first`, a task stops only once its replacement
+/// runs.
 #[test]
 fn drained_nodes_keep_every_replica_available() {
-    simulate(async || drain_keeping(with_web("start-first", 82).await, REPLICAS).await);
+    simulate(async || assert_drain_keeps(with_web("start-first", 82).await, REPLICAS).await);
 }
 
 #[test]
 fn drained_nodes_stop_one_replica_at_a_time() {
-    simulate(async || drain_keeping(with_web("stop-first", 84).await, REPLICAS - 1).await);
+    simulate(async || assert_drain_keeps(with_web("stop-first", 84).await, REPLICAS - 1).await);
 }
 
 /// The injected bug is a transaction that stops the task of a drained node at once.

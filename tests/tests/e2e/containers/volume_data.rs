@@ -23,7 +23,8 @@ fn volume_of_a_plain_container_is_adopted_and_moves_to_another_engine() {
     changed_driver_options_cause_a_warning(manager);
 }
 
-/// `source` is the engine of the node `w1`, where a plain container first writes to the volume.
+/// A container of `docker run` fills the volume on `source`, the engine of `w1`. The task of `db`
+/// must go to that data, but not while the container could still write to it.
 fn service_adopts_a_volume_once_its_container_is_gone(manager: &Daemon, source: &Engine) {
     source.docker(&format!("run -d --name old -v data:/data {IMAGE}"));
     source.shell("old", "echo row >/data/table");

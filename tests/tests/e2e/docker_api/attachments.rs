@@ -99,8 +99,9 @@ fn containers_show_their_aliases_and_overlay_addresses(manager: &IdleNode, worke
     assert!(!addresses.contains("172."), "other hosts cannot reach a bridge: {addresses}");
 }
 
-/// Creates a container with two networks in one request. Compose sends such requests, so they must
-/// work whichever version the engine has.
+/// Creates a container with two networks in one request, as Compose does. An engine before API
+/// version 1.44 knows neither several networks nor a MAC address for each, so `swarmd` has to
+/// translate the request.
 fn container_is_created_with_two_networks(worker: &IdleNode) {
     worker.docker("network create one");
     worker.docker("network create two");
@@ -140,6 +141,8 @@ fn addresses_and_names_follow_their_container(manager: &IdleNode, worker: &IdleN
     eventually("the new db", || worker.try_docker("exec client wget -qO- db/seed/file", &[]));
 }
 
+/// Docker lets `network connect` add the container of a task to a network that its service lacks,
+/// here `back`. Leaving that network again must not harm the task's own network, `front`.
 fn task_joins_a_further_network(manager: &IdleNode, worker: &IdleNode) {
     manager.docker(&format!(
         "service create -d --no-resolve-image --name task --network front \

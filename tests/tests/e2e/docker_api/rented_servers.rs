@@ -122,6 +122,7 @@ impl WebServer {
 
     /// Returns the address that the name server of the container gives for a name.
     fn resolve(&self, name: &str) -> String {
+        // 127.0.0.11 is the address at which Docker's containers expect their name server.
         let is_tcp = false;
         within(&self.namespace, || look_up("127.0.0.11", name, A, is_tcp)).concat()
     }
@@ -182,6 +183,8 @@ fn container_has_the_address_and_files_that_docker_gives(hosts: &Hosts, web: &We
     assert_has(&files, "172.17.0.1\tgate");
 }
 
+/// Under Docker, a container that also joins a local bridge network can resolve the containers
+/// there. That must hold for a task too, although only the engine knows the name `cache`.
 fn names_of_a_bridge_network_resolve(manager: &IdleNode, web: &WebServer) {
     manager.docker("network create --subnet 10.98.0.0/24 local");
     manager.docker(&format!("run -d --name cache --network local --ip 10.98.0.9 {IMAGE}"));

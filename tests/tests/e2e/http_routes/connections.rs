@@ -141,6 +141,8 @@ fn spawn_as_upgraded(daemon: &mut Daemon) {
     daemon.spawn_command(upgraded);
 }
 
+/// Changes the routes while the caller's WebSocket is open. The new route `b` has TLS by default,
+/// so its redirect shows that the change has reached the proxy.
 fn added_route_redirects_to_https(cluster: &RoutedCluster) {
     cluster.manager.swarmctl("service update web --http-add b");
 
@@ -148,6 +150,7 @@ fn added_route_redirects_to_https(cluster: &RoutedCluster) {
     cluster.await_head("GET /x?y HTTP/1.1|Host: b||", &location);
 }
 
+/// A task that is asked to stop gets no new requests, but keeps running for its open connections.
 fn connection_works_after_scaling_to_zero(cluster: &RoutedCluster, web_socket: &mut WebSocket) {
     cluster.manager.swarmctl("service scale web=0");
     await_output(&cluster.manager, "service explain web", "no task is running and healthy");
@@ -215,7 +218,7 @@ fn slow_and_greedy_clients_leave_room_for_others() {
 }
 
 /// Accepts one connection from the proxy, and passes its bytes to a Unix socket and back.
-fn relay_to_socket(backend: &TcpListener, socket: &Path) {
+fn forward_to_socket(backend: &TcpListener, socket: &Path) {
     let (proxy, _) = backend.accept().expect("a request");
     let server = UnixStream::connect(socket).expect("it listens");
 
@@ -233,7 +236,7 @@ fn grpc_passes_with_its_trailers() {
 
     // The control API of the manager stands in for the gRPC server of a task.
     let control_socket = cluster.manager.socket();
-    thread::spawn(move || relay_to_socket(&backend, &control_socket));
+    thread::spawn(move || forward_to_socket(&backend, &control_socket));
     cluster.await_connection();
 
     runtime().block_on(async {

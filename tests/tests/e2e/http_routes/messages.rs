@@ -111,6 +111,8 @@ fn unroutable_and_ambiguous_requests_are_refused(cluster: &RoutedCluster) {
     }
 }
 
+/// Sends each unusual request of `FORWARDED_REQUESTS`, and checks in the place of the task what the
+/// proxy has kept (`has`) and removed (`lacks`).
 fn requests_keep_their_meaning(cluster: &RoutedCluster, backend: &TcpListener) {
     for ForwardedRequest { sent, ends_with, has, lacks } in FORWARDED_REQUESTS {
         let mut client = cluster.request(sent);
@@ -175,6 +177,8 @@ fn bodies_stream_and_only_harmless_requests_are_repeated() {
     bodies_stream_and_only_a_complete_request_times_out(&cluster, &backend);
 }
 
+/// `deliveries` is how often the task gets a request. The GET is tried again. The POST may already
+/// have had an effect, and the body of the PUT has been streamed and cannot be sent again.
 fn only_idempotent_requests_without_a_body_are_repeated(
     cluster: &RoutedCluster,
     backend: &TcpListener,

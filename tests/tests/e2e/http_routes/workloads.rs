@@ -58,10 +58,12 @@ fn healthy_canary_with_errors_is_rolled_back_and_a_good_one_is_promoted() {
     let cluster = start("--canary 1");
     cluster.await_head(GET, "200");
 
+    // This canary keeps running and so counts as healthy. Only the proxy sees its errors.
     update_under_load(&cluster, "--env STATUS=500").expect_err("it is rolled back");
     await_output(&cluster.manager, "service explain web", "canary-failed");
     assert_remaining_task_answers(&cluster, "200");
 
+    // 201 is a success too, and tells the new version from the old one.
     update_under_load(&cluster, "--env STATUS=201 --canary-promote 3s").expect("it is promoted");
     await_output(&cluster.manager, "service explain web", "healthy for 3s; 0 errors in");
     assert_remaining_task_answers(&cluster, "201");

@@ -163,7 +163,8 @@ fn everything_returns_after_a_reboot(hosts: &mut Hosts) {
     task_is_replaced_when_its_link_is_deleted(hosts, &parent);
 }
 
-/// Returns the link to which the second engine attaches the containers of the network `app_back`.
+/// Returns the name of the host's network interface to which the engine of host 1 attaches the
+/// containers of `app_back`. Docker calls that interface the network's `parent`.
 fn parent_link(hosts: &Hosts) -> String {
     hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}")
 }

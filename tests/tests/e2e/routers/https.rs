@@ -172,7 +172,9 @@ fn certificate_is_issued_and_no_request_fails() {
     });
 }
 
-/// Creates three containers behind the route of [`HOST`], whose updates start new tasks first.
+/// Creates three containers behind the route of [`HOST`]. Updates start the new tasks first, so
+/// that no request has to fail. The trap lets the shell stop at once: as process 1 it would ignore
+/// SIGTERM.
 fn create_web_service(manager: &Daemon) {
     let line = format!(
         "service create --name web --replicas 3 --http {HOST}:81 --update-order start-first \
@@ -219,6 +221,8 @@ fn renew_certificate(manager: &Daemon, browser: &Browser, old: &[u8]) {
     });
 }
 
+/// The proxies are companion processes, so they keep their routes and certificates while no daemon
+/// runs.
 fn proxies_serve_while_all_daemons_restart(hosts: &mut Hosts, browser: &Browser) {
     hosts.nodes.iter_mut().for_each(Daemon::kill);
     for host in 0..CLIENT {

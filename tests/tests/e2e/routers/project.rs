@@ -126,7 +126,8 @@ fn only_ports_on_loopback_are_private(hosts: &Hosts) {
     }
 }
 
-/// Sends a datagram out of the container of `web`, from its published UDP port 5000.
+/// Sends a datagram out of the container of `web`, from its published UDP port 5000. The reply must
+/// reach that task, although it looks like a client's datagram for the published port.
 fn task_gets_the_reply_to_a_datagram_from_its_published_port(hosts: &Hosts) {
     let bind = |namespace: &Path| {
         let socket = within(namespace, || UdpSocket::bind("0.0.0.0:5000")).expect("a socket");

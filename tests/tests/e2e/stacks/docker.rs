@@ -101,7 +101,8 @@ fn stack_that_docker_has_deployed_keeps_its_tasks() {
 }
 
 /// Deploys the stack `p` twice. The second time, each service needs the port that the other one
-/// holds.
+/// holds. A Docker engine leads here and runs no rollouts, so `swarmctl` itself has to free the
+/// ports first.
 fn services_can_swap_their_ports(project: &Project<'_>) {
     let service = |port| format!("{{image: x, scale: 0, ports: ['{port}:1']}}");
     for (port_of_x, port_of_y) in [(70, 71), (71, 70)] {
@@ -137,6 +138,8 @@ fn example_of_containers_answers_on_its_port() {
     assert_eq!(engine.running("demo_api"), Ok(Vec::new()));
 }
 
+/// A Docker engine joins as a second manager, and forwards its clients' requests to the `swarmd`
+/// that leads. The engine knows neither the additional settings of `swarmd` nor revisions.
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn engine_that_follows_loses_no_setting_and_its_stack_is_adopted() {

@@ -170,7 +170,8 @@ fn only_secrets_that_nothing_names_are_pruned() {
     assert_eq!(deploy_and_list_removals(remembered_versions + 1), ["Removing secret a_key"]);
 }
 
-/// Returns a compose file with 250 services of 20 kB and one of 700 kB.
+/// Returns a compose file of 5.7 MB, which is too large for one request: 250 services of 20 kB and
+/// one of 700 kB. `filler` is one character, and another filler changes every service.
 fn large_stack(filler: &str) -> String {
     let anchor =
         format!("x-a: &a {{image: x, scale: 0, environment: [A={}]}}\n", filler.repeat(20_000));
@@ -197,6 +198,8 @@ fn stack_larger_than_a_request_exists_when_detach_returns() {
     assert_eq!(project.json("stack ls")[0]["services"], 251);
 }
 
+/// The stack `b` uses the network of `a`. So `stack rm a b` can remove that network only if it
+/// first removes the services of both stacks.
 #[test]
 fn stacks_that_share_a_network_are_removed_together() {
     let manager = Daemon::start();

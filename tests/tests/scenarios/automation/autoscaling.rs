@@ -56,6 +56,7 @@ fn new_range_does_not_wake_a_sleeping_service() {
     });
 }
 
+/// Without a task, a defect of the new version would show only at the next request.
 #[test]
 fn new_version_wakes_a_sleeping_service() {
     with_service("web", &scaling_up_to(9), async |sim| {

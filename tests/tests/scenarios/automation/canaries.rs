@@ -47,6 +47,7 @@ async fn scaling_and_drains_start_tasks_of_the_stable_version(sim: &mut Automati
     for node in ["w2", "w3"] {
         sim.world.set_availability(node, Availability::Drain).await.expect("a manager leads");
     }
+    // However long the operator waits, a manual canary is neither promoted nor rolled back.
     sim.watch(900).await;
 
     assert_eq!(sim.running("web"), "v0 v0 v0 v2");
@@ -156,6 +157,8 @@ async fn assert_switch(sim: &mut AutomationWorld, version: &str, both_sets: &str
 #[test]
 fn blue_green_switches_back_from_a_bad_version_and_then_to_a_good_one() {
     with_service("blue", BLUE_GREEN, async |sim| {
+        // The two texts list the tasks that run around the promotion, and the tasks that remain.
+        // `bad` gets its first requests after the promotion, and its errors bring `v0` back.
         assert_switch(sim, "bad", "bad bad v0 v0", "v0 v0").await;
         assert_switch(sim, "v1", "v0 v0 v1 v1", "v1 v1").await;
     });

@@ -77,6 +77,7 @@ fn removing_the_schedule_starts_no_run() {
         start_run(sim, 1).await;
         sim.watch(RUN_SECONDS).await;
 
+        // These keys lack the schedule. An update of an ordinary job would run it again.
         deploy(sim, "job", "v0", "deploy: {mode: replicated-job}").await;
         assert_eq!(sim.running("job"), "");
     });

@@ -88,7 +88,8 @@ impl FakeAuthority {
     }
 
     /// Simulates one trip over the network, of a call or of an answer. The trip takes time, and
-    /// fails at random or while the authority is down.
+    /// fails at random or while the authority is down. The test is notified first, so that it can
+    /// stop the leader in the middle of an order.
     async fn travel(&self) -> Result<(), AcmeError> {
         self.was_called.notify_waiters();
         sleep(TRAVEL_TIME).await;

@@ -75,6 +75,8 @@ async fn imitate_upgrade(world: &mut DataWorld) {
     settle(world).await;
 }
 
+/// Older releases record no bindings. The first upgraded leader must bind the volume to the node on
+/// which it finds the task running, here `w3`.
 #[test]
 fn task_from_before_the_upgrade_binds_where_it_runs() {
     with_world(7, async |world| {

@@ -36,6 +36,8 @@ fn release_request() -> BindVolumeRequest {
     BindVolumeRequest { name: VOLUME.into(), ..Default::default() }
 }
 
+/// To release a volume is to give up its data, so that its tasks may start empty on another node.
+/// That is for lost nodes, and here `db` still runs.
 #[test]
 fn volume_in_use_cannot_be_released() {
     with_world(4, async |world| {
@@ -70,6 +72,7 @@ fn required_task_waits_for_its_node_until_the_data_is_given_up() {
     });
 }
 
+/// Start-first runs the new task beside the old one, which a singleton must never do.
 #[test]
 fn singleton_cannot_be_updated_start_first() {
     with_world(8, async |world| {
@@ -78,6 +81,8 @@ fn singleton_cannot_be_updated_start_first() {
     });
 }
 
+/// The task of a global service is never replaced on another node, so the setting would prevent
+/// nothing.
 #[test]
 fn singleton_cannot_be_global() {
     with_world(8, async |world| {

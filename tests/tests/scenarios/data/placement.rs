@@ -90,6 +90,7 @@ fn service_with_a_volume_is_not_rebalanced() {
 
         let view = world.view();
         let service = view.service_named("a_db").unwrap();
+        // `obstacle` is the rebalancer's reason for leaving the tasks of a service where they are.
         assert_eq!(obstacle(&view, service), Some("its tasks stay with their volumes"));
     });
 }
@@ -110,6 +111,8 @@ fn replicas_with_a_volume_are_spread_over_all_nodes() {
     });
 }
 
+/// Each replica has its own data under the same volume name. `use_copy` (`swarmctl volume use`)
+/// would send the first slot to the data that the second is writing.
 #[test]
 fn copy_of_another_replica_cannot_be_selected() {
     with_world(3, async |world| {
@@ -120,6 +123,8 @@ fn copy_of_another_replica_cannot_be_selected() {
     });
 }
 
+/// Each replica has its own data under the same volume name. The request moves the data of the
+/// first slot to the node of the second.
 #[test]
 fn move_does_not_overwrite_the_copy_of_another_replica() {
     with_world(3, async |world| {
@@ -137,7 +142,7 @@ fn slots_keep_their_nodes_through_scaling_down_and_removal() {
         let hosts = deploy_three_replicas(world).await;
         let [first_host, ..] = &hosts;
 
-        // Scaling down keeps the first slot, even while it is the only one that does not run.
+        // Scaling down to the default of one replica keeps the first slot, although only that slot does not run.
         world.crash_tasks(first_host);
         world.watch(1).await;
         assert_eq!(deploy(world, &[("db", DEFAULTS)]).await, *first_host);
@@ -164,6 +169,7 @@ async fn reject_task_on(world: &mut DataWorld, node: &str) {
     world.start(node);
 }
 
+/// A rejected task has never started, so it has written nothing on `w2`. The data is still on `w1`.
 #[test]
 fn node_that_rejects_a_task_does_not_get_its_binding() {
     with_world(9, async |world| {

@@ -32,6 +32,8 @@ fn assert_other_users_run_on(world: &DataWorld, node: &str) {
     assert_eq!(world.hosts("a_cron.1"), node);
 }
 
+/// None of the services has `sticky: require`, so they leave the drained node without their data.
+/// They must still end on one node, to share the new, empty volume.
 async fn drain_moves_all_users_and_warns_of_their_data(world: &mut DataWorld, home: &str) {
     world.set_availability(home, Availability::Drain).await.expect("a manager leads");
     let other = settled_host(world).await;
