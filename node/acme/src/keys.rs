@@ -1,4 +1,7 @@
 //! Keys and certificates: the local authority, signing requests, and the check of a chain.
+//!
+//! The local authority is a self-signed root that signs for the hosts of HTTP routes in place of an
+//! ACME authority. It is not the cluster's CA. Times are seconds since the Unix epoch.
 
 use std::ops::RangeInclusive;
 
@@ -140,6 +143,7 @@ mod tests {
         SignedHost { chain: chain.to_owned(), key: key.to_owned() }
     }
 
+    /// The early start lets a client with a slow clock accept a new certificate.
     #[test]
     fn local_certificate_is_valid_from_an_hour_ago() {
         let SignedHost { chain, key } = signed("a.test");
@@ -153,6 +157,7 @@ mod tests {
     #[test]
     fn chain_for_another_host_or_key_is_refused() {
         let SignedHost { chain, key } = signed("a.test");
+        // Each signing creates a new key, also for the same host.
         let other_key = signed("a.test").key;
 
         assert!(accept_chain(&chain, "b.test", &key).is_err());

@@ -1,4 +1,8 @@
 //! The real authorities for the certificates of HTTP routes: ACME (RFC 8555), and the local one.
+//!
+//! An authority here signs for the hosts of routes, and is not the cluster's CA, which signs for
+//! nodes. The local authority is a self-signed root in the store. Times are seconds since the Unix
+//! epoch.
 
 mod keys;
 mod order;
@@ -71,6 +75,8 @@ impl HostAuthorities for AcmeClient {
             Ok(AcmeOrder {
                 url: order.url().to_owned(),
                 key,
+                // There is no challenge if the authority still accepts an earlier proof for this
+                // host.
                 challenge: challenge.unwrap_or_default(),
                 is_alpn,
                 failures: 0,
@@ -78,7 +84,8 @@ impl HostAuthorities for AcmeClient {
         })
     }
 
-    /// Continues a stored order until the authority has issued the certificate or has refused.
+    /// Submits the challenge of a stored order, which an earlier leader may have begun, and waits
+    /// until the authority has issued the certificate or has refused.
     fn complete<'a>(
         &'a self,
         account: &'a AcmeAccount,
@@ -117,7 +124,8 @@ impl HostAuthorities for AcmeClient {
     }
 }
 
-/// Connects to the authority with the stored credentials of an account.
+/// Connects to the authority with the stored credentials of an account. Unreadable credentials
+/// cannot be repaired, so that error asks for a new account (`ends_account`).
 async fn log_in(account: &AcmeAccount) -> Result<Account, AcmeError> {
     // The error of the parser is dropped, because it could quote the private key.
     let Ok(credentials) = serde_json::from_str(&account.credentials) else {

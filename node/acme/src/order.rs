@@ -27,8 +27,9 @@ pub(crate) enum ChallengeAction {
     Submit,
 }
 
-/// Creates an order for `host`. A renewal names the old certificate in `replaces`. If the authority
-/// refuses such an order, a second order names no certificate.
+/// Creates an order for `host`. A renewal names the old certificate in `replaces` (RFC 9773), for
+/// which an authority may waive its rate limits. That is optional, so after a refusal a second
+/// order names no certificate.
 pub(crate) async fn create(
     account: &Account,
     host: &str,
