@@ -1,5 +1,8 @@
 //! The proxy for the published ports of processes (`docs/internals/design/ingress.md`). It listens on them,
 //! and forwards each connection to a task: directly, or through the relay of the task's node.
+//!
+//! A `RouteTable` lists the tasks behind each published port. HTTP routes are separate: see
+//! `http_keeper`.
 
 mod callers_file;
 mod client;
@@ -181,7 +184,8 @@ impl Ingress {
         self.proxy.send(UpdateListeners).await.ok();
     }
 
-    /// Records where a task listens for the port whose [`TaskPort::key`] is `key`.
+    /// Records whether a task listens on its own port or on a fixed one, so that connections go
+    /// there. `key` is the [`TaskPort::key`] of a published port or of the target of an HTTP route.
     pub fn set_listener(&self, task: &TaskId, key: u32, listener: TaskListener) {
         // Usage is recorded only for published ports, whose key is their number. The key of an HTTP
         // target does not fit into 16 bits.
@@ -255,7 +259,8 @@ struct TaskDrain {
 }
 
 impl TaskDrain {
-    /// Returns whether a published port of the task has no task left that takes connections.
+    /// Returns whether a published port of the task has no task left that takes connections. The
+    /// drain then ends early, because waiting would only lengthen the outage.
     fn has_unserved_port(&self, routes: &RouteTable) -> bool {
         let mut own_routes = self.ports.iter().filter_map(|port| routes.get(&port.published));
         own_routes.any(|route| route.tasks.is_empty())

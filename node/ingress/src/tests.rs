@@ -327,6 +327,8 @@ fn relay_closes_invalid_requests() {
     });
 }
 
+/// Without another task, waiting for the open connection would only lengthen the outage of the
+/// port.
 #[test]
 fn drain_ends_when_no_other_task_serves_the_port() {
     let test_number = 19;

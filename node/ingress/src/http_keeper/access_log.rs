@@ -13,8 +13,8 @@ use node_os::atomic_file::MODE_PRIVATE;
 /// The size at which the access log replaces its one predecessor, `.1`.
 const LOG_BYTES_MAX: u64 = 32 << 20;
 
-/// Appends lines to the log. If the lines do not fit, the log is first renamed from `NAME` to
-/// `NAME.1`. Without lines, no file is created.
+/// Appends lines to the log. A full log is first renamed from `NAME` to `NAME.1`, so that at most
+/// two files use the disk. Without lines, as when the access log is turned off, no file is created.
 pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     if lines.is_empty() {
         return Ok(());

@@ -57,6 +57,8 @@ impl ProxyDriver {
         }
 
         let mut table = config.channels.table.subscribe();
+        // The running proxy may have an outdated table, so the first round must send the present
+        // one.
         table.mark_changed();
         Self {
             state,
@@ -68,7 +70,8 @@ impl ProxyDriver {
         }
     }
 
-    /// Opens the connection on which the proxy announces requests for sleeping services.
+    /// Opens the connection on which the proxy announces a request for a service that is scaled to
+    /// zero, so that the service starts without waiting for the next round.
     pub(super) fn subscribe_to_demand(&self) -> io::Result<UnixStream> {
         self.control()?.subscribe_to_demand()
     }
@@ -86,12 +89,13 @@ impl ProxyDriver {
 
         match goal {
             ProxyGoal::Stop => self.stop(),
-            ProxyGoal::Keep => self.keep(),
+            ProxyGoal::Keep => self.update_without_table(),
             ProxyGoal::Serve(addresses) => self.serve(addresses, changed_table),
         }
     }
 
-    /// Tells the proxy to end, and releases the daemon's listening sockets and all holds on tasks.
+    /// Ends the proxy of a cluster without routes. The daemon closes its own copies of the
+    /// listeners too, or the ports would stay open, and no longer delays the stop of any task.
     fn stop(&mut self) -> RoundOutcome {
         if let Ok(control) = self.control() {
             control.stop();
@@ -104,11 +108,11 @@ impl ProxyDriver {
 
     /// Sends a running proxy only the local tasks and the callers of its relay. The proxy keeps its
     /// routes, because no leader has sent this daemon a table yet.
-    fn keep(&mut self) -> RoundOutcome {
+    fn update_without_table(&mut self) -> RoundOutcome {
         let command = self.prepare_command();
 
         match self.ask(&command) {
-            Ok(reply) => self.conclude(&command, reply, RoundProblems::default()),
+            Ok(reply) => self.conclude_with_reply(&command, reply, RoundProblems::default()),
             Err(_) => {
                 // No proxy can start without routes, so the ports are closed: clients then try
                 // another node instead of waiting here.
@@ -118,7 +122,9 @@ impl ProxyDriver {
         }
     }
 
-    /// Makes sure that a proxy serves the newest table on these addresses.
+    /// Makes sure that a proxy serves the newest table on these addresses. An address that cannot
+    /// be opened is only reported, so that the others still work. `changed_table` is `None` if the
+    /// proxy already has the table.
     fn serve(
         &mut self,
         addresses: ClientAddresses,
@@ -129,15 +135,16 @@ impl ProxyDriver {
             ProxyCommand { table: changed_table, has_sockets: true, ..self.prepare_command() };
 
         match self.ask_or_replace(&mut command) {
-            Ok(reply) => self.conclude(&command, reply, problems),
+            Ok(reply) => self.conclude_with_reply(&command, reply, problems),
             Err(error) => {
                 self.conclude_without_reply(RoundProblems { start: Some(error), ..problems })
             }
         }
     }
 
-    /// Holds exactly the sockets for these addresses and for the relay. Returns the problem of the
-    /// first address that cannot be opened.
+    /// Opens the missing listeners for `wanted`, closes those for other addresses, and adds the
+    /// relay's listener. Returns the problem of the first address that cannot be opened; the next
+    /// round tries it again.
     fn listen(&mut self, wanted: ClientAddresses) -> Option<String> {
         self.sockets.retain(|name, _| wanted.contains_key(name));
         if let Some(relay) = self.state.http_relay.get()
@@ -225,7 +232,7 @@ impl ProxyDriver {
 
     /// Ends a round in which the proxy has answered: saves the reply's access log lines, and lets
     /// tasks without connections stop.
-    fn conclude(
+    fn conclude_with_reply(
         &mut self,
         command: &ProxyCommand,
         reply: ProxyReply,
@@ -248,7 +255,8 @@ impl ProxyDriver {
         }
     }
 
-    /// Ends a round in which no proxy has answered. The next round sends the table again.
+    /// Ends a round in which no proxy has answered. The table may not have arrived, so it is marked
+    /// for the next round.
     fn conclude_without_reply(&mut self, problems: RoundProblems) -> RoundOutcome {
         self.table.mark_changed();
 

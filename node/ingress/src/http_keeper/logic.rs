@@ -118,7 +118,8 @@ pub(super) fn goal(table: Option<&HttpTable>, own_ip: IpAddr) -> ProxyGoal {
         return ProxyGoal::Stop;
     }
 
-    // Only the nodes that should listen get the settings.
+    // The leader sends the settings only to the nodes that accept clients (`--http-nodes`). Any
+    // other node still runs a proxy, whose relay leads to the node's tasks.
     let mut addresses = ClientAddresses::new();
     if let Some(settings) = &table.settings {
         let [plain_port, tls_port] = settings.port_numbers();
@@ -155,7 +156,9 @@ pub(super) fn listen_problem(
     ))
 }
 
-/// Returns whether a proxy that answers must be replaced, as it must after an upgrade.
+/// Returns whether the proxy was started from another executable file than this daemon. The proxy
+/// outlives daemons, so without a replacement it would keep running the old release after an
+/// upgrade.
 pub(super) fn needs_replacement(reply: &ProxyReply, own_program: &str) -> bool {
     reply.program != own_program
 }
@@ -171,8 +174,9 @@ pub(super) fn relayed_addresses(ports: &[TaskPort]) -> BTreeMap<u32, String> {
     by_target
 }
 
-/// Lists the IPs that may call the proxy's relay. A relay that is open to any address also gets the
-/// entry `ALL_CALLERS`.
+/// Lists the IPs of the nodes, which may call the proxy's relay. While a node or the leader runs an
+/// older release that reports no addresses (`is_open`), that list is incomplete, so `ALL_CALLERS`
+/// admits every address.
 pub(super) fn relay_callers(callers: &RelayCallers) -> Vec<String> {
     let mut list = Vec::from_iter(callers.addresses.iter().map(ToString::to_string));
     if callers.is_open {

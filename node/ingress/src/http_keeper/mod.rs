@@ -88,7 +88,7 @@ impl Handler<UpdateProxy> for HttpKeeper {
 
     fn handle(&mut self, UpdateProxy(reason): UpdateProxy, ctx: &mut Self::Context) {
         let next = self.schedule.request(reason);
-        self.arrange(next, ctx);
+        self.schedule_round(next, ctx);
     }
 }
 
@@ -114,7 +114,8 @@ impl HttpKeeper {
         });
     }
 
-    /// Turns the changes of a shared value into messages to the keeper.
+    /// Requests a round whenever `value` changes, so that the proxy learns of the change before the
+    /// next poll.
     fn follow<T: 'static>(
         &self,
         value: &watch::Sender<T>,
@@ -131,8 +132,9 @@ impl HttpKeeper {
         }));
     }
 
-    /// Carries out what the schedule has decided.
-    fn arrange(&mut self, next: NextRound, ctx: &mut Context<Self>) {
+    /// Starts the next round now, or sets the timer for it. Both replace `self.step`, which cancels
+    /// any earlier timer.
+    fn schedule_round(&mut self, next: NextRound, ctx: &mut Context<Self>) {
         match next {
             NextRound::Now => self.start_round(ctx),
             NextRound::After(delay) => {
@@ -166,7 +168,8 @@ impl HttpKeeper {
         }));
     }
 
-    /// Takes the driver back, publishes the outcome, and arranges the next round.
+    /// Continues on the actor's thread after a round. The driver, which the round had on its own
+    /// thread, is put back first, because the next round may start at once.
     fn finish_round(&mut self, round: FinishedRound, ctx: &mut Context<Self>) {
         self.driver = Some(round.driver);
         self.publish(round.outcome.status);
@@ -175,7 +178,7 @@ impl HttpKeeper {
         }
 
         let next = self.schedule.finish(round.outcome.poll_interval);
-        self.arrange(next, ctx);
+        self.schedule_round(next, ctx);
     }
 
     /// Passes the status to the agent. An error is logged when it changes, not in every round.

@@ -92,6 +92,7 @@ async fn run(test: impl AsyncFnOnce(&FakeProxy)) {
     };
 
     let with_keeper = async {
+        // The budget allows no restart, which would hide a failure of the keeper.
         let budget = RestartBudget { restarts: 0, window: TEST_TIMEOUT };
         let tree = Tree::root("test", budget, ActorRegistry::default(), drop);
         let config = Config { ip: Ipv4Addr::LOCALHOST.into(), relay_port: 0, open_files_max: 1024 };
@@ -130,6 +131,7 @@ async fn demand_for_a_sleeping_service_reaches_the_agent() {
         subscription.write_u8(0).await.unwrap();
         proxy.next_call().await.reply(demanding.clone()).await;
 
+        // The agent reads this channel.
         proxy.channels.status.subscribe().wait_for(|status| *status == demanding).await.unwrap();
     })
     .await;
@@ -138,7 +140,8 @@ async fn demand_for_a_sleeping_service_reaches_the_agent() {
 #[tokio::test]
 async fn closed_subscription_to_demand_is_renewed() {
     run(async |proxy| {
-        drop(proxy.answer_first_round().await);
+        let subscription = proxy.answer_first_round().await;
+        drop(subscription);
 
         let mut call = proxy.next_call().await;
         // The test passes when a call subscribes again, and times out otherwise.
@@ -156,6 +159,8 @@ async fn proxy_is_stopped_if_the_last_route_goes_during_a_round() {
         let mut statuses = proxy.channels.status.subscribe();
         let mut open_call = proxy.next_call().await;
 
+        // The round lasts until its call is answered. Meanwhile, the leader sends a table without
+        // routes.
         proxy.channels.table.send_replace(Some(HttpTable::default()));
         open_call.reply(ProxyStatus::default()).await;
 

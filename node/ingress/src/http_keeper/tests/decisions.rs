@@ -55,6 +55,8 @@ fn without_routes_only_a_new_table_starts_a_round() {
     assert_eq!(schedule.request(UpdateReason::TableChanged), NextRound::Now);
 }
 
+/// A restarted daemon has no table (`None`), while the proxy of the earlier daemon may still serve
+/// clients.
 #[test]
 fn proxy_is_kept_until_a_leader_sends_a_table() {
     assert_eq!(goal(None, ANY_IP), ProxyGoal::Keep);
@@ -65,6 +67,8 @@ fn proxy_is_stopped_without_routes() {
     assert_eq!(goal(Some(&HttpTable::default()), ANY_IP), ProxyGoal::Stop);
 }
 
+/// The leader sends settings only to nodes that accept clients. This table has none, so no port for
+/// clients opens.
 #[test]
 fn node_without_settings_serves_only_its_relay() {
     assert_eq!(
@@ -96,6 +100,7 @@ fn failure_to_listen_is_a_problem_unless_ipv6_is_missing() {
         ("0.0.0.0:80", ErrorKind::AddrInUse, true),
         ("0.0.0.0:80", ErrorKind::PermissionDenied, true),
         ("[::]:80", ErrorKind::AddrInUse, true),
+        // This error stands for a machine without IPv6.
         ("[::]:80", ErrorKind::AddrNotAvailable, false),
     ] {
         let problem = listen_problem(address.parse().unwrap(), ANY_IP, &error.into());
@@ -103,6 +108,7 @@ fn failure_to_listen_is_a_problem_unless_ipv6_is_missing() {
     }
 }
 
+/// `old` and `new` identify the daemon's executable file before and after an upgrade.
 #[test]
 fn only_a_proxy_of_another_program_is_replaced() {
     let reply = ProxyReply { program: "old".into(), ..Default::default() };
@@ -128,6 +134,7 @@ fn relay_gets_the_targets_of_routes_but_no_published_ports() {
     assert_eq!(addresses, [(80, "127.0.0.1:61000 [::1]:61000".to_owned())].into());
 }
 
+/// A relay is open while a node or the leader runs an older release that reports no addresses.
 #[test]
 fn only_an_open_relay_admits_all_callers() {
     let closed = RelayCallers { is_open: false, addresses: ["192.0.2.1".parse().unwrap()].into() };
@@ -159,6 +166,8 @@ fn task_without_connections_is_held_only_while_it_serves() {
     assert!(!facts.needs_hold("ended"));
 }
 
+/// After an upgrade there are two proxies: the present one, and the replaced one that finishes its
+/// connections.
 #[test]
 fn draining_task_is_held_for_the_connections_of_either_proxy() {
     let command = command_with_two_tasks();
@@ -169,6 +178,8 @@ fn draining_task_is_held_for_the_connections_of_either_proxy() {
     assert!(DrainFacts { connected_to_replaced: &tasks, ..unconnected }.needs_hold("draining"));
 }
 
+/// A draining task can stop only after a poll has found no connections. The argument lists the held
+/// tasks.
 #[test]
 fn polls_are_frequent_while_a_draining_task_is_held() {
     let command = command_with_two_tasks();
@@ -178,6 +189,7 @@ fn polls_are_frequent_while_a_draining_task_is_held() {
     assert_eq!(facts.poll_interval(["serving", "draining"].into_iter()), DRAIN_POLL_INTERVAL);
 }
 
+/// The status has room for one problem, and names the one that affects the most clients.
 #[test]
 fn failed_start_outranks_a_closed_port_which_outranks_the_access_log() {
     let log_fails =
