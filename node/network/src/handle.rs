@@ -115,9 +115,9 @@ impl NodeNetwork {
         }
     }
 
-    /// Returns the engine labels of this node: its data path, its WireGuard key and the subnets of
-    /// its machine. `of_engine` is the reason why the node's Docker engine cannot use routers, if
-    /// there is such a reason.
+    /// Returns the labels from which the leader plans overlay networks: this node's address for
+    /// tunnels, its WireGuard key, and the subnets that its machine already uses. `of_engine` is
+    /// the reason why the node's Docker engine cannot use routers, if there is such a reason.
     pub async fn labels(&self, of_engine: Option<String>) -> BTreeMap<String, String> {
         let path = self.describe(of_engine).await;
         let mut labels = path.labels();
@@ -126,8 +126,9 @@ impl NodeNetwork {
         let is_behind_nat = !is_local(path.address);
         let is_first_call = self.first_subnets.get().is_none();
         if is_behind_nat {
-            // Without the configured addresses, the selection finds an address of the machine
-            // itself.
+            // Peers in the same private network see the machine's own address as the sender, and
+            // must admit it too. The selection finds that address when the configured ones are left
+            // out.
             let own = AddressSources { fixed: None, advertised: None, ..sources }.address();
             labels.insert(PRIVATE_ADDRESS_LABEL.to_owned(), own.to_string());
         } else if is_first_call && sources.address() != path.address {
@@ -276,7 +277,8 @@ impl NodeNetwork {
         blocking(move || container::detach(pid, &setup)).await
     }
 
-    /// Tells the resolver where a container gets the names that the cluster does not have.
+    /// Saves a container's DNS settings for the resolver, which needs them to forward queries for
+    /// names outside the cluster. A container without an overlay network does not use the resolver.
     pub fn set_name_sources(
         &self,
         setup: &ContainerSetup,

@@ -81,7 +81,7 @@ pub struct NameSources {
     pub pid: i32,
 }
 
-/// Replaces a file atomically.
+/// Replaces a file atomically, because the resolver may read it at any moment.
 fn replace(path: &Path, content: &impl Message) -> io::Result<()> {
     let new = path.with_added_extension("new");
     let saved = fs::write(&new, content.encode_to_vec()).and_then(|()| fs::rename(new, path));
@@ -104,8 +104,8 @@ fn read_or_create_key(path: &Path) -> io::Result<TunnelKey> {
 }
 
 /// Creates the file that marks a node as a user of the machine's routers, with the present release
-/// as its content. An existing marker stays, so that it names the release with which the node
-/// began.
+/// as its content. An existing marker stays: releases before 0.3.0 left it empty, and a node with
+/// an empty marker keeps the tunnel address that those releases chose.
 fn create_marker(marker: &Path) -> io::Result<()> {
     if let Some(folder) = marker.parent() {
         fs::create_dir_all(folder)?;

@@ -146,6 +146,8 @@ impl SharedNetwork {
     /// An obstacle, which is a chain that drops the traffic of containers, is logged only when it
     /// is new.
     async fn inspect_firewall(&self) {
+        // The generation is the kernel's count of changes to nftables, or 0 while our rules are not
+        // in place.
         let generation = self.applied.borrow().host_generation;
         if generation == self.firewall.borrow().generation {
             return;

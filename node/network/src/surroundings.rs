@@ -1,4 +1,7 @@
 //! The routes and the firewall that a machine has without us.
+//!
+//! A route here is an entry of the kernel's routing table. The cluster avoids the subnets of these
+//! routes, because containers could not reach an outside network that overlaps one of their own.
 
 use std::{
     collections::BTreeSet,
@@ -51,7 +54,8 @@ impl HostRoute {
         Some(Self { link: link.to_owned(), subnet })
     }
 
-    /// Whether the route leads to a bridge to which an engine has given a subnet by default.
+    /// Whether the route leads to a bridge of Docker (`docker0`, `br-ID`) with a subnet from
+    /// Docker's default ranges. Such routes come and go with Docker's networks.
     fn is_of_default_bridge(&self) -> bool {
         let is_of_engine = self.link.starts_with("br-") || self.link.starts_with("docker");
         is_of_engine && is_in_engine_range(&self.subnet)
@@ -86,7 +90,8 @@ fn single_addresses() -> impl Iterator<Item = HostRoute> {
     })
 }
 
-/// Returns the networks that the machine reaches, except through our own links.
+/// Returns the networks that the machine reaches, except through our own links. Very short prefixes
+/// name no network: they are the default route, or the halves into which a VPN splits it.
 fn foreign_routes() -> impl Iterator<Item = HostRoute> {
     routes()
         .chain(single_addresses())
@@ -144,8 +149,9 @@ pub fn ingress_subnet(pools: &[String], prefix: u32) -> Option<String> {
     if free == first { None } else { Some(free.to_string()) }
 }
 
-/// Says which chain of the firewall drops the traffic of containers, and which rules to add to that
-/// chain.
+/// Returns a message for the operator if a chain of the firewall drops the traffic of containers.
+/// The rules are tested with imagined packets between the link of the default route and a container
+/// on the gateway bridge. Before that bridge exists, its default subnet is assumed.
 pub fn firewall_obstacle() -> Option<String> {
     let default_route = routes().min_by_key(|route| route.subnet.prefix_len());
     let uplink = default_route.map(|route| route.link).unwrap_or_default();

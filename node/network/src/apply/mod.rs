@@ -117,6 +117,7 @@ impl MachineNode {
         let _lock = machine.lock()?;
         let mut before = machine.load().unwrap_or_default();
         if depth == ApplyDepth::Start {
+            // The rules in the kernel may be those of another release.
             forget_generations(&mut before);
         }
         if let Some(reason) = machine.foreign_use(&before, cluster_id) {
@@ -276,6 +277,8 @@ mod tests {
 
     use super::*;
 
+    /// `None` stands for a leader that sends no setting, as after a downgrade or the restore of an
+    /// earlier backup.
     #[test]
     fn only_an_explicit_setting_ends_encryption() {
         let folder = tempfile::tempdir().unwrap();

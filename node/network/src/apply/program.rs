@@ -29,13 +29,17 @@ struct RouterChange<'a> {
 }
 
 impl MachineNode {
-    /// Programs the kernel, and records the result in `state`.
+    /// Brings the kernel from `before` to `state`, records in `state` what has worked, and returns
+    /// the problems. The order matters: encrypted routers need WireGuard, and the host gets rules
+    /// only for routers that have worked.
     pub(super) fn program(
         &self,
         before: &MachineState,
         state: &mut MachineState,
         depth: ApplyDepth,
     ) -> io::Result<Vec<NetworkProblem>> {
+        // The ingress router numbers the other machines, to send each reply back through the
+        // machine of its request.
         let mut networks = state.networks.networks.values();
         let ingress = networks
             .find(|network| network.settings.as_ref().is_some_and(|settings| settings.ingress));
@@ -165,6 +169,7 @@ fn program_host(change: &RouterChange<'_>, state: &mut MachineState) -> Vec<Netw
     state.guarded.extend(state.routers.keys().cloned());
     state.guarded.sort();
 
+    // Ports that other programs held may be free by now, so they are wanted and checked again.
     state.taken_ports.clear();
     let published = host_plan(before, old);
     let wanted = host_plan(state, new);

@@ -69,7 +69,9 @@ impl Flow {
         flow
     }
 
-    /// Reads the addresses, or the protocol and the ports, of the direction from the client.
+    /// Fills in `client`, `called` and `protocol` from conntrack's original direction, which shows
+    /// the flow before any address translation. The kernel sends addresses and ports as separate
+    /// tuples, so each call fills in a part.
     fn read_request(&mut self, tuple: &Tuple) {
         if let Tuple::Ip(parts) = tuple {
             for part in parts {

@@ -117,7 +117,9 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
     })
 }
 
-/// Sends the DNS queries of the container in the current namespace to our resolver.
+/// Sends the DNS queries of the container in the current namespace to our resolver, which listens
+/// in the router of its first overlay network. Docker's own resolver at 127.0.0.11 does not know
+/// the names of the cluster.
 fn redirect_queries(setup: &ContainerSetup) -> io::Result<()> {
     let Some(rules) = setup.name_rules() else { return Ok(()) };
 

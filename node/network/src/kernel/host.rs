@@ -79,7 +79,8 @@ pub(crate) fn is_local(address: Ipv4Addr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
-/// Adds, moves or deletes our rules in iptables, in one transaction.
+/// Adds or deletes the rules that let our packets pass the chain `FORWARD` of iptables. Docker
+/// gives that chain the policy DROP, which no rule in our own table of nftables can overrule.
 fn set_forward_rules(wanted: ForwardRules) -> io::Result<()> {
     let listed = match run_iptables("iptables", &["-S", "FORWARD"], "") {
         // A machine without iptables has no chain that drops our packets.

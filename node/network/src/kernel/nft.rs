@@ -59,7 +59,8 @@ pub(crate) fn generation() -> io::Result<u32> {
     result.describe("cannot read the state of nftables").map(|()| generation)
 }
 
-/// Returns all tables as JSON, without the elements of their sets, or `None` if `nft` fails.
+/// Returns all tables as JSON for the inspection of the firewall, or `None` if `nft` fails.
+/// `--terse` leaves out the elements of named sets, because a block list can be huge.
 pub(crate) fn ruleset() -> Option<serde_json::Value> {
     let output = Command::new("nft")
         .args(["--json", "--terse", "list", "ruleset"])

@@ -20,8 +20,8 @@ const TIME_TO_LIVE: u8 = 64;
 const TCP_HEADER_BYTES: u8 = 20;
 const SYN_AND_ACK: u8 = 0x12;
 
-/// Sends a probe to the client of each flow, with the address that the client has called as the
-/// sender.
+/// Provokes the reset of each flow by sending its client a probe. The probe must seem to belong to
+/// the connection, so a raw socket sends it from the address that the client has called.
 pub(super) fn reset<'f>(flows: impl Iterator<Item = &'f Flow>) -> io::Result<()> {
     let socket =
         Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(nix::libc::IPPROTO_RAW)))?;

@@ -72,7 +72,7 @@ pub(crate) fn link_name(vxlan_id: u32) -> String {
     format!("sw{vxlan_id}")
 }
 
-/// Returns the random ID that the kernel has chosen at its boot.
+/// Returns the random ID of this boot. It tells links apart whose indexes repeat after a reboot.
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
@@ -141,8 +141,9 @@ pub(crate) fn apply(
     })
 }
 
-/// Deletes the tracked flows that must find another task, and resets the open connections among
-/// them whose clients are on this machine.
+/// Makes the kernel forget the flows to tasks that have stopped serving, because it would keep
+/// sending their packets to the same task. Open connections of local clients are also reset, or a
+/// client that only reads would hang.
 fn end_flows(before: &RouterPlan, plan: &RouterPlan) -> io::Result<()> {
     // A departed task gets no new flows, but may still answer. A dead task no longer runs.
     let departed = plan.departed_since(before);

@@ -77,7 +77,8 @@ pub(crate) fn apply(
     inner.add(NewRoute(default_route)).describe(&context)
 }
 
-/// Gives the link its key, its port and its peers.
+/// Gives the link its key, its port and its peers. Only changed peers are sent, so that the others
+/// need no new handshake, and in batches, because an attribute of netlink holds at most 64 KiB.
 fn configure(netlink: &Netlink, plan: &WireguardPlan, private_key: TunnelKey) -> io::Result<()> {
     let device = WireguardDevice { netlink, family: family(netlink)? };
     device.set(vec![Device::PrivateKey(private_key), Device::ListenPort(plan.port)])?;
@@ -134,7 +135,7 @@ impl WireguardDevice<'_> {
 }
 
 /// Returns the removals and updates that lead to the plan. Peers that are right already are left
-/// out, and so keep their sessions.
+/// out, so that their traffic is not disturbed.
 fn peer_changes(present: &AllowedHosts, plan: &WireguardPlan) -> Vec<WireguardPeer> {
     let mut changes = Vec::new();
     for key in present.keys().filter(|key| !plan.peers.contains_key(*key)) {

@@ -117,9 +117,9 @@ table ip swarm_udp {{
         ))
     }
 
-    /// Returns the commands that delete the table of [`Self::name_rules`]. Its name looks like
-    /// `swarm_10.0.1.3`. The first command creates the table if it is missing, so that the deletion
-    /// cannot fail.
+    /// Returns the nftables commands that end the redirection of the container's DNS queries. The
+    /// table is named after the address from which the container asks, as in `swarm_10.0.1.3`. The
+    /// first command creates the table if it is missing, so that the deletion cannot fail.
     pub(crate) fn name_rules_deletion(&self) -> Option<String> {
         let address = self.overlays.first()?.address;
         Some(format!("table ip swarm_{address}\ndelete table ip swarm_{address}\n"))

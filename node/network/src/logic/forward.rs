@@ -31,6 +31,8 @@ pub(crate) fn changes(listed: &str, wanted: ForwardRules) -> Option<String> {
         return None;
     }
 
+    // iptables cannot move a rule, so all of ours are deleted, and inserted again if they are
+    // wanted.
     let mut commands = String::from_iter(own.iter().map(|rule| format!("-D FORWARD {rule}\n")));
     if wanted == ForwardRules::Present {
         // iptables counts rules from one.
@@ -118,11 +120,14 @@ mod tests {
 
         repair(&mut chain, ForwardRules::Present);
 
+        // Our rules now fill the gap between Docker's jumps and the remaining rules.
         let (first, rest) = chain.split_at(ENGINE_JUMPS.len());
         assert_eq!(first, ENGINE_JUMPS);
         assert_eq!(rest[FORWARD_RULES.len()..], LATER_RULES);
     }
 
+    /// Docker inserts a rule ahead of ours when it creates a bridge. That rule drops none of our
+    /// packets.
     #[test]
     fn rule_of_a_new_bridge_moves_nothing() {
         let mut chain = chain_with_own_rules_last();

@@ -54,7 +54,9 @@ impl HostPlan {
         plan
     }
 
-    /// Returns the commands that replace the table, in one transaction.
+    /// Returns the commands that replace the host's table in one transaction, or delete it on a
+    /// machine without routers. The bridge `GATEWAY` is only the containers' way out: traffic
+    /// within the bridge is dropped, because it would connect containers that share no network.
     pub(crate) fn rules(&self) -> String {
         if !self.has_routers {
             return DELETE_TABLE.to_owned();

@@ -62,7 +62,8 @@ struct LocalTask {
 }
 
 impl LocalTask {
-    /// Adds what one network says about the task.
+    /// Adds the names, the stack and the name servers from the task's endpoint in one network. The
+    /// name servers come from the task's spec, so they are taken only once.
     fn add_endpoint(&mut self, network: &Overlay, endpoint: &OverlayEndpoint) {
         self.names.extend_from_slice(&endpoint.names);
         if let Some(stack) = network.services.get(&endpoint.service_id).and_then(stack_of) {
@@ -74,6 +75,7 @@ impl LocalTask {
         }
     }
 
+    /// Whether the question is for one of the task's own names, such as its host name.
     fn is_asking_for_itself(&self, question: Question<'_>) -> bool {
         let Question::Name(asked) = question else { return false };
         self.names.iter().any(|name| name.eq_ignore_ascii_case(asked))
@@ -142,6 +144,8 @@ impl TaskRank {
     }
 }
 
+/// Adds addresses to a name, in lower case because DNS ignores case. A name without addresses gets
+/// an entry too, so that queries for it are not forwarded outside the cluster.
 fn add_name(table: &mut NameTable, name: &str, addresses: &[Ipv4Addr]) {
     table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
 }
@@ -185,6 +189,7 @@ impl NetworkNames {
         let mut serving = ServingTasks::new();
         for endpoint in endpoints {
             let address = Ipv4Addr::from(endpoint.address);
+            // `self.names` answers reverse lookups, which return only one name.
             if let Some(name) = endpoint.names.first() {
                 self.names.insert(address, name.clone());
             }
@@ -204,7 +209,9 @@ impl NetworkNames {
         serving
     }
 
-    /// Adds the names of the services, for the whole network and for their stacks.
+    /// Adds the names of the services to the network's table, and again to a table for each stack.
+    /// Stacks that share a network may use the same alias, such as `db`, and a task must find the
+    /// service of its own stack.
     fn add_services(&mut self, network: &Overlay, mut serving: ServingTasks<'_>) {
         let mut of_services = NameTable::new();
         for (id, service) in &network.services {
@@ -214,6 +221,8 @@ impl NetworkNames {
                 add_service(self.of_stacks.entry(stack).or_default(), service, &tasks);
             }
 
+            // A reverse lookup of the virtual IP returns the service's full name, which precedes
+            // its aliases.
             if service.virtual_ip != 0
                 && let Some(name) = service.names.first()
             {
@@ -269,7 +278,9 @@ impl Names {
 
             let local = network.endpoints.iter().filter(|(_, task)| task.host == state.host);
             for (id, endpoint) in local {
-                // All attachments of a container count as one task, which has all their networks.
+                // A container of `docker run` has one attachment task for each network, whose
+                // service ID is `container:NAME`. They count as one task, so that the container
+                // finds the names of all its networks.
                 let id =
                     endpoint.service_id.strip_prefix(CONTAINER_PREFIX).unwrap_or(id).to_owned();
                 all.clients.insert((settings.vxlan_id, endpoint.address.into()), id.clone());

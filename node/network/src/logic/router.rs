@@ -255,7 +255,8 @@ impl RouterPlan {
     }
 }
 
-/// Whether the service of a task exists, and has no task for new clients.
+/// Whether the service of a task exists, and has no task for new clients. A stopping task then does
+/// not wait for its open connections, because that would lengthen the outage.
 pub(crate) fn has_outage(network: &Overlay, task_id: &str) -> bool {
     let Some(own) = network.endpoints.get(task_id) else { return false };
     // The ingress network lists no services, only the ports of their tasks.

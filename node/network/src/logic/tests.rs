@@ -267,6 +267,7 @@ fn task_with_the_name_of_its_service_finds_itself_before_it_serves() {
     assert_eq!(ask_from_stack_a("web"), Answer::Addresses(vec![ip(1, 9)]));
 }
 
+/// An old task and its replacement both have the host name `web`. The rows are stages of an update.
 #[test]
 fn shared_host_name_leads_to_the_task_that_serves_or_will() {
     let old_address = ip(1, 3);
@@ -341,6 +342,8 @@ proptest! {
         prop_assert_eq!(Vec::from_iter(peers), expected);
     }
 
+    /// Containers always need the masquerade to reach the outside. An encrypted tunnel needs no
+    /// filter of senders, because it has no socket on the host.
     #[test]
     fn host_always_masquerades_but_guards_only_tunnels_in_plain_text(is_encrypted: [bool; 4]) {
         let rules = HostPlan::new(routers_with_one_peer(is_encrypted).iter(), None).rules();

@@ -36,7 +36,8 @@ pub(crate) struct ResolverStatus {
     pub(crate) port_problems: Vec<NetworkProblem>,
 }
 
-/// Makes the running resolver read the routers of the machine, and returns its status.
+/// Makes the running resolver read the routers of the machine, and returns its status. Nothing is
+/// sent, because the connection itself is the request.
 pub(crate) fn ask(machine: &Machine) -> io::Result<ResolverStatus> {
     Companion::open(RESOLVER, &machine.folder())?.probe(read_status)
 }
@@ -52,7 +53,10 @@ fn read_status(mut resolver: UnixStream) -> io::Result<ResolverStatus> {
     }
 }
 
-/// Starts a resolver unless one replies. With `is_upgrade`, it also replaces one of another program.
+/// Returns the status of the running resolver, or starts a resolver if none replies. With
+/// `is_upgrade`, which a daemon sets at its start, a resolver from another executable file is
+/// replaced too. Later calls accept any resolver, so that daemons of different releases on one
+/// machine do not keep replacing it.
 pub(crate) fn provide(
     machine: &Machine,
     program: &Path,

@@ -32,7 +32,8 @@ impl<K> Default for Shares<K> {
 
 impl<K: Ord + Copy> Shares<K> {
     /// Returns a permit, unless the user already has `own_max` permits, or a quarter as many as are
-    /// still free of `total_max`.
+    /// still free of `total_max`. The second limit shrinks as permits are taken, which leaves room
+    /// for users that come later.
     pub(super) fn take(&self, user: K, own_max: usize, total_max: usize) -> Option<SharePermit<K>> {
         let mut counts = self.counts.borrow_mut();
         let own = counts.by_user.get(&user).copied().unwrap_or(0);

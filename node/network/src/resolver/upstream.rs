@@ -1,5 +1,8 @@
 //! Forwards the queries that the cluster cannot answer: to the engine's resolver in the container,
 //! then to the servers of the spec, of the engine or of the host.
+//!
+//! The engine's resolver is Docker's DNS server at 127.0.0.11. Only it knows the names in Docker's
+//! own networks.
 
 use std::{
     cell::RefCell,
@@ -109,7 +112,10 @@ impl Forwarder {
         Self { machine, at_engine: RefCell::default() }
     }
 
-    /// Returns another server's response to a valid query, or the code that the client gets.
+    /// Returns another server's response to a valid query, or the code that the client gets. The
+    /// engine's resolver and the servers of the task's spec are asked from the container's network
+    /// namespace. If the spec has no servers, or that namespace is not found, the host asks
+    /// instead.
     pub(super) async fn forward(
         &self,
         client: Ipv4Addr,
@@ -127,8 +133,11 @@ impl Forwarder {
         let sources = self.machine.name_sources(client).unwrap_or_default();
         let has_own_servers = !forwarding.servers.is_empty();
         let needs_namespace = sources.has_engine_names || has_own_servers;
-        let namespace =
-            if needs_namespace { self.find_namespace(client, &sources).await } else { None };
+        let namespace = if needs_namespace {
+            self.namespace_within_timeout(client, &sources).await
+        } else {
+            None
+        };
 
         if let Some(namespace) = &namespace {
             let container = QuerySource::Container(namespace);
@@ -156,7 +165,11 @@ impl Forwarder {
     /// Returns the network namespace of a client. A container can send a query before the daemon
     /// has recorded the container's process ID, so this waits for a moment. The wait is shorter
     /// after a restart of the container, when no daemon may be running.
-    async fn find_namespace(&self, client: Ipv4Addr, sources: &NameSources) -> Option<File> {
+    async fn namespace_within_timeout(
+        &self,
+        client: Ipv4Addr,
+        sources: &NameSources,
+    ) -> Option<File> {
         let is_first_start = sources.pid == 0;
         let limit = if is_first_start { START_TIMEOUT } else { RESTART_TIMEOUT };
         timeout(limit, self.poll_namespace(client)).await.ok().flatten()
@@ -301,7 +314,8 @@ async fn over_tcp(socket: Socket, server: SocketAddr, query: &[u8]) -> io::Resul
     read_frame(&mut stream).await
 }
 
-/// Sends a query as a datagram, and waits for a response with its ID.
+/// Sends a query as a datagram, and waits for the response. A datagram with another ID is stray or
+/// forged, and is skipped. The caller limits the wait.
 async fn over_udp(socket: Socket, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::from_std(socket.into())?;
     socket.connect(server).await?;

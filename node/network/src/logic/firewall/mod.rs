@@ -68,6 +68,8 @@ impl<'r> ForwardChain<'r> {
     }
 
     /// Returns a message for the operator if the chain blocks connections to or from containers.
+    /// Clients of published ports pass from `uplink`, the link to the outside, to the ingress
+    /// router. Containers reach the outside through the bridge `GATEWAY`.
     fn obstacle(&self, uplink: &str, container: Ipv4Addr) -> Option<String> {
         let mut lost = Vec::new();
         if self.blocks_connections(uplink, INGRESS_LINK, container) {
@@ -95,6 +97,8 @@ impl<'r> ForwardChain<'r> {
         self.drops(request) || self.drops(reply)
     }
 
+    /// Whether the packet is surely dropped: by a rule, or by the chain's policy if no rule
+    /// decides.
     fn drops(&self, packet: ForwardedPacket<'_>) -> bool {
         let verdict = PacketTrace::new(&self.rules, packet).run_chain(self.name);
         verdict.unwrap_or(self.policy) == Verdict::Drop

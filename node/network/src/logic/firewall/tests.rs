@@ -72,6 +72,7 @@ fn rules_for_other_addresses_and_protocols_accept_nothing() {
     assert_eq!(dropped_traffic("drop", &rules).unwrap(), ALL_TRAFFIC);
 }
 
+/// A firewall that was written for Docker admits Docker's bridges, but our links have other names.
 #[test]
 fn rule_for_the_bridges_of_the_engine_accepts_nothing() {
     let bridges = json!({ "set": ["docker0", "br-*"] });
@@ -80,6 +81,8 @@ fn rule_for_the_bridges_of_the_engine_accepts_nothing() {
     assert_eq!(dropped_traffic("drop", &rules).unwrap(), ALL_TRAFFIC);
 }
 
+/// The clients of published ports have addresses outside that subnet, so the policy still drops
+/// them.
 #[test]
 fn rule_for_the_subnet_of_containers_accepts_only_outgoing_traffic() {
     let rules = [accept_from("172.16.0.0"), accept_replies()];
@@ -87,6 +90,7 @@ fn rule_for_the_subnet_of_containers_accepts_only_outgoing_traffic() {
     assert_eq!(dropped_traffic("drop", &rules).unwrap(), "published ports");
 }
 
+/// The rule accepts what leaves through `eth0`, while the clients of published ports enter there.
 #[test]
 fn rule_for_the_uplink_accepts_only_outgoing_traffic() {
     let rules = [accept_replies(), meta_rule("oifname", "eth0", "accept")];
@@ -101,11 +105,14 @@ fn jump_to_a_chain_that_rejects_drops_all_traffic() {
     assert_eq!(dropped_traffic("accept", &[jump]).unwrap(), ALL_TRAFFIC);
 }
 
+/// The inspection cannot know the `mark` of a packet, and reports only drops that are certain.
 #[test]
 fn drop_with_an_unknown_condition_is_not_reported() {
     assert_eq!(dropped_traffic("accept", &[meta_rule("mark", 1, "drop")]), None);
 }
 
+/// The inspection knows neither the `mark` of a packet nor the elements of the named set `@own`.
+/// Either rule may accept the packet, so no drop is certain.
 #[test]
 fn accept_with_an_unknown_condition_counts() {
     assert_eq!(dropped_traffic("drop", &[meta_rule("mark", 1, "accept")]), None);

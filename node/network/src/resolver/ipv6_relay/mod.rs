@@ -1,5 +1,8 @@
 //! Relays the IPv6 clients of published ports to the ingress router. The kernel cannot translate
 //! between the families.
+//!
+//! This is not the relay through which nodes reach processes. It runs in the resolver, and serves
+//! containers.
 
 mod limits;
 mod tcp;

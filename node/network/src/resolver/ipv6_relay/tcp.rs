@@ -16,7 +16,8 @@ use crate::{logic::router::ROUTER_SIDE, resolver::server::ACCEPT_RETRY_DELAY};
 /// After how much idle time the kernel checks that a peer still exists.
 const KEEPALIVE_DELAY: Duration = Duration::from_secs(120);
 
-/// Relays each client in a task of `connections`. A client beyond the limits is disconnected.
+/// Relays each client in the background. `connections` owns that work, so that open connections
+/// continue when this listener is closed. A client beyond the limits is disconnected.
 pub(super) async fn accept(
     listener: TcpListener,
     port: u16,
@@ -25,13 +26,14 @@ pub(super) async fn accept(
 ) {
     loop {
         let Ok((client, SocketAddr::V6(source))) = listener.accept().await else {
+            // A lasting error, such as a lack of descriptors, must not cause a busy loop.
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let Some(permit) = limits.admit(port, &source) else { continue };
 
-        // The set keeps finished tasks until they are joined.
         let mut connections = connections.borrow_mut();
+        // The set keeps finished connections until they are joined.
         while connections.try_join_next().is_some() {}
 
         connections.spawn_local(async move {
@@ -56,6 +58,7 @@ async fn relay(mut client: TcpStream, port: u16) -> io::Result<()> {
 }
 
 /// Makes a socket close with a reset, notice a peer that has gone, and send small writes at once.
+/// With the reset, a peer cannot take a broken transfer for a complete one.
 fn configure(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_linger(Some(Duration::ZERO))?;

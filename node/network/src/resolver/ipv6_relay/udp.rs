@@ -146,10 +146,10 @@ impl UdpRelay {
         }
     }
 
-    /// Adds the flow that a datagram begins, with a task that relays its replies and removes the
-    /// flow when no more replies arrive.
+    /// Adds the flow that a datagram begins, and relays its replies in the background. UDP has no
+    /// close, so the flow is removed when no more replies arrive.
     fn open_flow(&mut self, first: ClientDatagram, permit: FlowPermit) -> io::Result<()> {
-        // The set keeps finished tasks until they are joined.
+        // The set keeps finished futures until they are joined.
         while self.reply_tasks.try_join_next().is_some() {}
 
         let key = first.flow_key();
@@ -175,7 +175,8 @@ fn connect_to_router(port: u16) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket)
 }
 
-/// Reads a datagram into `buffer`. Unlike `recv_from`, this also returns its destination.
+/// Reads a datagram into `buffer`. Unlike `recv_from`, this also returns the address that the
+/// client has called, from which replies must come.
 fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<ClientDatagram> {
     let mut parts = [IoSliceMut::new(buffer)];
     let mut control = nix::cmsg_space!(in6_pktinfo);
