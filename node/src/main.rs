@@ -159,8 +159,9 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
     ended
 }
 
-/// Prepares a node whose daemon has stopped for a shutdown of the machine: records the shutdown for
-/// its containers, and stops each process with its own signal and grace period.
+/// Prepares a node whose daemon has stopped for a shutdown of the machine. Each process is stopped
+/// with its own signal and grace period. The engine stops the containers, so only the time is
+/// recorded, from which the next daemon knows that they did not end by themselves.
 async fn stop_processes(configuration: &Configuration) -> Result<()> {
     mark_shutdown(&configuration.state_dir.join(CONTAINERS));
 

@@ -99,7 +99,7 @@ impl Companion {
         }
 
         let started = self.start_candidate(program)?;
-        match self.promote_candidate(ask) {
+        match self.make_candidate_current(ask) {
             Ok(answer) => {
                 started.log_end_in_background(self.names.process)?;
                 Ok(answer)
@@ -161,8 +161,12 @@ impl Companion {
         Ok(StartedCompanion { child, stderr })
     }
 
-    /// Makes the candidate the current companion once it has answered `ask`.
-    fn promote_candidate<T>(&self, ask: impl FnOnce(UnixStream) -> io::Result<T>) -> io::Result<T> {
+    /// Puts the candidate into service once it has answered `ask`. Renaming its socket unlinks the
+    /// socket of the old companion, which is the sign for that companion to end.
+    fn make_candidate_current<T>(
+        &self,
+        ask: impl FnOnce(UnixStream) -> io::Result<T>,
+    ) -> io::Result<T> {
         let candidate = self.candidate_paths();
         let answer = ask(connect(&candidate.socket)?)?;
 

@@ -169,14 +169,16 @@ impl TestDaemon {
         self.companion.replace(reason, fake_program(), call(command))
     }
 
+    /// Starts a fake that works, in place of any running fake, and returns its process ID.
     fn start(&self) -> Pid {
         self.replace("answer").unwrap()
     }
 
-    /// Leaves the files of a companion that has panicked while no daemon watched it.
+    /// Leaves the files of a companion that has panicked while no daemon ran. It bypasses
+    /// `replace`, whose thread would log the panic at once.
     fn crash_unwatched_companion(&self) {
         let mut child = self.companion.start_candidate(fake_program()).unwrap().child;
-        self.companion.promote_candidate(call("answer")).unwrap();
+        self.companion.make_candidate_current(call("answer")).unwrap();
 
         self.ask("panic").unwrap_err();
         child.wait().unwrap();
@@ -233,6 +235,7 @@ fn replaced_companion_ends_without_a_warning() {
 
     let new = daemon.start();
 
+    // Only the line about the end of a companion has its process ID.
     daemon.await_log_line(&format!("pid={old}"));
     assert_eq!(daemon.ask("answer").unwrap(), new);
     assert!(daemon.log_lines("WARN").is_empty());
@@ -259,6 +262,8 @@ fn killed_companion_is_logged_with_its_signal_and_replaced() {
     assert_ne!(daemon.start(), killed);
 }
 
+/// The fake hangs by stopping itself. After `SIGCONT` it finds its socket replaced, and its end is
+/// logged with its PID.
 #[test]
 fn hung_companion_is_replaced_and_ends_when_it_continues() {
     let daemon = TestDaemon::new("hung");
@@ -296,6 +301,7 @@ fn failed_start_returns_the_last_words_and_keeps_the_old_companion() {
     assert_eq!(daemon.ask("answer").unwrap(), old);
 }
 
+/// A hanging fake would keep its socket, so a refused connection shows that the fake was killed.
 #[test]
 fn companion_that_hangs_at_its_start_is_killed() {
     let daemon = TestDaemon::new("hung-start");
@@ -331,6 +337,8 @@ fn companion_without_a_stderr_file_is_replaced() {
     daemon.await_log_line(r#"error=it has exited last_words="""#);
 }
 
+/// The fake catches many long, numbered panics while no daemon reads its standard error. A pipe
+/// would fill and block.
 #[test]
 fn unread_panics_neither_block_nor_pile_up_and_the_newest_is_kept() {
     let daemon = TestDaemon::new("many-panics");
@@ -343,6 +351,8 @@ fn unread_panics_neither_block_nor_pile_up_and_the_newest_is_kept() {
     daemon.await_log_line(&format!("panic {SURVIVED_PANICS} "));
 }
 
+/// On `flood`, the fake bypasses the panic hook and writes until the kernel ends it at the size
+/// limit of the file.
 #[test]
 fn direct_writes_to_stderr_are_bounded_on_disk_and_in_the_log() {
     let daemon = TestDaemon::new("flood");
@@ -355,6 +365,8 @@ fn direct_writes_to_stderr_are_bounded_on_disk_and_in_the_log() {
     assert!(daemon.stderr_bytes() <= process::FILE_BYTES_MAX);
 }
 
+/// A line break, a terminal's escape sequence, a quote and invalid UTF-8 must not forge or garble
+/// the daemon's log.
 #[test]
 fn last_words_are_escaped() {
     let file = tempfile::NamedTempFile::new().unwrap();
