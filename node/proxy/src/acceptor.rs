@@ -63,9 +63,10 @@ impl ConnectionAcceptor {
         for queue in self.queues.iter().cycle() {
             // Room in the queue is reserved before the accept, so that cancelling this future drops
             // no accepted connection.
-            let slot = queue.reserve().await;
+            let room = queue.reserve().await;
             let accepted = listener.accept().await;
-            let (Ok(slot), Ok((socket, address))) = (slot, accepted) else {
+            let (Ok(room), Ok((socket, address))) = (room, accepted) else {
+                // A lasting error, such as a lack of descriptors, must not cause a busy loop.
                 sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
@@ -82,7 +83,7 @@ impl ConnectionAcceptor {
             if let Some(peer) = admitted
                 && let Ok(socket) = socket.into_std()
             {
-                slot.send(AcceptedConnection { socket, peer });
+                room.send(AcceptedConnection { socket, peer });
             }
         }
     }

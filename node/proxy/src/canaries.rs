@@ -41,7 +41,9 @@ impl CanaryCounters {
         }
     }
 
-    /// Counts that a canary was selected, whether or not it will answer. Old tasks are not counted.
+    /// Counts that a canary was selected, whether or not it will answer. The leader can then tell
+    /// canaries that never answer from canaries that got no requests. It needs no such count for
+    /// old tasks.
     pub(crate) fn record_attempt(&self, group: TaskGroup) {
         if group == TaskGroup::Canary {
             self.canary_attempts.fetch_add(1, Relaxed);
@@ -58,7 +60,8 @@ impl CanaryCounters {
         self.of_group(group).errors.fetch_add(1, Relaxed);
     }
 
-    /// Counts a request that got no response.
+    /// Counts a request that got no response. Other requests are counted when their response
+    /// begins, so this one needs both counts.
     pub(crate) fn record_failed_request(&self, group: TaskGroup) {
         self.record_request(group);
         self.record_error(group);

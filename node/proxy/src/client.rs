@@ -95,6 +95,8 @@ impl HttpClient {
         let was_served = self.was_served.swap(false, Relaxed);
         ClientActivity {
             is_idle: !was_served && self.requests.get() == 0,
+            // This flag is not reset here, so that a client that stalls within its headers still
+            // times out.
             has_read: self.has_read.load(Relaxed),
             has_written: self.has_written.swap(false, Relaxed),
             has_waiting_body: self.waiting_bodies.get() > 0,
@@ -145,12 +147,15 @@ impl AsyncRead for ClientStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
+        // Between requests, received bytes start the timeout for the headers of the next request.
         self.client.has_read.store(true, Relaxed);
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for ClientStream {
+    /// Writes and records the progress, so that the timeout for headers spares a client that still
+    /// receives a response.
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

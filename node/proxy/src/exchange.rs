@@ -56,7 +56,9 @@ pub(crate) struct HttpExchange {
 }
 
 impl HttpExchange {
-    /// Begins an exchange, which counts in all gauges of open requests until it is dropped.
+    /// Begins an exchange. Until it is dropped, it counts as an open request of the proxy, the
+    /// service, the route, the client's address and its connection. Limits, metrics and idle
+    /// timeouts read those counts.
     pub(crate) fn new(
         pool: &Rc<ConnectionPool>,
         client: &Arc<HttpClient>,

@@ -27,8 +27,9 @@ use crate::{
     upload::UploadBody,
 };
 
-/// Returns the response of a task. A request that may have reached a task is sent once more only
-/// if it is idempotent, has no body, and got no answer.
+/// Returns the response of a task. A request that may have reached a task is sent once more only if
+/// it is idempotent, has no body, and got no answer. If a task accepts no connection, nothing was
+/// sent, so the next task is tried.
 pub(crate) async fn forward(
     exchange: &mut HttpExchange,
     head: Parts,
@@ -112,7 +113,8 @@ impl<'a> Delivery<'a> {
     }
 
     /// Returns the task to try next. If none is left, it pauses and considers all tasks again,
-    /// because a task may be starting.
+    /// because a task may be starting. After the route's search timeout, `wait_for_tasks` fails,
+    /// which ends the loop.
     async fn next_backend(&mut self) -> Result<Arc<TaskBackend>, ProxyAnswer> {
         loop {
             let has_time = self.now - self.exchange.start < self.exchange.route.search_timeout();
@@ -196,6 +198,8 @@ impl<'a> Delivery<'a> {
         connection: &BackendConnection,
         mut failure: TrySendError<Request<UploadBody>>,
     ) -> Result<Request<UploadBody>, ProxyAnswer> {
+        // This attempt is judged below, so the end of the exchange must not count it against the
+        // task again.
         self.exchange.sent_to = None;
         self.reuse = ConnectionReuse::Never;
         let unsent_request = failure.take_message();
@@ -216,6 +220,8 @@ impl<'a> Delivery<'a> {
         if is_fault_of_task && let Some(counters) = self.exchange.canaries() {
             counters.record_failed_request(backend.key.group);
         }
+        // A new connection was never idle, so the task itself is faulty, and requests should avoid
+        // it.
         if connection.is_new {
             backend.record_invalid_response(&error);
             self.tried.push(backend.clone());

@@ -79,6 +79,8 @@ mod tests {
         protocol.read_request(&mut bytes).now_or_never().expect("a slice never blocks")
     }
 
+    /// Nodes of different releases call each other's relays during an upgrade, so these bytes must
+    /// not change.
     #[test]
     fn requests_keep_their_released_encoding() {
         assert_eq!(PublishedPorts.encode_request("t", 0x50).unwrap(), b"SWI1\0\x50\x01t");

@@ -158,6 +158,8 @@ impl ProxyProcess {
         let state = self.state;
         if let Some(table) = command.table {
             state.routing.store(Arc::new(Routing::new(table, &state.routing.load())));
+            // This wakes the requests that wait for a task, and makes the pools close connections
+            // to removed tasks.
             state.changes.send_replace(());
         }
 
@@ -201,6 +203,8 @@ impl ProxyProcess {
         let state = self.state;
         self.listeners.replace(ProxySockets::new())?;
         state.is_retiring.store(true, Relaxed);
+        // Closing this connection makes the daemon ask the new proxy for notices about services
+        // without tasks.
         state.demand.store(None);
 
         let mut waited = Duration::ZERO;

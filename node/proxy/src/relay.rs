@@ -101,7 +101,9 @@ impl TaskRelay {
         connected.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns whether a connection to the address `local` comes from this machine or from a node.
+    /// Returns whether `peer`, which has called this machine's address `local`, is this machine or
+    /// a node. While a node or the leader runs an older release that reports no addresses,
+    /// `ALL_CALLERS` admits every peer.
     pub(crate) fn admits(&self, peer: IpAddr, local: IpAddr) -> bool {
         let callers = self.callers.load();
         let is_this_machine = peer.is_loopback() || peer == local.to_canonical();

@@ -157,6 +157,8 @@ mod tests {
         HttpHost { pem: certificate.pem() + &key.serialize_pem(), ..Default::default() }
     }
 
+    /// A wrong certificate, a wrong key or an empty entry in a later table must not take the host
+    /// offline.
     #[test]
     fn unusable_version_keeps_the_last_certificate() {
         let own = rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap();

@@ -55,6 +55,7 @@ impl RequestOrigin<'_> {
             return false;
         }
 
+        // Each proxy on the way may append a scheme, so the first is that of the original client.
         let first_hop = tokens(headers, FORWARDED_PROTO).next();
         first_hop.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"https"))
     }
@@ -100,7 +101,8 @@ pub(crate) fn check_supported(request: &Parts) -> Result<(), ProxyAnswer> {
     Ok(())
 }
 
-/// Returns the host and port that a request asks for. Its URI overrides its `Host` header.
+/// Returns the host and port that a request asks for. Its URI overrides its `Host` header. Several
+/// such headers are refused, because two servers on the way could each read a different one.
 pub(crate) fn authority(request: &Parts) -> Result<HeaderValue, ProxyAnswer> {
     let mut hosts = request.headers.get_all(HOST).iter();
     let host = hosts.next();
@@ -224,8 +226,9 @@ pub(crate) fn forward(headers: &mut HeaderMap, authority: HeaderValue, origin: &
     headers.insert(HOST, authority);
 }
 
-/// Sets the headers that tell a task about the client. If the request already has such headers,
-/// they are kept only if it comes from a trusted proxy.
+/// Sets the `X-Forwarded-*` headers, which tell a task about the client. Any client could forge
+/// them, so existing ones are kept only if the request comes from a trusted proxy, such as a load
+/// balancer in front of this node.
 fn describe_origin(headers: &mut HeaderMap, authority: &HeaderValue, origin: &RequestOrigin<'_>) {
     if !origin.is_trusted {
         remove_forwarding(headers);
@@ -239,7 +242,8 @@ fn describe_origin(headers: &mut HeaderMap, authority: &HeaderValue, origin: &Re
     headers.entry(FORWARDED_HOST).or_insert(authority.clone());
 }
 
-/// Returns whether headers or trailers have a status of gRPC for which the server is to blame.
+/// Returns whether headers or trailers have a status of gRPC for which the server is to blame. gRPC
+/// reports failures with the HTTP status 200, so that status alone would hide them.
 pub(crate) fn is_grpc_error(headers: &HeaderMap) -> bool {
     headers.get(GRPC_STATUS).is_some_and(|status| GRPC_SERVER_ERRORS.contains(&status.as_bytes()))
 }

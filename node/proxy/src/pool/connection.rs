@@ -90,7 +90,8 @@ pub(crate) struct BackendConnection {
 }
 
 impl BackendConnection {
-    /// Connects to a process through the relay, or to a container directly, and begins HTTP.
+    /// Connects to a process through the relay, or to a container directly, and begins HTTP. A
+    /// process may listen only on loopback, so the relay of its node makes the last hop.
     pub(super) async fn open(relay: &TaskRelay, backend: &Arc<TaskBackend>) -> io::Result<Self> {
         let key = &backend.key;
         let TaskStream { socket, drain_hold } = if key.is_process {

@@ -46,6 +46,8 @@ impl BackendKey {
         let relay: Option<SocketAddr> = task.address.parse().ok();
         let address = match relay {
             Some(relay) => relay,
+            // The host reaches a container at a stand-in address, which the ingress router
+            // translates.
             None => SocketAddr::from((proxy_address(task.address.parse().ok()?), port)),
         };
 
@@ -140,7 +142,9 @@ impl TaskBackend {
         self.failure.load().as_ref().map(|failure| failure.text.clone())
     }
 
-    /// Returns how well the task suits a request that should go to `wanted_group`.
+    /// Ranks the task for a request that is meant for the canaries or for the old tasks
+    /// (`wanted_group`). A recent failure only lowers the rank, so that the task is still tried
+    /// when no better one is left.
     pub(crate) fn suitability(&self, wanted_group: TaskGroup) -> Suitability {
         if self.has_left.load(Relaxed) {
             return Suitability::Excluded;

@@ -80,7 +80,8 @@ impl Routing {
         routing
     }
 
-    /// Adds what the routes of a service share. A known service keeps its counts.
+    /// Adds the counters that the routes of a service share. Those of a known service are reused,
+    /// because its open requests still count in them.
     fn add_service(&mut self, id: &str, service: &HttpService, before: &Self) {
         if let Some(measured) = MeasuredService::new(service, before.measured.get(id)) {
             self.measured.insert(id.to_owned(), measured);
@@ -212,7 +213,9 @@ impl Routing {
         }
     }
 
-    /// Reports the challenges that the proxy can answer, and the state of each certificate.
+    /// Reports the expiry or the error of each certificate, and the ACME challenges that this proxy
+    /// can answer. An authority may call any proxy, so the leader waits for these reports before it
+    /// submits a challenge.
     fn report_hosts(&self, status: &mut ProxyStatus) {
         for (name, keys) in &self.hosts {
             if keys.for_challenge.is_some() {

@@ -25,11 +25,14 @@ fn forwarded(mut headers: HeaderMap, origin: &RequestOrigin<'_>) -> HeaderMap {
     headers
 }
 
+/// The tunnel that `CONNECT` asks for would bypass the routes.
 #[test]
 fn connect_is_refused() {
     assert_eq!(check_supported(&request("CONNECT", "a:443", "")), Err(UNSUPPORTED_CONNECT));
 }
 
+/// The framing says where a body ends. If a task read it differently, a client could hide a second
+/// request in a body.
 #[test]
 fn ambiguous_framing_is_refused() {
     for (headers, expected) in [
@@ -60,6 +63,8 @@ fn missing_or_repeated_host_is_refused() {
     }
 }
 
+/// After a switch the proxy only copies bytes, so requests over HTTP/2, or inside TLS, would bypass
+/// the routes.
 #[test]
 fn no_client_switches_to_http_2() {
     for (protocol, is_passed) in [
@@ -87,6 +92,7 @@ fn upgrade_over_http_1_0_is_ignored() {
     assert_eq!(upgrade(&head), None);
 }
 
+/// In a list of schemes, the first is that of the original client.
 #[test]
 fn request_is_secure_with_tls_or_if_a_trusted_proxy_says_so() {
     for (origin, headers, expected) in [
@@ -106,6 +112,8 @@ fn headers_of_one_connection_do_not_reach_the_next_hop() {
         ("connection: keep-alive|keep-alive: 5|a: 1", "a: 1"),
         ("connection: A, close|a: 1|b: 2", "b: 2"),
         ("proxy-authorization: x|authorization: y", "authorization: y"),
+        // `Transfer-Encoding` overrides the length, which may therefore be wrong and is removed
+        // too.
         ("transfer-encoding: chunked|content-length: 1", ""),
         ("content-length: 1", "content-length: 1"),
     ] {
@@ -127,6 +135,7 @@ fn forwarding_headers_of_a_trusted_proxy_are_continued() {
     assert_eq!(headers["x-forwarded-host"], "a");
 }
 
+/// A client of HTTP/2 may split its cookies, while a task of HTTP/1.1 expects one header.
 #[test]
 fn cookies_become_one_header() {
     let headers = forwarded(header_map("cookie: a=1|cookie: b=2"), &untrusted(ClientScheme::Http));
@@ -134,6 +143,7 @@ fn cookies_become_one_header() {
     assert_eq!(headers["cookie"], "a=1; b=2");
 }
 
+/// `TE` is not forwarded otherwise, but servers of gRPC require `TE: trailers`.
 #[test]
 fn task_learns_that_the_client_takes_trailers() {
     let headers = forwarded(header_map("te: gzip, Trailers"), &untrusted(ClientScheme::Http));
@@ -173,6 +183,8 @@ fn is_named_by_connection(headers: &HeaderMap, name: &str) -> bool {
 }
 
 proptest! {
+    /// Whatever a client sends, the task gets only the proxy's own values, apart from headers that
+    /// mean nothing to a proxy.
     #[test]
     fn untrusted_client_decides_no_forwarding_header(sent in any_headers()) {
         let mut headers = forwarded(sent, &untrusted(ClientScheme::Https));

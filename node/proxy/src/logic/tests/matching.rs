@@ -25,6 +25,8 @@ fn route_for<'r>(routes: &[&'r str], url: &str) -> Option<&'r str> {
     index_of(routes).find(host, path).map(|found| *found.route)
 }
 
+/// `/apis` is not under `/api`, while `//%61pi` is, because `%61` is `a`. The rest of the path
+/// stays encoded.
 #[test]
 fn paths_match_by_whole_decoded_segments() {
     let index = index_of(&["a.b", "a.b/api", "*.b/api/v1"]);
@@ -59,6 +61,8 @@ fn wildcard_gets_only_the_paths_that_the_exact_host_lacks() {
     }
 }
 
+/// A server could resolve these paths to leave the prefix of a route. `%2e` is a dot, `%2f` a slash
+/// and `%5c` a backslash, and some servers ignore what follows a semicolon.
 #[test]
 fn dot_segments_are_found_in_every_spelling() {
     for path in ["/..", "/a/./b", "/%2e%2E/", "/a%2f..%2fb", "/..;/", "/..%5c"] {

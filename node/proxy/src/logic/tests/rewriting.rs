@@ -19,6 +19,8 @@ fn redirect_names_the_port_unless_it_is_the_default() {
     }
 }
 
+/// `rest` is what remains of the path after a route has stripped its prefix. HTTP allows no empty
+/// path.
 #[test]
 fn stripped_target_keeps_a_path_and_the_query() {
     for (rest, query, expected) in
@@ -50,6 +52,8 @@ fn task_of_http_1_gets_no_host_in_the_uri() {
     assert_eq!(head.version, Version::HTTP_11);
 }
 
+/// `sent` is the client's header, and `expected` the task's. Without such a header, hyper would
+/// drop the body of a GET, and some servers would refuse an empty POST.
 #[test]
 fn task_of_http_1_learns_where_the_body_ends() {
     for (method, sent, body, expected) in [

@@ -1,4 +1,8 @@
 //! Which task gets a request.
+//!
+//! Each request is meant for one group of tasks: the canaries, or the old tasks. `select_position`
+//! takes the suitability of each task, where the least is the best, and two random numbers. Later
+//! tasks in its list are busier.
 
 use proptest::{collection::vec, prelude::*, sample};
 
@@ -51,6 +55,8 @@ proptest! {
         prop_assert_eq!(Some(&tasks[selected]), tasks.iter().min());
     }
 
+    /// The selection takes the less busy of two different tasks, so the busiest task loses every
+    /// comparison.
     #[test]
     fn busiest_task_is_spared(count in 2..7_usize, draws: [usize; 2]) {
         let busiest = count - 1;

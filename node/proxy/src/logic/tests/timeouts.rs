@@ -53,6 +53,8 @@ fn idle_connection_ends_early_among_many() {
     assert_eq!(seconds_until(Close, Http1, IDLE, MANY_CONNECTIONS), Some(10));
 }
 
+/// Over HTTP/2, bytes between requests may be pings, and a client that still receives a response is
+/// not stalling. Both get only the timeout for idle connections.
 #[test]
 fn incomplete_head_times_out_only_over_http_1_and_after_the_last_response() {
     let still_receiving = ClientActivity { has_written: true, ..SENDING_HEAD };
@@ -78,11 +80,14 @@ fn client_that_keeps_up_or_waits_for_its_task_is_never_cut() {
     // 1024 is `BODY_BYTES_MIN`, the least that a client must move between two checks.
     let keeping_up = ClientActivity { body_bytes: 1024, ..SLOW_BODY };
 
-    for activity in [keeping_up, BUSY] {
+    let waiting_for_task = BUSY;
+    for activity in [keeping_up, waiting_for_task] {
         assert_eq!(seconds_until(Close, Http1, activity, MANY_CONNECTIONS), None);
     }
 }
 
+/// A busy connection of HTTP/1 ends by the `Connection: close` of its next response instead, which
+/// loses no request.
 #[test]
 fn retiring_proxy_finishes_all_but_busy_connections_of_http_1() {
     for (protocol, activity, expected) in

@@ -1,4 +1,8 @@
 //! How long a request waits for a task.
+//!
+//! `check_wait` takes the time waited, the timeout, and the age of the newest task, which is `None`
+//! without tasks. `Ok` means that the request goes on waiting, and an error is the answer for the
+//! client.
 
 use std::time::Duration;
 
@@ -34,6 +38,8 @@ fn starting_task_gets_the_whole_timeout_to_listen() {
     assert_eq!(check_wait(SEARCH_TIMEOUT, SEARCH_TIMEOUT, task_age), Err(BROKEN));
 }
 
+/// A task as old as the timeout is no longer starting. The short wait only lets the leader withdraw
+/// an ended task.
 #[test]
 fn request_that_old_tasks_refuse_fails_after_two_seconds() {
     let task_age = Some(SEARCH_TIMEOUT);
