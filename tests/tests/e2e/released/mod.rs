@@ -1,5 +1,7 @@
 //! This version opens the state directories, backups and operator files of releases, with all data.
 
+mod project;
+
 use std::{fs, io::Write, path::Path, process::Command};
 
 use crate::{
@@ -27,12 +29,24 @@ const A536225_FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/a536225")
 /// A daemon that is not started yet, with the state directory in this archive.
 fn unpacked(archive: &str) -> Daemon {
     let daemon = Daemon::at(Place::here("old-1"));
+    unpack_state(&daemon, archive);
+    daemon
+}
+
+/// Creates the state directory of a daemon from an archive in `tests/data`.
+fn unpack_state(daemon: &Daemon, archive: &str) {
     let state = daemon.state();
     fs::create_dir(&state).expect("a state directory");
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(archive);
     let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(state).status();
     assert!(unpacked.expect("tar starts").success(), "the archive can be unpacked");
-    daemon
+}
+
+/// Creates the state directory of a daemon from the backup and the passphrase in the folder of a release.
+fn restore_backup(daemon: &Daemon, folder: &str) {
+    let state = daemon.state();
+    let restore = format!("restore -d {} --passphrase-file passphrase backup.age", state.display());
+    swarmd(Path::new(folder), &restore).expect("it is restored");
 }
 
 #[test]
@@ -119,9 +133,7 @@ fn unlocked_a536225() -> Daemon {
 /// Starts a manager on a state directory that is restored from the release's backup.
 fn restored_a536225() -> Daemon {
     let mut daemon = Daemon::at(Place::here("old-1"));
-    let state = daemon.state();
-    let restore = format!("restore -d {} --passphrase-file passphrase backup.age", state.display());
-    swarmd(Path::new(A536225_FILES), &restore).expect("it is restored");
+    restore_backup(&daemon, A536225_FILES);
     daemon.launch();
     daemon
 }
