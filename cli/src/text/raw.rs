@@ -21,7 +21,7 @@ pub(crate) fn to_stdout(bytes: &[u8]) -> Result<bool, Error> {
 
 /// Returns standard output for data that must arrive completely, such as an archive. A write to a closed pipe
 /// fails, whereas `to_stdout` tolerates a closed pipe.
-pub(crate) fn strict_stdout() -> impl Write + Send {
+pub(crate) fn strict_output() -> impl Write + Send {
     io::stdout()
 }
 

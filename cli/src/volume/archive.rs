@@ -93,7 +93,7 @@ pub(super) async fn export(client: &mut Client, flags: ExportVolume) -> Result<(
         None if io::stdout().is_terminal() => {
             Err(Error::usage("standard output is a terminal: use --output, or a pipe"))
         }
-        None => download(client, request, text::raw::strict_stdout()).await,
+        None => download(client, request, text::raw::strict_output()).await,
     }
 }
 

@@ -40,7 +40,7 @@ fn has_module(folder: &str, module: &str) -> bool {
 }
 
 /// Whether a design page is named after a subsystem's module or one of its parent modules. For
-/// `actors/manager/src/local_volumes`, the page is `local-volumes.md`.
+/// `actors/manager/src/local_volumes`, the page is `docs/internals/design/local-volumes.md`.
 fn has_design_page(folder: &str) -> bool {
     let Some((_crate, modules)) = folder.split_once("/src/") else { return false };
 
