@@ -1,4 +1,5 @@
-//! The devices that files of the Container Device Interface describe, such as GPUs.
+//! Reads the devices, such as GPUs, that files of the Container Device Interface (CDI) describe, and adds those of
+//! a task to the request for its container.
 
 use std::{collections::BTreeMap, env, fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! Hands an image of the cluster to the engine.
+//! Hands an image that the managers store to the engine, and removes it from the engine again.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! The subnet of the gateway bridge, through which containers reach the outside. Operators name the subnet in
-//! firewalls and access lists, so it must not depend on which other bridges happen to exist.
+//! firewalls and access lists, so it must not depend on which other bridges happen to exist. A new bridge gets the
+//! last subnet of the engine's first address pool, or of the next pool if that subnet is taken. Without pools, it
+//! gets one of our defaults.
+//!
+//! This file also decides when the gateway bridge is outdated, and reads the machine's address on any bridge.
 
 use bollard::models::Network;
 use ipnet::Ipv4Net;
@@ -74,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subnet_is_the_last_of_a_pool_that_has_room() {
+    fn next_pool_is_used_if_the_last_subnet_is_taken() {
         let pools =
             ["198.51.100.0/24", "203.0.113.0/24"].map(|base| json!({ "Base": base, "Size": 26 }));
         let engine_info = json!({ "DefaultAddressPools": pools });

@@ -1,4 +1,5 @@
-//! Gets the images of tasks: one pull at a time for each image, shared by all tasks that need it.
+//! Gets the images of tasks: one pull at a time for each image, shared by all tasks that need it. An image that the
+//! cluster stores is removed from the engine with its last task.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,4 +1,5 @@
-//! Creates the networks of containers, and removes them when no container needs them.
+//! Creates the networks of containers, replaces an outdated gateway bridge, and removes the networks that no
+//! container needs.
 //!
 //! The gateway bridge is the network through which containers in overlay networks reach the outside. An attachment
 //! is a task that reserves an address for a container that a user runs directly.

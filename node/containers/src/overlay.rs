@@ -1,4 +1,5 @@
-//! The steps of a container that concern the routers of its node.
+//! The steps of a container that concern the routers of its node. They also tell the node's resolver where to look
+//! up names outside the cluster.
 
 use std::{future::pending, path::Path};
 
@@ -94,7 +95,7 @@ impl TaskOverlays<'_> {
         })
     }
 
-    /// Removes the routes and rules that [`Self::complete`] has added to the container with the process
+    /// Removes the routes and packet rules of this task's overlay networks from the container with the process
     /// `pid`. A container that leaves the network of an attachment may go on running, and would keep them.
     pub(super) async fn detach(&self, pid: i32) {
         let Some(network) = &self.node.network else { return };

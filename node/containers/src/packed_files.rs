@@ -1,5 +1,6 @@
-//! Unpacks packed secrets, which carry a file or a whole folder as a tar archive with gzip. The
-//! only top entry of such an archive is `content`, the file or folder that the container mounts.
+//! Unpacks packed secrets, which carry a file or a whole folder as a tar archive with gzip. The only top entry of
+//! such an archive is `content`, the file or folder that the container mounts. The mounts of these secrets are
+//! pointed at the unpacked content.
 
 use std::{
     fs,

@@ -1,5 +1,8 @@
 //! Remembers which tasks may have something on the engine, also when the machine restarts. All
 //! others end without the engine.
+//!
+//! It also locates the `resolv.conf` and the `hosts` of each container, and records when the machine shut down, so
+//! that the next daemon can tell which containers did not end by themselves.
 
 use std::{
     fs, io,

@@ -1,5 +1,5 @@
-//! The named volumes that the engine has created for tasks. They have the label of this executor.
-//! All others belong to the engine's own users, unless the leader asks for them by name.
+//! Lists, creates and removes the named volumes of tasks in the engine. They have the label of this executor. All
+//! others belong to the engine's own users, and are listed only if the leader asks for them by name.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,5 @@
-//! Translates the engine flags of a container. `cdi.rs` adds the GPUs and the CDI devices.
+//! Translates the engine flags of a container, except for GPUs and CDI devices. Those depend on what the engine
+//! supports, so `node/containers/src/cdi.rs` adds them later.
 //!
 //! Engine flags are options of `docker run` for which SwarmKit's spec has no field.
 
