@@ -1,4 +1,4 @@
-//! The metrics of the state directory.
+//! The metrics of the state directory: the space on its disk, and the lines that the audit log has lost.
 
 use std::path::PathBuf;
 

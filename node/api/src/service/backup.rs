@@ -1,4 +1,5 @@
-//! `swarm.v1.Backups`: streams all objects of one view. Only the leader answers.
+//! `swarm.v1.Backups`: streams all objects of one view, and on request the blobs of images. Only the leader answers
+//! that service. `swarm.v1.LocalManager` uses the same code to back up any manager's own store.
 
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! `swarm.v1.HttpRoutes`: routes with their certificates, problems and traffic.
+//! `swarm.v1.HttpRoutes`: lists routes with their certificates, problems and traffic, and renews a certificate on
+//! request.
 
 use std::sync::Arc;
 

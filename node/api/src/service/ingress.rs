@@ -1,4 +1,5 @@
-//! `swarm.v1.Ingress`: the routes of published ports, for agents. Only the leader answers.
+//! `swarm.v1.Ingress`: the routes of published ports, for agents. Only the leader answers. Agents also call it to
+//! wake services that have scaled to zero.
 
 use actors_sessions::ingress::{RouteBrokerHandle, RoutesInterrupted};
 use futures_util::TryStreamExt;

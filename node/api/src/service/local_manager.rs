@@ -1,4 +1,5 @@
-//! `swarm.v1.LocalManager`: what a manager answers from its own state, also without a leader.
+//! `swarm.v1.LocalManager`: what a manager answers from its own state, also without a leader. It also polls the
+//! other managers, to confirm that a new unlock key has reached their key files.
 //!
 //! The key file has a manager's private key and the key of its raft log. With autolock, the unlock key encrypts it.
 
@@ -123,6 +124,8 @@ impl LocalManagerService {
 impl LocalManager for LocalManagerService {
     type ExportLocalStream = ResponseStream<BackupPart>;
 
+    /// Returns this manager's address and the state of its key file. Another manager polls this after a change of
+    /// the unlock key, to learn when the file is rewritten.
     async fn describe_manager(
         &self,
         _: Request<DescribeManagerRequest>,

@@ -1,4 +1,6 @@
-//! `swarm.v1.LocalVolumes` and `VolumeData`: the leader asks agents through its exec broker.
+//! `swarm.v1.LocalVolumes` and `VolumeData`: lists, removes, moves, exports and imports the volumes on the disks of
+//! nodes, and warns of missing data. The leader asks agents through its exec broker. It also changes bindings,
+//! which tie a volume to the node that has its data.
 
 use actors_manager::{
     control::{Error, logic::node},

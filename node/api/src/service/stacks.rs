@@ -1,4 +1,5 @@
-//! `swarm.v1.Stacks`: stores and reads the revisions of stacks.
+//! `swarm.v1.Stacks`: checks, stores, reads and deletes the revisions of stacks, rolls back to an earlier revision,
+//! and lists the secrets and configs that a stack no longer uses.
 //!
 //! The specs of a stack can take much memory, so a call waits for a turn before it holds them. A
 //! ticket identifies a deployment, and orders deployments by their start.

@@ -65,6 +65,8 @@ impl updates_server::Updates for Control {
         Ok(Response::new(StartRunResponse { service_id: job.id.to_string() }))
     }
 
+    /// Cancels a run of a job: the run that the request names, or else the active run. The answer does not wait
+    /// until its tasks have stopped.
     async fn stop_run(
         &self,
         request: Request<StopRunRequest>,

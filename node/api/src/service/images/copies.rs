@@ -1,4 +1,5 @@
-//! The adapters of image replication: blobs as files, and other managers over gRPC.
+//! The adapters through which image replication does its I/O and its blocking work: blobs as files, other managers
+//! over gRPC, and a thread for the search for unused images.
 //!
 //! A *blob* is a layer or the configuration of an image.
 
@@ -107,10 +108,12 @@ struct BlobFiles {
 }
 
 impl LocalBlobs for BlobFiles {
+    /// Reads the store's count of used bytes, so it does not block. Partial and empty files count too.
     fn is_empty(&self) -> bool {
         self.store.used_bytes() == 0
     }
 
+    /// Returns the blobs that have no complete file. The store knows a size only for a complete blob.
     fn missing(&self, mut blobs: Vec<Blob>) -> BlobFuture<'_, Vec<Blob>> {
         let store = self.store.clone();
         blob_future(blocking(move || {

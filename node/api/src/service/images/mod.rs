@@ -1,4 +1,5 @@
-//! `swarm.v1.ClusterImages`: pushes to the leader, and reads from any manager.
+//! `swarm.v1.ClusterImages`: the leader takes pushes, and lists and removes images. Any manager serves downloads,
+//! and copies the blobs that the leader tells it to hold.
 //!
 //! A *blob* is a layer or the configuration of an image. A push consists of `begin_push`, an `upload_blob` for each
 //! missing blob, and `commit_push`. An operator's expensive calls wait for a *turn*, which limits how many run at once.
@@ -119,6 +120,7 @@ fn push_error(error: PushError) -> Status {
     }
 }
 
+/// Turns an error of image replication, which does not know gRPC, back into the status that it was made from.
 fn blob_error(error: BlobError) -> Status {
     Status::new(error.code.into(), error.message)
 }

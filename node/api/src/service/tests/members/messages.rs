@@ -306,7 +306,7 @@ fn stream_ends_at_a_message_in_another_name_or_of_a_removed_member() {
 /// The fake raft answers every message with an error. The sender gets that error only if the stream
 /// has waited for an answer, so the error shows the wait.
 #[test]
-fn stream_waits_for_raft_after_some_mebibytes() {
+fn stream_waits_for_raft_only_beyond_the_limit_of_unconfirmed_bytes() {
     run(&Answers { receives: Err(MemberRemoved), ..Answers::default() }, async |world| {
         let member = GroupMember { raft_id: 2, node_id: "n2".into(), address: "n2:1".into() };
         world.directory.group().set_for_test(1, None, vec![member]);
