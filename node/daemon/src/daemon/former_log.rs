@@ -1,6 +1,6 @@
-//! The raft log of a node that is no longer a member of its raft group. After a demotion, the log
-//! is deleted. After `--force-new-cluster` on another manager, the log may have the only copy of
-//! some writes, so it is set aside.
+//! The raft log of a node that is no longer a member of its raft group. After a demotion, the log is deleted. After
+//! `--force-new-cluster` on another manager, the log may have the only copy of some writes, so it is set aside. The
+//! manager's copies of the cluster's images are deleted or set aside with the log.
 
 use std::{
     fs::{self, DirBuilder},
@@ -46,7 +46,7 @@ pub(super) fn delete_images(state: &Path) {
     BlobStore::open(state.join(IMAGES), quota_bytes).retain(|_digest, _modified| false);
 }
 
-/// Deletes the raft folder that `delete` has renamed, if there is one. A crash may have left it behind.
+/// Deletes a raft folder that was renamed for its deletion, if there is one. A crash may have left it behind.
 pub(super) fn finish_deletion(state: &Path) -> Result<()> {
     match fs::remove_dir_all(state.join(RAFT_GONE)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

@@ -1,4 +1,5 @@
-//! The gRPC services of a manager, and the layers in front of them.
+//! The gRPC services of a manager, and the layers in front of them. It also opens the store of image blobs that
+//! they serve.
 
 use std::sync::{Arc, OnceLock};
 
@@ -40,6 +41,7 @@ pub(super) fn later_view() -> (Arc<OnceLock<CommittedView>>, CommittedView) {
     (later.clone(), Arc::new(move || later.get().map(|view| view()).unwrap_or_default()))
 }
 
+/// Bundles what a service needs for reading: the store, and the raft actor for linearizable reads and its status.
 fn raft_reader(store: &Store, raft: &Address<RaftNode>) -> service::RaftReader {
     service::RaftReader { store: store.clone(), reads: raft.recipient(), status: raft.recipient() }
 }
