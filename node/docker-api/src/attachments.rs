@@ -2,6 +2,9 @@
 //!
 //! An attachment is a task of this node. Its controller prepares the network on the engine, and reports when
 //! no container has its address any more.
+//!
+//! An endpoint has a container's settings in one network. The client's request is stored in a driver option of the
+//! endpoint, so that each start of the container can ask for a new address.
 
 use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
@@ -65,7 +68,8 @@ impl EndpointRequest {
         Self { network_id: network_id.to_owned(), settings, name_servers }
     }
 
-    /// Reads the request that [`Self::endpoint`] has stored in an endpoint of the engine.
+    /// Reads the client's request back from the driver option of an endpoint. Returns `None` if the endpoint stores
+    /// no request, as outside overlay networks.
     pub(crate) fn of(endpoint: &Value) -> Option<Self> {
         serde_json::from_str(endpoint["DriverOpts"][REQUEST_OPTION].as_str()?).ok()
     }

@@ -1,4 +1,5 @@
-//! What a handler knows of its request: the socket, the version, the parameters and the body.
+//! What a handler knows of its request: the socket, the version, the parameters and the body. Each socket also has
+//! limits on what its clients may use.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! The gRPC calls of the swarm endpoints, and objects by ID, name or prefix.
+//! The gRPC calls of the swarm endpoints, and objects by ID, name or prefix. It also limits the calls and the
+//! memory that the lists of one socket may use.
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 

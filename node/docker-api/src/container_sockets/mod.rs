@@ -1,7 +1,7 @@
 //! Gives this API, in place of the engine's socket, to containers that are no tasks. All
 //! containers with the same role share one socket.
 //!
-//! The actor opens the sockets, `mounts.rs` rewrites requests and answers, and `logic.rs` decides.
+//! The actor in this file opens the sockets, keeps them open, and restarts the containers whose socket was lost.
 
 mod logic;
 mod mounts;
@@ -56,6 +56,8 @@ impl Message for OpenSocket {
 impl Actor for ContainerSockets {
     type Context = Context<Self>;
 
+    /// Begins to reopen the sockets of an earlier daemon without waiting for a request, because running containers
+    /// may still have them mounted.
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.spawn(wrap_future(self.clone().keep_open()));
     }

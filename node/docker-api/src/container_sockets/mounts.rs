@@ -93,8 +93,8 @@ fn with_socket(body: &Value, socket: &SocketMount) -> Result<Option<Value>> {
     Ok(Some(changed))
 }
 
-/// Reverts [`substitute`] in the engine's description of a container, so that the mounts show the path that
-/// the client has asked for. A client may create the container again from that description.
+/// Hides this API's socket in the engine's description of a container, so that the mounts show the path that the
+/// client has asked for. A client may create the container again from that description.
 pub(crate) fn restore(config: &Config, container: &mut Value) {
     let Some(original) = take_source_label(container) else { return };
 

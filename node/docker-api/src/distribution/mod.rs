@@ -2,6 +2,8 @@
 //!
 //! The engine does that if the node has one. Otherwise this node asks the registry, with the settings in
 //! the files of Docker.
+//!
+//! For an image that the cluster itself stores, a manager is asked instead.
 
 mod challenge;
 mod docker_settings;

@@ -1,4 +1,5 @@
-//! Reads a manifest from a registry, for nodes without an engine.
+//! Reads the digest and the platforms of an image from a registry or a mirror, for nodes without an engine. It logs
+//! in with the client's password or token if the registry asks for that.
 
 use std::{net::IpAddr, path::Path, time::Duration};
 

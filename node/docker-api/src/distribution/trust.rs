@@ -1,4 +1,7 @@
-//! The certificates for a registry, as Docker reads them from its folder in `certs.d`.
+//! The TLS settings for a registry: the certificates in its folder of Docker's `certs.d`, and a custom verifier.
+//!
+//! The verifier is needed because Docker accepts more than rustls does: a server certificate that is itself among
+//! the trusted ones, and any certificate of an insecure registry. Handshake signatures get the standard checks.
 
 use std::{
     error::Error,
@@ -124,6 +127,8 @@ impl ServerCertVerifier for RegistryVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
+    /// Checks that a TLS 1.2 server has the key of its certificate. The trait has no default for this standard
+    /// check, so the method calls the free function of the same name in `rustls::crypto`.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -133,6 +138,8 @@ impl ServerCertVerifier for RegistryVerifier {
         verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
+    /// Checks that a TLS 1.3 server has the key of its certificate. The trait has no default for this standard
+    /// check, so the method calls the free function of the same name in `rustls::crypto`.
     fn verify_tls13_signature(
         &self,
         message: &[u8],
@@ -142,6 +149,7 @@ impl ServerCertVerifier for RegistryVerifier {
         verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
+    /// Offers the server exactly the signature schemes that this verifier can check.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }

@@ -3,6 +3,8 @@
 //! Each message lists its fields once, in [`JsonObject::fields`], and that list both reads and writes it.
 //! As in Docker, keys match without regard to case, unknown ones are ignored, and most empty values are left
 //! out. bollard's models do none of this; the tests check our keys against them.
+//!
+//! This file also has the accessors for the engine's untyped JSON, which treat a missing value as empty.
 
 mod container;
 mod fields;

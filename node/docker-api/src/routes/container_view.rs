@@ -1,4 +1,5 @@
-//! Shows containers in the networks of the cluster, and not in the helpers that carry them.
+//! Shows containers in the networks of the cluster, and not in the helpers that carry them. It also shows the
+//! socket path that a client has asked to mount, where this API has substituted its own socket.
 //!
 //! A helper is a network that this node creates in the engine to stand for a network of the cluster.
 

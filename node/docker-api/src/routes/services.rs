@@ -101,8 +101,8 @@ fn set_credentials(call: &Call, spec: &mut ServiceSpec, earlier: Option<&Service
     };
 }
 
-/// Returns the warnings about a change of a service from `before` to `after`, the same that
-/// `swarmctl` prints.
+/// Returns the warnings for the answer to a client that changes a service from `before` to `after`: about new
+/// problems of the spec, an ignored number of replicas, and settings that a manager would drop.
 async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut warnings = spec_warnings::new_warnings(before, after);
 

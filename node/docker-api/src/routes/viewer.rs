@@ -21,7 +21,8 @@ fn check_name(call: &Call) -> Result<()> {
     if is_plain { Ok(()) } else { Err(Error::not_found("no such container")) }
 }
 
-/// Returns the path and the query of a call that passes [`check_name`].
+/// Returns the path and the query to send to the engine. Fails for a container name such as `..`, which could lead
+/// a viewer to another endpoint.
 fn target(call: &Call) -> Result<&str> {
     check_name(call)?;
     Ok(call.target())

@@ -1,4 +1,5 @@
-//! The connections of one socket: how many there may be, and how long they may stall.
+//! The connections of one socket: how many there may be, and how long they may stall. Their input is also adapted
+//! for hyper, which is stricter than Docker's server about request lines and half-closed connections.
 
 use std::{
     convert::Infallible,

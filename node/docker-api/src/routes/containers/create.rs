@@ -1,4 +1,5 @@
-//! Creates a container, which may be in networks of the cluster.
+//! Creates a container, which may be in networks of the cluster. The request is also adapted to an old engine, and
+//! a mount of the engine's socket may get a socket of this API.
 //!
 //! An endpoint has the settings of a container in one network. An attachment is a task that prepares a network of
 //! the cluster on this node, and reserves an address if that is an overlay network.

@@ -20,8 +20,8 @@ use crate::{
     routes::pass_on,
 };
 
-/// Starts or restarts a container. The work goes on if the client disconnects, because the
-/// container would lose an endpoint if [`replace_endpoint`] were cancelled halfway.
+/// Starts or restarts a container. The work goes on if the client disconnects: to get a new address, the container
+/// leaves its network and joins it again, and a cancellation in between would leave it outside.
 pub(crate) async fn start(call: Call, request: Request) -> Result<Response> {
     let started = Handle::current().spawn(attach_and_start(call, request));
 
