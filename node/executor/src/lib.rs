@@ -1,4 +1,5 @@
-//! Runs the tasks of this node: as processes of the machine, or as containers of a Docker engine.
+//! Runs the tasks of this node: as processes of the machine, or as containers of a Docker engine. It also describes
+//! the node to the managers, and measures what its tasks use.
 
 mod cluster_volumes;
 mod description;
@@ -110,6 +111,8 @@ impl Executor for NodeExecutor {
         })
     }
 
+    /// Reads the usage counters of running tasks. Processes and containers are both measured through the kernel, so
+    /// neither executor is asked.
     fn measure(&self, tasks: Vec<MeteredTask>) -> Option<UsageFuture> {
         Some(Box::pin(usage::measure(tasks)))
     }

@@ -1,5 +1,7 @@
 //! Packs and unpacks directories with GNU tar. No library keeps all of hard links, holes, devices,
 //! extended attributes and exact times. In an empty directory, tar writes nothing outside of it.
+//!
+//! It also measures directories with `du`, and guards each archive with a checksum.
 
 use std::{io, os::fd::AsFd, path::Path, process::Stdio};
 

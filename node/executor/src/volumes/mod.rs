@@ -90,8 +90,8 @@ impl NodeVolumes {
         (volumes, result)
     }
 
-    /// Lists volumes as [`Self::list`] does, but fails if any executor fails. The caller can
-    /// therefore conclude that a volume which is not listed does not exist.
+    /// Lists the volumes that tasks have created and those in `names`, and fails if any executor that is asked
+    /// fails. The caller can therefore conclude that a volume in `names` which is not listed does not exist.
     async fn list_completely(
         &self,
         executor: &str,
@@ -164,6 +164,8 @@ impl NodeStorage for NodeVolumes {
         self.cluster.folder_of(&volume.id).unwrap_or_default().display().to_string()
     }
 
+    /// Measures, sends or receives a local volume for the leader. The future gets a clone, because it must not
+    /// borrow `self`.
     fn transfer(
         &self,
         request: VolumeTransfer,

@@ -1,6 +1,8 @@
 //! Receives a local volume. The archive is unpacked into a staging directory, which replaces the
 //! volume's directory once all files are on the disk. A crash therefore never leaves a volume with
 //! part of the content.
+//!
+//! Before a transfer, it also tells how much space is free for the volume.
 
 use std::{
     collections::BTreeMap,
@@ -224,8 +226,8 @@ async fn on_disk<T: Send + 'static>(
     result.map_err(|error| failed(path, &error))
 }
 
-/// Moves a directory to a path that is free or an empty directory. The rename runs on this thread,
-/// because with [`on_disk`] it could still happen after the transfer has been cancelled.
+/// Moves a directory to a path that is free or an empty directory. The rename runs on this thread, because on the
+/// blocking pool it could still happen after the transfer has been cancelled.
 fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     fs::rename(from, to).map_err(|error| failed(to, &error))
 }
