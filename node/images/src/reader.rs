@@ -1,4 +1,4 @@
-//! Reads a blob in parts, and notices damage on the disk.
+//! Reads a blob in parts. A read from the beginning also verifies the blob, and deletes it if it is damaged.
 //!
 //! A blob is a layer or the configuration of an image.
 

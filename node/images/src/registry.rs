@@ -89,6 +89,8 @@ impl<'i> LoopbackRegistry<'i> {
         }
     }
 
+    /// Answers the requests of one connection. A client that sends no headers in time is dropped, because the
+    /// number of connections is limited.
     async fn serve_connection(
         &self,
         stream: TcpStream,
@@ -148,7 +150,8 @@ impl<'i> LoopbackRegistry<'i> {
         with_body(head, manifest.len() as u64, stream::iter([Ok(manifest.into())]).boxed())
     }
 
-    /// Streams a blob from the managers. The first failure is also reported to [`Self::serve`].
+    /// Streams a blob from the managers. A failure is also sent to `failures`, which stops the registry, because
+    /// the engine would otherwise retry for minutes.
     fn answer_with_blob(&self, blob: &Blob, failures: mpsc::Sender<Status>) -> RegistryAnswer {
         let parts = self.sources.fetch(self.name, &blob.digest, 0).inspect_err(move |status| {
             failures.try_send(status.clone()).ok();

@@ -1,4 +1,5 @@
-//! Gets images and blobs from whichever manager has them.
+//! Gets images and blobs from whichever manager has them: as a stream for a node's engine, or as a copy for another
+//! manager's store. A blob is a layer or the configuration of an image.
 
 use std::{
     convert::Infallible,
@@ -46,12 +47,14 @@ pub struct ImageSources {
 }
 
 impl fmt::Debug for ImageSources {
+    /// Prints only the name of the type, because the function that lists the managers has no `Debug`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ImageSources").finish_non_exhaustive()
     }
 }
 
 impl Default for ImageSources {
+    /// Returns sources without any manager, for tests that fetch no image. Every request fails.
     fn default() -> Self {
         Self::new(Vec::new)
     }

@@ -1,4 +1,5 @@
-//! The folder of blobs and its quota. A file is named after its digest once it is verified and synced.
+//! The folder of blobs and its quota. A file is named after its digest once it is verified and synced. Blobs must
+//! also leave part of the disk free for the raft log.
 //!
 //! A push leases a blob by renewing the modification time of its file. That protects the blob from a sweep, which
 //! deletes the blobs that no image needs.

@@ -1,6 +1,6 @@
-//! Tests on temporary folders and loopback.
+//! Tests of the blob store in temporary folders, and of the registry on loopback.
 //!
-//! All tests transfer the blob with the content `abcd`, so `abcx` is damaged data.
+//! The blob that the tests transfer has the content `abcd`, so `abcx` is damaged data.
 
 use std::time::SystemTime;
 
@@ -17,7 +17,7 @@ use super::*;
 /// Has room for one small blob, and not for two.
 const QUOTA_BYTES: u64 = 100 << 10;
 
-/// The digest of the blob in all tests.
+/// The digest of the blob that the tests transfer.
 fn digest() -> String {
     digest_of(b"abcd")
 }
@@ -132,7 +132,7 @@ async fn blob_is_read_from_an_offset() {
 }
 
 #[tokio::test]
-async fn damaged_blob_is_deleted_when_it_is_read() {
+async fn damaged_blob_is_deleted_when_it_is_read_from_its_beginning() {
     let fixture = Fixture::with(last_part(0, "abcd"));
     let file = fixture.folder.path().join(digest().trim_start_matches("sha256:"));
     std::fs::write(file, "abcx").unwrap();
@@ -156,7 +156,7 @@ fn end_of_the_disk_is_kept_for_the_log() {
 }
 
 #[tokio::test]
-async fn registry_gives_nothing_without_its_password() {
+async fn registry_refuses_a_wrong_password() {
     let sources = ImageSources::default();
     let image = StoredImage { digest: "d".into(), ..Default::default() };
     let registry = LoopbackRegistry::bind(&sources, "a", &image).await.unwrap();
