@@ -1,4 +1,5 @@
-//! `swarmd`: parses the command line, runs the node, and prints the reason of a failure in one line.
+//! `swarmd`: parses the command line, runs the node, and prints the reason of a failure in one line. It also stops
+//! the processes of tasks when the machine shuts down.
 
 use std::{
     future::pending,
