@@ -1,4 +1,4 @@
-//! Values of a task in the form that processes and containers need.
+//! Values of a task in the form that processes and containers need, and the error texts that both report.
 
 use std::collections::BTreeMap;
 
