@@ -1,4 +1,4 @@
-//! Creates and removes the services of a temporary cluster.
+//! Creates and removes the services of a temporary cluster, and chooses the ports for their HTTP routes.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
 //! The live view of a temporary cluster. It watches the store over the control socket, like any other client.
+//! Without a terminal, it also prints the output of tasks.
 
 mod model;
 mod output;

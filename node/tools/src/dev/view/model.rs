@@ -1,5 +1,5 @@
-//! The services and tasks of the live view, as rows of a table and as lines about changes. Prints
-//! nothing itself.
+//! The services and tasks of the live view, as rows of a table and as lines about changes. Prints nothing itself.
+//! It also formats the output of tasks.
 
 use std::{
     cmp::Reverse,
