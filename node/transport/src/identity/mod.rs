@@ -1,5 +1,5 @@
-//! The identity of this node: read from its files, or created when the node becomes the first manager of a
-//! new cluster.
+//! The identity of this node: read from its files, or created when the node becomes the first manager of a new
+//! cluster. A locked identity is replaced if the node leaves without its unlock key.
 
 mod authority;
 pub mod bootstrap;
