@@ -1,4 +1,5 @@
-//! Pins the image of a service to the digest that its tag has now, so that all nodes run the same one.
+//! Pins the image of a service to the digest that its tag has now, so that all nodes run the same one. Also lists
+//! the images that were pushed to the cluster, and finds the platforms on which an image can run.
 
 use protocol::{
     cluster_image,

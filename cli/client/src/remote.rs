@@ -1,4 +1,5 @@
-//! The connection of an operator: mutual TLS to the first manager that answers.
+//! The connection of an operator: mutual TLS to the first manager that answers. Also checks whether the operator's
+//! role may read the values in specs.
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 

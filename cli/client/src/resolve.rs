@@ -1,4 +1,5 @@
-//! Looks up objects by ID, name or filters, and the names to show for IDs.
+//! Looks up objects by ID, name or filters, and the names to show for IDs. Also fetches the leader's warnings and
+//! hints about a service.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

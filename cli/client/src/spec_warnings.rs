@@ -1,4 +1,5 @@
 //! Warnings about specs that a manager accepts, but whose tasks fail on their node or whose settings can be lost.
+//! Also warns of volumes that several tasks write to, and of risky schedules, canaries and autoscaling rules.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -419,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn volume_of_a_single_slot_causes_no_warning() {
+    fn one_volume_for_each_replica_causes_no_warning() {
         assert_eq!(shared_volume(&spec_with_volume(1, "v")), None);
         assert_eq!(shared_volume(&spec_with_volume(2, "v-{{.Task.Slot}}")), None);
     }

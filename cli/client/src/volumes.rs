@@ -1,4 +1,4 @@
-//! Finds cluster volumes and local volumes.
+//! Finds cluster volumes and local volumes. Also provides the client for the data of local volumes.
 
 use protocol::{
     swarm::{

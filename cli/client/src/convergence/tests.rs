@@ -66,7 +66,7 @@ async fn manager_is_polled_every_few_seconds_without_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn manager_is_polled_as_soon_as_it_reports_a_change() {
+async fn change_after_the_pause_causes_a_poll_at_once() {
     let one_change = |poll| match poll {
         0 => PollAnswer { change_after: Duration::from_millis(900), ..UNCHANGED },
         _ => UNCHANGED,
