@@ -1,4 +1,4 @@
-//! `ipv4_address`: keeps the allocator away from the addresses that services have chosen.
+//! `ipv4_address`: checks the addresses that services have chosen, and keeps the allocator away from them.
 
 use std::{collections::BTreeSet, net::IpAddr};
 

@@ -1,4 +1,5 @@
-//! The keys of a service that a spec cannot express, and what happens instead.
+//! The keys of a service that a stack ignores, and what happens instead. A Compose project applies some of these
+//! keys, and is refused for some others.
 
 use protocol::container_option::OPTIONS;
 

@@ -1,4 +1,5 @@
-//! Gives each service of a Compose project the behaviour that Compose provides by default.
+//! Gives each service of a Compose project the behaviour that Compose provides by default. Also refuses a fixed
+//! address that two tasks would need at once.
 
 use protocol::{
     container_option::Instruction,

@@ -1,4 +1,5 @@
-//! Rewrites the keys of a Compose project that refer to other services into keys that stacks have.
+//! Rewrites the keys of a Compose project that refer to other services into keys that stacks have. Also names
+//! anonymous volumes, and turns container names into network aliases.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The names and labels of a stack's objects, and which of them its services use.
+//! The names and labels of a stack's objects, and which of them its services use. Also collects the warnings and
+//! refusals about keys that cannot be applied.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Assembles the spec of one service.
+//! Assembles the spec of one service. For a Compose project, also records how the service's image is built.
 
 use protocol::{
     image::{ImageReference, is_host},

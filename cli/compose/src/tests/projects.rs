@@ -24,7 +24,7 @@ fn project_above() -> Folder {
     folder
 }
 
-/// Returns the image of the service `a`. For `project_above`, the image is named after the project.
+/// Returns the image of the service `a`. Tests name this image after the project, to learn the project's name.
 fn image(folder: &Folder) -> String {
     folder.spec().container().unwrap().image.clone()
 }
@@ -69,7 +69,7 @@ fn folder_outside_any_project_is_refused_with_advice() {
 /// The keys belong to the service `a`, and `b` is the only other service. So `volumes_from: [a]` is a cycle, and
 /// `depends_on: [c]` names no service.
 #[test]
-fn key_whose_loss_exposes_or_breaks_a_service_is_refused() {
+fn unsupported_or_invalid_value_is_refused_with_its_key() {
     for keys in [
         "network_mode: 'service:b'",
         "pid: 'service:b'",
