@@ -1,4 +1,5 @@
-//! `http`: the routes of the cluster and their certificates.
+//! `http`: the routes of the cluster and their certificates. Also prints the HTTP traffic for `swarmctl top`, and
+//! the URLs and problems of routes after a deployment.
 
 use clap::Subcommand;
 use prost_types::Timestamp;

@@ -1,4 +1,5 @@
-//! `cluster unlock` and `cluster unlock-key`.
+//! `cluster unlock`, `cluster unlock-key`, and the wait until managers have applied a change of autolock or of the
+//! unlock key.
 
 use std::io::{self, BufRead, IsTerminal, Read};
 

@@ -1,4 +1,5 @@
-//! Finds images in the archives of `docker save` and in OCI archives, without unpacking them.
+//! Finds images in the archives of `docker save` and in OCI archives, without unpacking them. Also wraps a tar
+//! archive of plain files as an image.
 
 use std::{
     env,

@@ -1,4 +1,4 @@
-//! Reads parts of an archive in place, and decompresses them.
+//! Reads parts of an archive in place, to parse, hash or decompress them.
 
 use std::{
     fs::File,

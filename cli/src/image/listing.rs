@@ -42,7 +42,8 @@ pub(super) async fn print(client: &Client, format: Format) -> Result<(), Error> 
     Ok(())
 }
 
-/// Returns one row for each image, in the order of `COLUMNS`.
+/// Returns the table of `image ls`, with a row for each image. The number of holders says how many managers have a
+/// copy.
 fn table(list: &ImageList) -> Page {
     let mut table = Table::new(&COLUMNS);
     for image in &list.images {

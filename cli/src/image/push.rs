@@ -1,4 +1,5 @@
-//! Sends the blobs of an image that the leader lacks.
+//! Stores an image in the cluster: checks that a node has its platform, sends the blobs that the leader lacks, and
+//! resumes after interruptions.
 
 use std::{cell::Cell, time::Duration};
 

@@ -1,4 +1,5 @@
-//! `service logs` and `task logs`: what tasks have written on any node, each stream in its order.
+//! `service logs` and `task logs`: what tasks have written on any node, each stream in its order. Also prints the
+//! output of `service run`.
 
 mod names;
 mod printer;

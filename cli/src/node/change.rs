@@ -1,4 +1,4 @@
-//! Changes of the spec of a node.
+//! Changes of the spec of a node, and the warning about a demotion that can lose data.
 
 use std::collections::BTreeMap;
 

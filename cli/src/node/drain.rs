@@ -1,4 +1,5 @@
-//! `node drain`: what happens to the tasks of a node, and the wait until none runs there.
+//! `node drain`: what happens to the tasks of a node, and the wait until none runs there. Local volumes are moved
+//! first on request, and cause a warning if they stay behind.
 
 use std::time::Duration;
 

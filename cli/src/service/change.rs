@@ -1,4 +1,5 @@
-//! The flags of all changes: whether they are applied or planned, and whether to wait for the tasks.
+//! The flags of all changes: whether they are applied or planned, and whether to wait for the tasks. Also does that
+//! wait, and then reports the service's warnings and routes.
 
 use std::{io::IsTerminal, time::Duration};
 

@@ -31,6 +31,7 @@ pub(super) enum ChangeAction {
 }
 
 impl fmt::Display for ChangeAction {
+    /// Writes the same lowercase word that `--format json` has for the action.
     fn fmt(&self, output: &mut fmt::Formatter<'_>) -> fmt::Result {
         output.write_str(match self {
             Self::Create => "create",

@@ -1,4 +1,4 @@
-//! The flags that name compose files, and `stack config`.
+//! The flags that name compose files, the loading of those files, and `stack config`.
 
 use std::{env, path::PathBuf};
 

@@ -46,7 +46,7 @@ async fn read_revision(
     }
 }
 
-/// Returns the value of a revision for each of `COLUMNS`.
+/// Returns the number, age, author, state and message of a revision, which `stack history` and `inspect` both show.
 fn cells(revision: &StackRevision) -> [String; COLUMNS.len()] {
     [
         revision.number.to_string(),

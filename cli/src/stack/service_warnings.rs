@@ -1,4 +1,5 @@
-//! Says after a deployment which URLs it has, and where its volumes, networks and ports do not work.
+//! Says after a deployment which URLs it has, and where its volumes, networks and ports do not work. Also reports
+//! the next runs of jobs, and canaries that wait for their promotion.
 
 use protocol::wire::{Mount, Service, ServiceSpec, port_config::PublishMode};
 use swarm_client::{Client, object::service::name};

@@ -1,4 +1,5 @@
-//! `volume move`, `use` and `release`: the commands that change where the tasks of a local volume run.
+//! `volume move`, `use` and `release`: the commands that change where the tasks of a local volume run. Also moves
+//! all bound volumes off a node for `node drain --move-volumes`.
 
 use std::{collections::BTreeSet, time::Duration};
 
