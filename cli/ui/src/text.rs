@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_other_than_line_breaks_are_replaced() {
+    fn carriage_return_and_direction_override_are_replaced_but_newline_stays() {
         // U+202E reverses the direction of text, and U+FFFD is the replacement character.
         assert_eq!(filtered("\r\u{202e}\n"), "\u{fffd}\u{fffd}\n");
     }

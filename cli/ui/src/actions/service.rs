@@ -1,4 +1,5 @@
-//! Scales, restarts and rolls back services, and pauses, resumes and promotes their updates.
+//! Scales, restarts and rolls back services, restores their earlier versions, and pauses, resumes and promotes
+//! their updates. Each action first shows its effect, and needs a confirmation.
 
 use maud::{Markup, html};
 use protocol::{

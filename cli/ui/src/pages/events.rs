@@ -1,4 +1,4 @@
-//! The timeline.
+//! The timeline of events, which can be searched and filtered by type. Repeated events share a row.
 
 use std::{
     cmp::Reverse,

@@ -1,4 +1,4 @@
-//! The cluster map: nodes with their tasks as tiles.
+//! The cluster map: nodes with their tasks as tiles, grouped by a label, and the tasks that are on no node.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! One module for each page.
+//! One module for each page, and the parts that pages share, such as searchable lists and tables of tasks.
 
 #![allow(clippy::unused_async, reason = "all pages have one signature")]
 

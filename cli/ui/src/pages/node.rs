@@ -1,4 +1,4 @@
-//! The conditions and the tasks of a node.
+//! The page of a node: its conditions, reservations, usage and tasks, and the buttons that drain or activate it.
 
 use maud::{Markup, html};
 use protocol::{

@@ -35,7 +35,8 @@ fn listing(visit: &Visit, http: &HttpOverview) -> Markup {
     }
 }
 
-/// Renders a route as the cells under [`HEADINGS`].
+/// Renders the table cells of a route: its URL, service and serving tasks, the issuer and expiry date of its
+/// certificate, and its problems.
 fn cells(route: &HttpRouteStatus) -> Markup {
     let has_certificate = route.expires_at != 0;
     html! {

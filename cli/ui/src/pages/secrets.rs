@@ -36,7 +36,8 @@ fn listing(visit: &Visit, payloads: &PayloadList) -> Markup {
     }
 }
 
-/// Renders a secret or config as the cells under [`HEADINGS`].
+/// Renders the table cells of a secret or config: its name, kind and age, and links to the first services that use
+/// it.
 fn cells(row: &PayloadRow) -> Markup {
     html! {
         th scope="row" { (row.name) }

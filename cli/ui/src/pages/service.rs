@@ -1,4 +1,5 @@
-//! One service: why tasks do not run, its update, usage, tasks, logs and history.
+//! One service: its action buttons, why tasks do not run, its update, HTTP routes, usage, tasks, logs,
+//! configuration and history.
 
 use std::iter;
 

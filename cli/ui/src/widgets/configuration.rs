@@ -1,4 +1,4 @@
-//! Every setting of a spec, one value in each row.
+//! The table of all that a spec sets, with one row for each setting. Values are formatted for people.
 
 use std::{collections::BTreeMap, mem, slice};
 
