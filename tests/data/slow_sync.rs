@@ -28,7 +28,7 @@ extern "C" fn fsync(_: i32) -> i32 {
     SUCCESS
 }
 
-/// Replaces `fdatasync` of the C library, with the same delay as `fsync`.
+/// Replaces `fdatasync` of the C library, so that both kinds of sync are slow. It only waits, and syncs nothing.
 #[unsafe(no_mangle)]
 extern "C" fn fdatasync(file: i32) -> i32 {
     fsync(file)

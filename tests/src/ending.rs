@@ -1,5 +1,5 @@
-//! How tasks end by themselves: those of jobs after a while, and those of a failing revision soon
-//! after their start.
+//! How tasks end by themselves: those of jobs after a while, and those of a failing revision soon after their
+//! start. A scenario can also make tasks exit with the variable `SIM_EXIT_CODE`.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The simulated network between members. It loses, delays, repeats and reorders messages, and can be
-//! partitioned.
+//! The simulated network between members. It loses, delays, repeats and reorders messages, and can be partitioned.
+//! A scenario can also hold back the messages of a connection, and release them later.
 
 use std::{
     cell::RefCell,

@@ -48,6 +48,8 @@ struct Leading {
 }
 
 impl ManagerSelector for Leading {
+    /// Connects directly to the dispatcher of the current leader, since no network lies in between. Fails while no
+    /// member leads.
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
         match self.cluster.leading().and_then(|leader| leader.borrow().dispatcher()) {
             Some(dispatcher) => LocalSelector::new(self.node.clone(), dispatcher).select(),

@@ -1,4 +1,5 @@
-//! The clients that put a proxy under load.
+//! The clients that put a proxy under load, the parsing of their figures, and idle connections for measuring
+//! memory.
 
 use std::{
     fmt,
@@ -60,6 +61,7 @@ impl Figures {
 }
 
 impl fmt::Display for Figures {
+    /// Writes the figures as one line, in which `99 %` is the 99th percentile of the latency over HTTP/1.1.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             out,

@@ -1,6 +1,6 @@
-//! Compares the proxy of HTTP routes with HAProxy, Caddy and Traefik, over TLS and in front of one
-//! nginx. `cargo bench -p tests --bench http` prints the figures. It needs these programs, `wrk`
-//! and `h2load`.
+//! Compares the proxy of HTTP routes with HAProxy, Caddy and Traefik, over TLS and in front of one nginx. `cargo
+//! bench -p tests --bench http` prints the figures. It needs these programs, `wrk` and `h2load`. Our proxy is also
+//! measured with many idle connections and with 1,000 routes.
 
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
 

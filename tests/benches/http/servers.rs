@@ -100,6 +100,7 @@ impl Server {
 }
 
 impl Drop for Server {
+    /// Kills and reaps the process, so that it frees its port even if the benchmark panics.
     fn drop(&mut self) {
         if self.0.kill().is_ok() {
             self.0.wait().ok();

@@ -138,7 +138,8 @@ impl World {
         self.deploy_with(stack, compose, RolloutOptions::default()).await;
     }
 
-    /// Deploys like [`Self::deploy`], with options such as `rollback_on_failure`.
+    /// Deploys the text of a compose file with options such as `rollback_on_failure`, and prunes the services that
+    /// the file lacks. Returns when the revision is stored, without waiting for its rollout.
     pub async fn deploy_with(&mut self, stack: &str, compose: &str, options: RolloutOptions) {
         let stack = stacks::parse(stack, compose).unwrap_or_else(|error| panic!("{error}"));
         let deployment = Deployment::new(&stack, options);

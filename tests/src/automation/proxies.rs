@@ -1,4 +1,5 @@
-//! Simulated HTTP proxies. They carry no traffic, but report the load that a scenario has set.
+//! Simulated HTTP proxies. They carry no traffic, but report the load that a scenario has set. They also check that
+//! a blue/green service never serves two versions at once.
 //!
 //! Each proxy gets a routing table from its agent. The pool of a service is the set of tasks that
 //! this table lists for the service.

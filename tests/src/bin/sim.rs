@@ -1,4 +1,5 @@
-//! Runs seeds of the simulation, replays a single one, and shortens one that fails.
+//! Runs seeds of the simulation, replays a single one, and shortens one that fails. With a compose file, it reports
+//! what that stack survives.
 
 use std::{
     fs,

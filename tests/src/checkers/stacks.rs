@@ -1,6 +1,7 @@
-//! Checks the rollouts of stacks. A rollout writes only the specs of the newest revision, writes a
-//! service only after the jobs on which the service depends, and never recreates a removed service.
-//! A rollback runs no job.
+//! Checks the rollouts of stacks. A rollout writes only the specs of the newest revision, writes a service only
+//! after the jobs on which the service depends, and never recreates a removed service. A rollback runs no job.
+//! Rollbacks and rollouts that wait for nothing need not wait for jobs. In the end, no rollout may have services
+//! left to write.
 
 use actors::{stacks::logic::content, store::View};
 use protocol::{

@@ -1,4 +1,5 @@
-//! The local volumes of a simulated node, with their content.
+//! The local volumes of a simulated node, with their content. Transfers between nodes are slow on purpose, so that
+//! faults can interrupt them.
 
 use std::{
     cell::{Cell, RefCell},
@@ -106,6 +107,7 @@ impl NodeStorage for VolumeDisk {
         Ok(Vec::new())
     }
 
+    /// Never called: only cluster (CSI) volumes are published, and these simulations have none.
     fn publish(
         &self,
         _: VolumeAssignment,
@@ -114,10 +116,12 @@ impl NodeStorage for VolumeDisk {
         unreachable!("it has no cluster volumes")
     }
 
+    /// Never called: only cluster (CSI) volumes are unpublished, and these simulations have none.
     fn unpublish(&self, _: VolumeAssignment) -> StorageFuture<(), PluginError> {
         unreachable!("it has no cluster volumes")
     }
 
+    /// Never called: the agent asks only for the paths of cluster (CSI) volumes, and these simulations have none.
     fn path(&self, _: &VolumeAssignment) -> String {
         unreachable!("it has no cluster volumes")
     }
@@ -142,6 +146,7 @@ impl NodeStorage for VolumeDisk {
         Box::pin(ready((listed, Ok(()))))
     }
 
+    /// Deletes a volume even if it is in use, so that a wrong request from the leader shows as lost data.
     fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()> {
         self.volumes.borrow_mut().remove(&request.name);
         Box::pin(ready(Ok(())))

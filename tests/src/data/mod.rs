@@ -263,6 +263,7 @@ impl DataWorld {
 }
 
 impl Drop for DataWorld {
+    /// Ends the agents of all workers, so that their actors do not outlive the scenario.
     fn drop(&mut self) {
         for id in NODES {
             self.kill(id);

@@ -276,7 +276,8 @@ impl FaultWindow {
         self.of(FaultKind::SlowDisk { member, sync_millis })
     }
 
-    /// A [`FaultKind::SlowDisk`] whose syncs return only after the fault has ended.
+    /// Lets the disk of a member hang: its syncs return only after the fault has ended. This is a slow disk whose
+    /// sync time outlasts every run.
     pub fn hung_disk(self, member: u64) -> Fault {
         self.slow_disk(member, HUNG_SYNC_MILLIS..HUNG_SYNC_MILLIS + 1)
     }

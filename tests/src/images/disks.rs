@@ -99,10 +99,13 @@ impl HostAccess {
 }
 
 impl LocalBlobs for HostAccess {
+    /// Whether this manager's own disk has no blobs. The other hosts do not count.
     fn is_empty(&self) -> bool {
         self.own.borrow().blobs.is_empty()
     }
 
+    /// Returns those of `blobs` that this manager's disk lacks. It answers at once and never fails, because
+    /// simulated disk faults affect only new copies.
     fn missing(&self, mut blobs: Vec<Blob>) -> BlobFuture<'_, Vec<Blob>> {
         blobs.retain(|blob| !self.own.borrow().blobs.contains_key(&blob.digest));
         Box::pin(async { Ok(blobs) })

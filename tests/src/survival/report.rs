@@ -39,6 +39,8 @@ pub(super) struct SurvivalReport<'r> {
 }
 
 impl fmt::Display for SurvivalReport<'_> {
+    /// Writes the whole report: the size of the cluster, the worst trial for each service, and what the simulation
+    /// does not model.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let managers = self.nodes.iter().filter(|node| node.is_manager).count();
         write!(out, "Nodes: {}, of which managers: {managers}. ", self.nodes.len())?;

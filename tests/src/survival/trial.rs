@@ -150,6 +150,7 @@ fn fault_time(world: &World, stack: &str) -> Duration {
 }
 
 impl fmt::Display for Trial {
+    /// Names the trial as a phrase for the report, such as "the loss of node-1" after "cause:".
     fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nodes = self.nodes.join(" and ");
         // Hostnames can come from a file, and must not send control characters to the terminal.

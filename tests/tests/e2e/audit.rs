@@ -124,7 +124,7 @@ fn reads_of_the_join_tokens_have_a_line() {
 /// The cluster object contains the join tokens, so watching that object is audited like any read of
 /// the tokens.
 #[tokio::test]
-async fn only_a_watch_of_the_cluster_object_has_a_line() {
+async fn watch_of_the_cluster_has_a_line_and_watch_of_services_has_none() {
     let daemon = Daemon::start();
     for (kind, lines) in [("service", 0), ("cluster", 1)] {
         let action = WatchActionKind::WatchActionCreate.into();

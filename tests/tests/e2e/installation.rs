@@ -1,4 +1,5 @@
-//! What an installation uses: variables, systemd's notifications, the check of a machine, and the packages.
+//! What an installation uses: variables, systemd's notifications, the check of a machine, and the packages. Also
+//! what becomes of tasks when the machine shuts down.
 
 use std::{
     fs,

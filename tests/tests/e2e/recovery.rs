@@ -1,4 +1,5 @@
-//! Recoveries that need no leader, lose nothing, and work as they are printed.
+//! Recoveries that need no leader, lose nothing, and work as they are printed. Also the help that operators get on
+//! the way: usable join commands, a hint for a wrong mount, and an unlock prompt that restores the terminal.
 
 use std::{fs, net::TcpListener, path::Path, process::Command};
 

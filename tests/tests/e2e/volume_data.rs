@@ -1,4 +1,5 @@
-//! The data of local volumes on its way between nodes, and into archives.
+//! The data of local volumes on its way between nodes, and into archives. Also the warnings about data that stays
+//! behind.
 //!
 //! The managers are `m1` and `m2`, and the worker is `w1`. The service `db` has the volume `data`.
 //! In the test of moves, `db` also has the volume `log`, whose file `runs` gets a line for each

@@ -217,7 +217,7 @@ fn run_needs_exec_and_a_command(daemon: &Daemon) {
 }
 
 #[test]
-fn old_tasks_keep_their_secret_beside_canaries_and_rollbacks_have_none() {
+fn old_tasks_keep_their_secret_beside_canaries_and_rollbacks_start_no_canary() {
     let daemon = Daemon::start();
     let script = r#"
         # The second deployment starts a canary with the new secret, which awaits its promotion.

@@ -267,7 +267,7 @@ fn leader_whose_log_fails_recovers_or_is_replaced() {
 }
 
 #[test]
-fn follower_with_a_hung_disk_takes_no_more_entries_and_catches_up_later() {
+fn follower_whose_disk_has_hung_for_long_takes_no_more_entries_and_catches_up_later() {
     simulate(async || {
         let mut world = World::new(44).await;
         let hung = world.followers().await[0];

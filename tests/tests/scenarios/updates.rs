@@ -87,12 +87,12 @@ async fn assert_drain_keeps(mut world: World, fewest: usize) {
 /// A drain follows the order of updates: with `start-first`, a task stops only once its replacement
 /// runs.
 #[test]
-fn drained_nodes_keep_every_replica_available() {
+fn drain_with_start_first_keeps_every_replica_available() {
     simulate(async || assert_drain_keeps(with_web("start-first", 82).await, REPLICAS).await);
 }
 
 #[test]
-fn drained_nodes_stop_one_replica_at_a_time() {
+fn drain_with_stop_first_stops_one_replica_at_a_time() {
     simulate(async || assert_drain_keeps(with_web("stop-first", 84).await, REPLICAS - 1).await);
 }
 

@@ -1,4 +1,5 @@
-//! Rules for source files: their size, the tests that may be left out, and the purity of `logic`.
+//! Rules for source files: their size, the tests that may be left out, and the purity of `logic`. Also checks that
+//! only one module uses the field `Service.stable`.
 
 use std::{
     fs,

@@ -1,4 +1,5 @@
-//! Docker volumes that already exist on an engine when a service mounts them.
+//! Docker volumes that already exist on an engine when a service mounts them: their adoption, their move to another
+//! engine, and the warning about other driver options.
 
 use super::{await_containers, beside, create};
 use crate::{

@@ -1,4 +1,4 @@
-//! What tasks get that mount the socket of the engine.
+//! Which API tasks and other containers get if they mount the socket of the engine.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! How long connections through the proxy last, and how clients share the proxy.
+//! How long connections through the proxy last, how clients share the proxy, and that gRPC passes through it.
 //!
 //! In messages, a `|` stands for the end of a line. A `backend` is a socket on which the test
 //! listens in the place of a task.

@@ -1,4 +1,5 @@
-//! What becomes of unusual and of malformed messages. A `|` stands for the end of a line.
+//! What becomes of unusual and of malformed messages. A `|` stands for the end of a line. Also tests streamed
+//! bodies, timeouts, and which requests the proxy repeats.
 //!
 //! A `backend` is a socket on which the test listens in the place of a task. The host `a` has a
 //! route to that task.

@@ -107,6 +107,7 @@ fn state_directory_of_da33446_opens_with_all_data() {
     daemon.await_replicas("web", "2/2");
 }
 
+/// Reads a file that the release `a536225` has written for its cluster, such as the unlock key.
 fn file_of_a536225(name: &str) -> String {
     fs::read_to_string(Path::new(A536225_FILES).join(name)).expect("test data")
 }

@@ -31,6 +31,7 @@ fn state_directory_and_backup_of_fb62fae_run_their_project() {
     check_backup(&Engine::isolated());
 }
 
+/// Checks that a manager on the release's state directory runs the project, and still has the data of its volume.
 fn check_state_directory(engine: &Engine) {
     let mut manager = manager_beside(engine);
     unpack_state(&manager, STATE);
@@ -42,6 +43,7 @@ fn check_state_directory(engine: &Engine) {
     await_output(&manager, "service run shop_db -- cat /data/rows", "moved row");
 }
 
+/// Checks that a manager that is restored from the release's backup runs the project. A backup has no volume data.
 fn check_backup(engine: &Engine) {
     let mut manager = manager_beside(engine);
     restore_backup(&manager, FILES);

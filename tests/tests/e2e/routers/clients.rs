@@ -1,4 +1,5 @@
-//! Clients for HTTP and DNS. They use the network namespace of their thread.
+//! Clients for HTTP and DNS. They use the network namespace of their thread. There is also a name server that
+//! stands for one outside the cluster.
 
 use std::{
     io::{self, Read, Write},

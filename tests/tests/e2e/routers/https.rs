@@ -88,6 +88,7 @@ impl Pebble {
 }
 
 impl Drop for Pebble {
+    /// Kills and reaps both programs, which would otherwise outlive the test.
     fn drop(&mut self) {
         for process in [&mut self.name_server, &mut self.authority] {
             if process.kill().is_ok() {

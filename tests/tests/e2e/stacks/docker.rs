@@ -1,4 +1,5 @@
-//! Stacks and a real Docker Engine: one that Docker has deployed, and the example of containers.
+//! Stacks and a real Docker Engine: one that Docker has deployed, and the example of containers. Also checks that
+//! an engine among the managers loses none of the settings that only `swarmd` knows.
 
 use std::{
     io::{Read, Write},

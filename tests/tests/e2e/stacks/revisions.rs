@@ -1,4 +1,5 @@
-//! Revisions: overlapping deployments, rollbacks, large stacks, and what operators see.
+//! Revisions: overlapping deployments, rollbacks, large stacks, and what operators see. Also the pruning of
+//! secrets, and the removal of stacks that share a network.
 //!
 //! The stack is called `a`, so its service `web` is `a_web`. Services with `scale: 0` run no task,
 //! so their image `x` need not exist.

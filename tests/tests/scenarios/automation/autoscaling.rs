@@ -33,7 +33,7 @@ async fn replicas_after_deploying(
 }
 
 #[test]
-fn new_version_keeps_the_replicas() {
+fn new_version_keeps_the_replicas_of_a_service_under_load() {
     with_service("web", &scaling_up_to(9), async |sim| {
         assert_eq!(replicas_under_load(sim, 1.0).await, Some(4));
         assert_eq!(replicas_after_deploying(sim, "v1", &scaling_up_to(9)).await, Some(4));

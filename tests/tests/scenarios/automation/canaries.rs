@@ -89,7 +89,8 @@ async fn assert_rolled_back(sim: &mut AutomationWorld, version: &str, keys: &str
     assert_eq!(sim.world.view().task(&old_task.id), Some(&old_task));
 }
 
-/// Returns the keys of [`AUTOMATIC`] for tasks that may run only on one node.
+/// Returns the keys of a service with one canary that the leader promotes or rolls back by itself, and whose tasks
+/// may run only on `node`.
 fn automatic_on(node: &str) -> String {
     format!("{AUTOMATIC}, deploy: {{placement: {{constraints: [node.id == {node}]}}}}")
 }

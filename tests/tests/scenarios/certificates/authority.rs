@@ -127,6 +127,7 @@ impl HostAuthorities for FakeAuthority {
         Ok(IssuedCertificate { pem: "local".into(), validity: now..=now + LIFETIME })
     }
 
+    /// Accepts any account and records nothing, because the tests count only orders. The call can still get lost.
     fn register<'a>(&'a self, _: &'a AcmeAccount) -> AcmeFuture<'a, String> {
         Box::pin(async {
             self.travel().await?;

@@ -1,5 +1,5 @@
-//! Tasks that must not be replaced when their node is lost: singletons, and those that require
-//! their volumes.
+//! Tasks that must not be replaced when their node is lost: singletons, and those that require their volumes. Only
+//! an operator can end their wait. Settings that contradict a singleton are refused.
 //!
 //! The service `db` mounts the volume `a_v`. `deploy` and `settled_host` return the worker on which
 //! `db` runs in the end. `kill` ends only the daemon of a worker, not the worker's tasks.

@@ -1,4 +1,5 @@
-//! Tasks stay with their volumes, and return to them, without any setting.
+//! Tasks stay with their volumes, and return to them, without any setting. Replicas each have their own data, which
+//! an operator can neither select for another replica nor overwrite.
 //!
 //! The service `db` is stored as `a_db`, has slots such as `a_db.1`, and mounts the volume `a_v`.
 //! `deploy` and `settled_host` return the worker on which the first slot runs in the end. `home` is

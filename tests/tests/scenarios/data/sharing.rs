@@ -1,4 +1,5 @@
-//! Services that share volumes run on one node.
+//! Services that share volumes run on one node, unless a constraint pins one of them elsewhere. The new volumes of
+//! a Compose project also begin on one node.
 //!
 //! The stack is `a`, so `a_web.1` is the first slot of `web`. All services that `deploy` creates
 //! are users of the volume `a_v`. `deploy` and `settled_host` return the worker on which `db` runs
