@@ -24,10 +24,12 @@ use self::{
 pub struct AcmeClient;
 
 impl HostAuthorities for AcmeClient {
+    /// Creates the local authority. Unlike the ACME methods, this needs no network and no future.
     fn create_root(&self, now: i64) -> Result<HttpIssuer, AcmeError> {
         keys::create_root(now).map_err(AcmeError::new)
     }
 
+    /// Issues a key and a certificate for `host` from the local authority, which asks for no proof.
     fn sign(
         &self,
         root: &HttpIssuer,

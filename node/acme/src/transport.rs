@@ -1,5 +1,6 @@
 //! The HTTP client for an authority. The errors of this client keep the header `Retry-After`, which
-//! the errors of the ACME library `instant_acme` omit.
+//! the errors of the ACME library `instant_acme` omit. The module also converts the library's
+//! errors, and decides which of them end an order or an account.
 
 use std::{
     error, fmt,
@@ -46,6 +47,7 @@ impl AuthorityBusy {
 }
 
 impl fmt::Display for AuthorityBusy {
+    /// Writes the reason. The type must be a standard error to pass through the ACME library.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.text)
     }
@@ -56,6 +58,8 @@ impl error::Error for AuthorityBusy {}
 struct AuthorityClient(reqwest::Client);
 
 impl HttpClient for AuthorityClient {
+    /// Sends a request for the ACME library. Failures become `Error::Other`, which the library
+    /// returns unchanged, so the wait that a busy authority asks for reaches the caller.
     fn request(
         &self,
         request: Request<BodyWrapper<Bytes>>,
