@@ -1,8 +1,10 @@
-//! The proxy for the published ports of processes (`docs/internals/design/ingress.md`). It listens on them,
-//! and forwards each connection to a task: directly, or through the relay of the task's node.
+//! This crate is the proxy for the published ports of processes
+//! (`docs/internals/design/ingress.md`). It listens on them, and forwards each connection to a
+//! task: directly, or through the relay of the task's node. Before a task stops, it is drained: it
+//! gets no new connections, and the open ones get time to end.
 //!
-//! A `RouteTable` lists the tasks behind each published port. HTTP routes are separate: see
-//! `http_keeper`.
+//! A `RouteTable` lists the tasks behind each published port. HTTP routes are served by another
+//! process, which `http_keeper` keeps running.
 
 mod callers_file;
 mod client;
@@ -116,8 +118,9 @@ impl Ingress {
         self.open_relay(&self.state.relay, self.state.config.relay_port)
     }
 
-    /// Returns the address of the relay for HTTP routes. The first call opens it, preferably on the
-    /// port that follows the configured port of [`Self::relay`].
+    /// Returns the address at which the HTTP proxies of other nodes reach the processes of this
+    /// node. The first call opens this relay, preferably one port above the relay for published
+    /// ports.
     pub fn http_relay(&self) -> io::Result<SocketAddr> {
         let preferred_port = match self.state.config.relay_port {
             ANY_PORT => ANY_PORT,

@@ -1,4 +1,5 @@
-//! Carries out the rounds of the keeper: opens sockets and calls the proxy. All of it blocks.
+//! Carries out the rounds of the keeper: opens sockets, calls, replaces or stops the proxy, and
+//! saves the proxy's access log. All of it blocks.
 //!
 //! The keeper is the actor that keeps the HTTP proxy running. In a round, it sends the proxy the
 //! leader's table of routes and the local tasks, and reads the proxy's status. A hold on a task
@@ -38,7 +39,8 @@ pub(super) struct ProxyDriver {
     sockets: ProxySockets,
     /// Each hold counts as a connection to a task, and so delays its stop.
     holds: BTreeMap<TaskId, watch::Receiver<()>>,
-    /// See [`DrainFacts::connected_to_replaced`].
+    /// The tasks to which a replaced proxy had connections. That proxy cannot be asked again, so
+    /// these tasks keep their holds until they end.
     connected_to_replaced: Vec<String>,
 }
 

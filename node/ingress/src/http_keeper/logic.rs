@@ -1,5 +1,5 @@
-//! The decisions of the keeper: when a round runs, what the proxy should have, when it is
-//! replaced, and when a drained task may stop.
+//! The decisions of the keeper: when a round runs, what the proxy should have, when it is replaced,
+//! when a drained task may stop, and which problem the operator is told about.
 //!
 //! The keeper is the actor that keeps the HTTP proxy running. In a round, it sends the proxy the
 //! leader's table of routes and the local tasks, and reads the proxy's status. A draining task is
@@ -218,7 +218,7 @@ impl DrainFacts<'_> {
 #[derive(Default)]
 pub(super) struct RoundProblems {
     pub(super) start: Option<io::Error>,
-    /// See [`listen_problem`].
+    /// Why an address for clients cannot be opened, as a message for the operator.
     pub(super) listen: Option<String>,
     pub(super) access_log: Option<io::Error>,
 }

@@ -86,6 +86,8 @@ impl Actor for HttpKeeper {
 impl Handler<UpdateProxy> for HttpKeeper {
     type Result = ();
 
+    /// Starts a round if the schedule allows one now. Requests during a round are merged into one
+    /// later round.
     fn handle(&mut self, UpdateProxy(reason): UpdateProxy, ctx: &mut Self::Context) {
         let next = self.schedule.request(reason);
         self.schedule_round(next, ctx);
