@@ -1,4 +1,6 @@
-//! What the executor of containers asks of the network of its node.
+//! What the executor of containers asks of the network of its node. That includes the labels that
+//! describe the node to the leader, the routes and DNS settings of containers, and the drain of a
+//! stopping task.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,5 +1,6 @@
-//! What the nodes of a machine share: a lock, the last applied state, and the list of the nodes. All of it
-//! is in `/run`, and ends with the kernel objects that it describes.
+//! What the nodes of a machine share: a lock, the last applied state, and the list of the nodes.
+//! All of it is in `/run`, and ends with the kernel objects that it describes. The files also hold
+//! the machine's WireGuard key and the DNS settings of its containers.
 
 use std::{
     collections::BTreeMap,

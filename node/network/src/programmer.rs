@@ -1,4 +1,6 @@
-//! The actor that programs the kernel: after every update of the leader, and regularly to repair drift.
+//! The actor that programs the kernel: after every update of the leader, and regularly to repair
+//! drift. It also reports a firewall that blocks containers, and provides the machine's public key
+//! for WireGuard.
 
 use std::{
     collections::BTreeMap,

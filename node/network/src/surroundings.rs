@@ -1,4 +1,5 @@
-//! The routes and the firewall that a machine has without us.
+//! Reads the routes and the firewall that a machine has without us: to select subnets that are
+//! still free, and to warn of a firewall that blocks containers.
 //!
 //! A route here is an entry of the kernel's routing table. The cluster avoids the subnets of these
 //! routes, because containers could not reach an outside network that overlaps one of their own.

@@ -1,4 +1,5 @@
-//! Brings the whole machine to the networks that the leader wants.
+//! Brings the whole machine to the networks that the leader wants. An update that would end the
+//! encryption of all networks without saying so is refused.
 
 mod program;
 

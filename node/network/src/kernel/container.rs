@@ -1,4 +1,5 @@
-//! Completes the network namespace of a container that has started.
+//! Completes the network namespace of a container that has started, with routes and the redirection
+//! of its DNS queries. The redirection is removed if the container leaves its networks.
 
 use std::{
     fs::{self, File},

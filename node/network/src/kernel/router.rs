@@ -1,4 +1,5 @@
-//! Builds, changes and removes one router.
+//! Builds, changes and removes one router. A change also ends the tracked flows to tasks that no
+//! longer serve.
 
 use std::{collections::BTreeSet, fs::File, io, os::fd::AsRawFd, path::Path};
 

@@ -1,5 +1,6 @@
-//! The namespace in which the tunnels of encrypted networks have their socket. Its only link is WireGuard, so
-//! no rule is needed to keep plain text out.
+//! The namespace in which the tunnels of encrypted networks have their socket. Its only link is
+//! WireGuard, so no rule is needed to keep plain text out. This module creates that link, gives it
+//! its key and peers, and tests whether the kernel has WireGuard.
 
 use std::{
     collections::BTreeMap,
@@ -112,6 +113,7 @@ impl WireguardDevice<'_> {
         message
     }
 
+    /// Changes these settings of the WireGuard link. Settings that are not named stay.
     fn set(&self, attributes: Vec<Device>) -> io::Result<()> {
         self.netlink.execute(self.request(WireguardCmd::SetDevice, attributes), PLAIN)
     }

@@ -1,4 +1,6 @@
-//! The nftables table of the host: it guards the tunnel, and leads published ports to the ingress router.
+//! The nftables table of the host: it guards the tunnel, and leads published ports to the ingress
+//! router. It also lets containers reach the outside, but not each other, through the gateway
+//! bridge.
 
 use std::{collections::BTreeSet, fmt::Display, net::Ipv4Addr};
 

@@ -1,4 +1,5 @@
-//! The links, routes and pools of one router.
+//! The links, routes and pools of one router. The module also tells whether a service has no
+//! serving task left, which ends the wait of its stopping tasks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -21,7 +21,7 @@ chain sources { type filter hook prerouting priority -300; iifname "lan" ip sadd
 "#;
 
 // A packet that passes while its pool shrinks may count past the end, and then takes the first task. The rest of a
-// connection that the router has forgotten is refused: see `kernel/reset.rs`.
+// connection that the router has forgotten is refused, so that its client gets a reset instead of hanging.
 const OVERLAY: &str = r#"
 set vips { type ipv4_addr; }
 set hairpin { type ipv4_addr . ipv4_addr; }

@@ -1,4 +1,5 @@
-//! Tests of the mapping from networks to rules, routes and names.
+//! Tests of the mapping from networks to rules, routes, names and WireGuard peers, and of when a
+//! service has an outage.
 //!
 //! In `network(N, tasks)`, the task `(3, HERE, state)` has the ID `t3`, the address `ip(N, 3)` and
 //! the host name `web`, and belongs to the service with the ID `s`. A `Routed` task is still

@@ -61,8 +61,8 @@ pub(super) struct LoadedState {
 }
 
 impl LoadedState {
-    /// Decodes only the settings of the networks and the IPv6 ports, for which the daemon waits,
-    /// and keeps the bytes for [`Self::names`].
+    /// Decodes only the settings of the networks and the IPv6 ports, for which the daemon waits.
+    /// The bytes are kept, so that the first DNS query can decode the names.
     pub(super) fn new(version: Option<FileVersion>, bytes: Vec<u8>) -> Option<Self> {
         let StateOutline { update, ipv6_ports } = Message::decode(&*bytes).ok()?;
         let settings =

@@ -24,6 +24,7 @@ pub(super) struct SharePermit<K: Ord + Copy> {
 }
 
 impl<K> Default for Shares<K> {
+    /// Starts without permits. A derived implementation would require `K: Default`.
     fn default() -> Self {
         let counts = ShareCounts { total: 0, by_user: BTreeMap::new() };
         Self { counts: Rc::new(RefCell::new(counts)) }

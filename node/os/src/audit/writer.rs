@@ -1,4 +1,5 @@
-//! The actor that appends to the audit log and limits its size.
+//! The actor that appends to the audit log and limits its size. Lines that cannot be written are
+//! counted, and the next written line has that count.
 
 use std::{
     fs::{self, OpenOptions},

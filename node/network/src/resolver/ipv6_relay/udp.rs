@@ -1,5 +1,6 @@
 //! Relays the datagrams of one published port. Each flow has its own socket to the ingress router,
-//! which tells the replies for different clients apart.
+//! which tells the replies for different clients apart. A flow ends when its replies stop, or when
+//! a new flow needs its place.
 
 use std::{
     cell::RefCell,
