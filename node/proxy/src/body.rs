@@ -1,4 +1,5 @@
-//! The body of a response on its way to the client.
+//! The body of a response on its way to the client: a text of the proxy, or the body from a task,
+//! whose bytes and failure are recorded.
 
 use std::{
     pin::Pin,
@@ -47,6 +48,7 @@ impl Body for AnswerBody {
         Poll::Ready(frame)
     }
 
+    /// Tells hyper that nothing follows, so that it ends the response without another poll.
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Own(text) => text.is_none(),
@@ -54,6 +56,8 @@ impl Body for AnswerBody {
         }
     }
 
+    /// Reports the remaining length. With an exact length, hyper can send `Content-Length` instead
+    /// of chunks.
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Own(text) => SizeHint::with_exact(text.as_ref().map_or(0, Bytes::len) as u64),

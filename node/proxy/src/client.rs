@@ -1,4 +1,6 @@
-//! What the proxy knows of a connection from a client.
+//! What the proxy knows of a connection from a client, and the wrapper of its socket. The wrapper
+//! records reads and writes for the timeouts, and decides whether the connection ends cleanly or
+//! with a reset.
 
 use std::{
     io,
@@ -141,6 +143,8 @@ impl Drop for ClientStream {
 }
 
 impl AsyncRead for ClientStream {
+    /// Reads from the socket and records the read, so that a client that stalls within its headers
+    /// is told from an idle client.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -181,6 +185,8 @@ impl AsyncWrite for ClientStream {
         Poll::Ready(Ok(written))
     }
 
+    /// A TCP socket takes several buffers in one write. With the default `false`, hyper would first
+    /// copy them into one buffer.
     fn is_write_vectored(&self) -> bool {
         true
     }

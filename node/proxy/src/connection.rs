@@ -1,4 +1,5 @@
-//! Serves one connection of a client, and ends it when it is idle or too slow.
+//! Serves one connection of a client: completes any TLS handshake, selects HTTP/1 or HTTP/2, and
+//! ends the connection when it is idle or too slow, or when the proxy has been replaced or stopped.
 
 use std::{
     convert::Infallible,

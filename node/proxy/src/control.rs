@@ -1,5 +1,6 @@
-//! How a daemon starts and asks its proxy. Each connection to the Unix socket has one command and
-//! one reply, and both can carry listening sockets.
+//! How a daemon starts, asks and stops its proxy, and how both sides encode their messages. Each
+//! connection to the Unix socket has one command and one reply, and both can carry listening
+//! sockets. Only a subscription to demand gets no reply, and stays open.
 
 use std::{
     collections::BTreeMap,
@@ -120,7 +121,8 @@ pub(crate) fn send(
     stream.shutdown(Shutdown::Write)
 }
 
-/// Receives what [`send`] has sent. `socket_names` finds the names of the sockets in the message.
+/// Reads the peer's listening sockets and then its message. The kernel passes sockets without
+/// names, so `socket_names` finds their names in the message, in the same order.
 pub(crate) fn receive<M: Message + Default>(
     stream: &UnixStream,
     socket_names: fn(&M) -> &[String],

@@ -1,4 +1,5 @@
-//! Measures the concurrent requests of autoscaled services.
+//! Measures the concurrent requests of autoscaled services, and for how long each service has been
+//! idle.
 //!
 //! Each service has one atomic word. Its low bits count the open requests, and its high bits sum up
 //! the end times minus the start times of all requests. A shifted time is a number of microseconds

@@ -1,5 +1,6 @@
-//! The main thread: it applies the commands of the daemon, and ends the process when another proxy
-//! has replaced it.
+//! The main thread: it drops the privileges of the process, applies the commands of the daemon, and
+//! replies with the status and the access log. When the proxy is replaced or stopped, the thread
+//! waits for open connections and ends the process.
 
 use std::{
     io,

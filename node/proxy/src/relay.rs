@@ -1,8 +1,9 @@
 //! Connects proxies to the processes of this node, and counts the connections to each process. A
 //! process that is about to stop is drained: it gets no new connections, and its stop waits for the
-//! open ones.
+//! open ones. The module also has the calling side, which reaches a process through the relay of
+//! another node.
 //!
-//! A caller names a task as `handshake.rs` describes. The relay answers with one byte. Only
+//! A caller sends a port and the ID of a task. The relay answers with one byte. Only
 //! `CONNECTED` is followed by the data of the task.
 
 use std::{

@@ -1,4 +1,4 @@
-//! Builds the responses that clients get.
+//! Builds the responses that clients get, and starts the tunnel if a task switches protocols.
 
 use bytes::Bytes;
 use http::{

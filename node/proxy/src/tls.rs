@@ -1,4 +1,5 @@
-//! The keys of hosts, and the settings of TLS.
+//! Reads and checks the certificates of hosts, creates those that answer ACME challenges, and
+//! selects the certificate for each TLS handshake.
 
 use std::{fmt, io, sync::Arc};
 
@@ -110,6 +111,7 @@ struct KeyResolver<F> {
 }
 
 impl<F> fmt::Debug for KeyResolver<F> {
+    /// Writes only the name: rustls requires `Debug` of a resolver, and the closure has none.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("KeyResolver")
     }

@@ -1,4 +1,5 @@
-//! The counters of the proxy.
+//! The counters of the proxy: gauges of what is in use, the totals of each route, and each
+//! service's recent traffic, which is the difference to an earlier sample.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -50,6 +51,7 @@ impl Gauge {
 }
 
 impl Drop for GaugeUnit {
+    /// Takes this unit out of the count, so that cancelled and failed work stops counting too.
     fn drop(&mut self) {
         self.gauge.count.fetch_sub(1, SeqCst);
     }
@@ -68,6 +70,8 @@ pub(crate) struct RouteCounters {
 }
 
 impl Default for RouteCounters {
+    /// Starts at zero. This cannot be derived, because arrays of more than 32 items have no
+    /// `Default`.
     fn default() -> Self {
         Self {
             codes: [const { AtomicU64::new(0) }; _],

@@ -29,6 +29,8 @@ pub(crate) fn detach(future: impl Future + 'static) {
 pub(crate) struct ThreadExecutor;
 
 impl<F: Future + 'static> Executor<F> for ThreadExecutor {
+    /// Runs hyper's background work for HTTP/2 on the current thread. A request uses this thread's
+    /// pool of connections, so its future is not `Send`.
     fn execute(&self, future: F) {
         detach(future);
     }

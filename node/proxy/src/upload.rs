@@ -1,4 +1,5 @@
-//! The body of a request on its way to a task.
+//! The body of a request on its way to a task. The body records the client's progress for the
+//! timeouts, and removes forwarding headers from the trailers.
 
 use std::{
     pin::Pin,
@@ -61,10 +62,13 @@ impl Body for UploadBody {
         Poll::Ready(polled)
     }
 
+    /// Tells hyper that nothing follows, so that a request without a body ends with its headers.
     fn is_end_stream(&self) -> bool {
         self.0.as_ref().is_none_or(|upload| upload.body.is_end_stream())
     }
 
+    /// Passes on the length of the client's body, or zero without a body. Otherwise hyper would
+    /// take every length to be unknown.
     fn size_hint(&self) -> SizeHint {
         self.0.as_ref().map_or(SizeHint::with_exact(0), |upload| upload.body.size_hint())
     }

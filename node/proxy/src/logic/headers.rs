@@ -1,4 +1,6 @@
-//! What a gateway changes in the headers of requests and responses (RFC 9110, 9112 and 9113).
+//! What a gateway changes in the headers of requests and responses (RFC 9110, 9112 and 9113). The
+//! module also reads from headers whether a request is refused, its host and scheme, whether it may
+//! switch protocols, and whether a call of gRPC has failed.
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Version,

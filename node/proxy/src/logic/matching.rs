@@ -1,4 +1,5 @@
-//! Finds the route for a host and a path.
+//! Finds the route for a host and a path. It also normalizes hosts, and recognizes the malformed
+//! hosts and unsafe paths that no route may get.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -111,6 +112,7 @@ pub(crate) struct RouteIndex<T> {
 }
 
 impl<T> Default for RouteIndex<T> {
+    /// Starts without routes. A derived implementation would require `T: Default`.
     fn default() -> Self {
         Self { hosts: BTreeMap::new() }
     }

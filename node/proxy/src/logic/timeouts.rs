@@ -1,4 +1,5 @@
-//! Decides when the connection of a client has been idle or slow for too long.
+//! Decides when the connection of a client ends: because it has been idle or slow for too long, or
+//! because the proxy is retiring.
 //!
 //! A retiring proxy has been replaced or stopped, and exits after its last connection.
 

@@ -1,4 +1,4 @@
-//! Decides how long a request waits when no task takes it.
+//! Decides how long a request waits when no task takes it, and how often it tries again.
 
 use std::time::Duration;
 

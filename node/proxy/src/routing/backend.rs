@@ -1,4 +1,5 @@
-//! A port of a task: where the proxy reaches it, and how the last attempt went.
+//! A port of a task: where the proxy reaches it, how the last attempt went, and so how well it
+//! suits the next request.
 
 use std::{
     io,

@@ -1,5 +1,5 @@
 //! The table of the daemon in the form that requests use. Counters and keys pass from each version
-//! to the next.
+//! to the next. The module also collects the status that the proxy reports to the daemon.
 //!
 //! The table lists the routes, tasks and TLS keys, and `before` is always its previous version. A
 //! backend is a port of a task.

@@ -1,4 +1,5 @@
-//! Which requests are refused, and which headers a task gets.
+//! Which requests are refused, count as secure or may switch protocols, which headers a task gets,
+//! and which codes of gRPC are errors.
 //!
 //! Headers are written as `name: value|name: value`. In `forwarded`, the client has the address
 //! `::1` and asks for the host `h`.
@@ -66,7 +67,7 @@ fn missing_or_repeated_host_is_refused() {
 /// After a switch the proxy only copies bytes, so requests over HTTP/2, or inside TLS, would bypass
 /// the routes.
 #[test]
-fn no_client_switches_to_http_2() {
+fn client_may_switch_to_websocket_but_not_to_http_2_or_tls() {
     for (protocol, is_passed) in [
         ("WebSocket", true),
         ("h2c", false),

@@ -1,4 +1,4 @@
-//! Which route a host and a path select.
+//! Which route a host and a path select, and which hosts and paths are refused.
 
 use proptest::{collection::btree_set, prelude::*};
 

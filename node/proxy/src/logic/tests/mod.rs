@@ -20,7 +20,7 @@ fn header_map(text: &str) -> HeaderMap {
     headers
 }
 
-/// Returns the head of a request of HTTP/1.1, with headers in the notation of [`header_map`].
+/// Returns the head of a request of HTTP/1.1. `headers` is written as `name: value|name: value`.
 fn request(method: &str, uri: &str, headers: &str) -> Parts {
     let (mut head, ()) = Request::builder().method(method).uri(uri).body(()).unwrap().into_parts();
     head.headers = header_map(headers);

@@ -1,6 +1,6 @@
 //! When the connection of a client ends.
 //!
-//! The expected seconds are the constants of `logic/timeouts.rs`: 2 is `CHECK_INTERVAL` and so the
+//! The expected seconds are constants of the tested module: 2 is `CHECK_INTERVAL` and so the
 //! first check, 10 is `HEAD_TIMEOUT`, 120 is `IDLE_TIMEOUT`, and 240 is `IDLE_CLOSE_TIMEOUT`.
 //! `Finish` ends a connection after its open requests, and `Close` at once. A retiring proxy has
 //! been replaced or stopped.
@@ -56,7 +56,7 @@ fn idle_connection_ends_early_among_many() {
 /// Over HTTP/2, bytes between requests may be pings, and a client that still receives a response is
 /// not stalling. Both get only the timeout for idle connections.
 #[test]
-fn incomplete_head_times_out_only_over_http_1_and_after_the_last_response() {
+fn incomplete_head_ends_early_only_over_http_1_and_after_the_last_response() {
     let still_receiving = ClientActivity { has_written: true, ..SENDING_HEAD };
 
     for (protocol, activity, seconds) in
@@ -106,7 +106,7 @@ fn connection_is_asked_to_finish_only_once() {
 }
 
 #[test]
-fn each_request_restarts_the_timers() {
+fn each_request_restarts_the_timers_for_head_and_idle_time() {
     let mut timers = ConnectionTimers::new(Http1);
 
     for _ in 0..CHECKS {
