@@ -1,5 +1,6 @@
 //! Compiles the `.proto` files with a compiler written in Rust, so that `cargo build` does not need
-//! `protoc`, and generates the table of RPCs with their access rules.
+//! `protoc`, and generates the table of RPCs with their access rules. It also adds default methods
+//! and traits to the generated code, so that programs written for earlier releases still compile.
 
 use std::{
     env,

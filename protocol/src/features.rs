@@ -1,4 +1,5 @@
-//! The version and the features of a node. They are engine labels, which every leader stores.
+//! The version and the features of a node. They are engine labels, which every leader stores. The
+//! module also says which features a task needs.
 //!
 //! A feature is the name of a setting or an ability that older nodes lack.
 

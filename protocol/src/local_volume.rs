@@ -1,4 +1,5 @@
-//! Which mounts keep a task on its node, and what the two ends of an archive agree on.
+//! Which names local volumes may have, and which mounts and settings keep a task on its node. The
+//! module also has the checksum of an archive, in which a volume's data is sent.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Why a task has its status, as a code for programs. Docker's managers and agents drop any field
 //! for it, so the code travels as a fixed text of the status. These texts never change, and only
-//! this file reads them.
+//! this file reads them. The module also cuts a task's error to the part that users with the role
+//! viewer may read.
 
 use crate::{disk, image::PULLED, objects::Task};
 

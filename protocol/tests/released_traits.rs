@@ -1,4 +1,6 @@
-//! A server that was written for the traits of 0.2.0 compiles, and refuses the calls that were added later.
+//! A server that was written for the traits of 0.2.0 compiles, and refuses the calls that were
+//! added later. `EarlierServer` has exactly the methods of that release. They only need to compile,
+//! so they return empty responses and are never called.
 
 use std::{
     pin::pin,

@@ -1,5 +1,6 @@
 //! Compares the spec from a file with that of a running service. Docker's engines write the same
-//! settings in several ways, and a manager replaces tasks for any difference.
+//! settings in several ways, and a manager replaces tasks for any difference. So the spec to write
+//! keeps the running form of equal parts, and the values that a file does not state.
 
 use logins::registry_of;
 use protocol::{

@@ -1,4 +1,6 @@
 //! The options as text: the list of `NAME=VALUE` in a spec, and `NAME=VALUE;...` in the setting.
+//! The module also adds and removes the options of a spec, and finds those that only admins may
+//! set.
 
 use super::{
     check::{SEPARATOR, read},

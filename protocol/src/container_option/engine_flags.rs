@@ -1,4 +1,6 @@
-//! The options that are flags of `docker run`, and that the engine applies.
+//! The options that are flags of `docker run`, and that the engine applies. Two of them also decide
+//! where a task runs: a node must report the requested devices, and GPUs are reserved as generic
+//! resources.
 
 use super::{
     check::{number, read},
@@ -65,7 +67,8 @@ pub enum HostConfigValue<'a> {
 }
 
 impl<'a> EngineFlags<'a> {
-    /// Returns the devices that the container asks for, without those of [`Self::gpus`].
+    /// Returns the devices that the container names with the flag `device`. GPUs that it asks for
+    /// with the flag `gpus` are not among them.
     pub fn devices(self) -> impl Iterator<Item = RequestedDevice<'a>> {
         self.0.values(DEVICE).map(|text| match DeviceMapping::parse(text) {
             Some(mapping) => RequestedDevice::Path(mapping),

@@ -1,5 +1,6 @@
 //! The options with which `swarmctl up` makes a service behave as it would under Compose. The
-//! scheduler and the node follow them; the engine does not know them.
+//! scheduler and the node follow them; the engine does not know them. The module also derives the
+//! name of a volume from the path that the volume holds.
 
 use super::{
     encoding::EncodedOptions,

@@ -1,4 +1,5 @@
-//! Tests of the encoding of options, and of the types that they are decoded into.
+//! Tests of the checks and the encoding of options, of the types that they are decoded into, and of
+//! the reservation of GPUs.
 
 use proptest::{prelude::*, sample::select};
 

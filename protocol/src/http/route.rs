@@ -1,4 +1,5 @@
-//! The notation of routes: `HOST[/PATH][:TARGET]`, or a record of `KEY=VALUE` fields.
+//! The notation of routes: `HOST[/PATH][:TARGET]`, or a record of `KEY=VALUE` fields. The module
+//! also compares routes for conflicts, and stores them in the spec of a service.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -215,6 +216,8 @@ impl HttpRoute {
 impl FromStr for HttpRoute {
     type Err = Invalid;
 
+    /// Parses `shop.test/api:3000` or `host=shop.test,target=3000`. Only a record can contain `=`,
+    /// which tells the forms apart. Omitted fields get their defaults.
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let mut route =
             Self { target: DEFAULT_TARGET, timeout_ms: DEFAULT_TIMEOUT_MS, ..Self::default() };

@@ -1,4 +1,5 @@
-//! Tests of the notation, of targets and of figures.
+//! Tests of the notation of routes, the target ports of old tasks, the HTTP settings of the
+//! cluster, and the figures of traffic.
 
 use proptest::prelude::*;
 
@@ -85,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_refused_or_read_back_unchanged(text in ROUTE_LIKE) {
+    fn accepted_route_is_unchanged_by_printing_and_parsing(text in ROUTE_LIKE) {
         for route in read_routes(&text).unwrap_or_default() {
             prop_assert_eq!(route.to_string().parse(), Ok(route));
         }

@@ -1,4 +1,4 @@
-//! Sums and differences of the counters of proxies.
+//! Sums and differences of the counters of proxies, and the figures that users see of them.
 
 use crate::swarm::HttpTraffic;
 

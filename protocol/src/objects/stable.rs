@@ -1,4 +1,5 @@
-//! The only code that reads and writes `Service.stable`.
+//! The only code that reads and writes `Service.stable`. It also converts the field from and to
+//! wire messages, and leaves the stable spec and the history out of responses.
 //!
 //! The field names the stable spec, which an automatic rollback restores. In memory it also carries
 //! the workload status, because another field in [`Service`] would break programs that build one.

@@ -1,5 +1,7 @@
 //! The fields of specs that SwarmKit does not have. Flags, keys of compose files, labels and pages
-//! follow from their declarations in `table.rs`. See `docs/internals/design/settings.md`.
+//! follow from their declarations in `protocol/src/settings/table.rs`. See
+//! `docs/internals/design/settings.md`. This module also completes the spec that a client sends
+//! with the stored settings that the client cannot know.
 //!
 //! Each release that adds settings gives them the next level. The level of a client is the highest it
 //! knows.

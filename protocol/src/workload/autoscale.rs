@@ -1,4 +1,5 @@
-//! The settings for autoscaling.
+//! The settings for autoscaling, and the replicas of a spec, which stay within the configured
+//! range.
 
 use std::{ops::RangeInclusive, time::Duration};
 

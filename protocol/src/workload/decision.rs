@@ -1,4 +1,5 @@
-//! The decisions that the leader records in a service, and the names under which they are stored.
+//! The decisions that the leader records in a service, and the names under which they are stored. A
+//! change of replicas by autoscaling is made here too, together with its record.
 
 use std::sync::Arc;
 
@@ -99,8 +100,8 @@ impl Service {
         self.record(time, event.name(), detail);
     }
 
-    /// Records a decision under any name, and forgets the oldest beyond [`KEPT_MAX`]. Prefer
-    /// [`Self::record_decision`].
+    /// Records a decision under any name, and forgets the oldest beyond [`KEPT_MAX`], so that the
+    /// service stays small. Prefer [`Self::record_decision`], whose event cannot be misspelled.
     pub fn record(&mut self, time: i64, event: &str, detail: String) {
         let decisions = &mut self.workload_mut().decisions;
         let number = decisions.first().map_or(1, |newest| newest.number + 1);

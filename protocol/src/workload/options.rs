@@ -58,7 +58,8 @@ impl OptionGroup {
         self.options.iter().find(|option| option.key == key)
     }
 
-    /// Returns the whole setting as [`Self::set_text`] reads it; `None` if it is not set.
+    /// Returns the whole setting as a text that can be shown and parsed again: the main value
+    /// alone, or a YAML mapping if further options are set. `None` if the setting is not set.
     pub fn text(&self, spec: &ServiceSpec) -> Option<String> {
         let values = (self.values)(spec);
         let main_value = values.get(self.main_option().key)?;

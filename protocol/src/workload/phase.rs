@@ -135,7 +135,9 @@ impl Service {
         matches!(self.rollout_phase(), RolloutPhase::Trial(_))
     }
 
-    /// The spec of new regular tasks and its version, as a pair. Prefer [`Self::spec_for`].
+    /// Returns the spec that a new task gets unless it is a canary, and the version of that spec.
+    /// During a trial or a run, this is normally the stable spec. [`Self::spec_for`] also covers
+    /// canaries.
     pub fn effective_spec(&self) -> (&ServiceSpec, Option<u64>) {
         let VersionedSpec { spec, version } = self.spec_for(TaskRole::Regular);
         (spec, version)

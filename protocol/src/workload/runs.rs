@@ -1,4 +1,4 @@
-//! Reads the stored runs of scheduled and one-off jobs.
+//! Reads the stored runs of scheduled and one-off jobs, and describes them for people.
 
 use crate::{
     objects::Service,

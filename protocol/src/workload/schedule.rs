@@ -1,4 +1,5 @@
-//! The schedule of a job, and its times in seconds since 1970.
+//! The schedule of a job: its options, its due times in seconds since 1970, and how users are shown
+//! these times.
 
 use std::{iter, time::Duration};
 

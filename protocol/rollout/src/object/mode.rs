@@ -1,4 +1,5 @@
-//! The modes of services.
+//! The modes of services, and what depends on the mode: the text with the count of replicas, and
+//! scaling.
 
 use protocol::{
     swarm::JobRuns,

@@ -20,8 +20,9 @@ const HTTP_PORTS: [u32; 2] = [80, 443];
 const ROUTES_LABEL: &str = "swarm.http";
 
 impl Planner {
-    /// Returns the spec for [`super::Operation::ReleasePorts`]: the running spec without the ports
-    /// and routes that the planned one lacks. Returns `None` if there is nothing to give up.
+    /// Returns the running spec without the ports and routes that the planned spec lacks. Writing
+    /// it frees them for another service before the holder itself can be updated, as when two
+    /// services swap ports. Returns `None` if there is nothing to give up.
     pub fn without_moved_ports(&self, running: &ServiceSpec) -> Option<ServiceSpec> {
         let wanted = self.spec(running.name())?;
         let mut spec = running.clone();

@@ -114,7 +114,7 @@ fn setting_text() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_options_are_refused_or_read_back_unchanged(text in setting_text()) {
+    fn accepted_options_are_unchanged_by_showing_and_parsing(text in setting_text()) {
         for group in GROUPS {
             let Ok(spec) = spec_with(group, &text) else { continue };
             let Some(shown) = group.text(&spec) else { continue };
