@@ -1,6 +1,6 @@
-//! Answers the questions of the leader about this node's local volumes, usage and proxy. A question travels
-//! like a command for a task, in an *exec session* of its own. "Session" here means that one call,
-//! and not the agent's registration with the dispatcher.
+//! Answers the questions of the leader about this node's local volumes, usage and proxy. A "question" can also ask
+//! the node to remove, send or receive a volume. A question travels like a command for a task, in an *exec session*
+//! of its own. "Session" here means that one call, and not the agent's registration with the dispatcher.
 
 use std::pin::pin;
 

@@ -1,4 +1,5 @@
-//! Receives the routes of published ports from a manager, while a session is open.
+//! Receives the routes of published ports from a manager, while a session is open. In the other direction, asks the
+//! manager to wake the services that are scaled to zero while HTTP requests wait for them.
 //!
 //! Such a route leads from a published port to the tasks that serve it. The same updates carry the *HTTP
 //! routes*, which lead from a host and a path to a service.

@@ -19,6 +19,7 @@ struct IsSlotTaken(TaskId);
 impl Handler<IsSlotTaken> for Agent {
     type Result = bool;
 
+    /// Answers a task that waits for its turn. Only the agent's table knows the other tasks of the slot.
     fn handle(&mut self, IsSlotTaken(task): IsSlotTaken, _: &mut Self::Context) -> bool {
         self.task_table.is_slot_taken(&task)
     }

@@ -1,4 +1,5 @@
-//! Turns readings into the current usage of each task and the history of each service.
+//! Turns readings into the current usage of each task and the history of each service. Also builds the reports of
+//! these figures for the leader.
 
 use std::{collections::BTreeMap, mem, time::Duration};
 

@@ -166,6 +166,7 @@ impl NodeStorage for UnreliableStorage {
         format!("/csi/{}", volume.id)
     }
 
+    /// Fails the test if called: the cleanup of a removed node must touch only cluster volumes.
     fn transfer(
         &self,
         _: swarm::VolumeTransfer,
