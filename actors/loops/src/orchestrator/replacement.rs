@@ -1,4 +1,5 @@
-//! Replaces a task on behalf of an operator, whatever its restart policy says.
+//! Replaces a task on behalf of an operator, whatever its restart policy says. A task of a scheduled or one-off job
+//! is only stopped.
 //!
 //! An instance is the place that a task fills: a slot, or a node for a global service.
 
@@ -16,8 +17,8 @@ use super::{
     task::{TaskTemplate, is_wanted, started_state, with_desired_state},
 };
 
-/// Stops a task, and creates a successor unless its instance has another task. The successor has no
-/// restart delay, and does not count as a restart.
+/// Stops a task, and creates a successor unless its instance has another task, or it belongs to a scheduled or
+/// one-off job. The successor has no restart delay, and does not count as a restart.
 pub fn replace(
     tx: &mut Transaction,
     task: &Task,

@@ -51,7 +51,7 @@ pub struct Autoscaler {
 }
 
 impl Autoscaler {
-    /// Creates the autoscaler; for `ControlLoop::start`.
+    /// Creates an autoscaler that knows no service yet. Its first scan of the store finds the autoscaled ones.
     pub fn new(meter: SharedMeter) -> Self {
         let started = Instant::now();
         Self {

@@ -1,4 +1,4 @@
-//! Tests of the replicas that follow from a series of loads.
+//! Tests of the replicas that follow from a series of loads, and of how the measurements of tasks add up to a load.
 //!
 //! `ScaledService::new("1-9", 8)` has 8 replicas and may have from 1 to 9. Each load is one round of
 //! measurements, and `needs(4.0)` is a load for 4 tasks. The cooldown, for which the load must stay
@@ -167,7 +167,7 @@ fn missing_measurements_and_updates_delay_shrinking() {
 }
 
 #[test]
-fn only_pending_tasks_prevent_growth() {
+fn pending_tasks_prevent_growth_but_updates_and_missing_measurements_do_not() {
     let mut service = ScaledService::new("1-9", 2);
     let reactions = service.react_to([
         with_pending_tasks(needs(4.0)),
@@ -219,7 +219,8 @@ const TASKS: [MeasuredTask; 3] = [
     MeasuredTask { id: "c", slot: 2, processors: None },
 ];
 
-/// Returns the load of a service that has [`TASKS`] and these targets.
+/// Returns the load of a service with `targets` such as `cpu: 0.5`. The service runs the three [`TASKS`], which
+/// count as 2 processors and 6 MiB.
 fn load_for(targets: &str) -> MeasuredLoad {
     let service = Service::from(wire::Service { id: "s".into(), ..Default::default() });
     let mut tx = Transaction::begin(&View::default());

@@ -42,7 +42,7 @@ pub struct RunController {
 }
 
 impl RunController {
-    /// Creates the controller; for `ControlLoop::start`.
+    /// Creates a controller with an empty agenda, which fills as the first scan of the store finds the jobs.
     pub fn new(environment: &Environment) -> Self {
         Self {
             clock: environment.clock.clone(),

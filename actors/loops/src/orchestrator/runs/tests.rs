@@ -1,4 +1,5 @@
-//! Tests of what becomes of due times. The simulation tests runs together with the other loops.
+//! Tests of what becomes of due times, and of when a schedule counts as failing. The simulation tests runs together
+//! with the other loops.
 //!
 //! Times are seconds, and the job is due at 10, 20, 30 and so on. Runs are listed by due time and
 //! state, as in `20 failed` or `20-40 skipped`: unfinished runs first, then the run that ended last. A
@@ -308,7 +309,7 @@ fn success_is_overdue_from_the_first_failure() {
 }
 
 #[test]
-fn success_gives_the_next_run_until_the_due_time_after_its_own() {
+fn run_after_a_success_owes_its_success_a_deadline_after_the_following_due_time() {
     let mut job = ScheduledJob::every_ten_seconds();
     job.set_clock(10);
     job.end_task(TaskState::FAILED);
@@ -331,7 +332,7 @@ fn paused_schedule_owes_no_success() {
 }
 
 #[test]
-fn failing_schedule_stays_failing_when_its_options_change() {
+fn failing_schedule_stays_failing_when_its_time_zone_changes() {
     let mut job = ScheduledJob::every_ten_seconds();
     job.set_clock(10);
     job.end_task(TaskState::FAILED);

@@ -1,6 +1,7 @@
-//! The updater: replaces the outdated tasks of replicated and global services, a few at a time, by
-//! the update settings of the service. It pauses or rolls back an update that fails. It also moves
-//! tasks that the rebalancer has marked, and tasks on drained nodes.
+//! The updater: replaces the outdated tasks of replicated and global services, a few at a time, by the update
+//! settings of the service. It pauses or rolls back an update that fails. It also moves tasks that the rebalancer
+//! has marked, and tasks on drained nodes. If a service asks for canaries, the updater first tries the new spec on
+//! these tasks, and asks the HTTP proxies about their errors.
 //!
 //! The store contains the complete state of an update. A new leader therefore continues where the
 //! previous one stopped, also in the middle of a delay.

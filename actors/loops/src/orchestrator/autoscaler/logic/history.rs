@@ -1,4 +1,5 @@
-//! How many replicas a service gets for its load. Times count from the start of the loop.
+//! How many replicas a service gets for its load, and when to report that the replicas cannot follow the load.
+//! Times count from the start of the loop.
 //!
 //! A round is one measurement of the load, and its need is the number of replicas for that load. The
 //! cooldown is how long the need must stay lower before the service shrinks. A service sleeps when it

@@ -102,6 +102,7 @@ impl Demand {
 }
 
 impl fmt::Display for Demand {
+    /// Words the demand for the reason of a scaling decision: `2.00 processors, for a target of 0.5 per task`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { metric, total, target_per_task } = self;
         let unit = match metric {

@@ -1,4 +1,5 @@
-//! The steps of one run: it waits, starts, gets an outcome, and ends as a result.
+//! The steps of one run: it waits, starts, gets an outcome, and ends as a result. The end of a run also decides
+//! from when the schedule counts as failing, and frees what a one-off job has used.
 //!
 //! A job has at most one waiting and one active run. Its overlap rule says whether a new run is
 //! skipped, queued, or replaces the active run. A job is quiet when none of its tasks runs, will run,

@@ -1,5 +1,6 @@
-//! What becomes of each due time and request. The due times and the job iteration are both in the
-//! service, so one write changes both. Times are seconds since 1970.
+//! Decides and writes the next step of a scheduled or one-off job: advances its runs, stops the tasks of a run that
+//! has its outcome, or removes a one-off job that has ended. Also says when to examine the job again. The due times
+//! and the job iteration are both in the service, so one write changes both. Times are seconds since 1970.
 
 pub(super) mod agenda;
 pub(super) mod lifecycle;

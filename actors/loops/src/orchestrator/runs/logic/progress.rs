@@ -1,4 +1,5 @@
-//! How far the tasks of a run have come.
+//! How far the tasks of a run have come: whether any may still be active, and whether the run has succeeded or
+//! failed, with the reason for users.
 //!
 //! An instance is a slot of a replicated job, or a node of a global job. A task is open if it runs,
 //! will run, or may be restarted. The deadline limits how long a task may take to start.

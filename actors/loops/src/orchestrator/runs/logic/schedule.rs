@@ -1,4 +1,5 @@
-//! Moves a job along its schedule: each due time gets one run, or a recorded reason.
+//! Moves a job along its schedule: each due time gets one run, or a recorded reason. Also sets the next due time
+//! after a client has changed the schedule, or a wrong clock was corrected.
 //!
 //! A due time is a time at which the schedule asks for a run. All due times up to `decided_until` have
 //! been handled. From `success_due_at` on, the schedule counts as failing. A stored time of 0 means

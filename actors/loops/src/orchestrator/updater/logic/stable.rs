@@ -1,5 +1,7 @@
-//! The stable spec of a service, which an automatic rollback restores: the last one whose update has
-//! completed with a task that works, else the first one. The previous spec may be as broken as the current one.
+//! The stable spec of a service, which an automatic rollback restores: the last one whose update has completed with
+//! a task that works, else the first one. The previous spec may be as broken as the current one. Also decides
+//! whether that spec can still be restored, and whether a changed spec continues, resumes or replaces an unfinished
+//! update.
 
 use std::sync::Arc;
 
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn rollback_restores_no_route_on_the_host_of_another_service() {
+    fn rollback_adds_no_path_on_a_host_that_another_service_uses() {
         // In `may_restore`, another service uses the host `a`, and the own service has only the path
         // `/kept` there.
         assert!(!may_restore("a/old"));

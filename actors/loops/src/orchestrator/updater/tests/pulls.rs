@@ -1,4 +1,5 @@
-//! Updates of containers: an old task stops only when the image is on the node of its replacement.
+//! Updates of containers: an old task stops only when the image is on the node of its replacement, unless the old
+//! task holds something without which the replacement gets no node, such as an address or a volume.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Which spec an automatic rollback restores, after changes through the control service.
+//! Which spec an automatic rollback restores, after changes through the control service. Also tests which changes
+//! resume a paused update.
 //!
 //! The tests number the variants of a spec: a service begins with `ORIGINAL`, and is updated to `BAD`.
 //! `act(5, BAD_FAILS)` plays the nodes for 5 seconds, in which the tasks of `BAD` fail. With `RUNS`, all

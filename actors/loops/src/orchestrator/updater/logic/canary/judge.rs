@@ -1,5 +1,6 @@
-//! Decides whether canaries are promoted or rolled back. The times of a trial are only in memory,
-//! so a new leader watches the canaries for their whole period again.
+//! Decides the next step for the canaries of a service: create them, wait, promote them, switch their traffic back,
+//! roll back, or stop the tasks that are left over. The times of a trial are only in memory, so a new leader
+//! watches the canaries for their whole period again.
 //!
 //! Times are uptimes: nanoseconds since the updater started. Canaries are judged once in each round.
 //! The stage `Switched` belongs to blue/green updates: the canaries have all traffic, and the old tasks
