@@ -104,6 +104,8 @@ impl Actor for CertificateKeeper {
 impl Handler<StoreEvent> for CertificateKeeper {
     type Result = ();
 
+    /// Plans again after a change that may make a step due. A resync does not say what has changed, so it always
+    /// needs a plan.
     fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
         let needs_plan = match event {
             StoreEvent::Committed { changes, .. } => can_affect_plan(&changes),

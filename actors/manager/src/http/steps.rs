@@ -1,4 +1,5 @@
-//! Signs, orders and removes the certificates of hosts; each such action is a *step*. Before a step calls the ACME
+//! Signs, orders and removes the certificates of hosts, and asks when to renew them; each such action is a *step*.
+//! Steps create the local authority and the ACME account on first use. Before a step orders from the ACME
 //! authority, it commits what a new leader would need to continue.
 //!
 //! The *local authority* is the cluster's own signer for hosts, which browsers do not trust.

@@ -175,7 +175,7 @@ fn calls_and_local_steps_have_separate_limits() {
 fn account_at_its_rate_limit_only_resumes_orders() {
     let open = HostCertificate { order: Some(AcmeOrder::default()), ..local() };
     let mut inputs = PlanInputs::new().with_route("new", local()).with_route("open", open);
-    // 300 orders within three hours are the limit of Let's Encrypt, and more than `ORDERS_MAX` in `account.rs`.
+    // 300 orders within three hours are the limit of Let's Encrypt. The cluster already stops at 280.
     let account = HttpIssuer { orders: vec![NOW - HOUR; 300], ..Default::default() };
     inputs.store.put_state(&account_key(&acme_settings()), &account).unwrap();
 
@@ -205,7 +205,7 @@ fn stuck_order_gets_its_attempts_whatever_came_before() {
         let mut stored =
             HostCertificate { attempts, order: Some(AcmeOrder::default()), ..Default::default() };
 
-        // An order is dropped after eight failures: `RESUMPTIONS_MAX` in `records.rs`.
+        // An order is dropped after eight failures, so that the host can get a new order.
         for _ in 0..8 {
             assert!(stored.order.is_some(), "after {attempts} earlier attempts");
             records::begin_attempt(&mut stored, String::new(), NOW);
@@ -217,7 +217,7 @@ fn stuck_order_gets_its_attempts_whatever_came_before() {
 }
 
 #[test]
-fn next_order_is_never_due_at_once() {
+fn new_certificate_delays_the_next_order_even_if_it_arrives_expired() {
     // Renewal is due after two thirds of the lifetime. A certificate that arrives expired causes a pause of a day.
     for (expires_in, next_order_in) in [(90 * DAY, 60 * DAY), (3 * HOUR, 2 * HOUR), (-HOUR, DAY)] {
         let mut stored = HostCertificate::default();

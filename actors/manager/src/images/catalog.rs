@@ -1,4 +1,4 @@
-//! Finds and stores images and their tags.
+//! Finds and stores images and their tags, checks pushes, and limits which images a worker may read.
 //!
 //! Each *version* of an image is stored under the key `NAME@DIGEST`. A *blob* is a layer or the configuration of an
 //! image. A *holder* is a manager that has all blobs of an image.

@@ -122,6 +122,8 @@ impl Actor for ImageKeeper {
 impl Handler<StoreEvent> for ImageKeeper {
     type Result = ResponseActFuture<Self, ()>;
 
+    /// Brings the next pass forward if an image may have changed, because blobs may then have to be fetched or
+    /// deleted.
     fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) -> Self::Result {
         if affects_images(&event) {
             self.record_change(ctx);
@@ -135,6 +137,8 @@ impl Handler<StoreEvent> for ImageKeeper {
 impl Handler<RaftGroupChanged> for ImageKeeper {
     type Result = ();
 
+    /// Brings the next pass forward: a new leader must find out which managers hold each image, and a new member
+    /// has no images yet.
     fn handle(&mut self, _: RaftGroupChanged, ctx: &mut Self::Context) {
         self.record_change(ctx);
     }

@@ -1,4 +1,5 @@
-//! The steps of one pass of the image keeper.
+//! The steps of one pass of the image keeper. On the leader, a pass also records which managers hold each image,
+//! and removes unused images.
 //!
 //! A *pass* makes the blobs on this manager's disk match the images in the store. A *blob* is a layer or the
 //! configuration of an image.

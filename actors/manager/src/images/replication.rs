@@ -1,4 +1,5 @@
-//! The operations on the copies of blobs that pushes and the image keeper share.
+//! Stores a pushed image once a majority of the managers has its blobs. Also has the operations that pushes and the
+//! image keeper share: asking a manager for copies, answering that call, and deleting unneeded blobs.
 //!
 //! A *blob* is a layer or the configuration of an image. A push *leases* a blob by renewing its time of last use, so
 //! that the blob is not deleted as abandoned.

@@ -1,4 +1,4 @@
-//! Which images are in use, and which can go.
+//! Which images are in use, and the removal of the others: by the garbage collection, or by `swarmctl image rm`.
 //!
 //! A *user* of an image is a service, a revision of a stack or a task whose spec names the image.
 

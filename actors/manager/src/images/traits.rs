@@ -39,7 +39,8 @@ pub trait LocalBlobs: Send + Sync {
 
 /// The other managers.
 pub trait ImagePeers: Send + Sync {
-    /// Calls [`super::ImageReplication::hold`] on another member. Fails if no answer arrives in time.
+    /// Asks another member which of the blobs it lacks, after fetching them if the request says so. The leader
+    /// counts and creates copies in this way. Fails if no answer arrives in time.
     fn hold(&self, raft_id: u64, request: HoldBlobsRequest) -> BlobFuture<'_, Vec<Blob>>;
 }
 

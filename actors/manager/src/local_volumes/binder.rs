@@ -1,5 +1,5 @@
-//! The control loop that binds data which exists already, and ends the holds of abandoned
-//! transfers.
+//! The control loop that binds data which exists already, ends the holds of abandoned transfers, and deletes the
+//! redundant bindings of removed services.
 //!
 //! In a *search*, the leader asks all nodes whether they have a volume; the *record* of the volume stores their
 //! answers. A *hold* keeps the tasks of a volume from starting during a transfer, which is a move or an export.
@@ -126,6 +126,8 @@ impl Reconciler for VolumeBinder {
 
     const NAME: &'static str = "volume-binder";
 
+    /// Queues what a commit may have given work: the slots of changed tasks, new holds, and the volumes of removed
+    /// services and of one-off jobs.
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<BinderKey>) {
         queue.enqueue(keys::affected(view, changes));
     }
@@ -136,6 +138,8 @@ impl Reconciler for VolumeBinder {
         queue.enqueue_all();
     }
 
+    /// Returns the slots with local volumes in one page of the services, so that a new leader also binds the slots
+    /// whose tasks do not change.
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<BinderKey> {
         service_keys(view, after, count, |id| keys::slots_of_service(view, id))
     }
@@ -197,10 +201,14 @@ impl Reconciler for VolumeBinder {
         })
     }
 
+    /// When to look again at the keys that wait for a search or a transfer; `None`, for no timer, while no key
+    /// waits.
     fn wake_at(&self) -> Option<Instant> {
         self.retry_at
     }
 
+    /// Queues the keys that wait for a search or a transfer, whose end the store may not announce. A key that must
+    /// wait longer sets the timer again when it is planned.
     fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<BinderKey>) {
         self.retry_at = None;
         queue.enqueue(mem::take(&mut self.retries));

@@ -63,8 +63,8 @@ impl VolumeCalls {
         }
     }
 
-    /// Like `Self::find`, but requires every volume: returns a node's copies of these volumes, and fails if one is
-    /// missing.
+    /// Asks a node for its copies of these volumes, and refuses the operator's command if one is missing, so that
+    /// the command does not go on with only a part of the data.
     pub(super) async fn copies(
         &self,
         node: &str,

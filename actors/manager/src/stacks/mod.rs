@@ -1,5 +1,5 @@
-//! The control loop that rolls out the newest revision of each stack. See
-//! `docs/internals/design/stacks.md`.
+//! The control loop that rolls out the newest revision of each stack. It also deletes stored specs that no revision
+//! needs, and stacks whose services were all removed. The design is in `docs/internals/design/stacks.md`.
 
 pub mod logic;
 #[cfg(test)]
@@ -54,6 +54,8 @@ impl Reconciler for StackController {
 
     const NAME: &'static str = "stacks";
 
+    /// Queues the stacks whose revisions or stored specs have changed, or that have lost a service. Changes of
+    /// tasks queue nothing, because a rollout polls its tasks on a timer.
     fn on_changes(&mut self, _: &View, changes: &Changes, queue: &mut WorkQueue<String>) {
         queue.enqueue(changes.resources.keys().filter_map(state_key::<Stack>).map(stack_name));
 
@@ -63,6 +65,8 @@ impl Reconciler for StackController {
         queue.enqueue(stacks.map(str::to_owned));
     }
 
+    /// Returns one page of the stored stacks, so that a new leader continues their rollouts and deletes unused
+    /// specs.
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<String> {
         state_keys::<Stack, _>(view, after, count, stack_name)
     }
@@ -108,10 +112,13 @@ impl Reconciler for StackController {
         })
     }
 
+    /// The earliest time at which a rollout polls its tasks, or an unfinished upload of specs expires.
     fn wake_at(&self) -> Option<Instant> {
         self.rollouts.timers.values().min().copied().map(Instant::from_std)
     }
 
+    /// Queues the stacks whose time has come to poll tasks or to delete an expired upload. Planning a stack sets
+    /// its next timer.
     fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<String>) {
         let now = Instant::now().into_std();
         let expired = self.rollouts.timers.extract_if(.., |_, deadline| *deadline <= now);

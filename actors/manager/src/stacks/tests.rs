@@ -1,5 +1,5 @@
-//! Tests of submissions, rights and stored parts. The scenarios of the simulation cover waits and
-//! failures.
+//! Tests of submissions, rights and stored parts, and that the API for resources cannot reach stacks. The scenarios
+//! of the simulation cover waits and failures.
 //!
 //! All tests deploy the stack `a`, whose only service is `a_web`. The *content* of a revision is its specs, which are
 //! stored in *parts* that each fit a transaction. A client gets a *ticket* when it begins a deployment; the ticket
@@ -139,8 +139,9 @@ impl StackRig {
         self.settle_after_seconds(0)
     }
 
-    /// Runs [`Self::settle`] at a later time. Each write is decided without memory of the earlier
-    /// ones, as by a new leader.
+    /// Runs the control loop with its clock `seconds` ahead until it has nothing to write, so that tests can reach
+    /// timeouts. Each write is decided without memory of the earlier ones, as by a new leader. Returns the
+    /// revisions, the newest first.
     fn settle_after_seconds(&mut self, seconds: i64) -> Vec<StackRevision> {
         let now = PlanTime {
             wall: Timestamp { seconds, nanos: 0 },
@@ -343,7 +344,7 @@ fn rig_with_stored_part(data: Vec<u8>) -> StackRig {
 
 proptest! {
     #[test]
-    fn no_stored_part_stops_the_loop(data in any::<Vec<u8>>()) {
+    fn loop_survives_any_stored_part_and_reports_unreadable_specs(data in any::<Vec<u8>>()) {
         let mut rig = rig_with_stored_part(data);
 
         let newest = rig.settle().remove(0);

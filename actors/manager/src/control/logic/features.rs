@@ -1,4 +1,5 @@
-//! Refuses a setting while a manager is too old for it, and refuses a new manager that is too old for a setting in use.
+//! Refuses a setting while a manager is too old for it, and refuses a new manager that is too old for a setting in
+//! use, or for keeping the images of the cluster.
 //!
 //! A manager drops the fields of a spec that its release does not know. Each node therefore reports its *features*: the
 //! names of what it supports. A *gated* setting needs the feature with the same name.

@@ -1,4 +1,6 @@
-//! Refuses routes and ports that another service has.
+//! The checks that keep HTTP routes working. They refuse routes that conflict with others or are too many,
+//! published ports that the HTTP proxy needs, invalid HTTP settings of the cluster, and the removal of a route's
+//! TLS secret.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The updates of services: pauses and resumes them, and shows the specs that they have replaced.
+//! The updates of services: pauses and resumes them, promotes their canaries, and shows the specs that they have
+//! replaced.
 
 use actors_loops::orchestrator::{
     task::is_job,

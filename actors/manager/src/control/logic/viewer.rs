@@ -116,6 +116,7 @@ pub fn redact_error(error: &mut String) {
 }
 
 impl Redact for protocol::swarm::GetStackResponse {
+    /// Hides the confidential values of a stack, so that its revisions show a viewer no more than its services do.
     fn redact(&mut self) {
         for service in &mut self.services {
             service.spec.redact();

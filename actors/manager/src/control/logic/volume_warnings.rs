@@ -1,4 +1,6 @@
-//! Says where tasks do not have the data that their spec suggests, and what to do.
+//! Warns operators, with advice, where tasks do not have the data that their spec suggests, where a drain or a lost
+//! node would separate tasks from their data, and where an existing volume has other driver options than the spec
+//! asks for.
 //!
 //! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names.
@@ -209,8 +211,10 @@ fn is_pinned(view: &View, spec: &TaskSpec, constraints: &[String]) -> bool {
     names_node || allowed_nodes.count() == 1
 }
 
-/// Returns the volumes, with their driver options, that the spec of a service defines on the nodes of its tasks. The
-/// list is limited, because the caller asks a node for each volume, and passes the answer to [`other_options`].
+/// Returns the volumes to check for outdated driver options: a volume that exists keeps its options when the spec
+/// changes, and the operator should be warned of that. A service *defines* a volume if its mount names a driver, or
+/// did so in the previous spec. Each entry has the options that the spec asks for, and the node of a task. The list
+/// is limited, because each entry costs a call to that node.
 pub fn defined_volumes(view: &View, service: &Service) -> Vec<LocalVolume> {
     let Some(container) = service.spec.container() else { return Vec::new() };
 

@@ -1,4 +1,5 @@
-//! Which services can have a schedule, canaries and autoscaling, and what a write does with them.
+//! Which services can have a schedule, canaries and autoscaling, and what a write does with them. Also describes
+//! their effects for a dry run, and refuses changes of one-off jobs.
 //!
 //! *Canaries* are tasks that try a new spec beside the old tasks; the service is *on trial* meanwhile. A service
 //! *sleeps* while it is autoscaled to zero replicas.

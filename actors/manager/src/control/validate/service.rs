@@ -1,4 +1,5 @@
-//! Checks of a service spec that do not need the store.
+//! Checks of a service spec that do not need the store. A spec that has passed them is then completed with the
+//! settings of the stored service, and its TLS secrets are checked in the store.
 
 use std::sync::Arc;
 

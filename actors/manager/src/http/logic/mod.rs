@@ -1,5 +1,6 @@
-//! What the certificate of a host needs next, and when. Times are Unix seconds. All of them are
-//! stored, so a new leader keeps them.
+//! What the certificate of a host needs next, and when. Times are Unix seconds. All of them are stored, so a new
+//! leader keeps them. This file has what these decisions share: which hosts need an automatic certificate, and
+//! which nodes run an HTTP proxy.
 //!
 //! The *local authority* is the cluster's own signer for hosts, which browsers do not trust.
 

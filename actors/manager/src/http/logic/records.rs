@@ -1,4 +1,5 @@
-//! How attempts and their results change the stored certificate of a host.
+//! How attempts, their results, and the renewal times that an authority suggests change the stored certificate of a
+//! host.
 //!
 //! An *attempt* is one try to get a certificate from an ACME authority. It creates an order, or resumes the open order
 //! of an earlier attempt. The *local authority* is the cluster's own signer for hosts, which browsers do not trust.

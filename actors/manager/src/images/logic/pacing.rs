@@ -27,6 +27,7 @@ pub(crate) struct PassPacing {
 }
 
 impl Default for PassPacing {
+    /// Begins with the shortest delay, so that an incomplete pass right after a change is repeated soon.
     fn default() -> Self {
         Self { retry_delay: FIRST_RETRY_DELAY }
     }

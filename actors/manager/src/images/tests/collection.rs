@@ -1,4 +1,4 @@
-//! How long images stay.
+//! How long images stay, and what `swarmctl image rm` removes.
 //!
 //! The tests push versions of the image `a:latest`, numbered from 0. A collection marks the unused versions, and
 //! removes those that were marked at least a day earlier.

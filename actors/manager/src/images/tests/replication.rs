@@ -1,4 +1,4 @@
-//! Which blobs are deleted, which holders are recorded, and when the next pass runs.
+//! Which blobs are deleted, how many copies a push needs, which holders are recorded, and when the next pass runs.
 //!
 //! A *blob* is a layer or the configuration of an image. A *holder* is a manager that has all blobs of an image. A
 //! *sweep* deletes unneeded blobs; a blob of an unfinished push is safe for the time `LEASE`.

@@ -1,4 +1,5 @@
-//! Binds slots whose tasks got their node without a binding, as under a leader of an older release.
+//! Binds slots whose tasks got their node without a binding, as under a leader of an older release. Also undoes the
+//! bindings of tasks that their node has rejected.
 //!
 //! The *record* of a volume stores what the nodes answered when the leader searched them for the volume.
 

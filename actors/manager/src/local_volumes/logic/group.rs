@@ -1,4 +1,6 @@
-//! The volumes on one node that are mounted together, and therefore change their node together.
+//! The volumes on one node that are mounted together, and therefore change their node together. Finds such a
+//! *group*, checks whether it can go to another node, and writes the steps: its hold, the replacement of its tasks,
+//! and its new bindings.
 //!
 //! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names. A *hold* keeps the tasks of a volume
@@ -53,8 +55,8 @@ pub(crate) enum RebindCause {
 }
 
 impl VolumeGroup {
-    /// Returns a group with just this volume, and the users of its copy on `node`. Unlike `Self::around`, it leaves out
-    /// the other volumes of these users.
+    /// Returns a group with just this volume, and the users of its copy on `node`. The other volumes of these users
+    /// are left out, which suits commands that concern one copy, such as `volume rm` and `volume release`.
     pub(crate) fn single(view: &View, volume: &str, node: &str) -> Self {
         // A user whose first task still waits has no binding yet, so the services are searched too.
         let first_slots = view

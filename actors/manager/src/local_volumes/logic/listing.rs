@@ -1,4 +1,5 @@
-//! Adds the bindings to the volumes that the nodes have listed.
+//! What `swarmctl volume ls` shows: which volumes the nodes are asked for, which of their copies belong to the
+//! cluster, and the bindings of each copy.
 //!
 //! A *copy* is the data of a volume on one node. The copy is *foreign* if no task has created it. A *user* of a volume
 //! is a slot (such as `db.1`) or a job that mounts the volume.

@@ -1,4 +1,4 @@
-//! How bindings and holds end.
+//! How bindings, records and holds end, and which ended tasks must be deleted before a copy can be removed.
 //!
 //! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names. The *record* of a volume stores what
@@ -80,7 +80,8 @@ pub(crate) fn superseded_tasks(view: &View, volume: &str, node: &str) -> Vec<Tas
         .collect()
 }
 
-/// Deletes the [`superseded_tasks`] of a copy, so that their node removes their containers.
+/// Deletes the ended and replaced tasks that have mounted an unbound copy. Their node then removes their
+/// containers, which keep Docker from removing the copy.
 pub(crate) fn delete_superseded_tasks(
     tx: &mut Transaction,
     volume: &str,

@@ -144,7 +144,7 @@ fn abandoned_transfer_ends_only_its_own_hold() {
 
 /// The main binding names node `a`, and `db` is the only service that still exists.
 #[test]
-fn only_bindings_of_removed_services_that_repeat_the_main_one_are_pruned() {
+fn only_removed_jobs_and_first_slots_lose_bindings_that_repeat_the_main_one() {
     for (user, node, is_pruned) in [
         ("removed-job", "a", true),
         ("removed.1", "a", true),

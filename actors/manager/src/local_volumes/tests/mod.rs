@@ -36,8 +36,8 @@ fn cluster() -> Transaction {
     tx
 }
 
-/// Returns a [`cluster`] in which [`DATA`] has a record, and its main copy and `db.1` are on a
-/// node.
+/// Returns a store in which the volume [`DATA`] has been used on `node`: it has a record, and both its main copy
+/// and the slot `db.1` are bound there.
 fn cluster_bound_to(node: &str) -> Transaction {
     let mut tx = cluster();
     tx.put_state(DATA, &VolumeRecord::default()).unwrap();

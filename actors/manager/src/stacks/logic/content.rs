@@ -1,6 +1,6 @@
-//! The specs of a revision in the store. They can exceed a transaction, so they are stored in
-//! parts, under `STACK/CONTENT/NUMBER`. Part 0 is written last, with the revision, and deleted
-//! last.
+//! The specs of a revision in the store. They can exceed a transaction, so they are stored in parts, under
+//! `STACK/CONTENT/NUMBER`. Part 0 is written last, with the revision, and deleted last. Also finds the parts that
+//! no revision needs any more.
 
 use std::time::Duration;
 

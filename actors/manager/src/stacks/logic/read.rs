@@ -1,4 +1,5 @@
-//! The answers about a stack.
+//! The answers about a stack: its revisions, how its running services differ from a revision, and its unused
+//! secrets and configs. Also issues the ticket with which a client begins a deployment.
 //!
 //! The *places* of a stack record where `swarmctl up` has put each mounted path: on a node, or in a volume. A *payload*
 //! is a secret or a config.

@@ -1,4 +1,5 @@
-//! The history of a stack: which revisions it keeps, and to which one a rollback returns.
+//! The history of a stack: which revisions it keeps, which have worked, to which one a rollback returns, and what
+//! that rollback changes.
 //!
 //! Revisions are ordered newest first. A revision is *good* if its services have run with its specs. A *step* is what a
 //! rollout does to one service.

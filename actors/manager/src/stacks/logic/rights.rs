@@ -1,4 +1,5 @@
-//! A revision has the rights of its author, and no more than that author has now.
+//! A revision has the rights of its author, and no more than that author has now. Also checks who may end a rollout
+//! in progress, and limits the places that a deployment stores.
 //!
 //! A *step* is what a rollout does to one service. The *places* of a stack record where `swarmctl up` has put each
 //! mounted path: on a node, or in a volume.

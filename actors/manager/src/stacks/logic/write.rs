@@ -1,5 +1,5 @@
-//! The transactions of the control loop. Services and the progress of their rollout are written
-//! together.
+//! The transactions of the control loop: they advance or end a rollout, or delete an empty stack or unused specs.
+//! Services and the progress of their rollout are written together, unless one large service fills the transaction.
 
 use std::sync::Arc;
 

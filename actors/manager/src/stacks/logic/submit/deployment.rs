@@ -1,4 +1,5 @@
-//! Prepares the revision for the specs that a client deploys.
+//! Checks the specs that a client deploys, and prepares their revision. Services that were deployed without a
+//! revision first get one of their own, as a target for rollbacks.
 //!
 //! The *content* of a revision is its specs, which are stored in *parts* that each fit a transaction.
 

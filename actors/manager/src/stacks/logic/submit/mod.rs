@@ -1,4 +1,5 @@
-//! Checks a deployment or a rollback, and stores its revision.
+//! Checks a deployment or a rollback, and stores its revision. Also checks the right to *forget* a stack, which
+//! deletes its revisions.
 //!
 //! A client gets a *ticket* when it begins a deployment; the ticket identifies the deployment and records its start. A
 //! *step* is what a rollout does to one service. The *content* of a revision is its specs, which are stored in *parts*
