@@ -1,4 +1,5 @@
-//! At most one live task in a slot, whatever happens to nodes (DATA-3).
+//! Keeps a *singleton*, a task that must never run twice at once, from starting while an earlier task of its slot
+//! may still run, whatever happens to nodes (DATA-3).
 
 use std::{iter, sync::Arc};
 

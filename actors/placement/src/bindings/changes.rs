@@ -1,4 +1,4 @@
-//! How the bindings change when a task gets a node.
+//! How the bindings change when a task gets a node, and how they are undone if that node refuses the task.
 //!
 //! A *user* of a volume is a slot or a job that mounts it. The *main copy* of a volume is the copy
 //! to which new users go; its binding is stored under the user name `MAIN`.

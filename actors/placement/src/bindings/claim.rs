@@ -1,4 +1,4 @@
-//! Which node the volumes of a pending task ask for.
+//! Which node the volumes of a pending task ask for, or why the task must wait, with the advice for operators.
 //!
 //! A *user* of a volume is a slot or a job that mounts it, and a *home* is a node with its data.
 //! The *main copy* is the copy to which new users go: they *follow* it. Before the first use of a

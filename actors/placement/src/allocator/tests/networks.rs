@@ -271,7 +271,7 @@ fn subnet_beside_routes(pool: &str, routes: &str) -> String {
 }
 
 #[test]
-fn automatic_subnet_avoids_every_valid_route_of_a_node() {
+fn automatic_subnet_avoids_narrow_routes_and_ignores_invalid_entries() {
     // The first two /24 subnets of the pool overlap a route, and `x` is invalid.
     let subnet = subnet_beside_routes("10.0.0.0/8", "10.0.0.7/32,x,10.0.1.0/24");
     assert_eq!(subnet, "10.0.2.0/24 10.0.2.1");

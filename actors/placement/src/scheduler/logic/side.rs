@@ -1,5 +1,5 @@
-//! Docker engines and `swarmd` nodes cannot share an overlay network. This decides which of the two may run
-//! a task.
+//! Docker engines and `swarmd` nodes cannot share an overlay network. This decides which of the two may run a task.
+//! For an encrypted network, it also leaves out the nodes that cannot encrypt it.
 
 use std::collections::BTreeMap;
 

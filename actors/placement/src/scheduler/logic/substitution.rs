@@ -1,5 +1,5 @@
-//! Whether a task could take the place of another one. Updates ask this when no node has room for
-//! both.
+//! Whether a task could take the place of another one. Updates ask this when no node has room for both. Also checks
+//! whether one given node can run some tasks, which matters for tasks that must be where their local volumes are.
 
 use std::sync::Arc;
 

@@ -37,7 +37,8 @@ impl SchedulerState {
         }
     }
 
-    /// Counts the kept room as free again after [`Self::reserve_vacated`], for the successors.
+    /// Counts the kept room as free again once the tasks without local volumes are placed, so that the successors
+    /// can take it in a later pass.
     pub(super) fn release_vacated(&mut self) {
         for ended in &self.vacated {
             self.nodes.remove_share(&ended.node_id, &TaskUsage::of(ended));

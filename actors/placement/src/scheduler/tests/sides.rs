@@ -1,4 +1,5 @@
-//! Overlay networks belong to Docker engines or to `swarmd` nodes.
+//! Overlay networks belong to Docker engines or to `swarmd` nodes. An encrypted network also needs nodes that can
+//! encrypt it.
 //!
 //! The outcome `t@e` means that the task `t` gets the node `e`. The nodes are `e` from `engine`,
 //! `d` from `swarmd`, and `k` from `swarmd_with_key`, which alone has a WireGuard key. The argument
