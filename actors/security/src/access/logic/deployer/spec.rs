@@ -1,5 +1,6 @@
-//! The fields of a spec that a deployer may set. The patterns name every field, so that a new one does not
-//! compile until it is decided here. Errors name what is not allowed.
+//! The fields of a spec that a deployer may set. The patterns name every field, so that a new one does not compile
+//! until it is decided here. Errors name what is not allowed. Also keeps deployers from the volumes, HTTP hosts and
+//! certificates of an admin's services.
 //!
 //! A service is *an admin's* if its spec has anything that a deployer may not set, whichever operator has
 //! created it.
