@@ -118,6 +118,8 @@ impl Manager for LocalDispatcherConnection {
         Box::pin(async move { broker.publish(node, messages).await.map_err(broker_error) })
     }
 
+    /// Asks the route broker of this process to give a task to each of these services that is scaled to zero,
+    /// because an HTTP request waits for it.
     fn wake(&self, service_ids: Vec<String>) -> ManagerFuture<()> {
         let broker = self.handle.route_broker().clone();
         Box::pin(async move { broker.wake(service_ids).await.map_err(broker_error) })

@@ -1,4 +1,5 @@
-//! Access to the exec broker of this process: for the services of a manager, and for its own agent.
+//! Access to the exec broker of this process: for the services of a manager, and for its own agent. The handle also
+//! limits the open questions to nodes, and knows which transfers of volumes are active.
 
 use std::sync::Arc;
 
@@ -31,6 +32,7 @@ pub struct SharedQuestions {
 }
 
 impl Default for SharedQuestions {
+    /// Begins without transfers, and with a permit for each question that the leader may have open at once.
     fn default() -> Self {
         Self { permits: Arc::new(Semaphore::new(QUESTIONS_MAX)), leases: Leases::default() }
     }

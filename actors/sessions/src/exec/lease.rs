@@ -47,6 +47,8 @@ impl HoldLease {
 }
 
 impl Drop for HoldLease {
+    /// Ends the lease however the transfer ends, also if its call is cancelled, so that the leader can end the
+    /// hold.
     fn drop(&mut self) {
         self.leases.send_modify(|open| {
             open.remove(&self.id);

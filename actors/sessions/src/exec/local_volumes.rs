@@ -1,4 +1,4 @@
-//! Lists and removes local volumes.
+//! Asks nodes to list their local volumes, to find volumes by name, and to remove them.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},

@@ -1,5 +1,6 @@
-//! Published ports of processes. The route broker tells agents which tasks serve them, and runs
-//! while this manager leads. `logic` also has the decisions of every node's proxy.
+//! Published ports of processes. The route broker tells agents which tasks serve them, and runs while this manager
+//! leads. `logic` also has the decisions of every node's proxy. The broker also sends the HTTP routes, and wakes a
+//! service that is scaled to zero when a request waits for it.
 
 mod handle;
 pub mod logic;
@@ -134,6 +135,8 @@ impl Handler<StoreEvent> for RouteBroker {
 impl Handler<WakeServices> for RouteBroker {
     type Result = ResponseFuture<()>;
 
+    /// Gives one task to each named service that is scaled to zero, so that its waiting requests can be answered.
+    /// Services that are awake cost no transaction, because every proxy repeats this call while requests wait.
     fn handle(&mut self, WakeServices(ids): WakeServices, _: &mut Self::Context) -> Self::Result {
         let view = self.store.view();
         let now = self.clock.now().seconds;

@@ -1,4 +1,5 @@
-//! Tests of published ports: the decisions as tables, then the route broker on a store.
+//! Tests of published ports: the decisions as tables, then the route broker on a store. Also tests which nodes get
+//! the private keys of HTTP hosts.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,5 @@
-//! Converts networks, services and tasks of the store into the entries that nodes get.
+//! Converts networks, services and tasks of the store into the entries that nodes get. Also derives what machines
+//! must know about each other from the reports of nodes: addresses, WireGuard keys, and sources behind NAT.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

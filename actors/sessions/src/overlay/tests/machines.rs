@@ -1,4 +1,5 @@
-//! Tests of what machines learn about each other: keys for encryption, and sources behind NAT.
+//! Tests of what machines learn about each other: keys for encryption, and sources behind NAT. Also tests which
+//! nodes get an encrypted network, and with which settings.
 //!
 //! `node(id, machine, mtu, obstacle)` is a node at the address 192.0.2.`machine`. Every `Rig` has the nodes `a` and
 //! `a2` on machine 1, and `b` on machine 2.
@@ -42,7 +43,8 @@ fn cluster_with_keys() -> Rig {
     rig
 }
 
-/// Returns [`cluster_with_keys`] after encryption was turned on for all networks.
+/// Returns a cluster that encrypts all networks. The nodes `a` and `e` have keys, and `a2` and `b` have none. The
+/// node `former` is down, and has the same key as `e`.
 fn encrypted_cluster() -> Rig {
     let annotations = Some(wire::Annotations { name: "default".into(), ..Default::default() });
     let spec =

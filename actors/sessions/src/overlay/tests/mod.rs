@@ -407,7 +407,7 @@ fn set_canary_phase(tx: &mut Transaction, phase: Phase) {
 /// `Draining` keeps the canary from the traffic of its service, while the name `canary.SERVICE` still reaches it.
 /// `Phase::None` is the phase after the promotion.
 #[test]
-fn canary_without_traffic_has_only_its_own_name_until_the_promotion() {
+fn canary_without_traffic_drains_and_has_a_canary_name_until_the_promotion() {
     let mut rig = Rig::new([task("t", "a", &["front"]).into()]);
     let is_canary_name = |name: &String| name.starts_with("canary.");
 

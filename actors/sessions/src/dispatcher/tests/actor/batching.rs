@@ -1,4 +1,5 @@
-//! Assignments and statuses wait only under load. The clock of these tests is virtual.
+//! Assignments and statuses wait only under load, and a node may reopen its assignments only at a limited rate. The
+//! clock of these tests is virtual.
 
 use futures_util::{StreamExt, future::join_all, stream};
 use tokio::time::Instant;
@@ -105,7 +106,7 @@ fn node_that_keeps_reopening_its_assignments_is_refused_for_a_while() {
             rig.dispatcher.send(request).await.unwrap().is_ok()
         };
 
-        // `logic/openings.rs` allows 20 openings (`OPENINGS_MAX`) in 10 seconds (`WINDOW`).
+        // The dispatcher allows 20 openings (`OPENINGS_MAX`) in 10 seconds (`WINDOW`).
         let allowed_per_window = 20;
         for attempt in 1..30 {
             assert_eq!(can_open().await, attempt <= allowed_per_window, "attempt {attempt}");
