@@ -1,4 +1,5 @@
-//! The leader and the members, for readers on any thread that must not wait for the raft actor.
+//! The leader, the members, and whether this member's disk is stalled, for readers on any thread that must not wait
+//! for the raft actor.
 
 use std::{
     collections::BTreeSet,

@@ -1,5 +1,5 @@
-//! When a member can campaign. A sole voter does not wait for an election timeout, and neither does
-//! a member whose leader's machine refuses connections.
+//! When a member can campaign. A sole voter does not wait for an election timeout, and neither does a member whose
+//! leader's machine refuses connections. Elections without a winner lengthen the timeout.
 
 use std::mem;
 
