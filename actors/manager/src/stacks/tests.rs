@@ -107,7 +107,8 @@ impl StackRig {
         }
     }
 
-    /// Checks a submission as the calls do before they store it.
+    /// Tries a submission's writes on a copy of the store, as the API call `Deploy` does, and returns the first
+    /// refusal. With `needs_objects`, the networks and TLS secrets of the specs must exist already.
     fn check(&mut self, submission: &Submission) -> Result<(), Error> {
         let needs_objects = true;
         let checked = submission.check(&self.view, needs_objects, &mut self.random);

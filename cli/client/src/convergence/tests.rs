@@ -72,7 +72,8 @@ async fn change_after_the_pause_causes_a_poll_at_once() {
         _ => UNCHANGED,
     };
 
-    // Stability is checked every 250 ms after the poll at 4150, so 5150 is the first check after 5000.
+    // 900: the change. 4150 = 900 + 3250: the regular poll. Between polls, the client checks stability locally
+    // every 250 ms; 5150 is its first check after 5000, and causes the confirming poll.
     assert_eq!(poll_times(one_change).await, [0, 900, 4150, 5150]);
 }
 

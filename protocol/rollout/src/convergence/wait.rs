@@ -55,8 +55,9 @@ impl ServiceWait {
         }
     }
 
-    /// Evaluates one poll of the service. `now` is the time since the start of the wait. A failure does not count once
-    /// the service has reached its goal, because the rollout has asked for no more than that.
+    /// Evaluates one poll, and advances `reached`. `now` is the time since the start of the wait. `goal` is the
+    /// stage that the rollout needs, such as `Started`, and can come before `Done`. Once it is reached, a failure
+    /// is returned as `Wait`, so that it does not fail the rollout.
     pub fn update(&mut self, mut seen: ServiceSnapshot, now: Duration) -> Step {
         self.current.extend(seen.up_to_date.iter().cloned());
         let has_completed = is_one_shot(&seen) && self.count_completed_as_running(&mut seen);
