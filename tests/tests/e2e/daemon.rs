@@ -7,7 +7,6 @@ use std::{
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Output, Stdio},
-    sync::OnceLock,
     thread,
     time::{Duration, Instant},
 };
@@ -21,6 +20,8 @@ use node::shim::{ProcessSpec, TaskDirectory};
 use tempfile::TempDir;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
+
+pub(crate) use crate::programs::binary;
 
 /// The timeout of a wait, long enough for a slow, busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,33 +37,6 @@ pub(crate) const REFUSING_PROXY: &str = "http://127.0.0.1:1";
 
 /// What the errors of managers contain while there is no leader. The request was not executed.
 const UNDONE: [&str; 2] = ["does not have a leader", "request not executed"];
-
-/// Returns the path of a binary of this workspace. All are built once for all tests of this process.
-pub(crate) fn binary(name: &str) -> &'static Path {
-    static BINARIES: OnceLock<Vec<PathBuf>> = OnceLock::new();
-    let binaries = BINARIES.get_or_init(|| {
-        let output = tests::cargo::command()
-            .args(["build", "--workspace", "--bins", "--locked", "--message-format=json"])
-            // With other features, cargo would compile many crates again. A test among the targets turns on
-            // those of the dev-dependencies.
-            .args(["--test", "tidy"])
-            .args(cfg!(feature = "injected-bugs").then_some("--features=tests/injected-bugs"))
-            .args(cfg!(feature = "engine").then_some("--features=tests/engine"))
-            .current_dir(env!("CARGO_MANIFEST_DIR"))
-            .stderr(Stdio::inherit())
-            .output()
-            .expect("cargo runs");
-        assert!(output.status.success(), "the binaries can be built");
-        output
-            .stdout
-            .split(|byte| *byte == b'\n')
-            .filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok())
-            .filter_map(|message| Some(PathBuf::from(message.get("executable")?.as_str()?)))
-            .collect()
-    });
-    let named = |path: &&PathBuf| path.file_name().is_some_and(|file| file == name);
-    binaries.iter().find(named).unwrap_or_else(|| panic!("{name} is built by the workspace"))
-}
 
 /// Waits until `seen` succeeds, and returns its value. Fails with its last error after the timeout.
 #[track_caller]

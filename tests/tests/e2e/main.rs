@@ -45,6 +45,7 @@ mod operators;
 mod overlay;
 mod partition;
 mod payloads;
+mod programs;
 mod recovery;
 mod refusals;
 mod released;
