@@ -160,7 +160,7 @@ impl Engine {
     }
 
     /// Runs a Docker command whose arguments can contain spaces, and returns its output.
-    fn try_words(&self, words: &[&str]) -> Result<String, String> {
+    pub(crate) fn try_words(&self, words: &[&str]) -> Result<String, String> {
         let output = Command::new("docker").args(["--host", &self.host()]).args(words).output();
         let output = output.map_err(|error| format!("docker does not start: {error}"))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();

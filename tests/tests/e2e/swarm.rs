@@ -162,7 +162,7 @@ pub(crate) fn node_id(daemon: &Daemon) -> String {
 }
 
 /// The same, or `None` if the daemon has no certificate yet.
-fn try_node_id(daemon: &Daemon) -> Option<String> {
+pub(crate) fn try_node_id(daemon: &Daemon) -> Option<String> {
     let path = daemon.state().join("certificates/swarm-node.crt");
     path.exists().then(|| node_id(daemon))
 }

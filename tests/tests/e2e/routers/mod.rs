@@ -20,37 +20,47 @@ use crate::{
 const STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/routers/app.yml");
 
 /// The number of the machine outside the cluster.
-const CLIENT: usize = 3;
+pub(crate) const CLIENT: usize = 3;
 
 /// Three hosts, each with an engine and a node, and a client. The first node is the manager.
-struct Hosts {
-    nodes: Vec<Daemon>,
-    engines: Vec<Engine>,
-    network: Arc<Network>,
+pub(crate) struct Hosts {
+    pub(crate) nodes: Vec<Daemon>,
+    pub(crate) engines: Vec<Engine>,
+    pub(crate) network: Arc<Network>,
 }
 
 impl Hosts {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
+        let hosts = Self::without_nodes();
+        let swarm = Swarm::on(vec![hosts.place(0)]);
+        let workers = [1, 2].map(|host| swarm.worker(hosts.place(host)));
+        Self { nodes: swarm.managers.into_iter().chain(workers).collect(), ..hosts }
+    }
+
+    /// Starts only the machines and their engines.
+    pub(crate) fn without_nodes() -> Self {
         let network = Arc::new(Network::of(CLIENT + 1));
         let engines = Vec::from_iter((0..CLIENT).map(|host| Engine::on(&network, host)));
-        let place = |host: usize| Place {
-            address: "0.0.0.0:4242".to_owned(),
-            network: Some(network.file(host)),
-            engine: engines[host].host(),
-            ..Place::here(&format!("h{host}"))
-        };
         for host in 0..CLIENT {
             network.run(host, "sysctl -w net.ipv4.conf.all.rp_filter=1");
             network.run(host, "iptables -P FORWARD DROP");
             network.run(host, "iptables -A FORWARD -j REJECT");
         }
-        let swarm =
-            Swarm::on(vec![Place { address: format!("{}:4242", network.host(0)), ..place(0) }]);
-        let workers = [1, 2].map(|host| swarm.worker(place(host)));
-        Self { nodes: swarm.managers.into_iter().chain(workers).collect(), engines, network }
+        Self { nodes: Vec::new(), engines, network }
     }
 
-    fn manager(&self) -> &Daemon {
+    /// The settings of the daemon on a host. The manager listens on the address that workers join.
+    pub(crate) fn place(&self, host: usize) -> Place {
+        let ip = if host == 0 { self.network.host(host) } else { "0.0.0.0".to_owned() };
+        Place {
+            address: format!("{ip}:4242"),
+            network: Some(self.network.file(host)),
+            engine: self.engines[host].host(),
+            ..Place::here(&format!("h{host}"))
+        }
+    }
+
+    pub(crate) fn manager(&self) -> &Daemon {
         &self.nodes[0]
     }
 
