@@ -112,3 +112,11 @@ busy seconds='300':
 # Services change while everything is killed: 240 rounds take more than an hour.
 churn rounds='4':
     SWARM_CHURN_ROUNDS={{rounds}} cargo test -p tests --test e2e whatever_is_killed -- --nocapture
+
+# Random actions and faults on three nodes with a real database: `just drill 30`. Needs root, Docker and PostgreSQL.
+drill minutes seed='':
+    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e drill::database -- --nocapture
+
+# The steps that a failed drill has printed: `just drill-replay 'Named Move(Other) Dump'`.
+drill-replay steps:
+    SWARM_DRILL_STEPS={{quote(steps)}} cargo test -p tests --features engine --test e2e drill::database -- --nocapture

@@ -20,6 +20,7 @@ mod docker_api;
 mod docker_engine;
 mod docker_habits;
 mod drains;
+mod drill;
 mod engine;
 mod exec;
 mod external_ca;

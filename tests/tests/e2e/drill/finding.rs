@@ -1,0 +1,35 @@
+//! The ways in which a drill fails.
+
+use std::{fmt, path::PathBuf};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    MissingRows { missing: usize, acknowledged: usize },
+    TwoWriters { folder: PathBuf },
+    DamagedDump { reason: String },
+    NoService { reason: String },
+    UselessRemedy { line: String },
+    FailedCommand { line: String, output: String },
+    Panic,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = match self {
+            Self::MissingRows { missing, acknowledged } => {
+                format!("an answer lacks {missing} of {acknowledged} acknowledged rows")
+            }
+            Self::TwoWriters { folder } => {
+                format!("two servers had the files in {} open", folder.display())
+            }
+            Self::DamagedDump { reason } => {
+                format!("`service run` succeeded, but its dump is damaged: {reason}")
+            }
+            Self::NoService { reason } => format!("the service does not return: {reason}"),
+            Self::UselessRemedy { line } => format!("the remedy `swarmctl {line}` does not help"),
+            Self::FailedCommand { line, output } => format!("`swarmctl {line}` fails: {output}"),
+            Self::Panic => "a step has panicked, with the message above".to_owned(),
+        };
+        formatter.write_str(&text)
+    }
+}
