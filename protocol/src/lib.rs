@@ -37,6 +37,7 @@ pub mod unlock_key;
 pub mod usage;
 pub mod wire;
 pub mod workload;
+pub mod writers;
 
 /// The compiled descriptors of every `.proto` file, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

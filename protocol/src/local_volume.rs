@@ -1,7 +1,7 @@
 //! Which names local volumes may have, and which mounts and settings keep a task on its node. The
 //! module also has the checksum of an archive, in which a volume's data is sent.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use bytes::Bytes;
 
@@ -29,6 +29,15 @@ const FILE_SYSTEMS_ELSEWHERE: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "ceph"
 
 /// The placeholders that give each node or each task a volume of its own.
 const PER_NODE_OR_TASK: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
+
+/// What is below these paths belongs to each machine, and is no data.
+const SYSTEM_PATHS: [&str; 7] =
+    ["/dev", "/etc/localtime", "/etc/timezone", "/proc", "/run", "/sys", "/var/run"];
+
+/// Whether the source of a bind mount is a part of every machine, such as a device or a socket, and holds no data.
+pub fn is_system_path(source: &str) -> bool {
+    SYSTEM_PATHS.iter().any(|system| Path::new(source).starts_with(system))
+}
 
 /// Whether a text can be the name of a local volume. Docker allows the same characters.
 pub fn is_name(name: &str) -> bool {

@@ -5,6 +5,7 @@ pub mod compare;
 pub mod convergence;
 pub mod object;
 pub mod planner;
+pub mod second_writer;
 
 /// The label with the name of the stack that an object belongs to.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";

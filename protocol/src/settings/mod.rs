@@ -30,6 +30,9 @@ pub const RELEASED_LEVEL: u32 = 1;
 /// The level of the settings that release 0.3 has added.
 const LEVEL_OF_0_3: u32 = 2;
 
+/// The level of the settings that release 0.4 has added.
+const LEVEL_OF_0_4: u32 = 3;
+
 /// The text in a user agent that precedes the highest level which the client knows.
 const LEVEL_PREFIX: &str = "swarm-settings/";
 

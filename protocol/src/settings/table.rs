@@ -1,7 +1,7 @@
 //! The declaration of every setting.
 
 use super::{
-    DEFAULT, LEVEL_OF_0_3, RELEASED_LEVEL, Setting,
+    DEFAULT, LEVEL_OF_0_3, LEVEL_OF_0_4, RELEASED_LEVEL, Setting,
     values::{count, deadline, non_empty, sticky, strategy, strategy_name, switch, switch_text},
 };
 use crate::{
@@ -59,6 +59,20 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         get: |spec| switch_text(spec.task.as_ref()?.is_singleton()),
         set: |spec, text| {
             placement(spec).singleton = switch(text)?.unwrap_or_default();
+            Ok(())
+        },
+    },
+    Setting {
+        name: "allow-overlap",
+        aliases: &[],
+        heading: "Placement",
+        help: "Let an old and a new task write to a volume at once, as with start-first; \
+               safe for uploads, but not for a database",
+        level: LEVEL_OF_0_4,
+        needs_node: false,
+        get: |spec| switch_text(spec.task.as_ref()?.allows_overlap()),
+        set: |spec, text| {
+            placement(spec).allow_overlap = switch(text)?.unwrap_or_default();
             Ok(())
         },
     },

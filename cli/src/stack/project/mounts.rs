@@ -10,6 +10,7 @@ use std::{
 use compose::{Declared, NAMESPACE_LABEL, Place, Stack, StackService};
 use protocol::{
     container_option::{Instruction, PortAddress, volume_name},
+    local_volume::is_system_path,
     swarm::{MountPlace, StackPlaces, Sticky},
     wire::{
         Annotations, FileTarget, Mount, Node, SecretReference, SecretSpec, ServiceSpec,
@@ -22,10 +23,6 @@ use protocol::{
 use swarm_client::{Error, object::node};
 
 use super::{pack, running::RunningMounts, suits};
-
-/// What is below these belongs to each machine, and is no data.
-const SYSTEM_PATHS: [&str; 7] =
-    ["/dev", "/etc/localtime", "/etc/timezone", "/proc", "/run", "/sys", "/var/run"];
 
 const RESET: &str = "--reset-mounts chooses anew, and leaves the data where it is";
 
@@ -97,7 +94,7 @@ impl<'p> MountPlan<'p> {
             Self { places, stack: stack.name.clone(), here, nodes, running, ..Self::default() };
         for Mount { source, readonly, .. } in stack.services.iter().flat_map(|it| binds(&it.spec)) {
             let key = key_of(source, stack);
-            if !readonly && !SYSTEM_PATHS.iter().any(|it| Path::new(&key).starts_with(it)) {
+            if !readonly && !is_system_path(&key) {
                 plan.writable.insert(source.clone());
             }
             plan.keys.insert(source.clone(), key);
