@@ -10,3 +10,4 @@ pub mod pull;
 pub mod scheduler;
 pub mod singleton;
 pub mod spec;
+pub mod succession;

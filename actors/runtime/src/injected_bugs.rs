@@ -125,6 +125,8 @@ mod bugs {
         LostImageNotFetched,
         /// A push relies on the copies that followers had before the image was stored.
         ImageCopiesUnconfirmed,
+        /// A task starts while a predecessor of another name still writes to its volume.
+        StartsBesideEarlierWriter,
     }
 
     thread_local! {

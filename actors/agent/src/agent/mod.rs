@@ -166,6 +166,8 @@ pub struct Agent {
     /// The cleanup of unknown tasks. It runs after the first complete assignment set of this
     /// incarnation, because the database may have been lost, and after every incomplete removal.
     cleanup: Option<AbortOnDrop>,
+    /// How many cleanups in a row have failed.
+    failed_cleanups: u32,
     /// Whether another cleanup follows the current one.
     sweep_again: bool,
     /// Whether this incarnation has received a complete assignment set.
@@ -377,6 +379,7 @@ impl Agent {
             failed_writes: 0,
             restarting: BTreeMap::new(),
             cleanup: None,
+            failed_cleanups: 0,
             sweep_again: false,
             has_complete_set: false,
             is_removed: false,
@@ -419,7 +422,11 @@ impl Agent {
         }
         let swept = self.shared.dependencies.executor.retain(self.task_table.task_ids());
         self.cleanup = Some(AbortOnDrop::spawn(ctx, swept, |agent, result, ctx| {
-            let Err(error) = result else { return agent.cleanup_finished(agent.sweep_again, ctx) };
+            let Err(error) = result else {
+                agent.failed_cleanups = 0;
+                return agent.cleanup_finished(agent.sweep_again, ctx);
+            };
+            agent.failed_cleanups = agent.failed_cleanups.saturating_add(1);
             tracing::warn!(%error, "cleanup of unknown tasks failed, retrying");
             let wait = sleep(CLEANUP_RETRY_DELAY);
             agent.cleanup = Some(AbortOnDrop::spawn(ctx, wait, |agent, (), ctx| {

@@ -1,4 +1,5 @@
-//! Lets a task wait until the earlier ones of its slot have stopped on this node.
+//! Lets a task wait until the earlier tasks of its slot, and the earlier writers of its data, have
+//! stopped on this node.
 
 use std::time::Duration;
 
@@ -7,36 +8,79 @@ use actors_runtime::supervision::Address;
 use protocol::id::TaskId;
 use tokio::time::sleep;
 
-use super::Agent;
+use super::{Agent, traits::ExecutorError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Asks whether an earlier task in the slot of this one has yet to stop.
+/// Why a task may not start yet.
+#[derive(Debug)]
+enum StartObstacle {
+    /// An earlier task of its slot is stopping (DATA-4).
+    SlotTaken,
+    /// Another task may still write to its data (DATA-6). The text is for the status of the task.
+    DataInUse(String),
+}
+
+/// Asks what keeps a task from starting.
 #[derive(Debug, Message)]
-#[rtype(result = "bool")]
-struct IsSlotTaken(TaskId);
+#[rtype(result = "Option<StartObstacle>")]
+struct FindStartObstacle(TaskId);
 
-impl Handler<IsSlotTaken> for Agent {
-    type Result = bool;
+impl Handler<FindStartObstacle> for Agent {
+    type Result = Option<StartObstacle>;
 
-    /// Answers a task that waits for its turn. Only the agent's table knows the other tasks of the slot.
-    fn handle(&mut self, IsSlotTaken(task): IsSlotTaken, _: &mut Self::Context) -> bool {
-        self.task_table.is_slot_taken(&task)
+    /// Answers a task that waits for its turn. Only the agent's table knows the other tasks.
+    fn handle(
+        &mut self,
+        FindStartObstacle(task): FindStartObstacle,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        if self.task_table.is_slot_taken(&task) {
+            return Some(StartObstacle::SlotTaken);
+        }
+        self.describe_earlier_writer(&task).map(StartObstacle::DataInUse)
     }
 }
 
-/// Waits until the slot of a task is free, so that the task never starts while its predecessor is
-/// still stopping (DATA-4).
-pub(super) async fn await_turn(agent: Address<Agent>, task: TaskId) {
-    // A restarting agent gives no answer. To be safe, the slot then counts as taken.
-    let is_slot_taken = async || agent.send(IsSlotTaken(task.clone())).await.unwrap_or(true);
+impl Agent {
+    /// Says which other task may still write to the data of a task.
+    fn describe_earlier_writer(&self, task: &TaskId) -> Option<String> {
+        let exclusive_data = self.task_table.exclusive_data(task);
 
+        // After a rejoin or the loss of the task database, the mounts of the old tasks are unknown. Only
+        // the first attempt to remove them is awaited, so that a broken engine does not block processes.
+        let is_removing_unknown_tasks = self.cleanup.is_some() && self.failed_cleanups == 0;
+        if is_removing_unknown_tasks && let Some(data) = exclusive_data.first() {
+            return Some(format!(
+                "waiting for the end of unknown tasks, which may write to {data}"
+            ));
+        }
+
+        exclusive_data.iter().find_map(|data| {
+            let id = &self.task_table.earlier_writer(task, data)?.task.id;
+            Some(format!("waiting for the end of task {id}, which writes to {data}"))
+        })
+    }
+}
+
+/// Waits until a task may start without running beside its predecessor. While another task writes to
+/// its data, the result is `InProgress`, which shows the reason in the status and repeats the start.
+pub(super) async fn await_turn(agent: Address<Agent>, task: TaskId) -> Result<(), ExecutorError> {
     let mut has_logged = false;
-    while is_slot_taken().await {
+    loop {
+        // A restarting agent gives no answer. To be safe, the slot then counts as taken.
+        let answer = agent.send(FindStartObstacle(task.clone())).await;
+        let Some(obstacle) = answer.unwrap_or(Some(StartObstacle::SlotTaken)) else {
+            return Ok(());
+        };
+        sleep(POLL_INTERVAL).await;
+
+        if let StartObstacle::DataInUse(reason) = obstacle {
+            return Err(ExecutorError::InProgress(reason));
+        }
         if !has_logged {
             tracing::info!(task_id = %task, "task waits for an earlier task of its slot to stop");
             has_logged = true;
         }
-        sleep(POLL_INTERVAL).await;
     }
 }

@@ -2,6 +2,7 @@
 //! database write.
 
 mod slots;
+mod writers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -18,12 +18,12 @@ impl TaskTable {
     /// Adds a task to `stopping` once it should stop, and removes it once it has ended. With that index,
     /// `is_slot_taken` need not read all tasks of the node.
     pub(super) fn update_stopping(&mut self, id: &TaskId) {
-        let Some(Assignment { task, is_assigned, .. }) = self.assignment(id) else { return };
+        let Some(assignment) = self.assignment(id) else { return };
+        let task = &assignment.task;
         // Slots are identified by the name of the service, so a task without that name is in no
         // slot.
         let Some(service) = &task.service_annotations else { return };
-        let should_stop = !is_assigned || task.desired_state() >= TaskState::Shutdown;
-        if !should_stop || service.name.is_empty() {
+        if !assignment.should_stop() || service.name.is_empty() {
             return;
         }
 
@@ -48,6 +48,11 @@ impl TaskTable {
             .filter_map(|other| self.assignment(&other.id))
             .any(|other| other.status.state() >= TaskState::Starting);
         is_taken && !injected_bug!(StartsBesideStopping)
+    }
+
+    /// Returns the tasks that should stop and have not ended.
+    pub(super) fn stopping_tasks(&self) -> impl Iterator<Item = &Assignment> {
+        self.stopping.iter().filter_map(|task| self.assignment(&task.id))
     }
 
     /// Returns the stopping tasks of one slot, without reading those of other slots.

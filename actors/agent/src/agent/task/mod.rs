@@ -13,7 +13,7 @@ use actors_runtime::{
     supervised,
     supervision::{Address, RestartBudget},
 };
-use futures_util::{FutureExt, future::LocalBoxFuture};
+use futures_util::{FutureExt, TryFutureExt, future::LocalBoxFuture};
 use protocol::id::TaskId;
 use tokio::time::sleep;
 
@@ -206,8 +206,8 @@ impl TaskRunner {
             Operation::Pull => controller.pull(),
             Operation::Prepare => self.volumes.when_published(task, move || controller.prepare()),
             Operation::Start => {
-                let slot_is_free = await_turn(self.agent.clone(), self.id.clone());
-                let start = move || slot_is_free.then(move |()| controller.start()).boxed_local();
+                let turn = await_turn(self.agent.clone(), self.id.clone());
+                let start = move || turn.and_then(move |()| controller.start()).boxed_local();
                 self.volumes.when_published(task, start)
             }
             Operation::Wait => controller.wait(),

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     bindings::{Claim, VolumeHome, VolumeUser, claim, shared_constraints, ways_out},
-    singleton,
+    singleton, succession,
 };
 
 /// A node that can run a task, and the cluster volumes that the task gets there.
@@ -69,6 +69,24 @@ impl SchedulerState {
             return BoundPlacement::Wait(singleton::waiting_for(&self.view, old).into());
         }
 
+        let placement = self.place_by_claim(task, kind, now, steps);
+        if let BoundPlacement::Assign(chosen) = &placement
+            && let Some(info) = self.nodes.at(chosen.index)
+            && let Some(writer) = succession::awaited(&self.view, task, &info.node.id)
+        {
+            return BoundPlacement::Wait(writer.to_string().into());
+        }
+        placement
+    }
+
+    /// Chooses the node that the local volumes of a task ask for, or says why the task waits.
+    fn place_by_claim(
+        &mut self,
+        task: &Task,
+        kind: &Arc<EquivalenceClass>,
+        now: Instant,
+        steps: &mut usize,
+    ) -> BoundPlacement {
         let preferred = match claim(&self.view, task) {
             // The nodes are being asked for the volume, which is quick. The task gets no reason,
             // because the updater reads any reason on a pending task as "no node has room".
@@ -127,7 +145,9 @@ impl SchedulerState {
     /// while the predecessor still runs. That shortcut bypasses `place_bound`, so the rules for singletons
     /// and local volumes are checked here.
     pub(super) fn may_substitute(&self, task: &Task, node: &NodeId) -> bool {
-        singleton::awaited(&self.view, task).is_none() && claim(&self.view, task).admits(node)
+        singleton::awaited(&self.view, task).is_none()
+            && claim(&self.view, task).admits(node)
+            && succession::awaited(&self.view, task, node).is_none()
     }
 
     /// Checks whether one given node can run a task of the class, and chooses the task's cluster volumes

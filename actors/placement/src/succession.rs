@@ -1,0 +1,103 @@
+//! Keeps a task off a node while its predecessor still writes to the same data there (DATA-6).
+//!
+//! A *predecessor* is a task whose service has given the data up: the service was removed or scaled
+//! down, or no longer mounts it. A service that still wants the data shares it on purpose, and no task
+//! waits for it. Agents have a check of their own, for tasks that managers no longer know.
+
+use std::{collections::BTreeSet, fmt};
+
+use actors_state::store::View;
+use protocol::{
+    id::NodeId,
+    objects::{Task, TaskState},
+    writers::{Writer, WrittenData},
+};
+
+use crate::singleton::is_live;
+
+/// A task that must end before another one may write to its data.
+#[derive(Debug)]
+pub(crate) struct EarlierWriter<'v> {
+    task: &'v Task,
+    data: WrittenData,
+}
+
+impl fmt::Display for EarlierWriter<'_> {
+    /// Writes the status of the task that waits.
+    fn fmt(&self, output: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { task, data } = self;
+        let service = &task.service_annotations.name;
+        write!(
+            output,
+            "waiting for the end of task {} of {service}, which writes to {data}",
+            task.id
+        )
+    }
+}
+
+/// Whether the cluster makes `sticky: require` the default of its services.
+pub fn is_required_by_default(view: &View) -> bool {
+    view.default_cluster().is_some_and(|cluster| cluster.spec.require_volumes == Some(true))
+}
+
+/// Returns the predecessor that keeps a pending task from a node.
+pub(crate) fn awaited<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<EarlierWriter<'v>> {
+    let mut taken_over = written_by(task);
+    if taken_over.is_empty() || injected_bug!(StartsBesideEarlierWriter) {
+        return None;
+    }
+
+    // The settings are those of the service, because changing them replaces no task.
+    let service = view.service(&task.service_id)?;
+    if !Writer::of_service(&service.spec)?.is_exclusive(is_required_by_default(view)) {
+        return None;
+    }
+
+    // A service that had the data before takes nothing over. It restarts beside the other users.
+    let last = last_started(view, task, node);
+    let had_before = last.map(written_by).unwrap_or_default();
+    taken_over.retain(|data| !had_before.contains(data));
+    if taken_over.is_empty() {
+        return None;
+    }
+
+    // An old task may run until its replacement has a node. If two services swap volumes, each would
+    // therefore wait for the other forever. Such a service waits only for tasks that were told to stop.
+    let may_be_awaited = last.is_some_and(|last| is_live(last) && !given_up(view, last).is_empty());
+    let is_certain_to_end = |other: &Task| other.desired_state >= TaskState::SHUTDOWN;
+
+    view.tasks_on_node(node)
+        .filter(|other| is_live(other) && (!may_be_awaited || is_certain_to_end(other)))
+        .find_map(|other| {
+            let data = given_up(view, other).into_iter().find(|data| taken_over.contains(data))?;
+            Some(EarlierWriter { task: other, data })
+        })
+}
+
+fn written_by(task: &Task) -> BTreeSet<WrittenData> {
+    Writer::of_task(task).data(task.slot)
+}
+
+/// Returns the newest task of the same service that has run on a node, and whose slot still exists.
+fn last_started<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<&'v Task> {
+    view.tasks_on_node(node)
+        .filter(|other| other.service_id == task.service_id)
+        .filter(|other| other.running_since != 0 && other.desired_state != TaskState::REMOVE)
+        .max_by_key(|other| other.created_index)
+        .map(|other| &**other)
+}
+
+/// Returns the data that a task writes to, and that its service no longer wants for the slot. The
+/// service is asked, because the orchestrator tells its tasks to stop only in a later transaction.
+fn given_up(view: &View, task: &Task) -> BTreeSet<WrittenData> {
+    let Some(service) = view.service(&task.service_id) else { return written_by(task) };
+    if task.desired_state == TaskState::REMOVE || service.spec.replicas() == Some(0) {
+        return written_by(task);
+    }
+    if task.spec_version == service.spec_version {
+        return BTreeSet::new();
+    }
+
+    let wanted = Writer::of_service(&service.spec).map(|writer| writer.data(task.slot));
+    &written_by(task) - &wanted.unwrap_or_default()
+}
