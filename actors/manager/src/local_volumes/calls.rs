@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actors_sessions::exec::{self, ExecBrokerHandle, QuestionError};
 use actors_state::store::{Store, TransactError, Transaction, View};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
@@ -181,7 +181,10 @@ impl VolumeCalls {
 
         let defined = volume_warnings::defined_volumes(&view, service);
         let comparisons = defined.into_iter().map(|volume| self.compare_options(&view, volume));
-        warnings.extend(join_all(comparisons).await.into_iter().flatten());
+        let outside = super::outside_users::warnings(&self.broker, &view, service, WARNING_TIMEOUT);
+        let (other_options, outside_users) = join(join_all(comparisons), outside).await;
+        warnings.extend(other_options.into_iter().flatten());
+        warnings.extend(outside_users);
 
         let hint = volume_warnings::hint(&view, service).unwrap_or_default();
         Ok(ListVolumeWarningsResponse { warnings, hint })

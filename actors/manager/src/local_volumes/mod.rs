@@ -4,6 +4,7 @@
 mod binder;
 mod calls;
 mod logic;
+mod outside_users;
 #[cfg(test)]
 mod tests;
 mod transfers;

@@ -14,6 +14,7 @@ use protocol::{
         ServiceSpec, UpdateServiceRequest, container_spec::PullOptions, list_services_request,
         task_spec::Runtime, update_service_request::Rollback,
     },
+    writers::enforce_stop_first,
 };
 use rand::rngs::OsRng;
 use serde_json::json;
@@ -104,7 +105,15 @@ fn set_credentials(call: &Call, spec: &mut ServiceSpec, earlier: Option<&Service
 /// Returns the warnings for the answer to a client that changes a service from `before` to `after`: about new
 /// problems of the spec, an ignored number of replicas, and settings that a manager would drop.
 async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
-    let mut warnings = spec_warnings::new_warnings(before, after);
+    // The leader may change the order of updates. Only it applies the cluster's default for `sticky`.
+    let is_required_by_default = false;
+    let mut as_stored = after.clone();
+    let notice = enforce_stop_first(Some(before), &mut as_stored, is_required_by_default);
+
+    let mut warnings = spec_warnings::new_warnings(before, &as_stored);
+    if let Some(notice) = notice {
+        warnings.push(format!("service {}: {notice}", after.name()));
+    }
 
     // A new number of replicas is ignored for an autoscaled service. That is only a warning, because
     // `docker service scale` sends the same request as `docker stack deploy`, which must not fail.

@@ -107,10 +107,11 @@ fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<
     let first_slot = || VolumeUser::in_slot(view, &Arc::new(service.clone()), 1);
     let requires_data =
         task.sticky() == Sticky::Require || first_slot().is_some_and(|user| user.is_required);
-    if task.is_singleton() || requires_data {
+    let needs_one_writer = requires_data && !task.allows_overlap();
+    if task.is_singleton() || needs_one_writer {
         return Err(Error::invalid(
             "a canary would use the data of its slot beside the old task: remove canary, or set \
-             singleton to false and sticky to prefer",
+             singleton to false and allow-overlap to true",
         ));
     }
 

@@ -4,13 +4,17 @@
 use std::sync::Arc;
 
 use actors_loops::orchestrator::replicated::REPLICAS_MAX;
-use actors_placement::spec::{SPEC_BYTES_MAX, spec_bytes};
+use actors_placement::{
+    spec::{SPEC_BYTES_MAX, spec_bytes},
+    succession::is_required_by_default,
+};
 use actors_state::store::View;
 use protocol::{
     docker_api::{DEFAULT_ROLE_LABEL, ROLE_LABEL, SocketRole},
     image::is_host,
     settings,
     wire::{ServiceSpec, UpdateConfig, service_spec::Mode},
+    writers::enforce_stop_first,
 };
 
 use super::{
@@ -36,10 +40,12 @@ impl ValidService {
 
     /// Completes the spec, and checks its settings again. Settings that are given as labels become fields. `level` says
     /// which settings the client knows; newer settings are copied from the stored service `id`, so that an older client
-    /// does not reset them.
+    /// does not reset them. The only writer of a volume gets the order stop-first.
     pub fn with_settings(mut self, view: &View, id: &str, level: u32) -> Result<Self, Error> {
         let stored = view.service(&id.into()).map(|service| &*service.spec);
-        settings::resolve(stored, Arc::make_mut(&mut self.spec), level).map_err(Error::invalid)?;
+        let spec = Arc::make_mut(&mut self.spec);
+        settings::resolve(stored, spec, level).map_err(Error::invalid)?;
+        enforce_stop_first(stored, spec, is_required_by_default(view));
 
         service_settings::check(&self.spec)?;
         self.check_certificates(view)?;

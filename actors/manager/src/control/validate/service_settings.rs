@@ -10,10 +10,7 @@ use protocol::{
     http::read_routes,
     image::is_host,
     swarm::{HttpRoute, Sticky},
-    wire::{
-        ContainerSpec, ServiceSpec, port_config::PublishMode, service_spec::Mode,
-        update_config::UpdateOrder,
-    },
+    wire::{ContainerSpec, ServiceSpec, port_config::PublishMode, service_spec::Mode},
 };
 
 use crate::control::Error;
@@ -67,19 +64,13 @@ fn check_data_settings(spec: &ServiceSpec) -> Result<(), Error> {
         ));
     }
 
-    if task.is_singleton() && has_start_first_order(spec) {
+    if task.is_singleton() && spec.has_start_first_order() {
         return Err(Error::invalid(
             "a singleton cannot start before its old task has stopped: use the order stop-first \
              for updates and rollbacks",
         ));
     }
     Ok(())
-}
-
-/// Whether an update or a rollback starts a new task while the old one still runs.
-fn has_start_first_order(spec: &ServiceSpec) -> bool {
-    let mut configs = spec.update.iter().chain(&spec.rollback);
-    configs.any(|config| config.order() == UpdateOrder::StartFirst)
 }
 
 /// Refuses an image name that begins with `swarm.invalid/`, as the cluster's own images do, but does not continue with
@@ -98,7 +89,7 @@ fn check_cluster_image(image: &str) -> Result<(), Error> {
 /// start-first updates if the volumes that the image declares pass from task to task, because both tasks would use
 /// them.
 fn check_options(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), Error> {
-    if container.instructions().keeps_image_volumes() && has_start_first_order(spec) {
+    if container.instructions().keeps_image_volumes() && spec.has_start_first_order() {
         return Err(Error::invalid(
             "with start-first, two tasks would have the volumes of the image open: set the order \
              in the compose file",

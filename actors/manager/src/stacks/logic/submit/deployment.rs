@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
 use prost::Message;
 use prost_types::Timestamp;
@@ -17,6 +18,7 @@ use protocol::{
         rollout_step::Action, stack_revision::State,
     },
     wire,
+    writers::enforce_stop_first,
 };
 use rand::RngCore;
 use rollout::{
@@ -66,7 +68,7 @@ impl Submission {
 
         let running = observe::running(view, name);
         let mut services = request.services;
-        resolve_settings(&mut services, &running, level)?;
+        resolve_settings(view, &mut services, &running, level)?;
         submission.planner = Planner::new(services.clone());
         let steps = submission.steps(&running);
 
@@ -183,8 +185,10 @@ fn check_services(name: &str, services: &[StackService]) -> Result<(), Error> {
 }
 
 /// Completes each spec. Settings that are given as labels become fields. `level` says which settings the client knows;
-/// newer settings are copied from the running service, so that an older client does not reset them.
+/// newer settings are copied from the running service, so that an older client does not reset them. The only
+/// writer of a volume gets the order stop-first.
 fn resolve_settings(
+    view: &View,
     services: &mut [StackService],
     running: &Running,
     level: u32,
@@ -192,6 +196,7 @@ fn resolve_settings(
     for spec in services.iter_mut().filter_map(|service| service.spec.as_mut()) {
         let before = running.get(spec.name()).and_then(|service| service.spec.as_ref());
         settings::resolve(before, spec, level).map_err(Error::invalid)?;
+        enforce_stop_first(before, spec, is_required_by_default(view));
     }
     Ok(())
 }
