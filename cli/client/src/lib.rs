@@ -23,6 +23,7 @@ pub mod spec_warnings;
 pub mod task_name;
 pub mod time;
 mod volumes;
+pub mod writers;
 
 pub use rollout::object;
 

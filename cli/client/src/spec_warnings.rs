@@ -16,7 +16,11 @@ use protocol::{
     },
 };
 
-use crate::{Client, object::node};
+use crate::{
+    Client,
+    object::node,
+    writers::{guarded_mounts, overlap_warning},
+};
 
 /// The names of signals without `SIG`. Real-time signals begin with `RTMIN` or `RTMAX`.
 const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR \
@@ -41,7 +45,7 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let reasons = reasons.into_iter().map(|reason| format!("no task will run, {reason}"));
     reasons
         .chain(shared_target(spec))
-        .chain(shared_volume(spec))
+        .chain(overlap_warning(spec))
         .chain(workload_warnings(spec))
         .collect()
 }
@@ -57,7 +61,7 @@ fn workload_warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
         );
     }
 
-    if spec.uses_canaries() && writable_volumes(spec).next().is_some() {
+    if spec.uses_canaries() && guarded_mounts(spec).next().is_some() {
         warnings.push(
             "a canary has the volumes of its slot open beside the old task: do not use canaries \
              for a database",
@@ -88,36 +92,6 @@ fn can_restart_forever(spec: &ServiceSpec) -> bool {
     restart.condition() != RestartCondition::None
         && restart.max_attempts == 0
         && spec.schedule_rules().timeout.is_none()
-}
-
-/// Returns the mounts of the local volumes that the tasks of a service can write to.
-fn writable_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    spec.task.iter().flat_map(|task| task.binding_mounts()).filter(|mount| !mount.readonly)
-}
-
-/// Warns if several tasks of a service write to a local volume of one name: its replicas, or the old and the
-/// new task of an update.
-fn shared_volume(spec: &ServiceSpec) -> Option<String> {
-    let Mode::Replicated(mode) = spec.mode? else { return None };
-
-    if mode.replicas > 1
-        && let Some(Mount { source, .. }) =
-            writable_volumes(spec).find(|mount| !mount.is_per_slot())
-    {
-        return Some(format!(
-            "replicas on different nodes have separate data in volume {source}, and those on one \
-             node share it: for one volume each, name it {source}-{{{{.Task.Slot}}}}"
-        ));
-    }
-
-    if spec.update?.order() != UpdateOrder::StartFirst {
-        return None;
-    }
-    let Mount { source, .. } = writable_volumes(spec).next()?;
-    Some(format!(
-        "during an update, two tasks have volume {source} open: for a database, use \
-         --update-order stop-first"
-    ))
 }
 
 /// Warns if a spec in `after` has one of swarmd's own settings (`table`) that `before` lacks, while a manager is
@@ -415,14 +389,22 @@ mod tests {
 
     #[test]
     fn replicas_with_one_volume_name_cause_a_warning() {
-        let warning = shared_volume(&spec_with_volume(2, "v")).unwrap();
+        let warning = overlap_warning(&spec_with_volume(2, "v")).unwrap();
         assert!(warning.ends_with("name it v-{{.Task.Slot}}"));
     }
 
     #[test]
+    fn autoscaling_onto_one_volume_causes_a_warning() {
+        let mut spec = spec_with_volume(1, "v");
+        protocol::workload::AUTOSCALE.set_text(&mut spec, "1-3").unwrap();
+
+        assert!(warnings(&spec).concat().contains("autoscaled replicas"));
+    }
+
+    #[test]
     fn one_volume_for_each_replica_causes_no_warning() {
-        assert_eq!(shared_volume(&spec_with_volume(1, "v")), None);
-        assert_eq!(shared_volume(&spec_with_volume(2, "v-{{.Task.Slot}}")), None);
+        assert_eq!(overlap_warning(&spec_with_volume(1, "v")), None);
+        assert_eq!(overlap_warning(&spec_with_volume(2, "v-{{.Task.Slot}}")), None);
     }
 
     #[test]

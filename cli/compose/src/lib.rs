@@ -19,7 +19,8 @@ pub use self::{
     context::{FileReader, read_file},
     convert::{
         Build, COMPOSE_LABEL, Condition, Declared, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX,
-        PayloadSet, SECRET_BYTES_MAX, Stack, StackService, convert, overlay_subnets,
+        PayloadSet, SECRET_BYTES_MAX, Stack, StackService, convert, keep_image_volumes,
+        overlay_subnets,
     },
     diagnostic::{Diagnostic, Place},
     load::{Options, Project, load, load_as_compose},

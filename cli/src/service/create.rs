@@ -28,6 +28,9 @@ pub(super) async fn create(
 
     let before = ServiceSpec::default();
     let mut warnings = warnings(changes, &before, &spec);
+    if let Some(notice) = client.enforce_stop_first(None, &mut spec).await {
+        warnings.push(format!("service {}: {notice}", spec.name()));
+    }
     warnings.extend(spec_warnings::warnings(&spec));
     warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
     warnings.extend(client.lost_setting(SERVICE, &before, &[&spec]).await);

@@ -15,6 +15,7 @@ use swarm_client::{
     object::mode::{AUTOSCALED, is_job, scale_spec},
     retry::retry_on_conflict,
     spec_warnings,
+    writers::overlap_warning,
 };
 
 use super::{
@@ -222,12 +223,14 @@ async fn write(
         return Err(Error::usage("no changes detected"));
     }
 
-    warnings.extend(change.warnings(&service, &spec));
-    warnings.extend(spec_warnings::new_warnings(&before, &spec));
-    warnings.extend(client.lost_setting(SERVICE, &before, &[&spec]).await);
-    if before.task != spec.task {
-        warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
+    // A rollback restores the previous spec as it was.
+    if change.rollback() == Rollback::None
+        && let Some(notice) = client.enforce_stop_first(Some(&before), &mut spec).await
+    {
+        text::warn_line(format!("service {}: {notice}", spec.name()));
     }
+    warnings.extend(change.warnings(&service, &spec));
+    warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
 
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
@@ -237,7 +240,7 @@ async fn write(
         text::warn(&warnings);
         return Ok(None);
     }
-    if is_same {
+    if spec == before {
         return Ok(Some((service.id, None)));
     }
 
@@ -260,6 +263,32 @@ async fn write(
         client.promote(after, force).await?;
     }
     Ok(Some((service.id, after.and_then(|service| service.spec_version))))
+}
+
+/// Returns the warnings about a changed spec that do not depend on the command which has changed it.
+async fn warnings_of_new_spec(
+    client: &mut Client,
+    before: &ServiceSpec,
+    after: &ServiceSpec,
+) -> Vec<String> {
+    let mut warnings = spec_warnings::new_warnings(before, after);
+    warnings.extend(client.lost_setting(SERVICE, before, &[after]).await);
+
+    let replaces_tasks = before.task != after.task;
+    if replaces_tasks {
+        warnings.extend(spec_warnings::taken_targets(client, &[after]).await);
+    }
+
+    // An overlap is mentioned whenever it happens, and not only when the spec first allows it.
+    let starts_beside_old_tasks = replaces_tasks && after.has_start_first_order();
+    let adds_replicas = after.replicas_max() > before.replicas_max();
+    if (starts_beside_old_tasks || adds_replicas)
+        && let Some(warning) = overlap_warning(after)
+        && !warnings.contains(&warning)
+    {
+        warnings.push(warning);
+    }
+    warnings
 }
 
 #[cfg(test)]

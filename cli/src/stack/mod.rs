@@ -8,6 +8,7 @@ mod follow;
 mod images;
 mod local;
 mod objects;
+mod one_writer;
 mod plan;
 mod project;
 mod references;

@@ -37,7 +37,7 @@ pub use self::{
     networks::overlay_subnets,
     order::Condition,
     payloads::SECRET_BYTES_MAX,
-    project::COMPOSE_LABEL,
+    project::{COMPOSE_LABEL, keep_image_volumes},
     scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX},
 };
 

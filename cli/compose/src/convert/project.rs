@@ -7,7 +7,6 @@ use protocol::{
     swarm::Sticky,
     wire::{
         RestartPolicy, ServiceSpec, TaskSpec, restart_policy::RestartCondition, service_spec::Mode,
-        update_config::UpdateOrder,
     },
 };
 
@@ -15,7 +14,7 @@ use super::options;
 use crate::{diagnostic::Result, tree::Node};
 
 /// The label of services whose files were read as Compose does.
-pub const COMPOSE_LABEL: &str = "swarm.stack.compose";
+pub const COMPOSE_LABEL: &str = protocol::writers::COMPOSE_LABEL;
 
 /// Completes the spec of a service so that it behaves as its container would under Compose.
 pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Result<ServiceSpec> {
@@ -25,9 +24,6 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
     set_default_restart(&mut spec);
 
-    // Compose hands the volumes that an image declares on to the next container. Tasks do the same, except those of
-    // jobs, and those that overlap and would have the volumes open together.
-    let keeps_image_volumes = !has_overlapping_tasks(&spec) && !spec.is_job();
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
     let task = spec.task.get_or_insert_default();
 
@@ -52,16 +48,26 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
     let mut add = |instruction| container.add_instruction(instruction).expect("these are valid");
     // Inside the container, the names of its service resolve to the container itself.
     add(Instruction::OwnNames);
-    if keeps_image_volumes {
-        add(Instruction::KeepImageVolumes);
-    }
     if stays_with_volumes {
         add(Instruction::ShareVolumes { stack });
     }
     if service.text_of("network_mode") == "none" {
         container.disable_network();
     }
+    keep_image_volumes(&mut spec);
     Ok(spec)
+}
+
+/// Lets the tasks of a service hand on the volumes that the image declares, as Compose does. That excludes jobs,
+/// processes, and tasks that overlap and would have the volumes open together.
+pub fn keep_image_volumes(spec: &mut ServiceSpec) {
+    if has_overlapping_tasks(spec) || spec.is_job() {
+        return;
+    }
+
+    if let Some(container) = spec.container_mut().filter(|container| !is_host(&container.image)) {
+        container.add_instruction(Instruction::KeepImageVolumes).expect("it is valid");
+    }
 }
 
 /// Fails if two tasks of a service would need its fixed address at the same time.
@@ -84,8 +90,7 @@ fn check_fixed_address(service: &Node, spec: &ServiceSpec) -> Result<()> {
 
 /// Whether an update or a rollback runs the new task of a slot beside the old one.
 fn has_overlapping_tasks(spec: &ServiceSpec) -> bool {
-    let mut configs = spec.update.iter().chain(&spec.rollback);
-    spec.uses_canaries() || configs.any(|config| config.order() == UpdateOrder::StartFirst)
+    spec.uses_canaries() || spec.has_start_first_order()
 }
 
 /// Whether a task has local volumes, but no `sticky` setting that says whether it must run on their node.
