@@ -16,6 +16,8 @@ pub enum Story {
     Automation,
     /// The copies of pushed images on the managers.
     Images,
+    /// Renames and updates of a service whose volume must have one writer.
+    Writers,
 }
 
 impl Story {
@@ -25,6 +27,7 @@ impl Story {
             Self::Data => _ = data::run(seed),
             Self::Automation => automation::run(seed),
             Self::Images => _ = images::run(seed),
+            Self::Writers => data::writers::run(seed),
         });
 
         // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it

@@ -19,7 +19,7 @@ use super::{DataNode, DataWorld};
 pub(super) struct Process {
     /// The service and the number of the slot, such as `a_db.1`.
     pub(super) slot: String,
-    volumes: Vec<String>,
+    pub(super) volumes: Vec<String>,
     is_singleton: bool,
 }
 
@@ -53,6 +53,7 @@ impl DataWorld {
             self.processes.entry(task.id.clone()).or_insert_with(|| Process::of(&view, task));
         }
 
+        self.check_writers();
         self.check_slots();
         self.write_row();
 

@@ -5,6 +5,7 @@
 mod checks;
 mod disk;
 mod faults;
+pub(crate) mod writers;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
@@ -25,6 +26,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::{ServiceId, TaskId},
     objects::Node,
+    settings::own_level,
     wire::{self, node_spec::Availability},
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -69,6 +71,8 @@ pub struct DataWorld {
     processes: BTreeMap<TaskId, Process>,
     /// The rows that were written to the volumes which must lose none.
     rows: BTreeMap<String, Vec<u8>>,
+    /// The volumes that must never have two writers.
+    exclusive_volumes: Vec<String>,
     /// The target of the last move.
     move_target: Option<&'static str>,
     /// The last index whose bindings were checked.
@@ -88,6 +92,7 @@ impl DataWorld {
             nodes: BTreeMap::new(),
             processes: BTreeMap::new(),
             rows: BTreeMap::new(),
+            exclusive_volumes: Vec::new(),
             move_target: None,
             checked_index: 0,
             random: StdRng::seed_from_u64(seed),
@@ -281,8 +286,11 @@ fn create_or_update(
 ) -> Result<(), Error> {
     spec.task.get_or_insert_default().networks.clear();
     let valid = ValidService::try_from(Some(spec))?;
+    let stored = tx.service_named(valid.name()).cloned();
+    let id = stored.as_ref().map_or(&new_id, |service| &service.id);
+    let valid = valid.with_settings(tx, id.as_str(), own_level())?;
 
-    match tx.service_named(valid.name()).cloned() {
+    match stored {
         Some(old) => {
             service::update(tx, old.id.as_str(), old.meta.version, &valid, UpdateKind::Update, now)
         }
