@@ -3,13 +3,14 @@
 mod change;
 mod drain;
 mod page;
+mod remove;
 #[cfg(test)]
 mod tests;
 
 use clap::Subcommand;
 use protocol::{
     swarm::{Actor, ListActorsRequest},
-    wire::{ListNodesRequest, RemoveNodeRequest, UpdateNodeRequest},
+    wire::{ListNodesRequest, UpdateNodeRequest},
 };
 use serde_json::Map;
 use swarm_client::{Client, Error, object::task::is_wanted, retry::retry_on_conflict};
@@ -17,6 +18,7 @@ use swarm_client::{Client, Error, object::task::is_wanted, retry::retry_on_confl
 use self::{
     change::{Change, NodeUpdate, UpdateNode},
     drain::DrainOptions,
+    remove::remove,
 };
 use crate::{
     connection::Connection,
@@ -134,11 +136,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::Remove { nodes, force } => {
             let mut client = client.await?;
-            let removed = for_each(&nodes, async |name| {
-                let node_id = client.node(name).await?.id;
-                client.control.remove_node(RemoveNodeRequest { node_id, force }).await?;
-                Ok(())
-            });
+            let removed = for_each(&nodes, async |name| remove(&mut client, name, force).await);
             return removed.await;
         }
     };
