@@ -37,12 +37,29 @@ impl Client {
         &mut self,
         node: Option<&str>,
     ) -> Result<ListLocalVolumesResponse, Error> {
+        self.list_local_volumes(node, ListLocalVolumesRequest::default()).await
+    }
+
+    /// Returns the local volumes with their sizes and last writes, for which the nodes read their folders.
+    pub async fn measured_local_volumes(
+        &mut self,
+        node: Option<&str>,
+    ) -> Result<ListLocalVolumesResponse, Error> {
+        let options = ListLocalVolumesRequest { with_usage: true, ..Default::default() };
+        self.list_local_volumes(node, options).await
+    }
+
+    async fn list_local_volumes(
+        &mut self,
+        node: Option<&str>,
+        options: ListLocalVolumesRequest,
+    ) -> Result<ListLocalVolumesResponse, Error> {
         let node_id = match node {
             Some(node) => self.node(node).await?.id,
             None => String::new(),
         };
         let mut client = self.local_volumes_client();
-        let request = ListLocalVolumesRequest { node_id, ..Default::default() };
+        let request = ListLocalVolumesRequest { node_id, ..options };
         match client.list_local_volumes(request).await {
             // SwarmKit's managers have cluster volumes only.
             Err(status) if status.code() == Code::Unimplemented && node.is_none() => {

@@ -6,6 +6,7 @@ mod create;
 mod page;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::{collections::BTreeMap, slice};
 
@@ -226,7 +227,7 @@ async fn ls(
 
 /// Returns the local volumes of one node or of all, and warns of nodes that did not answer.
 async fn local_volumes(client: &mut Client, node: Option<&str>) -> Result<Vec<LocalVolume>, Error> {
-    let listed = client.local_volumes(node).await?;
+    let listed = client.measured_local_volumes(node).await?;
     text::warn(&listed.warnings);
     Ok(listed.volumes)
 }

@@ -9,8 +9,9 @@ use protocol::{
         volume_publish_status::State,
     },
 };
-use swarm_client::resolve::NodeNames;
+use swarm_client::{resolve::NodeNames, time};
 
+use super::usage;
 use crate::text::{
     Page, human,
     table::{Layout, Table},
@@ -54,7 +55,7 @@ fn local_status(volume: &LocalVolume) -> &'static str {
 
 /// Returns the table of `volume ls`: the cluster volumes, then the local volumes. The column `Type` has `cluster`,
 /// or the executor that keeps a local volume. Only cluster volumes have an ID and an availability, and only local
-/// volumes have a binding and users.
+/// volumes have the columns from `Binding` on.
 pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNames) -> Page {
     let mut table = Table::new(&[
         "ID",
@@ -66,6 +67,8 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
         "Node",
         "Binding",
         "Users",
+        "Size",
+        "Last Use",
     ]);
     for volume in cluster {
         let spec = volume.spec.clone().unwrap_or_default();
@@ -84,9 +87,12 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
             &nodes,
             "",
             "",
+            "",
+            "",
         ]);
     }
 
+    let now = time::now();
     for volume in local {
         let node = names.name(&volume.node_id);
         table.row(&[
@@ -99,6 +105,8 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
             node,
             &volume.binding,
             &volume.users.join(","),
+            &usage::size(volume).unwrap_or_default(),
+            &usage::last_use(volume, &now).unwrap_or_default(),
         ]);
     }
     table.align(Layout::LIST)
@@ -154,6 +162,8 @@ pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> Page {
         ("Executor", &volume.executor),
         ("Driver", &volume.driver),
         ("Path", &volume.path),
+        ("Size", &usage::size(volume).unwrap_or_default()),
+        ("Last Use", &usage::last_use(volume, &time::now()).unwrap_or_default()),
         ("Binding", &volume.binding),
         ("Users", &volume.users.join(", ")),
         ("Tasks", &volume.task_ids.join(", ")),

@@ -80,11 +80,8 @@ fn local_volumes_outlive_their_tasks_until_they_are_removed() {
     await_text(manager, &first, "run\n");
     await_text(manager, &second, "run\n");
     assert_eq!(fs::read_dir(&target).expect("the mount point").count(), 0, "only tasks see it");
-    await_output(
-        manager,
-        "volume ls",
-        "- data-1 process local - in use w1 bound web.1 - data-2 process",
-    );
+    await_output(manager, "volume ls", "- data-1 process local - in use w1 bound web.1");
+    await_output(manager, "volume ls", "B now - data-2 process");
     await_output(manager, "volume inspect data-2", "Node : w1 Executor : process");
     for (line, error) in [
         ("volume rm data-1", "cluster volume data-1 not found; a local volume needs --node"),

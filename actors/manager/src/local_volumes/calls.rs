@@ -21,6 +21,7 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::logic::{
+    dropped,
     group::VolumeGroup,
     listing, refused, removal,
     requests::{self, CopyChoice},
@@ -95,12 +96,17 @@ impl VolumeCalls {
 
     /// Lists the volumes of one node with their bindings, or those of all nodes if the ID is empty. The request names
     /// the volumes that tasks have used, because a node otherwise omits those that no task has created.
-    pub async fn list(self, node_id: String) -> Result<ListLocalVolumesResponse, exec::Error> {
+    pub async fn list(
+        self,
+        asked: ListLocalVolumesRequest,
+    ) -> Result<ListLocalVolumesResponse, exec::Error> {
+        let node_id = asked.node_id;
         let view = self.store.view();
         let request = ListLocalVolumesRequest {
             node_id: node_id.clone(),
             names: listing::known_names(&view),
             only_names: false,
+            with_usage: asked.with_usage,
         };
         let mut listed = self.broker.list_volumes(&view, request).await?;
 
@@ -178,6 +184,7 @@ impl VolumeCalls {
         let view = self.store.view();
         let service = service::get(&view, service_id)?;
         let mut warnings = volume_warnings::of_service(&view, service);
+        warnings.extend(dropped::warnings(&view, service));
 
         let defined = volume_warnings::defined_volumes(&view, service);
         let comparisons = defined.into_iter().map(|volume| self.compare_options(&view, volume));

@@ -99,7 +99,7 @@ impl LocalVolumes for LocalVolumeService {
             checked(node::get(&calls.store.view(), &request.node_id))?;
         }
 
-        calls.list(request.node_id).await.map(Response::new).map_err(status)
+        calls.list(request).await.map(Response::new).map_err(status)
     }
 
     /// Has a node delete a volume. The outer result is the leader's check of the request, and the

@@ -3,6 +3,7 @@
 mod archive;
 mod receive;
 mod transfer;
+mod usage;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +24,7 @@ use protocol::{
 };
 use tokio::sync::{Semaphore, mpsc};
 
+use self::usage::VolumeMeter;
 use super::{
     ClusterVolumes, ExecutorKind, ProcessExecutor,
     docker::{DockerExecutor, EngineVolumes},
@@ -37,6 +39,7 @@ const ANY_EXECUTOR: &str = "";
 pub struct NodeVolumes {
     pub(super) cluster: Rc<ClusterVolumes>,
     processes: ProcessVolumes,
+    meter: VolumeMeter,
     /// `None` on a node that runs no containers.
     containers: Option<EngineVolumes>,
     /// One permit: the node receives one volume at a time.
@@ -55,6 +58,7 @@ impl NodeVolumes {
         Self {
             cluster: Rc::new(cluster),
             processes: processes.volumes(),
+            meter: VolumeMeter::new(),
             containers,
             receiving: Arc::new(Semaphore::new(1)),
         }
@@ -188,6 +192,9 @@ impl NodeStorage for NodeVolumes {
             let (mut found, result) = volumes.list(ANY_EXECUTOR, &names).await;
             if request.only_names {
                 found.retain(|volume| names.contains(&*volume.name));
+            }
+            if request.with_usage {
+                volumes.meter.add_usage(&mut found).await;
             }
             (found, result)
         })

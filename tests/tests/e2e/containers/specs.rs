@@ -252,11 +252,8 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     let volumes = || engine.docker("volume ls --quiet").lines().count();
     assert_eq!(volumes(), 3, "two with a name, and one without");
     engine.shell(name, ">/cluster/kept");
-    await_output(
-        &manager,
-        "volume ls",
-        "- data-1 docker local - in use n1 bound web.1 - fast docker",
-    );
+    await_output(&manager, "volume ls", "- data-1 docker local - in use n1 bound web.1");
+    await_output(&manager, "volume ls", "B now - fast docker");
     assert!(manager.refused("volume rm --node n1 fast").contains("fast is in use by task "));
     manager.swarmctl("service remove web");
     await_holder(&storage, None);

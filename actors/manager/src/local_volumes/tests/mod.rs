@@ -5,6 +5,7 @@
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names.
 
 mod binder;
+mod dropped;
 mod group;
 mod listing;
 mod requests;

@@ -1,0 +1,163 @@
+//! Finds the size of local volumes and the time of their last write, by which operators tell copies apart.
+
+use std::{
+    collections::BTreeSet,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use protocol::swarm::{LocalVolume, VolumeUsage};
+use tokio::{
+    sync::Semaphore,
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
+use walkdir::WalkDir;
+
+/// How long a node reads folders for one listing. What is not read by then is reported as partial.
+const READING_TIME: Duration = Duration::from_secs(3);
+
+/// When a listing goes on without the usage, because the disk hangs or other listings are reading.
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The unit in which the kernel counts the blocks of a file.
+const BLOCK_BYTES: u64 = 512;
+
+/// Measures volumes for one listing at a time, so that a hung disk blocks only one thread. Clones share that limit.
+#[derive(Clone)]
+pub(super) struct VolumeMeter {
+    turn: Arc<Semaphore>,
+}
+
+impl VolumeMeter {
+    pub(super) fn new() -> Self {
+        Self { turn: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Sets the usage of the volumes that can be measured in time.
+    pub(super) async fn add_usage(&self, volumes: &mut [LocalVolume]) {
+        let mut plain: Vec<_> = volumes.iter_mut().filter(|volume| is_plain(volume)).collect();
+        let folders = plain.iter().map(|volume| PathBuf::from(&volume.path)).collect();
+
+        let measured = timeout(MEASUREMENT_TIMEOUT, self.measure_in_turn(folders)).await;
+        let Ok(Some(usages)) = measured else { return };
+
+        for (volume, usage) in plain.iter_mut().zip(usages) {
+            volume.usage = usage;
+        }
+    }
+
+    async fn measure_in_turn(&self, folders: Vec<PathBuf>) -> Option<Vec<Option<VolumeUsage>>> {
+        let turn = self.turn.clone().acquire_owned().await.ok()?;
+        let measurement = spawn_blocking(move || {
+            let _turn = turn;
+            measure_all(&folders)
+        });
+        measurement.await.ok()
+    }
+}
+
+/// Whether the files of a volume are in its folder. A driver or its options mount them there only during their use.
+fn is_plain(volume: &LocalVolume) -> bool {
+    volume.driver == "local" && volume.options.is_empty()
+}
+
+/// Measures each folder for at most half of the remaining time, so that a huge volume leaves time for the others.
+fn measure_all(folders: &[PathBuf]) -> Vec<Option<VolumeUsage>> {
+    let end = Instant::now() + READING_TIME;
+    let mut usages = Vec::new();
+    for folder in folders {
+        let remaining = end.saturating_duration_since(Instant::now());
+        usages.push(measure(folder, end - remaining / 2));
+    }
+    usages
+}
+
+/// Adds up what a folder contains, without following links. Returns `None` if the folder cannot be reached.
+fn measure(folder: &Path, deadline: Instant) -> Option<VolumeUsage> {
+    if !folder.is_dir() {
+        return None;
+    }
+
+    let mut usage = VolumeUsage::default();
+    let mut last_write = None;
+    let mut hard_linked_inodes = BTreeSet::new();
+    for entry in WalkDir::new(folder).same_file_system(true) {
+        if Instant::now() >= deadline {
+            usage.is_partial = true;
+            break;
+        }
+        let Ok(file) = entry.and_then(|entry| entry.metadata()) else {
+            usage.is_partial = true;
+            continue;
+        };
+
+        let has_other_names = file.is_file() && file.nlink() > 1;
+        if has_other_names && !hard_linked_inodes.insert(file.ino()) {
+            continue;
+        }
+        usage.disk_bytes += file.blocks() * BLOCK_BYTES;
+        last_write = last_write.max(file.modified().ok());
+    }
+
+    usage.last_write = last_write.map(Into::into);
+    Some(usage)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink, time::UNIX_EPOCH};
+
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const TABLE_BYTES: u64 = 1 << 20;
+
+    /// Returns a folder whose only file is `base/table`.
+    fn folder_with_table() -> TempDir {
+        let folder = TempDir::new().unwrap();
+        fs::create_dir(folder.path().join("base")).unwrap();
+        let content = vec![1; TABLE_BYTES.try_into().unwrap()];
+        fs::write(folder.path().join("base/table"), content).unwrap();
+        folder
+    }
+
+    fn measure_fully(folder: &Path) -> Option<VolumeUsage> {
+        measure(folder, Instant::now() + Duration::from_hours(1))
+    }
+
+    #[test]
+    fn links_add_nothing_to_the_size() {
+        let folder = folder_with_table();
+        let outside = folder_with_table();
+        fs::hard_link(folder.path().join("base/table"), folder.path().join("again")).unwrap();
+        symlink(outside.path(), folder.path().join("outside")).unwrap();
+
+        let usage = measure_fully(folder.path()).unwrap();
+
+        assert_eq!(usage.disk_bytes / TABLE_BYTES, 1);
+        assert!(!usage.is_partial);
+    }
+
+    #[test]
+    fn last_write_is_that_of_the_newest_file() {
+        let folder = folder_with_table();
+        let in_2096 = UNIX_EPOCH + Duration::from_secs(4_000_000_000);
+        fs::File::open(folder.path().join("base/table")).unwrap().set_modified(in_2096).unwrap();
+
+        assert_eq!(measure_fully(folder.path()).unwrap().last_write, Some(in_2096.into()));
+    }
+
+    #[test]
+    fn measurement_that_runs_out_of_time_is_partial() {
+        assert!(measure(folder_with_table().path(), Instant::now()).unwrap().is_partial);
+    }
+
+    #[test]
+    fn folder_that_cannot_be_reached_does_not_count_as_empty() {
+        assert_eq!(measure_fully(&folder_with_table().path().join("absent")), None);
+    }
+}
