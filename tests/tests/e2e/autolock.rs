@@ -7,7 +7,7 @@ use protocol::unlock_key::UnlockKey;
 
 use crate::{
     daemon::{Daemon, Place, eventually, swarmctl},
-    fleet::lasting,
+    fleet::{self, lasting},
     swarm::{self, Swarm},
     writer::Writer,
 };
@@ -104,6 +104,15 @@ fn check_unreadable(daemon: &Daemon, key: &str, earlier: &Path) {
     assert!(!thief.wait().success() && thief.log().contains("cannot decrypt"), "{}", thief.log());
 }
 
+/// Waits until the nodes have reported that `count` tasks of a service run.
+fn await_reported_running(manager: &Daemon, service: &str, count: usize) {
+    eventually("tasks that are reported as running", || {
+        let tasks = fleet::tasks(manager, service)?;
+        let running = tasks.iter().filter(|task| task["status"]["state"] == "RUNNING");
+        if running.count() == count { Ok(()) } else { Err(format!("{tasks:?}")) }
+    });
+}
+
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for file in fs::read_dir(from).expect("a folder").flatten() {
@@ -119,6 +128,9 @@ fn three_locked_managers_restart_wait_and_lead() {
     fs::write(&secret, "planted-secret").expect("a file");
     first.swarmctl(&format!("secret create password {}", secret.display()));
     first.swarmctl("service create --name a --mode global --secret password host sleep 103301");
+    // `m3` will be off during two rotations of keys. However long they take, it must not count as down,
+    // because its task would then be replaced.
+    first.swarmctl("cluster update default --heartbeatperiod 2m");
     copy(&first.state().join("certificates"), &earlier);
     let plain = await_key(first, "");
 
@@ -130,6 +142,7 @@ fn three_locked_managers_restart_wait_and_lead() {
     assert!(first.refused("cluster unlock").contains("not locked"));
     swarm.add(lasting("m3"));
     swarm.await_reachable(3);
+    await_reported_running(&swarm.managers[0], "a", 3);
     let tasks = swarm.managers[0].await_processes("103301", 3);
     await_key(&swarm.managers[2], &old);
     swarm.managers[2].kill();
