@@ -8,7 +8,8 @@ use std::{cell::LazyCell, collections::BTreeSet};
 use crate::{
     cluster_image,
     settings::{CLUSTER, RELEASED_LEVEL, SERVICE, Setting},
-    wire::{NodeDescription, ServiceSpec, TaskSpec},
+    swarm::RunStreams,
+    wire::{ContainerSpec, Node, NodeDescription, ServiceSpec, TaskSpec},
 };
 
 /// The metadata key with the features of a manager that joins. It may have no description yet.
@@ -18,7 +19,7 @@ const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 2] = [cluster_image::FEATURE, "stacks"];
+const OTHERS: [&str; 3] = [cluster_image::FEATURE, RunStreams::FEATURE, "stacks"];
 
 /// The features of this release, separated by commas.
 pub fn own() -> String {
@@ -58,7 +59,19 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
     if task.container().is_some_and(|container| container.cluster_images().next().is_some()) {
         features.push(cluster_image::FEATURE);
     }
+    let run_streams = task.container().and_then(ContainerSpec::run_streams);
+    if run_streams.is_some_and(RunStreams::needs_feature) {
+        features.push(RunStreams::FEATURE);
+    }
     features
+}
+
+impl Node {
+    /// Whether this node can connect a run to its client, as the leader or as the node of the task.
+    pub fn can_attach_runs(&self) -> bool {
+        let Some(description) = &self.description else { return false };
+        contains(description.features(), RunStreams::FEATURE)
+    }
 }
 
 impl NodeDescription {

@@ -8,6 +8,7 @@ mod decision;
 mod one_off;
 mod options;
 mod phase;
+mod run_streams;
 mod runs;
 mod schedule;
 #[cfg(test)]

@@ -38,6 +38,9 @@ impl StartRunRequest {
             self.override_image(container);
             self.override_command(container);
             remove_service_settings(container);
+            if let Some(streams) = self.streams {
+                container.set_run_streams(streams);
+            }
         }
 
         let mut labels = source.annotations.clone().unwrap_or_default().labels;

@@ -1,7 +1,12 @@
 //! Runs the commands that a manager asks for in this node's tasks, while a session is open, and
 //! answers its questions about local volumes, usage and the proxy.
 
-use std::{future::ready, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::{pending, ready},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -129,7 +134,12 @@ fn credited(
     output: mpsc::Sender<ExecOutput>,
 ) -> impl Stream<Item = Bytes> {
     stream::unfold((waiting, output), |(mut waiting, output)| async move {
-        let data = waiting.recv().await.filter(|data| !data.is_empty())?;
+        // Input that is cut off has no end, because a command would take it for complete.
+        let Some(data) = waiting.recv().await else { return pending().await };
+        if data.is_empty() {
+            return None;
+        }
+
         output.send(Output::Credits(1).into()).await.ok();
         Some((data, (waiting, output)))
     })
@@ -187,6 +197,13 @@ mod tests {
         let (control, mut controls) = mpsc::channel(MESSAGES_MAX);
         let ended = pass_inputs(inputs.boxed_local(), stdin, control).now_or_never();
         (ended.is_none(), controls.try_recv().ok())
+    }
+
+    #[test]
+    fn input_of_a_lost_client_has_no_end() {
+        let (_, waiting) = mpsc::channel(1);
+        let mut stdin = pin!(credited(waiting, mpsc::channel(1).0));
+        assert_eq!(stdin.next().now_or_never(), None);
     }
 
     #[test]

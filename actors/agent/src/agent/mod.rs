@@ -6,6 +6,7 @@
 //! controller.
 
 mod abort_on_drop;
+mod attached_run;
 mod backoff;
 mod exec;
 mod heartbeats;

@@ -283,11 +283,26 @@ pub trait Controller: 'static {
     ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
         Box::pin(ready(Err(ExecutorError::Failed("this node cannot run commands".to_owned()))))
     }
+
+    /// Connects the standard streams of the task's own program, between `prepare` and `start`. The log still gets
+    /// the output. With a size, the program has a terminal. Signals and the end of the controls have no effect.
+    /// Fails with `AlreadyStarted` if output may have been missed.
+    fn attach(
+        &self,
+        _: Option<TerminalSize>,
+        _: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<StreamCopy, ExecutorError>> {
+        Box::pin(ready(Err(ExecutorError::Failed("this node cannot attach to tasks".to_owned()))))
+    }
 }
+
+/// Copies the standard streams of a task until its output ends. Succeeds only if the output is complete. Dropping it
+/// ends the input of the task, which runs on.
+pub type StreamCopy = LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
 /// Connects a command in a task with its client.
 pub struct ExecStreams {
-    /// The standard input, to its end.
+    /// The standard input. It ends only if the client has sent all of it.
     pub stdin: LocalBoxStream<'static, Bytes>,
     /// Signals and sizes. When they end, the client is gone: the controller kills the command and
     /// returns.

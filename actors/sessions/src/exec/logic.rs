@@ -22,7 +22,8 @@ pub(super) const START_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the node that runs a command, if the command may run.
 pub(super) fn node_of(view: &View, start: &ExecStart) -> Result<NodeId, Error> {
-    if start.task_id.is_empty() || start.command.first().is_none_or(String::is_empty) {
+    let lacks_command = !start.attach && start.command.first().is_none_or(String::is_empty);
+    if start.task_id.is_empty() || lacks_command {
         return Err(Error::NoCommand);
     }
     if start.encoded_len() > START_BYTES_MAX {
@@ -34,7 +35,9 @@ pub(super) fn node_of(view: &View, start: &ExecStart) -> Result<NodeId, Error> {
     check_switch(view)?;
     let task = view.task(&TaskId::from(start.task_id.as_str()));
     let task = task.ok_or_else(|| Error::UnknownTask(start.task_id.clone()))?;
-    if task.status.state != TaskState::RUNNING {
+    // The client of a run attaches before the program starts, so that it misses no output.
+    let expected = if start.attach { TaskState::STARTING } else { TaskState::RUNNING };
+    if task.status.state != expected {
         return Err(Error::NotRunning(start.task_id.clone(), task.status.state));
     }
     check_node(view, &task.node_id)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     objects::Service,
-    swarm::{StartRunRequest, Sticky},
+    swarm::{RunStreams, StartRunRequest, Sticky},
     wire::{self, ServiceSpec},
 };
 
@@ -97,4 +97,16 @@ fn credentials_do_not_go_to_another_registry() {
     let job = request.job_spec(&web_service());
 
     assert_eq!(job.container().unwrap().pull_options, None);
+}
+
+#[test]
+fn only_input_or_a_terminal_keeps_a_run_from_older_nodes() {
+    for (input, terminal) in [(false, false), (true, false), (false, true)] {
+        let streams = Some(RunStreams { input, terminal });
+        let job = StartRunRequest { streams, ..Default::default() }.job_spec(&web_service());
+        assert_eq!(job.container().unwrap().run_streams(), streams);
+
+        let features = crate::features::of_task(&[], &job.task.unwrap());
+        assert_eq!(features.contains(&RunStreams::FEATURE), input || terminal);
+    }
 }

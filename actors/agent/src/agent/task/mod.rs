@@ -14,12 +14,13 @@ use actors_runtime::{
     supervision::{Address, RestartBudget},
 };
 use futures_util::{FutureExt, TryFutureExt, future::LocalBoxFuture};
-use protocol::id::TaskId;
+use protocol::{id::TaskId, wire::ContainerSpec};
 use tokio::time::sleep;
 
 use super::{
     Agent, GetAssignment, TaskRemoved, TaskStatusChanged,
     abort_on_drop::AbortOnDrop,
+    attached_run::AttachedRun,
     logs::TaskControllers,
     slot_turn::await_turn,
     traits::{Controller, Executor, ExecutorError, Payloads},
@@ -49,6 +50,8 @@ pub(super) struct TaskRunner {
     clock: Arc<dyn Clock>,
     lifecycle: Option<TaskLifecycle>,
     controller: Option<Rc<dyn Controller>>,
+    /// Copies the streams of a run that has a client, across all operations.
+    relay: Option<AbortOnDrop>,
     /// The running operation, or the delay before a retry.
     operation: Option<AbortOnDrop>,
     /// Requests to the agent, and statuses sent to it.
@@ -80,6 +83,7 @@ impl TaskRunner {
             clock,
             lifecycle: None,
             controller: None,
+            relay: None,
             operation: None,
             fetching: None,
             telling: None,
@@ -174,7 +178,7 @@ impl TaskRunner {
 
     fn run(&mut self, operation: Operation, ctx: &mut Context<Self>) {
         tracing::debug!(task_id = %self.id, ?operation, "operation begins");
-        let running = self.operate(operation);
+        let running = self.operate(operation, ctx);
         self.operation = Some(AbortOnDrop::spawn(ctx, running, |task, result, ctx| {
             let runtime =
                 task.controller.as_ref().map_or_else(RuntimeStatus::default, |controller| {
@@ -190,10 +194,17 @@ impl TaskRunner {
     fn operate(
         &mut self,
         operation: Operation,
+        ctx: &mut Context<Self>,
     ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let task = self.lifecycle.as_ref().expect("operations follow the assignment").task();
         if operation == Operation::Resolve {
-            let resolved = self.executor.controller(task, &self.payloads).map(|found| {
+            let resolved = self.executor.controller(task, &self.payloads).map(|mut found| {
+                if let Some(streams) = task.container().and_then(ContainerSpec::run_streams) {
+                    let (run, relay) = AttachedRun::wrap(found, streams);
+                    self.relay =
+                        Some(AbortOnDrop::spawn(ctx, relay, |runner, (), _| runner.relay = None));
+                    found = Rc::new(run);
+                }
                 self.controllers.insert(task, found.clone());
                 self.controller = Some(found);
             });

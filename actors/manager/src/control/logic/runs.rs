@@ -89,8 +89,10 @@ fn check_request_id(id: &str) -> Result<(), Error> {
 /// Checks that a request without a command names a scheduled job and overrides nothing. Such a request runs the stored
 /// job itself, so there is no copy of the spec that could take overrides.
 fn check_can_run_without_command(source: &Service, request: &StartRunRequest) -> Result<(), Error> {
-    let has_overrides =
-        !request.image.is_empty() || !request.entrypoint.is_empty() || !request.env.is_empty();
+    let has_overrides = !request.image.is_empty()
+        || !request.entrypoint.is_empty()
+        || !request.env.is_empty()
+        || request.streams.is_some();
 
     if !source.spec.has_schedule() || has_overrides {
         return Err(Error::invalid(
