@@ -1,13 +1,19 @@
 //! The agent's handle on one task.
 
-use std::rc::Rc;
+use std::{future::ready, rc::Rc};
 
-use actors_agent::agent::traits::{Controller, ExecStreams, ExecutorError, LogLine, LogOptions};
+use actors_agent::agent::traits::{
+    Controller, ExecStreams, ExecutorError, LogLine, LogOptions, StreamCopy,
+};
 use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
-use protocol::{swarm::ExecStart, wire};
+use protocol::{
+    swarm::{ExecStart, TerminalSize},
+    wire,
+};
 
 use super::{
-    exec::TaskExec, forwarding::TaskForwarding, logs::TaskLogs, task_process::TaskProcess,
+    attach::attach, exec::TaskExec, forwarding::TaskForwarding, logs::TaskLogs,
+    task_process::TaskProcess,
 };
 
 type ProcessOperation = LocalBoxFuture<'static, Result<(), ExecutorError>>;
@@ -122,5 +128,13 @@ impl Controller for ProcessController {
         streams: ExecStreams,
     ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
         Box::pin(self.exec.clone().run(start, streams))
+    }
+
+    fn attach(
+        &self,
+        terminal: Option<TerminalSize>,
+        streams: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<StreamCopy, ExecutorError>> {
+        Box::pin(ready(attach(&self.process, terminal, streams)))
     }
 }

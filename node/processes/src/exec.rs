@@ -9,7 +9,9 @@ use std::{
         fd::{AsFd, OwnedFd},
         unix::fs::OpenOptionsExt,
     },
+    path::PathBuf,
     rc::Rc,
+    sync::Arc,
     thread,
     time::Duration,
 };
@@ -38,7 +40,7 @@ use rustix::{
 use tokio::{
     io::AsyncWriteExt,
     net::unix::pipe::{Receiver, Sender},
-    sync::{mpsc, oneshot},
+    sync::{Mutex, mpsc, oneshot},
     time::sleep,
 };
 
@@ -71,10 +73,12 @@ impl TaskExec {
         let program = &self.shared.config.program;
         let pid = node_shim::spawn_exec(program, &self.directory, &start.command, term, &inherited);
         drop(inherited);
-        let (shim, ended) = pid.and_then(ExecShim::watch).map_err(failed)?;
+        let CommandStreams { input, stdout, stderr, terminal } = ends;
+        let input = Arc::new(Mutex::new(Some(input)));
+        let (shim, ended) =
+            pid.and_then(|pid| ExecShim::watch(pid, input.clone())).map_err(failed)?;
 
         let (ExecStreams { stdin, mut controls, output }, ended) = (streams, ended.shared());
-        let CommandStreams { input, stdout, stderr, terminal } = ends;
         let read = |from, kind| copy_output(from, kind, &output, &ended);
         let finished =
             join3(ended.clone(), read(Some(stdout), Output::Stdout), read(stderr, Output::Stderr));
@@ -87,10 +91,16 @@ impl TaskExec {
                 }
             }
         };
+        let written = async {
+            let mut input = input.lock().await;
+            copy_input(stdin, input.as_mut().expect("only this future closes the input")).await;
+            // This closes a pipe. A terminal stays open.
+            *input = None;
+        };
         let code = tokio::select! {
             biased;
             () = controlled => None,
-            () = copy_input(stdin, input).then(|()| pending()) => None,
+            () = written.then(|()| pending()) => None,
             (code, (), ()) = finished => code.ok(),
         };
         code.ok_or_else(|| failed(io::Error::other("the exit code is unknown")))
@@ -102,13 +112,20 @@ struct ExecShim(OwnedFd);
 
 impl ExecShim {
     /// Opens a child that has just been spawned. The receiver gets its exit code.
-    fn watch(pid: i32) -> io::Result<(Self, oneshot::Receiver<i32>)> {
+    ///
+    /// `input` is kept until the child has ended. A command that is being killed would otherwise see the end of its
+    /// input first, and could act on a part of it.
+    fn watch(
+        pid: i32,
+        input: Arc<Mutex<Option<Sender>>>,
+    ) -> io::Result<(Self, oneshot::Receiver<i32>)> {
         let shim = Self(node_shim::open(pid)?.ok_or(Errno::SRCH)?);
         let (process, (end, ended)) = (shim.0.try_clone()?, oneshot::channel());
         // A thread, because the shim must also be reaped after its session was dropped.
         thread::Builder::new().name("exec".to_owned()).spawn(move || {
             let wait = || waitid(WaitId::PidFd(process.as_fd()), WaitIdOptions::EXITED);
             let Ok(Some(status)) = rustix::io::retry_on_intr(wait) else { return };
+            drop(input);
             let signal = status.terminating_signal().map(|signal| 128 + signal);
             if let Some(code) = status.exit_status().or(signal) {
                 end.send(code).ok();
@@ -154,15 +171,10 @@ fn pipes() -> io::Result<(CommandStreams, [OwnedFd; 3])> {
 
 /// Creates a pseudoterminal. Also returns the ends that the command inherits.
 fn terminal(size: TerminalSize) -> io::Result<(CommandStreams, [OwnedFd; 3])> {
-    // `openpty` would let other children of the daemon inherit both ends.
-    let own = posix_openpt(OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
-    grantpt(&own)?;
-    unlockpt(&own)?;
+    let (own, path) = open_pseudoterminal(size)?;
     let mut options = OpenOptions::new();
     options.read(true).write(true).custom_flags(OFlag::O_NOCTTY.bits());
-    let other = OwnedFd::from(options.open(ptsname_r(&own)?)?);
-    let own = own.as_fd().try_clone_to_owned()?;
-    resize(&own, size)?;
+    let other = OwnedFd::from(options.open(path)?);
     let ends = CommandStreams {
         input: Sender::from_owned_fd_unchecked(own.try_clone()?)?,
         stdout: Receiver::from_owned_fd_unchecked(own.try_clone()?)?,
@@ -172,14 +184,28 @@ fn terminal(size: TerminalSize) -> io::Result<(CommandStreams, [OwnedFd; 3])> {
     Ok((ends, [other.try_clone()?, other.try_clone()?, other]))
 }
 
-fn resize(terminal: &OwnedFd, size: TerminalSize) -> io::Result<()> {
+/// Creates a pseudoterminal. Returns its master, and the path of the end for a program.
+pub(super) fn open_pseudoterminal(size: TerminalSize) -> io::Result<(OwnedFd, PathBuf)> {
+    // `openpty` would let other children of the daemon inherit both ends.
+    let master =
+        posix_openpt(OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
+    grantpt(&master)?;
+    unlockpt(&master)?;
+    let path = ptsname_r(&master)?.into();
+
+    let master = master.as_fd().try_clone_to_owned()?;
+    resize(&master, size)?;
+    Ok((master, path))
+}
+
+pub(super) fn resize(terminal: &OwnedFd, size: TerminalSize) -> io::Result<()> {
     let [ws_row, ws_col] =
         [size.rows, size.columns].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
     Ok(tcsetwinsize(terminal, Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 })?)
 }
 
-/// Writes the input until it ends, or the command closes its pipe. A terminal stays open after that.
-async fn copy_input(mut stdin: LocalBoxStream<'static, Bytes>, mut input: Sender) {
+/// Writes the input until it ends, or the command closes its pipe.
+pub(super) async fn copy_input(mut stdin: LocalBoxStream<'static, Bytes>, input: &mut Sender) {
     while let Some(data) = stdin.next().await {
         if input.write_all(&data).await.is_err() {
             return;

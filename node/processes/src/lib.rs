@@ -4,6 +4,7 @@
 //! This executor only supports the image `host`, the machine's own file system. Other images need
 //! another executor.
 
+mod attach;
 mod cgroup_hierarchies;
 mod cleanup;
 mod controller;
@@ -23,6 +24,7 @@ mod payloads;
 mod ports;
 mod process_spec;
 mod shim_handle;
+mod start_error;
 mod start_signal;
 mod stop_signal;
 mod task_process;

@@ -16,7 +16,7 @@ use nix::{
 };
 use node_os::error_chain::error_chain;
 use node_shim::{
-    Cgroup, Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, StartError, Started,
+    AttachedStreams, Cgroup, Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, Started,
     TaskDirectory, Ulimit, boot_id,
 };
 use node_task_inputs::values::{GRACE_PERIOD_MS, INTERRUPTED, OUT_OF_MEMORY};
@@ -32,6 +32,7 @@ use super::{
     orphans::OrphanProcesses,
     payloads::{self, HANG},
     shim_handle::ShimHandle,
+    start_error::{not_prepared, start_failed},
     start_signal::StartSignal,
     unable,
 };
@@ -60,6 +61,8 @@ pub(super) struct TaskProcess {
     /// Serializes work on the directory. Work continues if its caller is cancelled, and the next
     /// operation waits for it.
     working: Arc<Mutex<()>>,
+    /// The streams of the task's client, until a shim has inherited them.
+    pub(super) attached: RefCell<Option<AttachedStreams>>,
 }
 
 impl TaskProcess {
@@ -70,8 +73,8 @@ impl TaskProcess {
         payloads: Payloads,
         shared: Rc<Shared>,
     ) -> Self {
-        let (shim, working) = (RefCell::default(), Arc::default());
-        Self { directory, instructions, task, payloads, shared, shim, working }
+        let (shim, working, attached) = Default::default();
+        Self { directory, instructions, task, payloads, shared, shim, working, attached }
     }
 
     /// Returns a task of which only the directory is known.
@@ -109,7 +112,7 @@ impl TaskProcess {
         // Opened before the records are read, so that the end of the start cannot be missed.
         let mut starting = StartSignal::open(&self.directory, &self.shared.files)
             .map_err(|error| not_prepared(&error))?;
-        let again = self.claimed()?.is_some() || self.shim.borrow().is_some();
+        let again = self.has_begun()?;
         if !again {
             // A reboot deletes them.
             self.write_payloads()?;
@@ -131,6 +134,11 @@ impl TaskProcess {
                 () = self.ended(&shim) => {}
             }
         }
+    }
+
+    /// Whether a shim was started for the task, or none may start any more.
+    pub(super) fn has_begun(&self) -> Result<bool, ExecutorError> {
+        Ok(self.claimed()?.is_some() || self.shim.borrow().is_some())
     }
 
     /// Ends what is left of a failed task, because nothing else would.
@@ -274,7 +282,9 @@ impl TaskProcess {
         let unable = |error: io::Error| {
             ExecutorError::Temporary(format!("the task's shim cannot be started: {error}"))
         };
-        let pid = node_shim::spawn(&self.shared.config.program, &self.directory, &trouble)
+        let program = &self.shared.config.program;
+        let mut attached = self.attached.borrow_mut();
+        let pid = node_shim::spawn_with(program, &self.directory, &trouble, attached.as_ref())
             .map_err(unable)?;
         let shim = ShimHandle::spawned(pid, &self.shared.files).map_err(|error| {
             // A shim that cannot be watched must not start the task.
@@ -284,6 +294,7 @@ impl TaskProcess {
             spawn_blocking(move || waitpid(child, None));
             unable(error)
         })?;
+        *attached = None;
         *self.shim.borrow_mut() = Some(Rc::new(shim));
         Ok(())
     }
@@ -483,16 +494,4 @@ impl TaskProcess {
             .map_err(|error| ExecutorError::Temporary(error.to_string()))?
             .map_err(|error| failed(&error))
     }
-}
-
-fn not_prepared(error: &io::Error) -> ExecutorError {
-    if error.kind() != io::ErrorKind::NotFound {
-        return unable(error);
-    }
-    ExecutorError::Failed(format!("the task has not been prepared on this node: {error}"))
-}
-
-/// Returns the error in the words of SwarmKit's agents.
-fn start_failed(failure: &StartError) -> ExecutorError {
-    ExecutorError::Failed(format!("starting container failed: {}", failure.reason))
 }

@@ -54,6 +54,8 @@ const REASON_CHARACTERS_MAX: usize = 500;
 #[derive(PartialEq)]
 enum EntryProgram {
     Task,
+    /// The program of a task that keeps its standard input.
+    AttachedTask,
     Check,
     /// The command of an exec, with its arguments.
     Exec(Vec<OsString>),
@@ -105,9 +107,19 @@ pub(super) fn run(directory: &TaskDirectory, shim: Option<u32>, check: bool) -> 
     exit(failure.told.code)
 }
 
-/// Becomes the command of an exec. It keeps its standard input, and reports a failure as a shell does.
+/// Becomes the command of an exec.
 pub(super) fn run_exec(directory: &TaskDirectory, shim: Option<u32>, words: Vec<OsString>) -> ! {
-    let failure = match prepare(directory, shim, &EntryProgram::Exec(words)) {
+    run_for_client(directory, shim, &EntryProgram::Exec(words))
+}
+
+/// Becomes the program of a task whose standard streams are connected to a client.
+pub(super) fn run_attached(directory: &TaskDirectory, shim: Option<u32>) -> ! {
+    run_for_client(directory, shim, &EntryProgram::AttachedTask)
+}
+
+/// Becomes a program that keeps its standard input. A failure is reported as a shell does.
+fn run_for_client(directory: &TaskDirectory, shim: Option<u32>, program: &EntryProgram) -> ! {
+    let failure = match prepare(directory, shim, program) {
         Ok((instructions, mut command)) => {
             let error = command.exec();
             cannot_exec(&command, &instructions.ulimits, &error)
@@ -148,7 +160,7 @@ fn prepare(
     rights.take_output().map_err(|error| cannot_run(&error))?;
     rights.take_payloads(&instructions.payload_folder).map_err(|error| cannot_run(&error))?;
     let command = command(&instructions, program);
-    if let EntryProgram::Exec(_) = program {
+    if let EntryProgram::Exec(_) | EntryProgram::AttachedTask = program {
         rights.take_input().map_err(|error| cannot_run(&error))?;
         if io::stdin().is_terminal() {
             ioctl_tiocsctty(io::stdin()).map_err(|error| cannot_run(&io::Error::from(error)))?;
@@ -159,7 +171,8 @@ fn prepare(
             .map_err(|error| cannot_run(&error))?;
     }
     // Health checks and the commands of exec mount the same directories as the task.
-    let owner = (*program == EntryProgram::Task).then(|| rights.ids());
+    let owner =
+        matches!(program, EntryProgram::Task | EntryProgram::AttachedTask).then(|| rights.ids());
     mounts::enter(&instructions.mounts, rights.ids().0, owner)
         .map_err(|error| cannot_run(&error))?;
     let cannot_enter = |error: io::Error| {
@@ -226,7 +239,7 @@ fn command(instructions: &ProcessSpec, program: &EntryProgram) -> Command {
         (EntryProgram::Check, Some(check)) if !check.command.is_empty() => {
             check.command.iter().map(OsString::from).collect()
         }
-        (EntryProgram::Task | EntryProgram::Check, _) => {
+        (EntryProgram::Task | EntryProgram::AttachedTask | EntryProgram::Check, _) => {
             let words = [&instructions.program].into_iter().chain(&instructions.arguments);
             words.map(OsString::from).collect()
         }
@@ -236,7 +249,7 @@ fn command(instructions: &ProcessSpec, program: &EntryProgram) -> Command {
     command.args(words).env_clear();
     command.envs(instructions.environment.iter().filter_map(|entry| entry.split_once('=')));
     match program {
-        EntryProgram::Task => &mut command,
+        EntryProgram::Task | EntryProgram::AttachedTask => &mut command,
         EntryProgram::Check => command.env(CHECK_VARIABLE, process::id().to_string()),
         EntryProgram::Exec(_) => command.envs(env::var_os(TERM).map(|term| (TERM, term))),
     };

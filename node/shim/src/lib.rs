@@ -6,6 +6,7 @@
 //! of the task, so that the arguments of the task do not appear in a list of processes. Both have one thread
 //! and no async runtime.
 
+mod attached;
 mod cgroup;
 mod checking;
 mod clock;
@@ -47,6 +48,7 @@ use nix::{
 };
 use node_os::error_chain::error_chain;
 
+pub use attached::{AttachedStreams, FrameKind};
 pub use cgroup::{Cgroup, CgroupSetting};
 pub use directory::{OutputSize, TaskDirectory};
 pub use error::Error;
@@ -81,6 +83,9 @@ const CHECK: &str = "check";
 /// The argument with which an entry becomes the command that follows it.
 const EXEC: &str = "exec";
 
+/// The argument of the shim and the entry of a task whose standard streams are connected to a client.
+const ATTACHED: &str = "attached";
+
 /// Returns whether this process has been started as the shim or the entry of a task.
 pub fn requested() -> bool {
     env::args_os().next().is_some_and(|name| name == SHIM || name == ENTRY || name == EXEC_SHIM)
@@ -92,17 +97,19 @@ pub fn main() -> ! {
     let mut arguments = env::args_os();
     let name = arguments.next().unwrap_or_default();
     let directory = TaskDirectory::new(arguments.next().unwrap_or_default().into());
-    let parent = arguments.next().and_then(|number| process_id(&number));
+    let parent_or_mode = arguments.next().unwrap_or_default();
+    let parent = process_id(&parent_or_mode);
     if name == EXEC_SHIM {
         exec::run(&directory, parent, arguments.collect());
     }
     if name == ENTRY {
         match arguments.next() {
             Some(what) if what == EXEC => entry::run_exec(&directory, parent, arguments.collect()),
+            Some(what) if what == ATTACHED => entry::run_attached(&directory, parent),
             what => entry::run(&directory, parent, what.is_some_and(|what| what == CHECK)),
         }
     }
-    let Err(error) = supervise::run(&directory) else { exit(0) };
+    let Err(error) = supervise::run(&directory, parent_or_mode == ATTACHED) else { exit(0) };
     // Standard error is the file `trouble` of the task, the only place for this error.
     writeln!(io::stderr(), "{}", error_chain(&error)).ok();
     exit(1)
@@ -118,14 +125,36 @@ fn process_id(word: &OsStr) -> Option<u32> {
 /// ignored in the task, and in the shim, which needs SIGCHLD to notice the end of the task. The errors of the
 /// shim go to `trouble`.
 pub fn spawn(program: &Path, directory: &TaskDirectory, trouble: &File) -> io::Result<i32> {
+    spawn_with(program, directory, trouble, None)
+}
+
+/// Like [`spawn`], but connects the task to the streams of a client, if it has one.
+pub fn spawn_with(
+    program: &Path,
+    directory: &TaskDirectory,
+    trouble: &File,
+    attached: Option<&AttachedStreams>,
+) -> io::Result<i32> {
     let mut files = PosixSpawnFileActions::init()?;
-    for standard in [0, 1] {
-        files.add_open(standard, "/dev/null", OFlag::O_RDWR, Mode::empty())?;
+    let mut arguments =
+        vec![CString::new(SHIM)?, CString::new(directory.path().as_os_str().as_bytes())?];
+    if let Some(streams) = attached {
+        files.add_dup2(streams.input.as_raw_fd(), 0)?;
+        files.add_dup2(streams.frames.as_raw_fd(), 1)?;
+        arguments.push(CString::new(ATTACHED)?);
+    } else {
+        for standard in [0, 1] {
+            files.add_open(standard, "/dev/null", OFlag::O_RDWR, Mode::empty())?;
+        }
     }
     files.add_dup2(trouble.as_raw_fd(), 2)?;
-    let arguments = [CString::new(SHIM)?, CString::new(directory.path().as_os_str().as_bytes())?];
-    let environment: [CString; 0] = [];
-    Ok(posix_spawn(program, &files, &default_signals()?, &arguments, &environment)?.as_raw())
+
+    let terminal = attached.and_then(|streams| streams.terminal.as_ref());
+    let variable =
+        terminal.map(|path| format!("{}={}", attached::TERMINAL_VARIABLE, path.display()));
+    let environment = variable.map(CString::new).transpose()?;
+    Ok(posix_spawn(program, &files, &default_signals()?, &arguments, environment.as_slice())?
+        .as_raw())
 }
 
 /// Returns the attributes of a process that has the default action for every signal.

@@ -87,6 +87,10 @@ impl Splitter {
         Self { stream, pending: Vec::new() }
     }
 
+    pub(super) fn stream(&self) -> Stream {
+        self.stream
+    }
+
     /// Adds bytes that were read at `at`, and calls `emit` for every line that they complete.
     pub(super) fn push(&mut self, at: UtcDateTime, bytes: &[u8], mut emit: impl FnMut(OutputLine)) {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {

@@ -1,7 +1,7 @@
 //! Copies the output of a task from its pipes into its output files.
 
 use std::{
-    io::{self, PipeReader, Read},
+    io::{ErrorKind, PipeReader, Read},
     os::fd::{AsFd, BorrowedFd},
     time::Duration,
 };
@@ -9,6 +9,7 @@ use std::{
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::{
+    attached::OutputCopy,
     clock,
     output::{Splitter, Stream},
     rotation::OutputFiles,
@@ -26,13 +27,23 @@ pub(super) struct Pump {
     files: OutputFiles,
     /// The pipes that have not ended.
     pipes: Vec<(PipeReader, Splitter)>,
+    /// The way to the client of the task, if it has one.
+    copy: Option<OutputCopy>,
 }
 
 impl Pump {
-    pub(super) fn new(files: OutputFiles, stdout: PipeReader, stderr: PipeReader) -> Self {
-        let stdout = (stdout, Splitter::new(Stream::Stdout));
-        let stderr = (stderr, Splitter::new(Stream::Stderr));
-        Self { files, pipes: vec![stdout, stderr] }
+    /// Creates a pump. A task with a terminal has no `stderr` of its own.
+    pub(super) fn new(files: OutputFiles, stdout: PipeReader, stderr: Option<PipeReader>) -> Self {
+        let mut pipes = vec![(stdout, Splitter::new(Stream::Stdout))];
+        if let Some(stderr) = stderr {
+            pipes.push((stderr, Splitter::new(Stream::Stderr)));
+        }
+        Self { files, pipes, copy: None }
+    }
+
+    /// Also sends the output to a client, which then sets the pace.
+    pub(super) fn with_copy(self, copy: OutputCopy) -> Self {
+        Self { copy: Some(copy), ..self }
     }
 
     /// Copies the available output. Returns when output was copied, when one of the `others` can be read, or
@@ -42,8 +53,11 @@ impl Pump {
         others: impl Iterator<Item = BorrowedFd<'a>>,
         timeout: Option<Duration>,
     ) {
-        let mut waited: Vec<_> = self.waited().collect();
+        // While the client is behind, the pipes are not read.
+        let client = self.copy.as_ref().and_then(OutputCopy::awaited);
+        let mut waited = if client.is_some() { Vec::new() } else { self.waited().collect() };
         let pipes = waited.len();
+        waited.extend(client);
         waited.extend(others.map(|other| PollFd::new(other, PollFlags::POLLIN)));
         if poll(&mut waited, poll_timeout(timeout)).is_ok() {
             let ready = ready(&waited[..pipes]);
@@ -52,8 +66,9 @@ impl Pump {
     }
 
     /// Copies the remaining output after the processes of the task have ended. Another process may have
-    /// received a descriptor of a pipe; what it writes later does not belong to the task.
-    pub(super) fn finish(mut self) {
+    /// received a descriptor of a pipe; what it writes later does not belong to the task. Returns what the client
+    /// has yet to get.
+    pub(super) fn finish(mut self) -> Option<OutputCopy> {
         for _ in 0..LAST_READS_MAX {
             let mut waited: Vec<_> = self.waited().collect();
             let Ok(1..) = poll(&mut waited, PollTimeout::ZERO) else { break };
@@ -65,6 +80,7 @@ impl Pump {
             self.files.append(&line);
         }
         self.files.flush();
+        self.copy.map(OutputCopy::ended)
     }
 
     fn waited(&self) -> impl Iterator<Item = PollFd<'_>> {
@@ -83,9 +99,16 @@ impl Pump {
             match pipe.read(&mut bytes) {
                 Ok(count) if count > 0 => {
                     splitter.push(clock::wall(), &bytes[..count], |line| files.append(&line));
+                    if let Some(copy) = &mut self.copy {
+                        copy.push(splitter.stream(), &bytes[..count]);
+                    }
                     true
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => true,
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock) =>
+                {
+                    true
+                }
                 _ => {
                     splitter.finish(clock::wall()).iter().for_each(|line| files.append(line));
                     false
@@ -93,6 +116,9 @@ impl Pump {
             }
         });
         files.flush();
+        if let Some(copy) = &mut self.copy {
+            copy.flush();
+        }
     }
 }
 

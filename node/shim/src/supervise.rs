@@ -6,7 +6,7 @@ use std::{
     io::{self, pipe},
     iter,
     os::fd::AsFd,
-    process::{Command, Stdio},
+    process::{Child, Command, Stdio},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -30,6 +30,7 @@ use rustix::{
 
 use super::{
     STOP_REQUEST,
+    attached::{self, OutputCopy},
     cgroup::Cgroup,
     checking::Checking,
     clock,
@@ -62,12 +63,15 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(120);
 /// The delay before a stop signal that could not be sent is tried again.
 const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// How long the client of a stopped task may take to read more of the last output, in milliseconds.
+const LAST_OUTPUT_MS: u16 = 1_000;
+
 /// The maximum number of attempts to write the exit record, one per second.
 const EXIT_ATTEMPTS: usize = 60;
 
 /// Runs the task in `directory` until none of its processes remains. Does nothing if another shim has claimed
 /// the task.
-pub(super) fn run(directory: &TaskDirectory) -> Result<(), Error> {
+pub(super) fn run(directory: &TaskDirectory, is_attached: bool) -> Result<(), Error> {
     let system = |verb| move |source| Error::System { verb, source };
     close_inherited().map_err(system("close what it inherited"))?;
     // The shim must not keep the working directory of the daemon in use.
@@ -84,7 +88,7 @@ pub(super) fn run(directory: &TaskDirectory) -> Result<(), Error> {
     let starting = directory.hold_starting()?;
     // If the instructions cannot be read, the entry reports the error.
     let instructions = directory.read::<ProcessSpec>().ok().flatten().unwrap_or_default();
-    match start(directory, &instructions, &signals) {
+    match start(directory, &instructions, &signals, is_attached) {
         Ok(mut task) => {
             task.checking.hold_starting(starting);
             task.supervise(directory)
@@ -123,6 +127,7 @@ fn start<'signals>(
     directory: &TaskDirectory,
     instructions: &'signals ProcessSpec,
     signals: &'signals SignalFd,
+    is_attached: bool,
 ) -> Result<Task<'signals>, StartError> {
     let failed = |error: Error| cannot_run(&error);
     let refused = |error: io::Error| cannot_run(&error);
@@ -135,6 +140,41 @@ fn start<'signals>(
     for group in &instructions.control_groups {
         group.create().map_err(failed)?;
     }
+
+    let (child, pump) = if is_attached {
+        attached::spawn_entry(super::entry(directory, &instructions.task_id), files)
+            .map_err(refused)?
+    } else {
+        spawn_entry(directory, instructions, files)?
+    };
+    let task = Task {
+        main: Pid::from_child(&child),
+        instructions,
+        grace_period: Duration::from_millis(instructions.grace_period_ms).min(GRACE_PERIOD_MAX),
+        stop: StopState::NotAsked,
+        checking: Checking::new(instructions.health_check.clone()),
+        asking: None,
+        ask_trouble: LimitedLog::new("the task could not be asked to stop"),
+        signals,
+        pump,
+    };
+    let recorded = ProcessIdentity::of(task.main.as_raw_pid())
+        .map_err(refused)
+        .and_then(|main| directory.write(&Started { main: Some(main) }).map_err(failed));
+    if let Err(failure) = recorded {
+        task.kill_main();
+        return Err(failure);
+    }
+    Ok(task)
+}
+
+/// Starts the program of a task without input, and waits until it runs.
+fn spawn_entry(
+    directory: &TaskDirectory,
+    instructions: &ProcessSpec,
+    files: OutputFiles,
+) -> Result<(Child, Pump), StartError> {
+    let refused = |error: io::Error| cannot_run(&error);
     let (stdout, stdout_end) = pipe().map_err(refused)?;
     let (stderr, stderr_end) = pipe().map_err(refused)?;
     let (report, report_end) = pipe().map_err(refused)?;
@@ -152,25 +192,7 @@ fn start<'signals>(
             return Err(ended_silently(&end, &instructions.ulimits));
         }
     }
-    let task = Task {
-        main: Pid::from_child(&child),
-        instructions,
-        grace_period: Duration::from_millis(instructions.grace_period_ms).min(GRACE_PERIOD_MAX),
-        stop: StopState::NotAsked,
-        checking: Checking::new(instructions.health_check.clone()),
-        asking: None,
-        ask_trouble: LimitedLog::new("the task could not be asked to stop"),
-        signals,
-        pump: Pump::new(files, stdout, stderr),
-    };
-    let recorded = ProcessIdentity::of(task.main.as_raw_pid())
-        .map_err(refused)
-        .and_then(|main| directory.write(&Started { main: Some(main) }).map_err(failed));
-    if let Err(failure) = recorded {
-        task.kill_main();
-        return Err(failure);
-    }
-    Ok(task)
+    Ok((child, Pump::new(files, stdout, Some(stderr))))
 }
 
 /// Writes the exit record. The attempts are repeated, because an error of the disk may be temporary.
@@ -270,7 +292,9 @@ impl Task<'_> {
 
         self.checking.release_starting();
         clean_up(directory, self.signals, groups);
-        self.pump.finish();
+        if let Some(copy) = self.pump.finish() {
+            deliver_rest(copy, self.signals, stopped);
+        }
         recorded
     }
 
@@ -347,6 +371,19 @@ impl Task<'_> {
     /// Kills the main process and its process group. All other processes are killed after its end.
     fn kill_main(&self) {
         kill_process_group(self.main, Signal::KILL).ok();
+    }
+}
+
+/// Waits until the client has taken the last output. Once the task is to stop, it no longer waits for a slow client.
+fn deliver_rest(mut copy: OutputCopy, signals: &SignalFd, mut is_stopped: bool) {
+    while let Some(writable) = copy.awaited() {
+        let timeout = if is_stopped { LAST_OUTPUT_MS.into() } else { PollTimeout::NONE };
+        if poll(&mut [writable, PollFd::new(signals.as_fd(), PollFlags::POLLIN)], timeout) == Ok(0)
+        {
+            return;
+        }
+        is_stopped |= take_signals(signals).contains(&STOP_REQUEST);
+        copy.flush();
     }
 }
 
