@@ -3,7 +3,7 @@
 //! That API can neither signal nor kill a command. The daemon does both itself, if the command is a
 //! process of this machine that it may signal.
 
-use std::{fs, future::pending, io::ErrorKind, pin::Pin, rc::Rc, time::Duration};
+use std::{fs, future::pending, pin::Pin, rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::{ExecControl, ExecStreams, ExecutorError};
 use bollard::{
@@ -14,23 +14,20 @@ use bollard::{
     models::{ExecConfig, ExecInspectResponse},
 };
 use bytes::Bytes;
-use futures_util::{FutureExt, Stream, StreamExt, stream::LocalBoxStream};
+use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream::LocalBoxStream};
 use node_shim::Stat;
-use protocol::{
-    exec::DATA_BYTES_MAX,
-    swarm::{ExecOutput, ExecStart, TerminalSize, exec_output::Output},
-};
+use protocol::swarm::{ExecStart, TerminalSize, exec_output::Output};
 use rustix::process::{Signal, pidfd_send_signal};
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
-    sync::mpsc,
     time::{sleep, timeout},
 };
 
 use super::{
     CALL_TIMEOUT, NodeEngine, answers,
     cleanup::containers_of_task,
-    engine::{Engine, EngineAddress, EngineError},
+    engine::{Engine, EngineError},
+    exact_output::copy_output,
     read,
 };
 
@@ -39,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The keys at which the engine disconnects from a terminal. It always has some, and holds back the
 /// first one, so these are keys that no user types.
-const DETACH_KEYS: &str = "ctrl-@,ctrl-_,ctrl-@,ctrl-^";
+pub(super) const DETACH_KEYS: &str = "ctrl-@,ctrl-_,ctrl-@,ctrl-^";
 
 /// How engines say that a program does not exist. Their exit code is 126 for every failed start.
 const NOT_FOUND_TEXTS: [&str; 2] = ["executable file not found", "no such file or directory"];
@@ -65,7 +62,8 @@ pub(super) async fn run_command(
     // A task of its own, so that the command is also killed if the session ends while it starts.
     let starting = actix_rt::spawn(start_command(node.engine.clone(), id.clone(), container));
     let started = starting.await.map_err(|error| ExecutorError::Failed(error.to_string()))?;
-    let StartedCommand { frames, input, processes } = started?;
+    // `processes` is dropped first, so that a command is killed before it sees the end of input that was cut off.
+    let StartedCommand { frames, mut input, processes } = started?;
     // Older engines ignore the size with which a command is created. Input must not overtake it.
     if let Some(size) = terminal {
         resize(engine, id, size).await;
@@ -85,7 +83,14 @@ pub(super) async fn run_command(
         }
     };
     let finished = async {
-        let last = copy_output(frames, engine.address(), &output).await?;
+        let is_running =
+            async || Ok(await_state(engine, id, |_| true).await?.running == Some(true));
+        // The engine explains a failed start on standard output, which may go to a file.
+        let frames = frames.map_ok(|frame| match processes.session {
+            0 => LogOutput::StdErr { message: frame.into_bytes() },
+            _ => frame,
+        });
+        let last = copy_output(frames, engine.address(), is_running, &output).await?;
         if processes.session == 0 && says_not_found(&last) {
             return Ok(Some(NOT_FOUND));
         }
@@ -95,7 +100,7 @@ pub(super) async fn run_command(
     let code = tokio::select! {
         biased;
         () = controlled => None,
-        () = copy_input(stdin, input, terminal.is_some()).then(|()| pending()) => None,
+        () = copy_input(stdin, &mut input, terminal.is_some()).then(|()| pending()) => None,
         code = finished => code?.and_then(|code| i32::try_from(code).ok()),
     };
     code.ok_or_else(|| ExecutorError::Failed("the engine has no exit code".to_owned()))
@@ -186,9 +191,10 @@ async fn resize(engine: &Engine, id: &str, size: TerminalSize) {
         .ok();
 }
 
-async fn copy_input(
+/// Writes the input until it ends, or the engine closes the connection.
+pub(super) async fn copy_input(
     mut stdin: LocalBoxStream<'static, Bytes>,
-    mut input: Pin<Box<dyn AsyncWrite + Send>>,
+    input: &mut Pin<Box<dyn AsyncWrite + Send>>,
     has_terminal: bool,
 ) {
     while let Some(data) = stdin.next().await {
@@ -200,38 +206,6 @@ async fn copy_input(
     if !has_terminal {
         input.shutdown().await.ok();
     }
-}
-
-/// Sends the output at the pace of the client, and returns its last frame.
-async fn copy_output(
-    mut frames: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
-    address: &EngineAddress,
-    output: &mpsc::Sender<ExecOutput>,
-) -> Result<Bytes, ExecutorError> {
-    let mut data = Bytes::new();
-    while let Some(frame) = frames.next().await {
-        let frame = match frame {
-            Ok(frame) => frame,
-            Err(error) if is_end_of_output(&error, address) => break,
-            Err(error) => {
-                return Err(ExecutorError::Failed(format!("the output is incomplete: {error}")));
-            }
-        };
-        let is_error = matches!(frame, LogOutput::StdErr { .. });
-        let kind = if is_error { Output::Stderr } else { Output::Stdout };
-        data = frame.into_bytes();
-        for part in data.chunks(DATA_BYTES_MAX) {
-            output.send(kind(data.slice_ref(part)).into()).await.ok();
-        }
-    }
-    Ok(data)
-}
-
-/// An engine that closes the connection with unread input resets it. A Unix socket reports that
-/// only after all output was read; TCP may discard output.
-fn is_end_of_output(error: &Error, address: &EngineAddress) -> bool {
-    matches!(address, EngineAddress::Unix(_))
-        && matches!(error, Error::IOError { err } if err.kind() == ErrorKind::ConnectionReset)
 }
 
 fn says_not_found(output: &[u8]) -> bool {
@@ -286,21 +260,6 @@ mod tests {
     use std::mem::ManuallyDrop;
 
     use super::*;
-
-    #[tokio::test]
-    async fn broken_connection_is_not_the_end_of_the_output() {
-        let unix = EngineAddress::Unix("/engine".into());
-        let tcp = EngineAddress::Tcp("engine:2375".to_owned());
-        for (address, kind, is_complete) in [
-            (&unix, ErrorKind::ConnectionReset, true),
-            (&unix, ErrorKind::UnexpectedEof, false),
-            (&tcp, ErrorKind::ConnectionReset, false),
-        ] {
-            let frames = futures_util::stream::iter([Err(Error::IOError { err: kind.into() })]);
-            let copied = copy_output(frames, address, &mpsc::channel(1).0).await;
-            assert_eq!(copied.is_ok(), is_complete, "{address} {kind}");
-        }
-    }
 
     #[test]
     fn process_outside_the_container_is_not_the_command() {

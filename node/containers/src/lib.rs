@@ -2,18 +2,21 @@
 
 mod answers;
 mod api_socket;
+mod attach_connection;
 mod attachment;
 mod cdi;
 mod cleanup;
 mod cluster_images;
 mod confinement;
 mod container;
+mod controller;
 mod credentials;
 mod description;
 mod devices;
 mod engine;
 mod engine_settings;
 mod events;
+mod exact_output;
 mod exec;
 mod gateway;
 mod images;
@@ -46,19 +49,15 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::traits::{
-    Controller, ExecStreams, Executor, ExecutorError, LogLine, LogOptions, Payloads,
-};
+use actors_agent::agent::traits::{Controller, Executor, ExecutorError, Payloads};
 use bollard::{Docker, errors::Error};
 use futures_util::{
     FutureExt,
     future::{LocalBoxFuture, Shared},
-    stream::LocalBoxStream,
 };
 use network::NodeNetwork;
 use protocol::{
     id::TaskId,
-    swarm::ExecStart,
     wire::{self, task_spec::Runtime},
 };
 use tokio::{
@@ -69,6 +68,7 @@ use tokio::{
 use self::{
     attachment::{AttachedContainers, AttachmentController},
     container::TaskContainer,
+    controller::DockerController,
     engine::{Engine, EngineError},
     events::ContainerEvents,
     images::Images,
@@ -287,67 +287,6 @@ async fn obstacle(is_node: bool, address: &EngineAddress) -> Option<String> {
         // Its own overlay networks have the same VXLAN IDs.
         true => Some("its Docker engine is in swarm mode".to_owned()),
         false => overlay::engine_obstacle(address).await,
-    }
-}
-
-/// The agent's handle on one task.
-struct DockerController(Rc<TaskContainer>);
-
-impl Controller for DockerController {
-    fn update(&self, _: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        // A task's spec never changes, and its other fields do not affect a container.
-        Box::pin(async { Ok(()) })
-    }
-
-    fn pull(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let container = self.0.clone();
-        Box::pin(async move { container.pull().await })
-    }
-
-    fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let container = self.0.clone();
-        Box::pin(async move { container.after_preparation(container.prepare().await) })
-    }
-
-    fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let container = self.0.clone();
-        Box::pin(async move { container.end_on_failure(container.start().await) })
-    }
-
-    fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let container = self.0.clone();
-        Box::pin(async move { container.wait().await })
-    }
-
-    fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let container = self.0.clone();
-        Box::pin(async move { container.shutdown().await })
-    }
-
-    fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let container = self.0.clone();
-        Box::pin(async move { container.remove().await })
-    }
-
-    fn container_status(&self) -> Option<wire::ContainerStatus> {
-        self.0.container_status()
-    }
-
-    fn port_status(&self) -> Option<wire::PortStatus> {
-        self.0.port_status()
-    }
-
-    fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
-        self.0.logs(options)
-    }
-
-    fn exec(
-        &self,
-        start: ExecStart,
-        streams: ExecStreams,
-    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
-        let container = self.0.clone();
-        Box::pin(async move { container.exec(start, streams).await })
     }
 }
 

@@ -4,6 +4,7 @@
 mod creation;
 mod mount_sources;
 mod name_files;
+mod streams;
 mod volume_fill;
 
 use std::{
@@ -13,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::traits::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
+use actors_agent::agent::traits::{ExecutorError, LogLine, LogOptions, Payloads};
 use bollard::Docker;
 use futures_util::{
     FutureExt,
@@ -25,7 +26,7 @@ use node_task_inputs::{
     payload_files::{self, FolderAccess, TaskPayloads},
     values::INTERRUPTED,
 };
-use protocol::{cluster_image, swarm::ExecStart, wire};
+use protocol::{cluster_image, wire};
 use tokio::{sync::watch, time::timeout};
 
 use super::{
@@ -37,7 +38,6 @@ use super::{
     confinement::Confinement,
     devices::pass_block_volumes,
     engine::EngineError,
-    exec::run_command,
     images::is_present,
     logs::read_logs,
     manual_changes::PAUSED,
@@ -322,14 +322,6 @@ impl TaskContainer {
         read_logs(self.node.clone(), self.task.id.clone(), options, self.has_started.subscribe())
     }
 
-    pub(super) async fn exec(
-        &self,
-        start: ExecStart,
-        streams: ExecStreams,
-    ) -> Result<i32, ExecutorError> {
-        run_command(&self.node, &self.task.id, start, streams).await
-    }
-
     /// Returns how to create the container. Only creation and start need it, because an earlier
     /// daemon may have started a container that this one would refuse.
     async fn plan(&self, routers: &Routers) -> Result<ContainerPlan, ExecutorError> {
@@ -339,6 +331,7 @@ impl TaskContainer {
         pass_block_volumes(&self.task, &mut plan.body, self.confinement()).await?;
         Box::pin(cdi::pass_devices(&self.node.engine, &self.task, &mut plan.body)).await?;
         self.api_socket.substitute(&mut plan.body)?;
+        Box::pin(self.open_streams(&mut plan.body)).await?;
         Ok(plan)
     }
 

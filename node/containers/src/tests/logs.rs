@@ -1,5 +1,6 @@
 //! Logs of containers.
 
+use actors_agent::agent::traits::{LogLine, LogOptions};
 use futures_util::StreamExt;
 use proptest::prelude::*;
 use prost_types::Timestamp;

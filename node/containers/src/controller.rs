@@ -1,0 +1,83 @@
+//! The agent's handle on a task that is a container.
+
+use std::rc::Rc;
+
+use actors_agent::agent::traits::{
+    Controller, ExecStreams, ExecutorError, LogLine, LogOptions, StreamCopy,
+};
+use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
+use protocol::{
+    swarm::{ExecStart, TerminalSize},
+    wire,
+};
+
+use super::container::TaskContainer;
+
+/// Forwards each operation to the container.
+pub(super) struct DockerController(pub(super) Rc<TaskContainer>);
+
+impl Controller for DockerController {
+    fn update(&self, _: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        // A task's spec never changes, and its other fields do not affect a container.
+        Box::pin(async { Ok(()) })
+    }
+
+    fn pull(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.pull().await })
+    }
+
+    fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.after_preparation(container.prepare().await) })
+    }
+
+    fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.end_on_failure(container.start().await) })
+    }
+
+    fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.wait().await })
+    }
+
+    fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.shutdown().await })
+    }
+
+    fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.remove().await })
+    }
+
+    fn container_status(&self) -> Option<wire::ContainerStatus> {
+        self.0.container_status()
+    }
+
+    fn port_status(&self) -> Option<wire::PortStatus> {
+        self.0.port_status()
+    }
+
+    fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
+        self.0.logs(options)
+    }
+
+    fn exec(
+        &self,
+        start: ExecStart,
+        streams: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.exec(start, streams).await })
+    }
+
+    fn attach(
+        &self,
+        terminal: Option<TerminalSize>,
+        streams: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<StreamCopy, ExecutorError>> {
+        Box::pin(self.0.clone().attach(terminal, streams))
+    }
+}
