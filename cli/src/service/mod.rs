@@ -7,6 +7,7 @@ mod history;
 pub(crate) mod page;
 pub(crate) mod pinning;
 mod rebalance;
+mod run_output;
 mod runs;
 mod spec_change;
 #[cfg(test)]

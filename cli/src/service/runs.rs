@@ -2,12 +2,18 @@
 //!
 //! A run is one execution of a job: of a scheduled job, or of a one-off job that the leader derives from a service.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, process, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io::{self, IsTerminal},
+    ops::RangeInclusive,
+    process,
+    time::Duration,
+};
 
 use clap::Args;
 use protocol::{
     id::Id,
-    swarm::{JobRun, StartRunRequest, StopRunRequest, job_run::Outcome},
+    swarm::{JobRun, RunStreams, StartRunRequest, StopRunRequest, job_run::Outcome},
     wire::{Task, TaskState, list_tasks_request::Filters, task_status::RuntimeStatus},
 };
 use swarm_client::{
@@ -17,9 +23,11 @@ use swarm_client::{
 };
 use tokio::{signal::unix::SignalKind, time::sleep};
 
+use super::run_output::{self, ShownOutput};
 use crate::{
     logs::{self, LogFlags},
     signals::Signals,
+    task::exec::{StreamFlags, terminal},
     text,
 };
 
@@ -33,15 +41,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 #[command(
-    after_help = "The exit code is that of the command, or 125 if it is unknown or the run is \
-                  refused. Ctrl-C stops the run."
+    after_help = "The exit code is that of the command, or 125 if it is unknown, the output \
+                  is incomplete or the run is refused. Ctrl-C stops the run."
 )]
 pub(crate) struct RunFlags {
     /// Service ID or name
     service: String,
     /// Print the ID of the job and return at once
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with_all = ["interactive", "tty"])]
     detach: bool,
+    #[command(flatten)]
+    streams: StreamFlags,
     /// Program that gets the command as its arguments [default: that of the container]
     #[arg(long)]
     entrypoint: Option<String>,
@@ -54,6 +64,24 @@ pub(crate) struct RunFlags {
     /// Command and its arguments
     #[arg(trailing_var_arg = true)]
     command: Vec<String>,
+}
+
+impl RunFlags {
+    /// The streams that this process will attach to. The tasks of a scheduled job expect no client.
+    fn run_streams(&self) -> Option<RunStreams> {
+        let attaches = !self.detach && !self.command.is_empty();
+        attaches
+            .then_some(RunStreams { input: self.streams.interactive, terminal: self.streams.tty })
+    }
+
+    /// The further variables of the command, which include the type of its terminal.
+    fn variables(&self) -> Vec<String> {
+        let mut variables = self.env.clone();
+        if self.streams.tty && !variables.iter().any(|variable| variable.starts_with("TERM=")) {
+            variables.push(format!("TERM={}", terminal::kind()));
+        }
+        variables
+    }
 }
 
 /// Accepts a value of `--env` if it has the form `NAME=VALUE`.
@@ -91,10 +119,14 @@ pub(super) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
         return text::print_line(run.job_id);
     }
 
+    if flags.command.is_empty() && !io::stdout().is_terminal() {
+        run_output::warn_of_log("name a command after `--` for exact output");
+    }
+
     let outcome = tokio::select! {
         biased;
         error = Box::pin(handle_signals(client.clone(), &mut signals, &run)) => Err(error),
-        exit_code = Box::pin(follow(client, &run)) => exit_code,
+        exit_code = Box::pin(follow(client, &run, flags)) => exit_code,
     };
     let exit_code = outcome.unwrap_or_else(|error| {
         text::report_line(format!("Error: {error}; see `swarmctl service inspect {}`", run.job_id));
@@ -105,6 +137,14 @@ pub(super) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
 
 /// Starts one run. All attempts have the same request ID, so a repetition after a lost answer starts no other.
 async fn start(client: &mut Client, flags: &RunFlags) -> Result<StartedRun, Error> {
+    flags.streams.check()?;
+    if flags.streams.interactive || flags.streams.tty {
+        if flags.command.is_empty() {
+            return Err(Error::usage("-i and -t need a command: name it after `--`"));
+        }
+        client.until_answered(run_output::check_leader).await?;
+    }
+
     let request_id = Id::random(&mut rand::rngs::OsRng).as_str().to_owned();
 
     let attempt = async |client: &mut Client| {
@@ -128,7 +168,8 @@ async fn request_run(
         command: flags.command.clone(),
         image: flags.image.clone().unwrap_or_default(),
         entrypoint: flags.entrypoint.clone().unwrap_or_default(),
-        env: flags.env.clone(),
+        env: flags.variables(),
+        streams: flags.run_streams(),
     };
 
     let answer =
@@ -158,8 +199,9 @@ async fn handle_signals(mut client: Client, signals: &mut Signals, run: &Started
 
 /// Prints the output of each task of a run, including those that replace a failed one. Returns the exit code. The
 /// run is read before its tasks, so that no task is missed when the run has ended.
-async fn follow(client: &mut Client, started: &StartedRun) -> Result<i32, Error> {
+async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> Result<i32, Error> {
     let mut followed_tasks = BTreeSet::new();
+    let mut shown = ShownOutput::Delivered;
     let mut shown_reasons = BTreeSet::new();
     loop {
         let run = read_run(client, started).await?;
@@ -169,16 +211,23 @@ async fn follow(client: &mut Client, started: &StartedRun) -> Result<i32, Error>
         warn_of_waiting_tasks(&tasks, &mut shown_reasons);
 
         let new_tasks = newly_started(&tasks, &mut followed_tasks);
-        if !new_tasks.is_empty() {
-            if let Err(error) = logs::follow_tasks(client, new_tasks).await {
-                text::warn_line(format!("output may be missing: {error}"));
+        if let Some(task) = new_tasks.first() {
+            if flags.command.is_empty() {
+                run_output::show_logs(client, &new_tasks).await;
+            } else {
+                shown = run_output::show_command(client, task, flags.streams).await?;
             }
             continue;
         }
 
-        let has_ended = run.has_ended();
-        if has_ended {
-            return exit_code_of_run(&run, &tasks);
+        if run.has_ended() {
+            let code = exit_code_of_run(&run, &tasks)?;
+            return match shown {
+                ShownOutput::Delivered => Ok(code),
+                ShownOutput::Missed => Err(Error::Failed(format!(
+                    "the command has exited with {code}, but its output is only in the log"
+                ))),
+            };
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -193,9 +242,9 @@ async fn read_run(client: &mut Client, started: &StartedRun) -> Result<JobRun, E
     run.cloned().ok_or_else(|| Error::Failed("later runs have displaced its result".to_owned()))
 }
 
-/// Says why tasks have no node yet, so that the command does not hang in silence. Each reason is shown once.
+/// Says why tasks do not start, so that the command does not hang in silence. Each reason is shown once.
 fn warn_of_waiting_tasks(tasks: &[Task], shown_reasons: &mut BTreeSet<String>) {
-    let waiting = tasks.iter().filter(|task| state(task) <= TaskState::Pending);
+    let waiting = tasks.iter().filter(|task| state(task) < TaskState::Running);
     for status in waiting.filter_map(|task| task.status.as_ref()) {
         if !status.err.is_empty() && shown_reasons.insert(status.err.clone()) {
             text::warn_line(format!("the task waits: {}", status.err));
@@ -203,16 +252,15 @@ fn warn_of_waiting_tasks(tasks: &[Task], shown_reasons: &mut BTreeSet<String>) {
     }
 }
 
-/// Returns the IDs of the tasks that can have output and are not in `followed` yet, and adds them there.
-fn newly_started(tasks: &[Task], followed: &mut BTreeSet<String>) -> Vec<String> {
-    let mut new_ids = Vec::new();
+/// Returns the tasks that can have output and are not in `followed` yet, and adds their IDs there.
+fn newly_started<'t>(tasks: &'t [Task], followed: &mut BTreeSet<String>) -> Vec<&'t Task> {
+    let mut new_tasks = Vec::new();
     for task in tasks {
-        let can_have_output = state(task) >= TaskState::Running && !task.node_id.is_empty();
-        if can_have_output && followed.insert(task.id.clone()) {
-            new_ids.push(task.id.clone());
+        if run_output::is_available(task) && followed.insert(task.id.clone()) {
+            new_tasks.push(task);
         }
     }
-    new_ids
+    new_tasks
 }
 
 /// Returns the exit code of a run that has ended: 0, or the code of its newest failed task. If the run has failed
@@ -224,7 +272,10 @@ fn exit_code_of_run(run: &JobRun, tasks: &[Task]) -> Result<i32, Error> {
 
     // `created` sorts the newest task first.
     let failed = tasks.iter().filter(|task| state(task) == TaskState::Failed);
-    if let Some(code) = failed.min_by_key(|task| created(task)).and_then(failure_exit_code) {
+    if let Some(task) = failed.min_by_key(|task| created(task))
+        && let Some(code) = failure_exit_code(task)
+    {
+        report_cause(task, code);
         return Ok(code);
     }
 
@@ -235,6 +286,14 @@ fn exit_code_of_run(run: &JobRun, tasks: &[Task]) -> Result<i32, Error> {
         statuses.find(|status| status.state() != TaskState::Shutdown && !status.err.is_empty());
     let cause = with_error.map_or(&run.reason, |status| &status.err);
     Err(Error::Failed(cause.clone()))
+}
+
+/// Shows the error of a failed task if it says more than the exit code, for example that the program is absent.
+fn report_cause(task: &Task, code: i32) {
+    let Some(status) = &task.status else { return };
+    if !status.err.is_empty() && status.err != format!("task: non-zero exit ({code})") {
+        text::report_line(format!("Error: {}", status.err));
+    }
 }
 
 /// Returns the exit code of a failed task if it is from 1 to 255. This process exits with that code, and any other

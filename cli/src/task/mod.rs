@@ -1,7 +1,7 @@
 //! `swarmctl task`, and the table of tasks below other pages.
 
 pub(crate) mod container_page;
-mod exec;
+pub(crate) mod exec;
 mod listing;
 pub(crate) mod ps;
 

@@ -55,6 +55,7 @@ mod resources;
 mod revoked_connections;
 mod root_rotation;
 mod routers;
+mod run_streams;
 mod seed;
 mod slow_disks;
 mod snapshots;

@@ -29,7 +29,7 @@ const UNKNOWN_EXIT_CODE: i32 = 125;
 
 /// Runs a script, which must succeed, in which `swarmctl` talks to this daemon. Returns standard
 /// output and standard error, interleaved as they were written.
-fn shell(daemon: &Daemon, script: &str) -> String {
+pub(crate) fn shell(daemon: &Daemon, script: &str) -> String {
     let programs = binary("swarmctl").parent().expect("a folder");
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap_or_default());
 

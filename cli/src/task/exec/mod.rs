@@ -1,9 +1,10 @@
 //! `task exec`: runs a command in a task, connected to the standard streams of this process.
 
-mod terminal;
+pub(crate) mod terminal;
 
 use std::{
     cell::Cell,
+    convert::Infallible,
     future::pending,
     io::{self, IsTerminal, Read},
     process, thread,
@@ -34,15 +35,47 @@ use crate::{
 /// The exit code of a process that SIGPIPE ends.
 const BROKEN_PIPE: i32 = 141;
 
+/// The flags that connect a command to the input and the terminal of this process.
+#[derive(Args, Clone, Copy)]
+pub(crate) struct StreamFlags {
+    /// Pass standard input to the command
+    #[arg(short, long)]
+    pub(crate) interactive: bool,
+    /// Give the command a terminal
+    #[arg(short, long)]
+    pub(crate) tty: bool,
+}
+
+impl StreamFlags {
+    /// Refuses to send data through a terminal, which would change it.
+    pub(crate) fn check(self) -> Result<(), Error> {
+        if self.is_raw() && !io::stdin().is_terminal() {
+            return Err(Error::usage("standard input is not a terminal: use -i without -t"));
+        }
+        Ok(())
+    }
+
+    /// Whether the keys go to the terminal of the command unchanged.
+    fn is_raw(self) -> bool {
+        self.interactive && self.tty
+    }
+
+    /// Returns the first message of a session with a task, without a command.
+    fn start(self, task_id: &str) -> ExecStart {
+        ExecStart {
+            task_id: task_id.to_owned(),
+            terminal: self.tty.then(terminal::size),
+            term: terminal::kind(),
+            ..Default::default()
+        }
+    }
+}
+
 /// The arguments of `task exec`.
 #[derive(Args)]
 pub(crate) struct ExecArguments {
-    /// Pass standard input to the command
-    #[arg(short, long)]
-    interactive: bool,
-    /// Give the command a terminal
-    #[arg(short, long)]
-    tty: bool,
+    #[command(flatten)]
+    streams: StreamFlags,
     /// Task ID or name (web.1)
     pub(super) task: String,
     /// The command and its arguments, after --
@@ -56,49 +89,64 @@ impl ExecArguments {
         if self.command.is_empty() {
             return Err(Error::usage("command missing: use TASK -- COMMAND"));
         }
-        if self.is_raw() && !io::stdin().is_terminal() {
-            return Err(Error::usage("standard input is not a terminal: use -i without -t"));
-        }
-        Ok(())
-    }
-
-    /// Whether the keys go to the terminal of the command unchanged.
-    fn is_raw(&self) -> bool {
-        self.interactive && self.tty
-    }
-
-    fn start(&self) -> ExecStart {
-        let term = std::env::var("TERM").ok().filter(|term| !term.is_empty());
-        ExecStart {
-            task_id: self.task.clone(),
-            command: self.command.clone(),
-            terminal: self.tty.then(terminal::size),
-            term: term.unwrap_or_else(|| "xterm".to_owned()),
-        }
+        self.streams.check()
     }
 }
 
 /// Runs the command, and ends this process with its exit code. Returns only errors.
 pub(crate) async fn run(channel: Channel, arguments: &ExecArguments) -> Result<(), Error> {
-    let failed = |error| Error::Failed(format!("signals cannot be received: {error}"));
-    let signals = Signals::catch().map_err(failed)?;
-    let (sender, requests) = mpsc::channel(4);
-    sender.try_send(Input::Start(arguments.start()).into()).expect("a new channel has room");
-    let session =
-        ExecSession { arguments, sender, credits: Semaphore::new(0), attached: false.into() };
+    let signals = catch_signals()?;
+    let start = ExecStart {
+        command: arguments.command.clone(),
+        ..arguments.streams.start(&arguments.task)
+    };
+    let (session, requests) = ExecSession::new(arguments.streams, start);
+
+    let explain = |status| failure(status, session.attached.get());
     let code = tokio::select! {
         biased;
         code = session.send_signals(signals) => code,
-        code = session.receive(channel, requests) => code?,
+        code = session.receive(channel, requests, explain) => code?,
         code = session.send_stdin() => code?,
     };
     // The terminal is restored by now. Returning would wait for a write that has no reader.
     process::exit(code)
 }
 
+/// Connects this process to the task of a run, until all output is written. The error is a status only if the node
+/// has not answered, so that the call can be repeated. Signals are left to the caller.
+pub(crate) async fn attach(
+    channel: Channel,
+    task_id: &str,
+    flags: StreamFlags,
+) -> Result<(), Error> {
+    let signals = catch_signals()?;
+    let (session, requests) =
+        ExecSession::new(flags, ExecStart { attach: true, ..flags.start(task_id) });
+
+    let explain = |status: Status| {
+        let error = Error::from(status);
+        if session.attached.get() { Error::Failed(error.to_string()) } else { error }
+    };
+    let code = tokio::select! {
+        biased;
+        never = session.send_sizes(signals) => match never {},
+        code = session.receive(channel, requests, explain) => code?,
+        code = session.send_stdin() => code?,
+    };
+    if code == BROKEN_PIPE {
+        return Err(Error::Failed("the reader has closed the pipe".to_owned()));
+    }
+    Ok(())
+}
+
+fn catch_signals() -> Result<Signals, Error> {
+    Signals::catch().map_err(|error| Error::Failed(format!("signals cannot be received: {error}")))
+}
+
 /// One call. Each of its three parts may end it, and returns the exit code then.
-struct ExecSession<'a> {
-    arguments: &'a ExecArguments,
+struct ExecSession {
+    flags: StreamFlags,
     sender: mpsc::Sender<ExecInput>,
     /// How many messages of standard input the node has room for.
     credits: Semaphore,
@@ -106,23 +154,31 @@ struct ExecSession<'a> {
     attached: Cell<bool>,
 }
 
-impl ExecSession<'_> {
+impl ExecSession {
+    /// Also returns the requests of the call, which begin with `start`.
+    fn new(flags: StreamFlags, start: ExecStart) -> (Self, mpsc::Receiver<ExecInput>) {
+        let (sender, requests) = mpsc::channel(4);
+        sender.try_send(Input::Start(start).into()).expect("a new channel has room");
+        (Self { flags, sender, credits: Semaphore::new(0), attached: false.into() }, requests)
+    }
+
     /// Writes the output of the command until its end. The terminal is in raw mode only while this
     /// future exists.
     async fn receive(
         &self,
         channel: Channel,
         requests: mpsc::Receiver<ExecInput>,
+        explain: impl Fn(Status) -> Error,
     ) -> Result<i32, Error> {
         let opened = ExecClient::new(channel).run(ReceiverStream::new(requests)).await;
-        let mut outputs = opened.map_err(|status| failure(status, false))?.into_inner();
+        let mut outputs = opened.map_err(&explain)?.into_inner();
         let mut _raw = None;
         loop {
             let ended = || Status::unavailable("the manager ended the call");
             let message = outputs.message().await.and_then(|message| message.ok_or_else(ended));
-            let written = match message.map_err(|it| failure(it, self.attached.get()))?.output {
+            let written = match message.map_err(&explain)?.output {
                 Some(Output::Credits(count)) => {
-                    if !self.attached.replace(true) && self.arguments.is_raw() {
+                    if !self.attached.replace(true) && self.flags.is_raw() {
                         _raw = Some(RawMode::enter()?);
                     }
                     self.credits.add_permits(count as usize);
@@ -156,7 +212,7 @@ impl ExecSession<'_> {
         let mut parts = None;
         loop {
             self.credits.acquire().await.expect("the semaphore is never closed").forget();
-            let part = match self.arguments.interactive {
+            let part = match self.flags.interactive {
                 true => parts.get_or_insert_with(read_stdin).recv().await,
                 false => None,
             };
@@ -175,9 +231,9 @@ impl ExecSession<'_> {
         loop {
             let caught = signals.next().await;
             // In raw mode, keys make no signals here, so a signal is meant for this process.
-            let is_for_command = self.attached.get() && !self.arguments.is_raw();
+            let is_for_command = self.attached.get() && !self.flags.is_raw();
             match caught {
-                CaughtSignal::Resized if self.arguments.tty => {
+                CaughtSignal::Resized if self.flags.tty => {
                     self.send(Input::Resize(terminal::size())).await;
                 }
                 CaughtSignal::Resized => {}
@@ -185,6 +241,15 @@ impl ExecSession<'_> {
                     Ok(_) if is_for_command => self.send(Input::Signal(number)).await,
                     Ok(_) | Err(_) => return 128 + number,
                 },
+            }
+        }
+    }
+
+    /// Passes on sizes of the terminal, and no signals.
+    async fn send_sizes(&self, mut signals: Signals) -> Infallible {
+        loop {
+            if matches!(signals.next().await, CaughtSignal::Resized) && self.flags.tty {
+                self.send(Input::Resize(terminal::size())).await;
             }
         }
     }

@@ -9,6 +9,12 @@ use swarm_client::Error;
 /// The size for a command whose client has no terminal, or one without a size.
 const DEFAULT_SIZE: TerminalSize = TerminalSize { rows: 24, columns: 80 };
 
+/// The value of `TERM` for a command with a terminal.
+pub(crate) fn kind() -> String {
+    let term = std::env::var("TERM").ok().filter(|term| !term.is_empty());
+    term.unwrap_or_else(|| "xterm".to_owned())
+}
+
 pub(super) fn size() -> TerminalSize {
     let size = tcgetwinsize(stdout()).or_else(|_| tcgetwinsize(stdin())).ok();
     size.filter(|size| size.ws_row > 0 && size.ws_col > 0).map_or(DEFAULT_SIZE, |size| {

@@ -60,18 +60,10 @@ impl ExecTarget<'_> {
         self.begin(command, file.reopen().expect("it can be opened again")).end()
     }
 
-    /// Starts `sh` on a terminal with 31 rows and 97 columns, and waits until that is in raw mode.
+    /// Starts `sh` on a terminal.
     #[track_caller]
     pub(crate) fn shell(&self) -> (RunningExec, Terminal) {
-        let terminal = Terminal::open();
-        terminal.resize(31, 97);
-        let end = || terminal.other.try_clone().expect("a file can be cloned");
-        let mut command = self.command(&["-it"], &["sh"]);
-        let child = command.env("TERM", "vt220").stdin(end()).stdout(end()).stderr(end()).spawn();
-        let folder = TempDir::new().expect("a temporary folder");
-        let running = RunningExec { child: child.expect("swarmctl starts"), folder };
-        eventually("raw mode", || terminal.is_raw().then_some(()).ok_or_else(String::new));
-        (running, terminal)
+        RunningExec::on_terminal(self.command(&["-it"], &["sh"]))
     }
 }
 
@@ -82,6 +74,19 @@ pub(crate) struct RunningExec {
 }
 
 impl RunningExec {
+    /// Starts `swarmctl` on a terminal with 31 rows and 97 columns, and waits until that is in raw mode.
+    #[track_caller]
+    pub(crate) fn on_terminal(mut command: Command) -> (Self, Terminal) {
+        let terminal = Terminal::open();
+        terminal.resize(31, 97);
+        let end = || terminal.other.try_clone().expect("a file can be cloned");
+        let child = command.env("TERM", "vt220").stdin(end()).stdout(end()).stderr(end()).spawn();
+        let folder = TempDir::new().expect("a temporary folder");
+        let running = Self { child: child.expect("swarmctl starts"), folder };
+        eventually("raw mode", || terminal.is_raw().then_some(()).ok_or_else(String::new));
+        (running, terminal)
+    }
+
     fn output(&self) -> [String; 2] {
         let read = |name| fs::read_to_string(self.folder.path().join(name)).unwrap_or_default();
         ["out", "err"].map(read)
