@@ -34,6 +34,7 @@ const FILES: &[&str] = &[
     "swarm/v1/exec.proto",
     "swarm/v1/extensions.proto",
     "swarm/v1/http.proto",
+    "swarm/v1/image_volumes.proto",
     "swarm/v1/images.proto",
     "swarm/v1/ingress.proto",
     "swarm/v1/local_manager.proto",
@@ -62,6 +63,7 @@ const OWN: &[&str] = &[
     "swarm/v1/exec.proto",
     "swarm/v1/extensions.proto",
     "swarm/v1/http.proto",
+    "swarm/v1/image_volumes.proto",
     "swarm/v1/images.proto",
     "swarm/v1/ingress.proto",
     "swarm/v1/local_manager.proto",
@@ -162,8 +164,9 @@ fn configure() -> tonic_prost_build::Builder {
     }
     builder = builder.enum_attribute(".swarm.v1.ExecInput.input", traits);
 
-    // Few services have these fields. Unboxed, the fields would make every service larger.
+    // Few services and tasks have these fields. Unboxed, the fields would make all of them larger.
     builder
+        .boxed(".docker.swarmkit.v1.ContainerStatus.image_volumes")
         .boxed(".docker.swarmkit.v1.Service.stable")
         .boxed(".docker.swarmkit.v1.Service.workload")
         .boxed(".swarm.v1.StableSpec.workload")

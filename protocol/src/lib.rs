@@ -19,6 +19,7 @@ pub mod generic;
 pub mod http;
 pub mod id;
 pub mod image;
+pub mod image_volume;
 pub mod local_volume;
 pub mod objects;
 pub mod operator;

@@ -5,8 +5,8 @@
 use prost::Message;
 
 use crate::swarm::{
-    HostCertificate, HttpIssuer, Stack, StackPart, StackPlaces, StoredImage, VolumeBinding,
-    VolumeRecord,
+    HostCertificate, HttpIssuer, ServiceImages, Stack, StackPart, StackPlaces, StoredImage,
+    VolumeBinding, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -24,6 +24,11 @@ impl State for HostCertificate {
 
 impl State for HttpIssuer {
     const KIND: &'static str = "swarm.state.issuer";
+}
+
+impl State for ServiceImages {
+    // The kind begins with that of `VolumeRecord`, so that a change wakes the same control loops.
+    const KIND: &'static str = "swarm.state.volume-images";
 }
 
 impl State for Stack {

@@ -97,6 +97,11 @@ pub(super) fn texts(value: &Value) -> impl Iterator<Item = &str> {
     items(value).filter_map(Value::as_str)
 }
 
+/// Returns the keys of an object; none for any other value.
+pub(super) fn keys(value: &Value) -> impl Iterator<Item = &String> {
+    value.as_object().into_iter().flat_map(|object| object.keys())
+}
+
 /// Returns the texts in an object, such as labels, by their names.
 pub(super) fn pairs<M: FromIterator<(String, String)>>(value: &Value) -> M {
     let pairs = value.as_object().into_iter().flatten();

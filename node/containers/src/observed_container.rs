@@ -1,6 +1,6 @@
 //! What a container does, according to the engine, and how it is stopped and removed.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive, path::Path, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::{
@@ -11,6 +11,7 @@ use bollard::{
 use node_task_inputs::values::OUT_OF_MEMORY;
 use protocol::{
     defaults,
+    swarm::DeclaredVolumes,
     wire::{
         self,
         port_config::{Protocol, PublishMode},
@@ -176,11 +177,24 @@ impl ObservedContainer {
                 container_id: text(&container["Id"]).to_owned(),
                 pid: number("Pid").unwrap_or_default(),
                 exit_code: number("ExitCode").unwrap_or_default(),
+                image_volumes: Some(Box::new(declared_volumes(container))),
             },
             ports,
             settings: ChangeableSettings::new(container),
         }
     }
+}
+
+/// Returns the volumes of a container's image, which the engine has copied into the container's configuration.
+fn declared_volumes(container: &Value) -> DeclaredVolumes {
+    let paths = DeclaredVolumes::new(answers::keys(&container["Config"]["Volumes"])).paths;
+    let is_mounted = |path: &str| {
+        let mut mounts = items(&container["HostConfig"]["Mounts"]);
+        mounts.any(|mount| Path::new(text(&mount["Target"])) == Path::new(path))
+    };
+
+    let anonymous_paths = paths.iter().filter(|path| !is_mounted(path)).cloned().collect();
+    DeclaredVolumes { paths, anonymous_paths }
 }
 
 fn ignore_missing(result: Result<(), EngineError>) -> Result<(), EngineError> {

@@ -102,7 +102,8 @@ fn endpoint() -> impl Strategy<Value = wire::Endpoint> {
 
 fn status() -> impl Strategy<Value = wire::TaskStatus> {
     let container = (text(), any::<i32>(), any::<i32>()).prop_map(|(id, pid, exit_code)| {
-        let container = wire::ContainerStatus { container_id: id, pid, exit_code };
+        let container =
+            wire::ContainerStatus { container_id: id, pid, exit_code, image_volumes: None };
         wire::task_status::RuntimeStatus::Container(container)
     });
     (

@@ -357,6 +357,7 @@ impl Controller for SimulatedController {
     fn container_status(&self) -> Option<wire::ContainerStatus> {
         let process = self.state.process(&self.task);
         (process.starts > 0).then(|| wire::ContainerStatus {
+            image_volumes: None,
             container_id: self.task.to_string(),
             pid: if process.is_running() { 1 } else { 0 },
             exit_code: process.exit_code.unwrap_or_default(),

@@ -2,6 +2,7 @@
 //! exists, so it can be repeated after any interruption.
 
 mod creation;
+mod image_volumes;
 mod mount_sources;
 mod name_files;
 mod streams;
@@ -107,8 +108,8 @@ impl TaskContainer {
         Ok(())
     }
 
-    /// Creates the container and what it needs.
-    pub(super) async fn prepare(&self) -> Result<(), ExecutorError> {
+    /// Creates the container and what it needs. Its image is known to declare volumes at `volume_paths`.
+    async fn prepare_container(&self, volume_paths: &[String]) -> Result<(), ExecutorError> {
         self.unfinished.finish().await;
         if self.look().await?.is_some() {
             return Err(ExecutorError::AlreadyPrepared);
@@ -143,7 +144,7 @@ impl TaskContainer {
         };
 
         Box::pin(self.mount_own_files(&mut plan)).await?;
-        Box::pin(self.name_image_volumes(&mut plan)).await?;
+        Box::pin(self.name_image_volumes(&mut plan, volume_paths)).await?;
 
         match self.create(&plan, networks).await {
             // An image of the cluster leaves the engine with its last task, which may have been
@@ -305,10 +306,6 @@ impl TaskContainer {
 
         self.node.images.remove_user(&self.task.id).await;
         files
-    }
-
-    pub(super) fn container_status(&self) -> Option<wire::ContainerStatus> {
-        self.observed.borrow().as_ref().map(|container| container.status.clone())
     }
 
     pub(super) fn port_status(&self) -> Option<wire::PortStatus> {

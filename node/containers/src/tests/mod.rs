@@ -4,6 +4,7 @@ mod answers;
 mod cleanup;
 mod container;
 pub(super) mod fake_engine;
+mod image_volumes;
 mod interruptions;
 mod logs;
 mod manual_changes;

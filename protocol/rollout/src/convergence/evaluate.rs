@@ -43,9 +43,7 @@ impl ServiceSnapshot {
     /// replaced, and still shows its last state, RUNNING.
     pub fn with_volumes(&self) -> impl Iterator<Item = &Task> {
         let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
-        running.filter(|task| {
-            task.spec.as_ref().is_some_and(|spec| spec.binding_mounts().next().is_some())
-        })
+        running.filter(|task| task.spec.as_ref().is_some_and(|spec| spec.may_have_local_volumes()))
     }
 
     /// Returns the tasks that should stop and have not stopped on their nodes.

@@ -19,8 +19,8 @@ use node_images::{blocking, digest_of};
 use protocol::{
     cluster_image::PART_BYTES_MAX,
     swarm::{
-        Blob, BlobList, BlobPart, FetchBlobRequest, HoldBlobsRequest, ImageList, ImageRequest,
-        StoredImage, cluster_images_server::ClusterImages,
+        Blob, BlobList, BlobPart, DeclaredVolumes, FetchBlobRequest, HoldBlobsRequest, ImageList,
+        ImageRequest, StoredImage, cluster_images_server::ClusterImages,
     },
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -67,9 +67,17 @@ impl ImageCalls {
     /// Validates a push, and returns its image with only the fields that a client may set.
     async fn check_push(&self, request: Request<StoredImage>) -> Result<StoredImage, Status> {
         let is_from_admin = catalog::is_admin(&caller(&request)?);
-        let StoredImage { name, tags, blobs, platform, .. } = request.into_inner();
-        let image =
-            StoredImage { name, tags, blobs, platform, is_from_admin, ..Default::default() };
+        let StoredImage { name, tags, blobs, platform, volumes, .. } = request.into_inner();
+        let volumes = volumes.map(|declared| DeclaredVolumes::new(&declared.paths));
+        let image = StoredImage {
+            name,
+            tags,
+            blobs,
+            platform,
+            is_from_admin,
+            volumes,
+            ..Default::default()
+        };
 
         let view = self.control.read().await?;
         checked(catalog::check_push(&view, &image))?;

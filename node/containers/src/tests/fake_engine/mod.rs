@@ -85,6 +85,11 @@ impl FakeEngine {
         self.state.borrow_mut().versions = versions.into_inner();
     }
 
+    /// Lets every image declare a volume.
+    pub(crate) fn declare_volume(&self, path: &str) {
+        self.state.borrow_mut().image_volumes[path] = json!({});
+    }
+
     pub(crate) fn enter_swarm_mode(&self) {
         self.state.borrow_mut().is_in_swarm_mode = true;
     }

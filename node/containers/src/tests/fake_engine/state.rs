@@ -16,6 +16,8 @@ pub(super) struct State {
     pub(super) versions: (u32, u32),
     /// The labels of each image.
     pub(super) images: BTreeMap<String, Value>,
+    /// The volumes that every image declares.
+    pub(super) image_volumes: Value,
     pub(super) pull_time: Duration,
     pub(super) pull_end: Option<Value>,
     /// Answers that replace the usual ones, by call.
@@ -116,7 +118,10 @@ impl State {
 
     fn inspect_image(&self, name: &str) -> Answer {
         match self.image(name) {
-            Some(labels) => (200, json!({ "Id": name, "Config": { "Labels": labels } })),
+            Some(labels) => {
+                let config = json!({ "Labels": labels, "Volumes": self.image_volumes });
+                (200, json!({ "Id": name, "Config": config }))
+            }
             None => refused(404, &format!("No such image: {name}")),
         }
     }
@@ -149,7 +154,9 @@ impl State {
             let text = format!("Conflict. The container name \"/{name}\" is already in use");
             return refused(409, &text);
         }
-        self.add_container(name, body);
+        let mut config = body.clone();
+        config["Volumes"] = self.image_volumes.clone();
+        self.add_container(name, &config);
         (201, json!({ "Id": self.containers[name]["Id"], "Warnings": [] }))
     }
 

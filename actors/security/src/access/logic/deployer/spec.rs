@@ -12,6 +12,7 @@ use protocol::{
     container_option::{self, admin_option_in},
     http::{ROUTES_MAX, read_routes},
     image::is_host,
+    image_volume::VolumeOwner,
     objects::{Kind, Service},
     swarm::HttpRoute,
     wire::{
@@ -84,9 +85,8 @@ fn has_node_access(spec: &ServiceSpec, view: &View) -> bool {
 /// a volume, so the service ID is read from the name: `db.1.x7k_data` is `/data` in slot 1 of the
 /// service `db`, whose ID is `x7k`.
 fn owner_of_image_volume<'v>(name: &str, view: &'v View) -> Option<&'v Service> {
-    let id_and_path = name.split('.').nth(2)?;
-    let service_id = id_and_path.split('_').next()?;
-    view.service(&service_id.into()).map(AsRef::as_ref)
+    let owner = VolumeOwner::of_volume(name)?;
+    view.service(&owner.service_id.into()).map(AsRef::as_ref)
 }
 
 /// Returns the sources of the volumes that services with access to their nodes mount, now or after

@@ -1,0 +1,132 @@
+//! The names of the volumes that an image declares with `VOLUME`, and which services are bound to them.
+//!
+//! No spec lists these volumes. The node that creates a container names them, and reports their paths in the status
+//! of the task. Managers and clients derive the same names from these paths.
+
+use std::path::Path;
+
+use crate::{
+    container_option::volume_name,
+    swarm::{DeclaredVolumes, Sticky},
+    wire::{Mount, ServiceSpec, Task, TaskSpec, task_status::RuntimeStatus},
+};
+
+/// How many volumes of one image are reported and stored.
+const PATHS_MAX: usize = 32;
+
+/// The longest path that is reported and stored.
+const PATH_BYTES_MAX: usize = 512;
+
+/// The slot to which a volume of an image belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct VolumeOwner<'a> {
+    /// The name of the service.
+    pub service: &'a str,
+    /// Each slot has volumes of its own.
+    pub slot: u64,
+    /// The ID keeps a later service with the same name from getting the data.
+    pub service_id: &'a str,
+}
+
+impl<'a> VolumeOwner<'a> {
+    /// Returns the owner for a slot of a service.
+    pub fn new(service: &'a str, slot: u64, service_id: &'a str) -> Self {
+        Self { service, slot, service_id }
+    }
+
+    /// Returns the owner for the slot of a task.
+    pub fn of_task(task: &'a Task) -> Self {
+        let service = task.service_annotations.as_ref().map_or("", |service| &service.name);
+        Self::new(service, task.slot, &task.service_id)
+    }
+
+    /// Reads the owner from the name of a volume; `None` if the name has another form.
+    pub fn of_volume(name: &'a str) -> Option<Self> {
+        let (service, rest) = name.split_once('.')?;
+        let (slot, rest) = rest.split_once('.')?;
+        let (service_id, _path) = rest.split_once('_')?;
+        Some(Self::new(service, slot.parse().ok()?, service_id))
+    }
+
+    /// Returns the name of the volume at a path, such as `db.1.SERVICE_ID_var-lib-data-CHECKSUM`. Existing data has
+    /// these names, so they must never change.
+    pub fn volume_at(self, path: &str) -> String {
+        volume_name(&format!("{}.{}.{}", self.service, self.slot, self.service_id), path)
+    }
+}
+
+impl DeclaredVolumes {
+    /// Collects the usable paths of an image, each once, up to a limit.
+    pub fn new<'p>(declared: impl IntoIterator<Item = &'p String>) -> Self {
+        let is_usable = |path: &&String| path.starts_with('/') && path.len() <= PATH_BYTES_MAX;
+        let usable = declared.into_iter().filter(is_usable).take(PATHS_MAX);
+
+        let mut paths: Vec<String> = usable.cloned().collect();
+        // As paths, `/data` and `/data/` are equal.
+        paths.sort_by(|one, other| Path::new(one).cmp(Path::new(other)));
+        paths.dedup_by(|one, other| Path::new(one) == Path::new(other));
+        Self { paths, anonymous_paths: Vec::new() }
+    }
+}
+
+impl Task {
+    /// Returns what the node has reported about the volumes of the task's image.
+    pub fn declared_volumes(&self) -> Option<&DeclaredVolumes> {
+        let RuntimeStatus::Container(container) = self.status.as_ref()?.runtime_status.as_ref()?;
+        container.image_volumes.as_deref()
+    }
+}
+
+impl TaskSpec {
+    /// Whether the spec has local volumes, or keeps those that its image may declare.
+    pub fn may_have_local_volumes(&self) -> bool {
+        self.binding_mounts().next().is_some() || self.instructions().keeps_image_volumes()
+    }
+
+    /// Whether a mount of the spec takes the place of a volume that the image declares at this path.
+    pub fn has_mount_at(&self, path: &str) -> bool {
+        self.mount_around(path).is_some_and(|mount| Path::new(&mount.target) == Path::new(path))
+    }
+
+    /// Returns the innermost mount whose target is this path or lies above it.
+    pub fn mount_around(&self, path: &str) -> Option<&Mount> {
+        let mounts = self.container()?.mounts.iter();
+        let around = mounts.filter(|mount| Path::new(path).starts_with(&mount.target));
+        around.max_by_key(|mount| Path::new(&mount.target).components().count())
+    }
+}
+
+impl ServiceSpec {
+    /// Whether slots are bound to the volumes of their image. Several replicas are taken to be stateless, unless
+    /// `sticky` is set: many images declare a volume for a cache, which must not tie replicas to a lost node.
+    pub fn binds_image_volumes(&self) -> bool {
+        let Some(replicas_max) = self.replicas_max() else { return false };
+        let has_sticky = self.task.as_ref().is_some_and(|task| task.sticky() != Sticky::Default);
+
+        replicas_max <= 1 || has_sticky
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_a_volume_leads_back_to_its_owner() {
+        let owner = VolumeOwner::new("shop_db", 2, "x7k");
+
+        let name = owner.volume_at("/var/lib/my.db/");
+
+        assert_eq!(name, volume_name("shop_db.2.x7k", "/var/lib/my.db"));
+        assert_eq!(VolumeOwner::of_volume(&name), Some(owner));
+        assert_eq!(VolumeOwner::of_volume("shop_data"), None);
+    }
+
+    #[test]
+    fn relative_and_repeated_paths_are_left_out() {
+        let paths = ["/data", "/data-2", "/data/", "relative"].map(String::from);
+
+        assert_eq!(DeclaredVolumes::new(&paths).paths, ["/data", "/data-2"]);
+    }
+}
