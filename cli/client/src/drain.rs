@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    swarm::{DrainedTask, PlanDrainRequest, drained_task::Action},
+    swarm::{DrainedTask, PlanDrainRequest, PlanDrainResponse, drained_task::Action},
     wire::{
         ListServicesRequest, Service, Task, TaskState, list_services_request, list_tasks_request,
         restart_policy::RestartCondition, update_config::UpdateOrder, update_status::UpdateState,
@@ -21,20 +21,21 @@ use crate::{
 };
 
 impl Client {
-    /// Returns what a drain does to each task of a node. An immediate one has a deadline of 0.
+    /// Returns what a drain does to the tasks and the data of a node. An immediate one has a deadline of 0.
     pub async fn plan_drain(
         &mut self,
         node_id: &str,
         immediate: bool,
-    ) -> Result<Vec<DrainedTask>, Error> {
+    ) -> Result<PlanDrainResponse, Error> {
         match self
             .advisor
             .plan_drain(PlanDrainRequest { node_id: node_id.to_owned(), immediate })
             .await
         {
-            Ok(plan) => Ok(plan.into_inner().tasks),
+            Ok(plan) => Ok(plan.into_inner()),
             Err(status) if status.code() == Code::Unimplemented => {
-                Box::pin(estimate(self, node_id, immediate)).await
+                let tasks = Box::pin(estimate(self, node_id, immediate)).await?;
+                Ok(PlanDrainResponse { tasks, warnings: Vec::new() })
             }
             Err(status) => Err(status.into()),
         }

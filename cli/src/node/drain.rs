@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use prost_types::Timestamp;
 use protocol::{
-    swarm::DrainedTask,
+    swarm::{DrainedTask, PlanDrainResponse},
     wire::{
         Node, Service, Task, TaskState, list_tasks_request, node_spec::Availability, select_by::By,
     },
@@ -116,14 +116,17 @@ pub(super) async fn run(
         return Box::pin(plan(client, &node, options)).await;
     }
 
-    if options.move_volumes {
-        Box::pin(move_all(client, &node.id)).await?;
-    }
-    // The plan only serves the warnings, so its error is no reason to fail.
+    let moved =
+        if options.move_volumes { Box::pin(move_all(client, &node.id)).await } else { Ok(()) };
+    // The plan only serves the warnings, so its error is no reason to fail. They may explain a failed move.
     let is_immediate = false;
-    if let Ok(tasks) = Box::pin(client.plan_drain(&node.id, is_immediate)).await {
-        warn_of_volumes(&tasks);
+    if let Ok(plan) = Box::pin(client.plan_drain(&node.id, is_immediate)).await {
+        text::warn(&plan.warnings);
+        if moved.is_ok() {
+            warn_of_volumes(&plan.tasks);
+        }
     }
+    moved?;
 
     // `update` refuses a node that is already drained. The user should get that error, unless the command has
     // another purpose: to wait (up to `limit`) or to move volumes.
@@ -159,7 +162,10 @@ fn is_drained(node: &Node) -> bool {
 
 /// Shows what a drain does to each task.
 async fn plan(client: &mut Client, node: &Node, options: DrainOptions) -> Result<(), Error> {
-    let tasks = client.plan_drain(&node.id, options.deadline == Some(Duration::ZERO)).await?;
+    let is_immediate = options.deadline == Some(Duration::ZERO);
+    let PlanDrainResponse { tasks, warnings } = client.plan_drain(&node.id, is_immediate).await?;
+    text::warn(&warnings);
+
     if options.format == Format::Json {
         let tasks = tasks.iter().map(|task| json::ours("DrainedTask", task));
         return json::print(&tasks.collect::<Value>());

@@ -194,6 +194,7 @@ fn merge_earlier_push(pushed: &mut StoredImage, earlier: StoredImage) {
     if earlier.is_from_admin && !pushed.is_from_admin {
         pushed.is_from_admin = true;
         pushed.platform = earlier.platform;
+        pushed.volumes = earlier.volumes;
         pushed.pushed_at = earlier.pushed_at;
     }
 

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use super::logic::{
     adoption,
     keys::{self, BinderKey},
+    reported_images,
     search::{self, NodeAnswer, SearchResult, UnknownVolume, WantedVolumes},
 };
 
@@ -135,6 +136,7 @@ impl Reconciler for VolumeBinder {
     /// Queues all holds, and a scan of all services, which finds the slots.
     fn on_resync(&mut self, view: &View, queue: &mut WorkQueue<BinderKey>) {
         queue.enqueue(keys::all_holds(view));
+        queue.enqueue(keys::all_image_keys(view));
         queue.enqueue_all();
     }
 
@@ -158,7 +160,8 @@ impl Reconciler for VolumeBinder {
         let needs_write = match &key {
             BinderKey::Slot { service, slot } => {
                 self.request_search(view, service, *slot);
-                !adoption::of_slot(view, service, *slot).is_empty()
+                reported_images::updated(view, service, *slot).is_some()
+                    || !adoption::of_slot(view, service, *slot).is_empty()
             }
             BinderKey::Found { volume } => self.found.contains_key(volume),
             BinderKey::Hold { id, .. } => {
@@ -170,7 +173,7 @@ impl Reconciler for VolumeBinder {
                 is_abandoned
             }
             // The transaction itself finds out whether there are bindings to delete.
-            BinderKey::Unused { .. } => true,
+            BinderKey::Unused { .. } | BinderKey::RemovedService { .. } => true,
         };
 
         let keys = if needs_write { vec![key] } else { Vec::new() };

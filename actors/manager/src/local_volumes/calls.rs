@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::logic::{
     dropped,
     group::VolumeGroup,
-    listing, refused, removal,
+    image_warnings, listing, refused, removal,
     requests::{self, CopyChoice},
 };
 use crate::control::{
@@ -192,6 +192,7 @@ impl VolumeCalls {
         let (other_options, outside_users) = join(join_all(comparisons), outside).await;
         warnings.extend(other_options.into_iter().flatten());
         warnings.extend(outside_users);
+        warnings.extend(image_warnings::of_service(&view, service));
 
         let hint = volume_warnings::hint(&view, service).unwrap_or_default();
         Ok(ListVolumeWarningsResponse { warnings, hint })

@@ -30,7 +30,7 @@ use super::{
     calls::VolumeCalls,
     logic::{
         group::{RebindCause, VolumeGroup},
-        refused,
+        image_warnings, refused,
         removal::end_hold,
         requests::{check_name, node_or_main},
     },
@@ -125,6 +125,9 @@ impl VolumeCalls {
         let group = VolumeGroup::single(&self.store.view(), &name, &node);
         self.check_source(copy, stop)?;
         self.while_leased(&lease, async {
+            for warning in image_warnings::of_export(&self.store.view(), &name, &node) {
+                parts.send(ArchivePart { warning, ..Default::default() }).await.ok();
+            }
             if stop {
                 self.stop_tasks(&group, &lease).await?;
             } else if copy.is_open {

@@ -7,6 +7,7 @@
 
 mod changes;
 mod claim;
+pub mod image_volumes;
 mod user;
 
 use actors_state::store::View;

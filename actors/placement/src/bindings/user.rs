@@ -12,10 +12,10 @@ use protocol::{
     objects::{Service, Task},
     swarm::Sticky,
     template::{Context, expand},
-    wire::{Annotations, TaskSpec, service_spec::Mode},
+    wire::{Annotations, Mount, TaskSpec, service_spec::Mode},
 };
 
-use super::record;
+use super::{image_volumes, record};
 
 /// The slot that gets the main copy of a volume which the replicas of a service do not share.
 const FIRST_SLOT: u64 = 1;
@@ -47,7 +47,7 @@ impl VolumeUser {
     /// Returns the user that a task belongs to, with the volumes in the task's own spec.
     pub fn of(view: &View, task: &Task) -> Option<Self> {
         // Most tasks mount no local volume, so this check comes before the lookup of the service.
-        if !has_binding_mounts(&task.spec) {
+        if !task.spec.may_have_local_volumes() {
             return None;
         }
 
@@ -80,7 +80,7 @@ impl VolumeUser {
         annotations: &Annotations,
         slot: u64,
     ) -> Option<Self> {
-        if !has_binding_mounts(spec) {
+        if !image_volumes::has_local_volumes(view, &service.id, spec) {
             return None;
         }
         let name = match service.spec.mode? {
@@ -90,7 +90,12 @@ impl VolumeUser {
             Mode::Global(_) | Mode::GlobalJob(_) => return None,
         };
 
-        let volumes = local_volumes(view, service, spec, annotations, slot);
+        let mut volumes = local_volumes(view, service, spec, annotations, slot);
+        let of_image = image_volumes::bound(view, service, spec, slot);
+        let has_image_volumes = !of_image.is_empty();
+        for volume in of_image {
+            volumes.push(UsedVolume { name: volume.name, follows_main: true });
+        }
         if volumes.is_empty() {
             return None;
         }
@@ -100,6 +105,8 @@ impl VolumeUser {
         let is_required = match service.task_spec()?.sticky() {
             Sticky::Require => true,
             Sticky::Prefer => false,
+            // `swarmctl up` sets `require` only for the volumes in the file.
+            Sticky::Default if has_image_volumes => true,
             Sticky::Default => is_required_by_cluster(view, service, spec),
         };
         Some(Self { name, service: service.clone(), slot, volumes, is_required })
@@ -108,6 +115,12 @@ impl VolumeUser {
     /// Whether the user mounts the volume with this name.
     pub fn mounts(&self, volume: &str) -> bool {
         self.volumes.iter().any(|used| used.name == volume)
+    }
+
+    /// Returns the source that a mount of the service has for this user, with its templates expanded.
+    pub fn source_of(&self, mount: &Mount) -> Option<String> {
+        let annotations = self.service.spec.annotations.as_ref()?;
+        expand(&mount.source, &slot_context(&self.service, annotations, self.slot)).ok()
     }
 
     /// Whether the user is a whole job, and not a slot.
@@ -131,9 +144,15 @@ impl VolumeUser {
     }
 }
 
-/// Whether a spec mounts a local volume that ties its slot to a node. Bind mounts are not meant.
-fn has_binding_mounts(spec: &TaskSpec) -> bool {
-    spec.binding_mounts().next().is_some()
+/// Returns the values for the templates in the names of a slot's volumes.
+fn slot_context(service: &Service, annotations: &Annotations, slot: u64) -> Context {
+    Context {
+        service_id: service.id.to_string(),
+        service_name: annotations.name.clone(),
+        service_labels: annotations.labels.clone(),
+        task_slot: slot.to_string(),
+        ..Context::default()
+    }
 }
 
 fn has_several_replicas(service: &Service) -> bool {
@@ -148,13 +167,7 @@ fn local_volumes(
     annotations: &Annotations,
     slot: u64,
 ) -> Vec<UsedVolume> {
-    let context = Context {
-        service_id: service.id.to_string(),
-        service_name: annotations.name.clone(),
-        service_labels: annotations.labels.clone(),
-        task_slot: slot.to_string(),
-        ..Context::default()
-    };
+    let context = slot_context(service, annotations, slot);
     // Each replica but the first gets separate data under the same volume name, unless the spec
     // tells the replicas to share their volumes.
     let gets_separate_data = has_several_replicas(service)

@@ -1,7 +1,10 @@
 //! Drains and activates nodes.
 
 use maud::html;
-use protocol::wire::{UpdateNodeRequest, node_spec::Availability};
+use protocol::{
+    swarm::PlanDrainResponse,
+    wire::{UpdateNodeRequest, node_spec::Availability},
+};
 use swarm_client::{Error, object::node::set_availability};
 
 use super::{confirmation, unknown_action};
@@ -21,7 +24,10 @@ fn availability(visit: &Visit) -> Result<Availability, Error> {
 pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     let (node, summary) = (visit.node()?, &visit.cluster.summary);
     let (verb, plan) = if availability(&visit)? == Availability::Drain {
-        let tasks = visit.client()?.plan_drain(&node.id, false).await?;
+        let PlanDrainResponse { tasks, warnings } =
+            visit.client()?.plan_drain(&node.id, false).await?;
+        let of_tasks =
+            tasks.iter().map(|task| &task.volume_warning).filter(|text| !text.is_empty());
         let rows = html! {
             @for task in tasks.iter().take(ROWS_MAX) {
                 tr {
@@ -33,6 +39,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
         };
         let plan = html! {
             p { "The node gets no new tasks." }
+            @for warning in warnings.iter().chain(of_tasks).take(ROWS_MAX) { p { (warning) } }
             @if tasks.is_empty() { (empty("No task is affected.")) } @else { (table(&["Task", "Action", "Reason"], rows)) }
             (more(tasks.len(), ROWS_MAX))
         };

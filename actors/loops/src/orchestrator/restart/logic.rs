@@ -293,7 +293,7 @@ impl LeavingSettings {
     /// and after a change of the service.
     fn of(service: &Service) -> Self {
         let spec = service.task_spec();
-        let has_local_volumes = spec.is_some_and(|spec| spec.binding_mounts().next().is_some());
+        let has_local_volumes = spec.is_some_and(TaskSpec::may_have_local_volumes);
 
         Self {
             starts_first: starts_first(service),

@@ -12,7 +12,10 @@ use std::{
 
 use actors_loops::orchestrator::task::{awaits_its_node, is_wanted};
 use actors_placement::{
-    bindings::{MAIN, UsedVolume, VolumeHome, VolumeUser, binding, doubt, record, ways_out},
+    bindings::{
+        MAIN, UsedVolume, VolumeHome, VolumeUser, binding, doubt, image_volumes::has_local_volumes,
+        record, ways_out,
+    },
     spec::satisfies_constraints,
 };
 use actors_state::store::View;
@@ -36,7 +39,7 @@ fn tasks_with_users<'v>(
     service: &Service,
 ) -> impl Iterator<Item = (&'v Arc<Task>, VolumeUser)> {
     let has_volumes =
-        service.task_spec().is_some_and(|spec| spec.binding_mounts().next().is_some());
+        service.task_spec().is_some_and(|spec| has_local_volumes(view, &service.id, spec));
     let tasks_to_read = if !has_volumes {
         0
     } else if service.spec.is_job() {
@@ -161,7 +164,12 @@ pub fn of_drain(view: &View, task: &Task) -> Option<String> {
 
 /// Says what happens if a user must leave the node that has its data: the task starts elsewhere with an empty volume,
 /// or waits if it requires the data.
-fn consequence_of_leaving(view: &View, user: &VolumeUser, volume: &str, node_id: &str) -> String {
+pub(super) fn consequence_of_leaving(
+    view: &View,
+    user: &VolumeUser,
+    volume: &str,
+    node_id: &str,
+) -> String {
     let name = &user.name;
     let node = view.node_name(node_id);
     if !user.is_required {

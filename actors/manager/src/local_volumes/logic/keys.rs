@@ -6,11 +6,18 @@
 
 use std::collections::BTreeMap;
 
-use actors_placement::bindings::record;
+use actors_placement::bindings::{
+    image_volumes::{has_local_volumes, report},
+    record,
+};
 use actors_state::store::{Changes, Error, Transaction, View, state_key};
-use protocol::{id::ServiceId, objects::Task, swarm::VolumeRecord};
+use protocol::{
+    id::ServiceId,
+    objects::Task,
+    swarm::{ServiceImages, VolumeRecord},
+};
 
-use super::{adoption, removal, search::SearchResult};
+use super::{adoption, removal, reported_images, search::SearchResult};
 
 /// What the binder examines.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +30,8 @@ pub enum BinderKey {
     Hold { volume: String, id: String },
     /// A volume of a removed service, or of a one-off job.
     Unused { volume: String },
+    /// A removed service whose images have declared volumes.
+    RemovedService { id: String },
 }
 
 impl BinderKey {
@@ -35,6 +44,9 @@ impl BinderKey {
     ) -> Result<(), Error> {
         match self {
             Self::Slot { service, slot } => {
+                if let Some(images) = reported_images::updated(tx, service, *slot) {
+                    tx.put_state(service.as_str(), &images)?;
+                }
                 for change in adoption::of_slot(tx, service, *slot) {
                     change.write(tx)?;
                 }
@@ -48,6 +60,7 @@ impl BinderKey {
                 removal::end_hold(tx, volume, id)?;
             }
             Self::Unused { volume } => removal::prune(tx, volume)?,
+            Self::RemovedService { id } => tx.remove_state::<ServiceImages>(id)?,
         }
         Ok(())
     }
@@ -56,12 +69,35 @@ impl BinderKey {
 /// Returns the slots of changed tasks, the holds in changed records, and the volumes that may have
 /// lost a user.
 pub(crate) fn affected(view: &View, changes: &Changes) -> impl Iterator<Item = BinderKey> {
-    let slots = changes.tasks.values().filter_map(|change| slot_key(change.latest()?));
+    let slots = changes.tasks.values().filter_map(|change| slot_key(view, change.latest()?));
 
     let changed_records = changes.resources.keys().filter_map(state_key::<VolumeRecord>);
     let holds = changed_records.filter_map(|volume| hold_key(view, volume));
 
-    slots.chain(holds).chain(given_up_volumes(changes))
+    // The replicas, `sticky` and the reported images of a service decide which volumes of its image are bound.
+    let changed_services = changes.services.keys().map(ServiceId::as_str);
+    let changed_images = changes.resources.keys().filter_map(state_key::<ServiceImages>);
+    let of_images = changed_services.chain(changed_images).flat_map(|id| image_keys(view, id));
+
+    slots.chain(holds).chain(given_up_volumes(changes)).chain(of_images)
+}
+
+/// Returns the keys of all services whose images have declared volumes, including removed ones.
+pub(crate) fn all_image_keys(view: &View) -> impl Iterator<Item = BinderKey> {
+    view.states::<ServiceImages>("").flat_map(|(id, _)| image_keys(view, id))
+}
+
+/// Returns the keys of a service, if its images have declared volumes.
+fn image_keys(view: &View, id: &str) -> Vec<BinderKey> {
+    if view.state_version::<ServiceImages>(id).is_none() {
+        return Vec::new();
+    }
+
+    match view.service(&id.into()) {
+        None => vec![BinderKey::RemovedService { id: id.to_owned() }],
+        Some(service) if service.spec.binds_image_volumes() => slots_of_service(view, &service.id),
+        Some(_) => Vec::new(),
+    }
 }
 
 /// Returns the volumes of removed services, and of changed one-off jobs, which give up their
@@ -86,17 +122,18 @@ pub(crate) fn all_holds(view: &View) -> impl Iterator<Item = BinderKey> {
 /// Returns the slots of a service with local volumes. The tasks of other services are not read.
 pub(crate) fn slots_of_service(view: &View, id: &ServiceId) -> Vec<BinderKey> {
     let spec = view.service(id).and_then(|service| service.task_spec());
-    let has_volumes = spec.is_some_and(|spec| spec.binding_mounts().next().is_some());
+    let has_volumes = spec.is_some_and(|spec| spec.may_have_local_volumes());
     if !has_volumes {
         return Vec::new();
     }
 
-    view.tasks_of_service(id).filter_map(|task| slot_key(task)).collect()
+    view.tasks_of_service(id).filter_map(|task| slot_key(view, task)).collect()
 }
 
 /// Returns the key for the slot of a task, if the task has local volumes.
-fn slot_key(task: &Task) -> Option<BinderKey> {
-    let has_volumes = task.spec.binding_mounts().next().is_some();
+fn slot_key(view: &View, task: &Task) -> Option<BinderKey> {
+    let reports_volumes = report(task).is_some_and(|declared| !declared.paths.is_empty());
+    let has_volumes = reports_volumes || has_local_volumes(view, &task.service_id, &task.spec);
     has_volumes.then(|| BinderKey::Slot { service: task.service_id.clone(), slot: task.slot })
 }
 

@@ -5,9 +5,11 @@
 pub(super) mod adoption;
 pub(super) mod dropped;
 pub(super) mod group;
+pub(super) mod image_warnings;
 pub(super) mod keys;
 pub(super) mod listing;
 pub(super) mod removal;
+pub(super) mod reported_images;
 pub(super) mod requests;
 pub(super) mod search;
 

@@ -11,6 +11,7 @@ use actors_placement::bindings::{Claim, MAIN, VolumeUser, binding, claim, doubt,
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     id::ServiceId,
+    image_volume::VolumeOwner,
     local_volume::is_on_node,
     objects::{Task, TaskState},
     swarm::{LocalVolume, Stack, StackContent, VolumeBinding, VolumeRecord},
@@ -112,8 +113,11 @@ pub(crate) fn results(
         let copies: Vec<_> = all_copies.filter(|copy| copy.name == name).collect();
         let constraints = constraints_by_volume.remove(&name).unwrap_or_default();
 
+        // The volume of an image cannot be older than its service, so a silent node must not hold up a new replica.
+        let is_of_image = VolumeOwner::of_volume(&name)
+            .is_some_and(|owner| view.service(&owner.service_id.into()).is_some());
         let record = VolumeRecord {
-            unasked_node_ids: unasked_node_ids.clone(),
+            unasked_node_ids: if is_of_image { Vec::new() } else { unasked_node_ids.clone() },
             constraints: constraints.into_iter().take(LISTED_MAX).collect(),
             ..record_of_copies(view, &copies)
         };

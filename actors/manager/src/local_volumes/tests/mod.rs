@@ -5,8 +5,10 @@
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names.
 
 mod binder;
+mod drain;
 mod dropped;
 mod group;
+mod image_volumes;
 mod listing;
 mod requests;
 
@@ -78,6 +80,14 @@ fn add_service(tx: &mut Transaction, name: &str, volumes: &[&str]) {
     });
     tx.create(Service::from(wire::Service { id: name.into(), spec, ..Default::default() }))
         .unwrap();
+}
+
+/// Updates the spec of `db`, and keeps the old one as its previous spec.
+fn update_db(tx: &mut Transaction, change: impl FnOnce(&mut wire::ServiceSpec)) {
+    let mut db = Service::clone(tx.service_named("db").unwrap());
+    db.previous_spec = Some(db.spec.clone());
+    change(std::sync::Arc::make_mut(&mut db.spec));
+    tx.update(db).unwrap();
 }
 
 /// Returns a task of `db.1` that runs on a node. Its ID is `task-on-NODE`.

@@ -124,8 +124,8 @@ impl SchedulerState {
     }
 
     /// Returns the node on which the task's slot last ran, if the task reuses the volumes that its
-    /// image declares with `VOLUME`. Such volumes have no bindings, because managers do not know
-    /// whether an image declares any.
+    /// image declares with `VOLUME`. This serves the slots that are not bound to such volumes: those of
+    /// several replicas, and those on nodes that are too old to report them.
     fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'_>> {
         if !task.spec.instructions().keeps_image_volumes() {
             return None;

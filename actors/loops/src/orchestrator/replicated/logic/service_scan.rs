@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use actors_placement::bindings::image_volumes::has_local_volumes;
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, ServiceId},
@@ -254,7 +255,7 @@ impl ServiceScan {
         // Local volumes belong to slots, and a later deployment fills the lowest slots. A service with
         // local volumes therefore keeps its lowest slots, however they are spread across nodes.
         let has_data =
-            service.task_spec().is_some_and(|spec| spec.binding_mounts().next().is_some());
+            service.task_spec().is_some_and(|spec| has_local_volumes(&self.view, &self.id, spec));
         let rank = if has_data { *slot } else { position };
         ranking.best.insert((rank, ranking.seen, *slot));
         ranking.seen += 1;

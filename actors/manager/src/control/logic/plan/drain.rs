@@ -6,11 +6,12 @@ use actors_loops::orchestrator::{drain::predict, task::is_wanted};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
-    objects::{Node, TaskState},
-    swarm::{DrainedTask, PlanDrainRequest, PlanDrainResponse},
+    objects::{Node, Task, TaskState},
+    swarm::{DrainedTask, PlanDrainRequest, PlanDrainResponse, drained_task::Action},
     wire::node_spec::Availability,
 };
 
+use super::drained_data;
 use crate::control::{
     Error,
     logic::{
@@ -39,20 +40,33 @@ pub fn answer(
     let drained = tx.seal(view.index() + 1, now).view;
     let tasks = drained.tasks_on_node(&stored.id);
     let tasks = tasks.filter(|task| is_wanted(task) && task.status.state <= TaskState::RUNNING);
-    let mut tasks: Vec<_> = tasks
-        .filter_map(|task| {
-            let (action, reason) =
-                predict(&drained, drained.service(&task.service_id)?, task, &now);
-            Some(DrainedTask {
-                task_id: task.id.to_string(),
-                service: task.service_annotations.name.clone(),
-                slot: task.slot,
-                action: action.into(),
-                reason: reason.to_owned(),
-                volume_warning: volume_warnings::of_drain(view, task).unwrap_or_default(),
-            })
-        })
-        .collect();
+    let mut tasks: Vec<_> = tasks.filter_map(|task| plan_task(view, &drained, task, now)).collect();
     tasks.sort_by(|one, other| (&one.service, one.slot).cmp(&(&other.service, other.slot)));
-    Ok(PlanDrainResponse { tasks })
+    Ok(PlanDrainResponse { tasks, warnings: drained_data::warnings(view, stored) })
+}
+
+/// Returns what becomes of one task. `drained` is `view` after the drain has begun.
+fn plan_task(view: &View, drained: &View, task: &Task, now: Timestamp) -> Option<DrainedTask> {
+    let service = drained.service(&task.service_id)?;
+    let (mut action, mut reason) = predict(drained, service, task, &now);
+    let mut volume_warning = volume_warnings::of_drain(view, task);
+
+    if drained_data::is_held_by_mounts(view, service, view.node(&task.node_id)?) {
+        action = match action {
+            Action::Move | Action::Keep => Action::Keep,
+            Action::Replace | Action::Stop => Action::Stop,
+        };
+        reason = "bind mounts hold the service on this node";
+        // The warning suggests to move the volumes, which would not free the service.
+        volume_warning = None;
+    }
+
+    Some(DrainedTask {
+        task_id: task.id.to_string(),
+        service: task.service_annotations.name.clone(),
+        slot: task.slot,
+        action: action.into(),
+        reason: reason.to_owned(),
+        volume_warning: volume_warning.unwrap_or_default(),
+    })
 }

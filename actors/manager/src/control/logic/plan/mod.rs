@@ -3,6 +3,7 @@
 
 mod changes;
 pub mod drain;
+mod drained_data;
 mod placement;
 
 use std::collections::BTreeMap;

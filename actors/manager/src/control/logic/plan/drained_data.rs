@@ -1,0 +1,135 @@
+//! What a drain means for data that no running task with bound volumes accounts for: bind mounts, the volumes of
+//! services without a task, and the unbound volumes of images.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use actors_loops::orchestrator::task::is_wanted;
+use actors_placement::{
+    bindings::{VolumeUser, binding, image_volumes},
+    spec::satisfies_constraints,
+};
+use actors_state::store::View;
+use protocol::{
+    local_volume::is_system_path,
+    objects::{Node, Service, Task},
+    wire::{Mount, mount::Type, service_spec::Mode},
+};
+
+use crate::control::logic::volume_warnings::consequence_of_leaving;
+
+/// The most warnings about one drain.
+const WARNINGS_MAX: usize = 200;
+
+/// Whether a service has bind mounts, and constraints that allow only this node, as `swarmctl up` sets them.
+pub(super) fn is_held_by_mounts(view: &View, service: &Service, node: &Node) -> bool {
+    let Some(spec) = service.task_spec() else { return false };
+    let has_constraints = !service.spec.constraints().is_empty();
+    if !has_constraints || is_on_every_node(service) || bind_mounts(service).next().is_none() {
+        return false;
+    }
+
+    let mut others = view.nodes().filter(|other| other.id != node.id);
+    satisfies_constraints(spec, node) && !others.any(|other| satisfies_constraints(spec, other))
+}
+
+/// Returns the warnings about the services that have data on a node, ordered by their names.
+pub(super) fn warnings(view: &View, node: &Node) -> Vec<String> {
+    let wanted = view.tasks_on_node(&node.id).filter(|task| is_wanted(task));
+    let task_of_service: BTreeMap<_, _> = wanted.map(|task| (&task.service_id, task)).collect();
+
+    let mut warnings = Vec::new();
+    for service in view.services().filter(|service| !is_on_every_node(service)) {
+        if service.runs().is_some_and(|runs| runs.is_one_off()) {
+            continue;
+        }
+
+        if is_held_by_mounts(view, service, node) {
+            warnings.push(held_by_mounts(view, service, node));
+        } else if let Some(task) = task_of_service.get(&service.id) {
+            warnings.extend(leaves_files(view, service, node));
+            warnings.extend(leaves_image_volumes(view, service, task));
+        } else {
+            warnings.extend(idle_volume(view, service, node));
+        }
+    }
+
+    warnings.sort();
+    if warnings.len() > WARNINGS_MAX {
+        let omitted = warnings.split_off(WARNINGS_MAX).len();
+        warnings.push(format!("{omitted} more warnings about data are left out"));
+    }
+    warnings
+}
+
+fn is_on_every_node(service: &Service) -> bool {
+    matches!(service.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
+}
+
+fn bind_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
+    let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| mount.r#type() == Type::Bind)
+}
+
+/// Says that a service cannot leave a node, and how to take it elsewhere with its files.
+fn held_by_mounts(view: &View, service: &Service, node: &Node) -> String {
+    let sources = Vec::from_iter(bind_mounts(service).map(|mount| mount.source.as_str()));
+    let is_of_project = service.task_spec().is_some_and(|spec| spec.instructions().has_own_names());
+    let last_step = if is_of_project {
+        "run `swarmctl up --reset-mounts` with a constraint for that node"
+    } else {
+        "change the constraints"
+    };
+
+    format!(
+        "{} cannot start elsewhere, because its bind mounts ({}) hold it on {}: it waits until \
+         that node is active again; to move it, copy these files to another node, and {last_step}",
+        service.name(),
+        sources.join(", "),
+        view.node_name(node.id.as_str())
+    )
+}
+
+/// Warns if a service that is free to leave a node writes to files of that node.
+fn leaves_files(view: &View, service: &Service, node: &Node) -> Option<String> {
+    let written =
+        bind_mounts(service).filter(|mount| !mount.readonly && !is_system_path(&mount.source));
+    let sources = Vec::from_iter(written.map(|mount| mount.source.as_str()));
+    if sources.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "{} writes to bind mounts ({}), whose files stay on {}: on another node, it gets the \
+         files of that node",
+        service.name(),
+        sources.join(", "),
+        view.node_name(node.id.as_str())
+    ))
+}
+
+/// Warns if a task has volumes of its image to which it is not bound, as one of several replicas.
+fn leaves_image_volumes(view: &View, service: &Service, task: &Task) -> Option<String> {
+    let volumes = image_volumes::kept(view, service, &task.spec, task.slot);
+    if volumes.is_empty() || service.spec.binds_image_volumes() {
+        return None;
+    }
+
+    let paths = Vec::from_iter(volumes.into_iter().map(|volume| volume.path));
+    Some(format!(
+        "{} starts elsewhere without the data in the volumes of its image ({}), because several \
+         replicas are not bound to them: `sticky: require` under x-swarm binds them",
+        service.name(),
+        paths.join(", ")
+    ))
+}
+
+/// Warns if a service without a task on a node is bound to it, such as a job between its runs.
+fn idle_volume(view: &View, service: &Arc<Service>, node: &Node) -> Option<String> {
+    let user = VolumeUser::in_slot(view, service, 1)?;
+    let node_id = node.id.as_str();
+    let volume = user.volumes.iter().find(|volume| {
+        binding(view, &volume.name, &user.name).is_some_and(|bound| bound.node_id == node_id)
+    })?;
+
+    Some(consequence_of_leaving(view, &user, &volume.name, node_id))
+}

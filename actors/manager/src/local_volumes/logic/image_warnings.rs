@@ -1,0 +1,83 @@
+//! Warns where the data in a volume that an image declares is not where an operator would expect it.
+
+use actors_loops::orchestrator::task::is_wanted;
+use actors_placement::bindings::{
+    MAIN, binding,
+    image_volumes::{self, ImageVolume, report},
+    users_on,
+};
+use actors_state::store::View;
+use protocol::{objects::Service, swarm::Sticky};
+
+/// Returns the warnings about the volumes of a service's image. The first slot stands for all.
+pub(crate) fn of_service(view: &View, service: &Service) -> Vec<String> {
+    if !service.spec.binds_image_volumes() {
+        return Vec::new();
+    }
+
+    let mut warnings = dropped_by_update(view, service);
+    warnings.extend(lost_with_task(view, service));
+    warnings
+}
+
+/// Warns of each volume that the last update has taken away, by another image or by a mount at the same path.
+fn dropped_by_update(view: &View, service: &Service) -> Vec<String> {
+    let previous = service.previous_spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let Some((previous, current)) = previous.zip(service.task_spec()) else { return Vec::new() };
+    let slot = view.tasks_of_service(&service.id).next().map_or(1, |task| task.slot);
+
+    let remaining = image_volumes::kept(view, service, current, slot);
+    let mut dropped = image_volumes::kept(view, service, previous, slot);
+    dropped.retain(|volume| !remaining.contains(volume));
+
+    let describe = |ImageVolume { name, path }| {
+        let main = binding(view, &name, MAIN)?;
+        Some(format!(
+            "since the last update, {path} no longer has the data of volume {name}, which stays \
+             on {}: undo the update, or read the data with `swarmctl volume export {name}`",
+            view.node_name(&main.node_id)
+        ))
+    };
+    dropped.into_iter().filter_map(describe).collect()
+}
+
+/// Warns if a task has anonymous volumes. With `sticky: prefer`, the operator has accepted empty volumes.
+fn lost_with_task(view: &View, service: &Service) -> Option<String> {
+    if service.task_spec()?.sticky() == Sticky::Prefer {
+        return None;
+    }
+
+    let task = view.tasks_of_service(&service.id).find(|task| is_wanted(task))?;
+    let paths = &report(task)?.anonymous_paths;
+    if paths.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "the image declares {} as a volume, whose data the next task does not get: if it matters, \
+         copy it out of the container, and name a volume for that path in the compose file",
+        paths.join(" and ")
+    ))
+}
+
+/// Names the paths that the archive of a copy lacks, because an image declares separate volumes below its mount.
+pub(crate) fn of_export(view: &View, volume: &str, node: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for user in users_on(view, volume, node) {
+        let Some(spec) = user.service.task_spec() else { continue };
+
+        for ImageVolume { name, path } in image_volumes::kept(view, &user.service, spec, user.slot)
+        {
+            let outer = spec.mount_around(&path).and_then(|mount| user.source_of(mount));
+            if outer.as_deref() == Some(volume) {
+                warnings.push(format!(
+                    "the archive lacks {path} of {}, which its image declares as a separate \
+                     volume: also run `swarmctl volume export {name} --node {}`",
+                    user.name,
+                    view.node_name(node)
+                ));
+            }
+        }
+    }
+    warnings
+}

@@ -1,0 +1,201 @@
+//! How the volumes that an image declares become bound. The service `db` mounts nothing here, and keeps the volumes of
+//! its image.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use actors_loops::orchestrator::task::awaits_its_node;
+use actors_placement::bindings::VolumeUser;
+use protocol::{
+    container_option::Instruction,
+    image_volume::VolumeOwner,
+    objects::Kind,
+    swarm::{DeclaredVolumes, ServiceImages, Sticky},
+};
+
+use super::*;
+use crate::local_volumes::logic::{image_warnings, keys};
+
+const PATH: &str = "/db/data";
+
+/// Commits a change, and then writes what the binder would write for it.
+fn commit(tx: &mut Transaction, change: impl FnOnce(&mut Transaction)) {
+    let mut changed = Transaction::begin(tx);
+    change(&mut changed);
+    let committed = changed.seal(tx.index() + 1, NOW);
+
+    *tx = Transaction::begin(&committed.view);
+    for key in keys::affected(&committed.view, &committed.changes) {
+        key.write(tx, &BTreeMap::new()).unwrap();
+    }
+}
+
+fn update(tx: &mut Transaction, change: impl FnOnce(&mut wire::ServiceSpec)) {
+    commit(tx, |tx| update_db(tx, change));
+}
+
+fn scale(tx: &mut Transaction, replicas: u64) {
+    update(tx, |spec| spec.mode = Some(Mode::Replicated(wire::ReplicatedService { replicas })));
+}
+
+fn set_sticky(tx: &mut Transaction, sticky: Sticky) {
+    update(tx, |spec| {
+        spec.task.as_mut().unwrap().placement.get_or_insert_default().set_sticky(sticky)
+    });
+}
+
+fn set_image(tx: &mut Transaction, image: &str) {
+    update(tx, |spec| spec.container_mut().unwrap().image = image.into());
+}
+
+/// Adds a task of `db.1` on the node `down`, which has reported these paths.
+fn run_task(tx: &mut Transaction, paths: &[&str]) -> Task {
+    let paths = paths.iter().map(|&path| path.to_owned()).collect();
+    let image_volumes = Some(Box::new(DeclaredVolumes { paths, ..Default::default() }));
+
+    let mut task = running_task(tx, "down");
+    task.created_index = tx.index() + 1;
+    task.id = format!("task-{}", task.created_index).into();
+    task.status.container =
+        Some(Arc::new(wire::ContainerStatus { image_volumes, ..Default::default() }));
+
+    commit(tx, |tx| tx.create(task.clone()).unwrap());
+    task
+}
+
+fn project(replicas: u64) -> Transaction {
+    let mut tx = cluster();
+    update(&mut tx, |spec| {
+        let container = spec.container_mut().unwrap();
+        container.mounts.clear();
+        container.add_instruction(Instruction::KeepImageVolumes).unwrap();
+    });
+    scale(&mut tx, replicas);
+    tx
+}
+
+fn volume_at(path: &str) -> String {
+    VolumeOwner::new("db", 1, "db").volume_at(path)
+}
+
+fn next_task_mounts(view: &View, path: &str) -> bool {
+    VolumeUser::named(view, "db.1").is_some_and(|user| user.mounts(&volume_at(path)))
+}
+
+#[test]
+fn single_replica_is_bound_and_waits_for_its_node() {
+    let mut tx = project(1);
+
+    let task = run_task(&mut tx, &[PATH]);
+
+    assert_eq!(binding(&tx, &volume_at(PATH), "db.1").unwrap().node_id, "down");
+    assert!(awaits_its_node(&tx, &task));
+}
+
+#[test]
+fn image_without_volumes_stores_nothing() {
+    let mut tx = project(1);
+
+    let task = run_task(&mut tx, &[]);
+
+    assert_eq!(tx.state::<ServiceImages>("db"), None);
+    assert!(!awaits_its_node(&tx, &task));
+}
+
+#[test]
+fn scaling_up_frees_the_first_replica_from_a_lost_node() {
+    let mut tx = project(1);
+    let task = run_task(&mut tx, &[PATH]);
+
+    scale(&mut tx, 3);
+
+    assert!(!awaits_its_node(&tx, &task));
+}
+
+#[test]
+fn scaling_down_binds_only_the_remaining_replica() {
+    let mut tx = project(3);
+    run_task(&mut tx, &[PATH]);
+    tx.create(Task { slot: 2, ..running_task(&tx, "b") }).unwrap();
+    assert_eq!(binding(&tx, &volume_at(PATH), "db.1"), None);
+
+    scale(&mut tx, 1);
+
+    assert!(binding(&tx, &volume_at(PATH), "db.1").is_some());
+    assert!(VolumeUser::named(&tx, "db.2").is_none());
+}
+
+#[test]
+fn sticky_overrides_the_number_of_replicas() {
+    for (replicas, sticky, waits) in [(1, Sticky::Prefer, false), (3, Sticky::Require, true)] {
+        let mut tx = project(replicas);
+        let task = run_task(&mut tx, &[PATH]);
+
+        set_sticky(&mut tx, sticky);
+
+        assert_eq!(awaits_its_node(&tx, &task), waits);
+    }
+}
+
+#[test]
+fn new_image_goes_to_the_data_after_all_tasks_are_deleted() {
+    let mut tx = project(1);
+    let task = run_task(&mut tx, &[PATH]);
+    commit(&mut tx, |tx| tx.remove(Kind::Task, task.id.as_id()).unwrap());
+
+    set_image(&mut tx, "postgres:new");
+
+    assert!(next_task_mounts(&tx, PATH));
+}
+
+/// Returns a project that was updated from an image with [`PATH`] to one that declares `/db`.
+fn project_with_other_volume() -> Transaction {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+    set_image(&mut tx, "postgres:new");
+    run_task(&mut tx, &["/db"]);
+    tx
+}
+
+#[test]
+fn image_with_another_volume_warns_of_the_old_one() {
+    let tx = project_with_other_volume();
+
+    let warnings = image_warnings::of_service(&tx, tx.service_named("db").unwrap());
+
+    assert!(warnings[0].contains(&volume_at(PATH)), "{warnings:?}");
+}
+
+#[test]
+fn rollback_returns_to_the_volume_of_the_old_image() {
+    let mut tx = project_with_other_volume();
+    assert!(!next_task_mounts(&tx, PATH));
+
+    set_image(&mut tx, "postgres");
+
+    assert!(next_task_mounts(&tx, PATH));
+}
+
+#[test]
+fn export_names_the_path_that_lies_below_its_volume() {
+    let mut tx = cluster();
+    update(&mut tx, |spec| {
+        let container = spec.container_mut().unwrap();
+        container.mounts[0].target = "/db".into();
+        container.add_instruction(Instruction::KeepImageVolumes).unwrap();
+    });
+    run_task(&mut tx, &[PATH, "/db", "/db-logs"]);
+
+    let warnings = image_warnings::of_export(&tx, DATA, "down");
+
+    assert!(matches!(&warnings[..], [only] if only.contains("lacks /db/data")), "{warnings:?}");
+}
+
+#[test]
+fn images_of_a_removed_service_are_forgotten() {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+
+    commit(&mut tx, |tx| tx.remove(Kind::Service, &"db".into()).unwrap());
+
+    assert_eq!(tx.state::<ServiceImages>("db"), None);
+}
