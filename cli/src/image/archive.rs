@@ -7,7 +7,7 @@ use std::{
     io::{self, Write},
 };
 
-use protocol::{cluster_image, swarm::Blob, wire::Platform};
+use protocol::{cluster_image, swarm::Blob, swarm::DeclaredVolumes, wire::Platform};
 use serde_json::{Value, json};
 use swarm_client::{Error, error::reason};
 
@@ -51,6 +51,7 @@ impl ArchivedBlob {
 pub(crate) struct ImageArchive {
     pub(crate) names: Vec<String>,
     pub(crate) platform: Platform,
+    pub(crate) volumes: DeclaredVolumes,
     /// The configuration, then the layers.
     pub(super) blobs: Vec<ArchivedBlob>,
 }
@@ -106,7 +107,9 @@ impl ImageArchive {
 
         let platform =
             Platform { os: text(&json["os"]), architecture: text(&json["architecture"]) };
-        Ok(Self { names: Vec::new(), platform, blobs })
+        let declared = json["config"]["Volumes"].as_object().into_iter().flatten();
+        let volumes = DeclaredVolumes::new(declared.map(|(path, _)| path));
+        Ok(Self { names: Vec::new(), platform, volumes, blobs })
     }
 
     /// Returns the digest of the configuration, which identifies the image with all its layers. The configuration

@@ -99,6 +99,7 @@ impl Pusher {
             tags: Vec::from_iter(tag.map(str::to_owned)),
             blobs: archive.blobs.iter().map(ArchivedBlob::description).collect(),
             platform: Some(archive.platform.clone()),
+            volumes: Some(archive.volumes.clone()),
             ..Default::default()
         };
         let push = ImagePush { pusher: self, image, archive, sent_bytes: Cell::new(0) };

@@ -1,12 +1,14 @@
 //! `stack deploy`: its flags, and the steps from the files to a deployment.
 
+use std::time::Duration;
+
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::Stack;
 use protocol::{
     swarm::{GetStackRequest, GetStackResponse},
     wire::container_spec::PullOptions,
 };
-use swarm_client::{Client, Error, spec_warnings};
+use swarm_client::{Client, Error, convergence::within, spec_warnings};
 use tonic::Code;
 
 use super::{
@@ -18,6 +20,9 @@ use super::{
     project,
 };
 use crate::{connection::Connection, service::ApplyOptions, text, value};
+
+/// How long the report about the volumes of images may take. The leader waits 20 s for a node that hangs.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `stack deploy`.
 #[derive(Args)]
@@ -86,16 +91,33 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
     writers.check(&stack)?;
     Box::pin(one_writer::enforce_stop_first(client, &mut stack, &running)).await;
 
-    let preparation =
-        project::prepare(client, &mut stack, &running, stored.places, flags.mounts, flags.manner);
+    let mut image_volumes = project::ImageVolumes::default();
+    let preparation = project::prepare(
+        client,
+        &mut stack,
+        &running,
+        stored.places,
+        flags.mounts,
+        flags.manner,
+        &mut image_volumes,
+    );
     let places = Box::pin(preparation).await?;
     text::warn(&writers.check(&stack)?);
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&spec_warnings::of_stack(client, &specs).await);
 
+    let name = stack.name.clone();
+    let is_dry_run = flags.manner.dry_run;
     let deployment = Deployment::new(stack, flags, stored.ticket, places);
     Box::pin(deployment.run(client)).await?;
+
+    if !is_dry_run
+        && let Err(error) =
+            within(REPORT_TIMEOUT, Box::pin(image_volumes.report(client, &name))).await
+    {
+        text::warn_line(format!("cannot check the volumes that the images declare: {error}"));
+    }
     reading_check
 }
 

@@ -17,7 +17,7 @@ use swarm_client::{
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::objects;
+use super::{objects, project};
 use crate::text;
 
 /// How long tasks may take to stop beyond their grace period. It covers the drain of their connections.
@@ -97,7 +97,12 @@ impl StackRemoval<'_> {
     /// Removes the services of a stack, and records them so that the caller can wait until their tasks have
     /// stopped.
     async fn remove_services(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
-        for service in objects::services(client, stack).await? {
+        let services = objects::services(client, stack).await?;
+        if services.iter().any(project::is_compose) {
+            Box::pin(project::warn_of_removal(client, &services)).await;
+        }
+
+        for service in services {
             self.announce(stack, "service", name(&service))?;
 
             let request = RemoveServiceRequest { service_id: service.id.clone() };

@@ -4,7 +4,7 @@
 use protocol::wire::{Mount, Service, ServiceSpec, port_config::PublishMode};
 use swarm_client::{Client, object::service::name};
 
-use super::objects;
+use super::{objects, project};
 use crate::{output::workload, routes, text};
 
 /// The maximum number of warnings after a deployment.
@@ -45,7 +45,8 @@ async fn report_warnings(client: &mut Client, services: &[Service], created: &[&
         let Some(spec) = &service.spec else { continue };
         let has_volumes = has_named_volumes(spec);
         // Such a service can have none of these warnings, which saves the requests.
-        if !has_volumes && !is_networked(spec) {
+        let is_of_project = project::is_compose(service);
+        if !has_volumes && !is_of_project && !is_networked(spec) {
             continue;
         }
 

@@ -11,7 +11,7 @@ use protocol::{
 };
 use swarm_client::{Client, Error, image::PinnedImage, object::task::image};
 
-use super::{pack, suits};
+use super::{ImageVolumes, pack, suits};
 use crate::{
     image::{
         archive::ImageArchive,
@@ -30,8 +30,12 @@ pub(super) struct ProjectImages<'p> {
 
 impl ProjectImages<'_> {
     /// Gives services their built images. Others get an image of their name that the project builds, or that an
-    /// admin has pushed.
-    pub(super) async fn build(&mut self, stack: &mut Stack) -> Result<(), Error> {
+    /// admin has pushed. `volumes` learns what these images declare.
+    pub(super) async fn build(
+        &mut self,
+        stack: &mut Stack,
+        volumes: &mut ImageVolumes,
+    ) -> Result<(), Error> {
         let (mut built, mut builder) = (BTreeMap::<_, (_, StoredImage)>::new(), None);
         for spec in stack.services.iter_mut().map(|it| &mut it.spec) {
             let Some(Declared { place, value: build }) = stack.builds.get(spec.name()) else {
@@ -47,6 +51,7 @@ impl ProjectImages<'_> {
                     .map_err(|error| place.diagnostic(error))?,
             };
             PinnedImage::of(&stored).apply(spec);
+            volumes.add_image(&stored);
             built.insert(name, (input, stored));
         }
         for spec in stack.services.iter_mut().map(|it| &mut it.spec) {
@@ -68,6 +73,7 @@ impl ProjectImages<'_> {
                     spec.name()
                 ));
                 PinnedImage::of(stored).apply(spec);
+                volumes.add_image(stored);
             }
         }
         Ok(())
@@ -131,6 +137,7 @@ impl ProjectImages<'_> {
             name,
             digest,
             platform,
+            volumes: Some(archive.volumes.clone()),
             ..Default::default()
         }))
     }

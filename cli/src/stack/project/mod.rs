@@ -1,6 +1,7 @@
 //! Brings what a Compose project has on this machine into the cluster: its images, and the files that it mounts.
 
 mod builds;
+mod image_volumes;
 mod mounts;
 mod pack;
 mod running;
@@ -18,6 +19,7 @@ use protocol::{
 };
 use swarm_client::{Client, Error, object::service::name};
 
+pub(super) use self::image_volumes::{ImageVolumes, warn_of_removal};
 use self::{builds::ProjectImages, mounts::MountPlan};
 use crate::{image::push::Pusher, service::ApplyOptions, text};
 
@@ -73,6 +75,7 @@ pub(super) async fn prepare(
     stored: Option<StackPlaces>,
     flags: MountFlags,
     manner: ApplyOptions,
+    image_volumes: &mut ImageVolumes,
 ) -> Result<Option<StackPlaces>, Error> {
     if stack.project_folder.is_none() {
         return match flags.send_files || flags.reset_mounts {
@@ -89,7 +92,8 @@ pub(super) async fn prepare(
     plan.lines.iter().for_each(text::report_line);
     text::warn(&plan.warnings);
     let mut images = ProjectImages { client, pusher: &pusher, is_dry: manner.dry_run };
-    Box::pin(images.build(stack)).await?;
+    Box::pin(images.build(stack, image_volumes)).await?;
     Box::pin(images.fill(stack, &plan.fills, running)).await?;
+    Box::pin(image_volumes.plan(client, stack, running)).await?;
     Ok(Some(plan.places).filter(|it| *it != stored))
 }

@@ -163,7 +163,7 @@ impl<'p> MountPlan<'p> {
         let last = self
             .running
             .get(spec.name())
-            .filter(|it| !it.node_id.is_empty() && it.mounts.iter().any(Mount::binds))
+            .filter(|running| !running.node_id.is_empty() && running.is_bound)
             .map(|it| &*it.node_id);
         let has_data = binds(spec).any(|it| {
             self.writable.contains(&it.source)

@@ -41,7 +41,7 @@ fn plan(keys: &str, here: &str, places: &mut StackPlaces) -> String {
     let mounts = [("/had-bind", Type::Bind), ("/had-volume", Type::Volume)]
         .into_iter()
         .filter(|it| keys.contains(it.0));
-    let mounts = mounts
+    let mounts: Vec<Mount> = mounts
         .map(|(target, kind)| Mount {
             r#type: kind.into(),
             source: "old".into(),
@@ -49,7 +49,9 @@ fn plan(keys: &str, here: &str, places: &mut StackPlaces) -> String {
             ..Default::default()
         })
         .collect();
-    let running = super::running::RunningMounts { mounts, node_id: "n2".into(), is_compose: false };
+    let is_bound = mounts.iter().any(Mount::binds);
+    let running =
+        super::running::RunningMounts { mounts, is_bound, node_id: "n2".into(), is_compose: false };
     let plan = match MountPlan::apply(
         &mut stack,
         places.clone(),

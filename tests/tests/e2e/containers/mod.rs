@@ -3,6 +3,7 @@
 mod ends;
 mod exec;
 mod faults;
+mod image_volumes;
 mod images;
 mod logs;
 mod manual_changes;

@@ -1,0 +1,225 @@
+//! Tells the user of `swarmctl up` what becomes of the volumes that images declare with `VOLUME`.
+//!
+//! The leader binds these volumes whatever this command knows. An image from a registry may be known only to the node
+//! that pulls it, so what the plan cannot say is said after the rollout.
+
+mod local_images;
+mod logic;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose::Stack;
+use protocol::{
+    swarm::{LocalVolume, StoredImage},
+    wire::{Service, ServiceSpec, list_tasks_request::Filters},
+};
+use rollout::compare::named_image;
+use swarm_client::{
+    Client, Error,
+    object::{service::name, task::image},
+};
+
+use self::logic::{DeployedService, Remark};
+use crate::{stack::objects, text};
+
+/// What one deployment knows and has said about the volumes of images.
+#[derive(Default)]
+pub(crate) struct ImageVolumes {
+    /// The paths that images declare, by the names that the images have in specs.
+    paths_of_image: BTreeMap<String, Vec<String>>,
+    /// The services of the stack before the deployment, by name.
+    before: BTreeMap<String, DeployedService>,
+    /// The names of the services in the files; none unless the stack is a Compose project.
+    wanted: BTreeSet<String>,
+    /// The volumes of all nodes. Most deployments need not ask for them.
+    copies: Option<Vec<LocalVolume>>,
+    printed: BTreeSet<Remark>,
+}
+
+impl ImageVolumes {
+    /// Remembers the volumes of an image of the cluster, if its push has recorded them.
+    pub(super) fn add_image(&mut self, stored: &StoredImage) {
+        if let Some(declared) = &stored.volumes {
+            self.paths_of_image.insert(stored.pinned(), declared.paths.clone());
+        }
+    }
+
+    /// Prints the part of the plan about these volumes, and changes the order of updates that would lose their data.
+    pub(super) async fn plan(
+        &mut self,
+        client: &mut Client,
+        stack: &mut Stack,
+        running: &[Service],
+    ) -> Result<(), Error> {
+        self.before = deployed(client, running).await?;
+        self.wanted = stack.services.iter().map(|service| service.spec.name().to_owned()).collect();
+        self.find_images(stack).await;
+
+        let mut unknown = Vec::new();
+        for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
+            let paths = self.paths_of(spec);
+            Box::pin(self.plan_service(client, spec, paths.as_deref().unwrap_or_default())).await?;
+
+            if paths.is_none() && logic::would_be_bound(spec) {
+                unknown.push(spec.name());
+            }
+        }
+
+        if !unknown.is_empty() {
+            text::report_line(format!(
+                "{}: if the image declares volumes, they bind the service to its node",
+                objects::listed(unknown)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Plans one service, whose image declares these paths.
+    async fn plan_service(
+        &mut self,
+        client: &mut Client,
+        spec: &mut ServiceSpec,
+        paths: &[String],
+    ) -> Result<(), Error> {
+        let before = self.before.get(spec.name()).cloned();
+
+        if logic::may_become_stop_first(spec, before.as_ref()) {
+            let has_volumes = match &before {
+                // The service has no task, or its node is too old to report volumes.
+                Some(before) if before.report.is_none() && paths.is_empty() => {
+                    before.owns_any(self.copies(client).await?)
+                }
+                Some(_) | None => !logic::unmounted(spec, paths).is_empty(),
+            };
+            if has_volumes {
+                self.print([logic::make_stop_first(spec)]);
+            }
+        }
+
+        self.print(logic::describe(spec, paths));
+        match before {
+            Some(before) => self.print(before.dropped_by(spec, paths)),
+            None => self.warn_of_earlier_data(client, spec, paths, None).await?,
+        }
+        Ok(())
+    }
+
+    /// Prints what the nodes have reported during the rollout, unless the plan has said it.
+    pub(crate) async fn report(mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
+        if self.wanted.is_empty() {
+            return Ok(());
+        }
+
+        let mut running = objects::services(client, stack).await?;
+        running.retain(|service| self.wanted.contains(name(service)));
+
+        for (name, service) in deployed(client, &running).await? {
+            let Some(report) = &service.report else { continue };
+            self.print(logic::describe(&service.spec, &report.paths));
+
+            if !self.before.contains_key(&name) {
+                self.warn_of_earlier_data(client, &service.spec, &report.paths, Some(&service))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns if a new service starts empty although an earlier one has left data for the same path, as after `down`
+    /// or under another name. Once the service is `created`, the command that copies the data is known too.
+    async fn warn_of_earlier_data(
+        &mut self,
+        client: &mut Client,
+        spec: &ServiceSpec,
+        paths: &[String],
+        created: Option<&DeployedService>,
+    ) -> Result<(), Error> {
+        if !logic::would_be_bound(spec) {
+            return Ok(());
+        }
+
+        for path in logic::unmounted(spec, paths) {
+            let mut earlier = logic::copies_at(self.copies(client).await?, spec, path);
+            let staying =
+                self.before.values().filter(|service| self.wanted.contains(service.spec.name()));
+            for service in staying {
+                earlier.retain(|copy| !service.owns(copy));
+            }
+            // The services that this deployment has created use their own volumes.
+            earlier.retain(|copy| !logic::is_used_by_any(copy, &self.wanted));
+
+            self.print(logic::earlier_data(spec, path, &earlier, created));
+        }
+        Ok(())
+    }
+
+    /// Finds out what the images of the project declare: from the tasks that run them, or else from the local engine.
+    async fn find_images(&mut self, stack: &Stack) {
+        for service in self.before.values() {
+            let Some(report) = &service.report else { continue };
+            self.paths_of_image.insert(report.image.clone(), report.paths.clone());
+
+            // The files have the name without the digest that the deployment has added.
+            let is_current = report.image == image(service.spec.task.as_ref());
+            if is_current && let Some(name) = named_image(&service.spec) {
+                self.paths_of_image.insert(name.clone(), report.paths.clone());
+            }
+        }
+
+        let images = stack.services.iter().map(|service| image(service.spec.task.as_ref()));
+        let unknown = images.filter(|image| !self.paths_of_image.contains_key(*image)).collect();
+        self.paths_of_image.extend(local_images::declared_paths(unknown).await);
+    }
+
+    /// Returns the paths that the image of a spec declares. As in the leader, an unknown image is taken to declare the
+    /// same as the last one of its service.
+    fn paths_of(&self, spec: &ServiceSpec) -> Option<Vec<String>> {
+        let of_last_image = || Some(&self.before.get(spec.name())?.report.as_ref()?.paths);
+        self.paths_of_image.get(image(spec.task.as_ref())).or_else(of_last_image).cloned()
+    }
+
+    /// Returns the volumes of all nodes, which are asked at most once.
+    async fn copies(&mut self, client: &mut Client) -> Result<&[LocalVolume], Error> {
+        if self.copies.is_none() {
+            self.copies = Some(Box::pin(client.local_volumes(None)).await?.volumes);
+        }
+        Ok(self.copies.as_deref().unwrap_or_default())
+    }
+
+    /// Prints the remarks that this deployment has not printed before.
+    fn print(&mut self, remarks: impl IntoIterator<Item = Remark>) {
+        for remark in remarks.into_iter().filter(|remark| self.printed.insert(remark.clone())) {
+            match remark {
+                Remark::Note(line) => text::report_line(line),
+                Remark::Warning(line) => text::warn_line(line),
+            }
+        }
+    }
+}
+
+/// Warns before services are removed that their successors will not get the volumes of their images.
+pub(crate) async fn warn_of_removal(client: &mut Client, services: &[Service]) {
+    // A failed request must not keep the services from being removed.
+    for service in deployed(client, services).await.unwrap_or_default().values() {
+        text::warn(&service.left_by_removal());
+    }
+}
+
+/// Returns services by their names, each with what its tasks have reported.
+async fn deployed(
+    client: &mut Client,
+    services: &[Service],
+) -> Result<BTreeMap<String, DeployedService>, Error> {
+    // Without an ID, the filter would match every task.
+    if services.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+
+    let service_ids = services.iter().map(|service| service.id.clone()).collect();
+    let tasks = client.tasks(Filters { service_ids, ..Default::default() }).await?;
+
+    let entry = |service| (name(service).to_owned(), DeployedService::new(service, &tasks));
+    Ok(services.iter().map(entry).collect())
+}

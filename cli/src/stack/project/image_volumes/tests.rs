@@ -1,0 +1,135 @@
+//! What a deployment does and says about the service `shop_db`, whose image declares the volume [`PATH`].
+
+use compose::NAMESPACE_LABEL;
+use protocol::{
+    container_option::Instruction,
+    image_volume::VolumeOwner,
+    swarm::Sticky,
+    wire::{self, mount::Type, service_spec::Mode, task_spec::Runtime, update_config::UpdateOrder},
+};
+use serde_json::json;
+
+use super::{logic::*, *};
+
+const PATH: &str = "/db/data";
+
+/// Returns the spec that a compose file with the default order of updates gives.
+fn spec(replicas: u64) -> ServiceSpec {
+    let mut container = wire::ContainerSpec { image: "postgres".into(), ..Default::default() };
+    container.add_instruction(Instruction::KeepImageVolumes).unwrap();
+    let runtime = Some(Runtime::Container(container));
+    let labels = [(NAMESPACE_LABEL.into(), "shop".into())].into();
+
+    ServiceSpec {
+        annotations: Some(wire::Annotations {
+            name: "shop_db".into(),
+            labels,
+            ..Default::default()
+        }),
+        task: Some(wire::TaskSpec { runtime, ..Default::default() }),
+        mode: Some(Mode::Replicated(wire::ReplicatedService { replicas })),
+        ..Default::default()
+    }
+}
+
+fn start_first(replicas: u64) -> ServiceSpec {
+    let mut spec = spec(replicas);
+    spec.container_mut().unwrap().options.clear();
+    spec.update.get_or_insert_default().set_order(UpdateOrder::StartFirst);
+    spec
+}
+
+fn with_volume_at(target: &str) -> ServiceSpec {
+    let mut spec = spec(1);
+    spec.container_mut().unwrap().mounts.push(wire::Mount {
+        r#type: Type::Volume.into(),
+        source: "shop_data".into(),
+        target: target.into(),
+        ..Default::default()
+    });
+    spec
+}
+
+fn running(spec: ServiceSpec) -> DeployedService {
+    let report = TaskReport { paths: vec![PATH.into()], slot: 1, ..Default::default() };
+    DeployedService { id: "id".into(), spec, report: Some(report) }
+}
+
+#[track_caller]
+fn assert_says(remarks: &[Remark], text: &str) {
+    assert!(format!("{remarks:?}").contains(text), "{remarks:?}");
+}
+
+#[test]
+fn plan_says_that_only_a_single_replica_is_bound() {
+    assert_says(&describe(&spec(1), &[PATH.into()]), "binds the service");
+    assert_says(&describe(&spec(3), &[PATH.into()]), "empty on another node");
+}
+
+#[test]
+fn plan_names_a_path_below_a_named_volume() {
+    let remarks = describe(&with_volume_at("/db"), &[PATH.into()]);
+
+    assert_says(&remarks, "shop_data at /db does not contain /db/data");
+}
+
+#[test]
+fn path_with_a_mount_is_no_volume_of_the_image() {
+    assert_eq!(describe(&with_volume_at("/db/data/"), &[PATH.into()]), []);
+}
+
+#[test]
+fn new_mount_or_image_warns_of_the_data_that_stays_behind() {
+    let before = running(spec(1));
+
+    assert_says(&before.dropped_by(&with_volume_at(PATH), &[PATH.into()]), "stays behind");
+    assert_says(&before.dropped_by(&spec(1), &["/db".into()]), "stays behind");
+    assert_eq!(before.dropped_by(&spec(3), &[PATH.into()]), []);
+}
+
+#[test]
+fn removal_warns_only_of_bound_volumes() {
+    assert_eq!(running(spec(1)).left_by_removal().len(), 1);
+    assert!(running(spec(3)).left_by_removal().is_empty());
+}
+
+#[test]
+fn start_first_does_not_take_the_volumes_from_a_single_replica() {
+    let mut wanted = start_first(1);
+    assert!(may_become_stop_first(&wanted, Some(&running(spec(1)))));
+
+    make_stop_first(&mut wanted);
+
+    assert_eq!(wanted.task, spec(1).task);
+    assert_eq!(wanted.update.unwrap().order(), UpdateOrder::StopFirst);
+}
+
+#[test]
+fn start_first_stays_if_it_is_deployed_or_the_service_is_stateless() {
+    let mut cache = start_first(1);
+    cache.task.as_mut().unwrap().placement.get_or_insert_default().set_sticky(Sticky::Prefer);
+
+    assert!(!may_become_stop_first(&cache, None));
+    assert!(!may_become_stop_first(&start_first(3), None));
+    assert!(!may_become_stop_first(&start_first(1), Some(&running(start_first(1)))));
+}
+
+#[test]
+fn earlier_data_is_that_of_the_same_stack_and_path() {
+    let copy = |service, path| LocalVolume {
+        name: VolumeOwner::new(service, 1, "old").volume_at(path),
+        ..Default::default()
+    };
+    let copies = [copy("shop_pg", PATH), copy("shop_pg", "/logs"), copy("blog_db", PATH)];
+
+    assert_eq!(copies_at(&copies, &spec(1), PATH), copies[..1]);
+}
+
+#[test]
+fn inspection_without_config_leaves_the_volumes_unknown() {
+    let paths = |config| local_images::paths_in(&json!({ "Config": config }));
+
+    assert_eq!(paths(json!(null)), None);
+    assert_eq!(paths(json!({ "Cmd": null, "User": "", "Volumes": null })), None);
+    assert_eq!(paths(json!({ "Cmd": ["sh"] })), Some(Vec::new()));
+}

@@ -1,0 +1,88 @@
+//! A Compose project whose only data is in a volume that its image declares. Only the nodes have that image.
+
+use std::{fs, path::Path, process::Command};
+
+use super::{await_containers, beside};
+use crate::{
+    daemon::{Daemon, binary},
+    docker_engine::{Engine, IMAGE},
+    swarm::Swarm,
+    volume_data::{assert_has, said},
+    volumes::await_output,
+};
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn volume_of_an_image_is_bound_moved_and_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let source = engine_with_image(folder);
+    let target = engine_with_image(folder);
+    let swarm = Swarm::on(vec![beside(&source, "m1")]);
+    let manager = &swarm.managers[0];
+
+    let volume = first_task_binds_the_volume(manager, &source, folder);
+    let _worker = swarm.worker(beside(&target, "w1"));
+    volume_moves_with_its_task(manager, &target, &volume);
+    start_first_keeps_the_data(manager, &target, folder);
+    renamed_service_names_the_data_that_stays(manager, folder, &volume);
+}
+
+/// Starts an engine with the image `database`, which declares the volume `/state`.
+fn engine_with_image(folder: &Path) -> Engine {
+    let engine = Engine::isolated();
+    fs::write(folder.join("Dockerfile"), format!("FROM {IMAGE}\nVOLUME /state")).expect("a file");
+    engine.docker(&format!("build --tag database {}", folder.display()));
+    engine
+}
+
+/// Deploys one service with further keys, from a machine without Docker. Returns the notes and warnings of `up`.
+fn up(manager: &Daemon, folder: &Path, service: &str, keys: &str) -> String {
+    let keys = format!("image: database, network_mode: none, stop_grace_period: 1s, {keys}");
+    let file = format!("name: shop\nservices: {{{service}: {{{keys}}}}}");
+    fs::write(folder.join("compose.yml"), file).expect("a file");
+
+    let output = Command::new(binary("swarmctl"))
+        .args(["up", "--remove-orphans", "--resolve-image", "never"])
+        .current_dir(folder)
+        .env("PATH", folder)
+        .env("SWARM_SOCKET", manager.socket())
+        .output()
+        .expect("it starts");
+
+    let remarks = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{remarks}");
+    remarks
+}
+
+/// Deploys `db` and writes a row. Returns the name of its volume.
+fn first_task_binds_the_volume(manager: &Daemon, engine: &Engine, folder: &Path) -> String {
+    assert_has(&up(manager, folder, "db", ""), "/state is a volume of its image, and binds");
+    engine.shell(&await_containers(manager, engine, "shop_db", 1)[0], "echo row >/state/table");
+
+    await_output(manager, "volume ls", "m1 bound shop_db.1");
+    assert_has(&said(manager, "node drain m1 --dry-run"), "shop_db.1 cannot start elsewhere");
+    engine.docker("volume ls --quiet")
+}
+
+fn assert_has_row(manager: &Daemon, engine: &Engine) {
+    let container = &await_containers(manager, engine, "shop_db", 1)[0];
+    assert_eq!(engine.shell(container, "read row </state/table; echo $row"), "row");
+}
+
+fn volume_moves_with_its_task(manager: &Daemon, target: &Engine, volume: &str) {
+    manager.swarmctl(&format!("volume move {volume} --to w1"));
+
+    assert_has_row(manager, target);
+}
+
+fn start_first_keeps_the_data(manager: &Daemon, engine: &Engine, folder: &Path) {
+    let keys = "environment: [A=1], deploy: {update_config: {order: start-first}}";
+
+    assert_has(&up(manager, folder, "db", keys), "stop-first");
+    assert_has_row(manager, engine);
+}
+
+fn renamed_service_names_the_data_that_stays(manager: &Daemon, folder: &Path, volume: &str) {
+    assert_has(&up(manager, folder, "postgres", ""), &format!("stays behind in volume {volume}"));
+}
