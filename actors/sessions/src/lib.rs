@@ -9,6 +9,7 @@ pub mod gossip;
 pub mod ingress;
 mod leader_handle;
 pub mod log_broker;
+pub mod node_calls;
 pub mod overlay;
 
 pub use leader_handle::LeaderHandle;

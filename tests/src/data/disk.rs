@@ -10,15 +10,15 @@ use std::{
 };
 
 use actors::{
-    agent::traits::{NodeStorage, StorageError, StorageFuture},
+    agent::traits::{NodeStorage, StorageError, StorageFuture, TransferOutput, TransferResponse},
     csi::PluginError,
 };
 use futures_util::future::LocalBoxFuture;
 use protocol::{
     local_volume::{ArchiveChecksum, PROCESS},
     swarm::{
-        ArchivePart, ExecOutput, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest,
-        VolumeTransfer, exec_output::Output, volume_transfer::Action,
+        ArchivePart, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest,
+        VolumeTransfer, volume_transfer::Action,
     },
     wire::VolumeAssignment,
 };
@@ -51,11 +51,7 @@ pub struct VolumeDisk {
 
 impl VolumeDisk {
     /// Sends a volume slowly and in several parts, so that faults can interrupt the transfer.
-    async fn send(
-        self,
-        name: String,
-        output: mpsc::Sender<ExecOutput>,
-    ) -> Result<(), StorageError> {
+    async fn send(self, name: String, output: TransferOutput) -> Result<(), StorageError> {
         let content = self.volumes.borrow()[&name].clone();
         let chunks = content.chunks(content.len() / PARTS_MAX + 1);
         let end_of_archive: &[u8] = &[];
@@ -64,7 +60,7 @@ impl VolumeDisk {
         for data in chunks.chain([end_of_archive]) {
             sleep(DISK_TIME).await;
             let part = checksum.part(data.to_vec().into());
-            output.send(Output::Archive(part).into()).await.ok();
+            output.send(TransferResponse::Archive(part)).await?;
         }
         Ok(())
     }
@@ -159,7 +155,7 @@ impl NodeStorage for VolumeDisk {
         &self,
         request: VolumeTransfer,
         parts: mpsc::Receiver<ArchivePart>,
-        output: mpsc::Sender<ExecOutput>,
+        output: TransferOutput,
     ) -> StorageFuture<()> {
         let action = request.action();
         let name = request.volume.unwrap_or_default().name;
@@ -174,7 +170,6 @@ impl NodeStorage for VolumeDisk {
 }
 
 /// Answers the leader's question about the size of a volume or about the free space.
-async fn report_size(bytes: u64, output: mpsc::Sender<ExecOutput>) -> Result<(), StorageError> {
-    output.send(Output::ByteCount(bytes).into()).await.ok();
-    Ok(())
+async fn report_size(bytes: u64, output: TransferOutput) -> Result<(), StorageError> {
+    output.send(TransferResponse::ByteCount(bytes)).await
 }

@@ -10,7 +10,9 @@ use tokio::sync::mpsc;
 
 use super::{
     exec::MESSAGES_MAX,
-    traits::{ManagerStream, NodeFacilities, NodeStorage, ProxyChannels, StorageError},
+    traits::{
+        ManagerStream, NodeFacilities, NodeStorage, ProxyChannels, StorageError, TransferOutput,
+    },
     usage::SharedUsage,
 };
 
@@ -64,7 +66,9 @@ async fn answer(
             result
         }
         Input::RemoveVolume(request) => storage.remove_local(request).await,
-        Input::Transfer(request) => storage.transfer(request, archive, output.clone()).await,
+        Input::Transfer(request) => {
+            storage.transfer(request, archive, TransferOutput::new(output.clone())).await
+        }
         Input::GetUsage(request) => {
             let parts = usage.borrow().report(&request.service_id);
             for part in parts {

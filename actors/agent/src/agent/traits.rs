@@ -26,7 +26,7 @@ pub use super::{
     networks::{NetworkChannels, WantedNetworks},
     payloads::Payloads,
     usage::{MeteredTask, UsageReading},
-    volumes::traits::{NodeStorage, StorageError, StorageFuture},
+    volumes::traits::{NodeStorage, StorageError, StorageFuture, TransferOutput, TransferResponse},
 };
 
 // Names of earlier releases.

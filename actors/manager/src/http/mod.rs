@@ -14,7 +14,7 @@ use std::{mem, rc::Rc, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, fut::wrap_future};
 use actors_runtime::{environment::Clock, supervised, supervision::Address};
-use actors_sessions::exec::ExecBrokerHandle;
+use actors_sessions::node_calls::NodeCalls;
 use actors_state::store::{Changes, Store, StoreEvent, state_key};
 use protocol::swarm::HostCertificate;
 
@@ -45,12 +45,12 @@ impl CertificateKeeper {
         store: Store,
         clock: Arc<dyn Clock>,
         authorities: SharedAuthorities,
-        broker: ExecBrokerHandle,
+        node_calls: NodeCalls,
         own: &Address<Self>,
     ) -> Self {
         store.subscribe("certificates", own.recipient());
         let runner =
-            StepRunner { store, clock, authorities, broker, registration: Default::default() };
+            StepRunner { store, clock, authorities, node_calls, registration: Default::default() };
         Self {
             runner: Rc::new(runner),
             running: RunningSteps::new(),

@@ -7,7 +7,7 @@
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
-use actors_sessions::{exec::ExecBrokerHandle, ingress::logic::http::settings};
+use actors_sessions::{ingress::logic::http::settings, node_calls::NodeCalls};
 use actors_state::store::Store;
 use protocol::{
     state::State,
@@ -50,7 +50,7 @@ pub(super) struct StepRunner {
     pub(super) store: Store,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) authorities: SharedAuthorities,
-    pub(super) broker: ExecBrokerHandle,
+    pub(super) node_calls: NodeCalls,
     /// Held while a step logs in, so that concurrent steps register only one account.
     pub(super) registration: Mutex<()>,
 }
@@ -257,7 +257,7 @@ impl StepRunner {
 
             let view = self.store.view();
             let nodes = listening_nodes(&view, &settings(&view));
-            let answers = self.broker.proxies(&view, nodes).await;
+            let answers = self.node_calls.proxies(&view, nodes).await;
             if answers.iter().all(|(_, status)| status.challenges.contains(challenge)) {
                 return;
             }

@@ -29,7 +29,7 @@ use actors_sessions::{
 use actors_state::{reconciler::ControlLoop, store::Store};
 use protocol::id::NodeId;
 
-use super::meter::BrokerMeter;
+use super::meter::NodeMeter;
 use crate::{
     http::{CertificateKeeper, traits::SharedAuthorities},
     local_volumes::VolumeBinder,
@@ -146,7 +146,7 @@ impl LeaderLoops {
         let global = control_loop!(|_| GlobalOrchestrator::default());
         let job = control_loop!(|_| JobOrchestrator::default());
         control_loop!(RunController::new);
-        let meter = Rc::new(BrokerMeter(dispatcher_handle.exec_broker().clone()));
+        let meter = Rc::new(NodeMeter(dispatcher_handle.exec_broker().node_calls()));
         let for_autoscaler = meter.clone();
         control_loop!(move |_| Autoscaler::new(for_autoscaler.clone()));
         let updater =
@@ -234,10 +234,10 @@ impl LeaderLoops {
 fn start_certificate_keeper(tree: &Tree, store: &Store, dependencies: &LeaderDependencies) {
     let Some(authorities) = dependencies.authorities.clone() else { return };
     let clock = dependencies.environment.clock.clone();
-    let broker = dependencies.dispatcher_handle.exec_broker().clone();
+    let nodes = dependencies.dispatcher_handle.exec_broker().node_calls();
 
     store_child(tree, "certificates", store, move |store, own| {
-        CertificateKeeper::new(store, clock.clone(), authorities.clone(), broker.clone(), own)
+        CertificateKeeper::new(store, clock.clone(), authorities.clone(), nodes.clone(), own)
     });
 }
 

@@ -114,7 +114,8 @@ async fn ask_nodes<'v>(
 ) -> Vec<NodeAnswer<'v>> {
     let names: Vec<_> = wanted.keys().cloned().collect();
     let ask = async |node_id: &'v str| {
-        let copies = broker.find_volumes(view, node_id, &names, SEARCH_TIMEOUT).await.ok();
+        let copies =
+            broker.node_calls().find_volumes(view, node_id, &names, SEARCH_TIMEOUT).await.ok();
         NodeAnswer { node_id, copies }
     };
 

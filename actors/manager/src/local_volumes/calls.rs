@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use actors_sessions::exec::{self, ExecBrokerHandle, QuestionError};
+use actors_sessions::{
+    exec::{self, ExecBrokerHandle},
+    node_calls::{NodeCallError, NodeCalls},
+};
 use actors_state::store::{Store, TransactError, Transaction, View};
 use futures_util::future::{join, join_all};
 use prost_types::Timestamp;
@@ -49,6 +52,11 @@ pub struct VolumeCalls {
 }
 
 impl VolumeCalls {
+    /// Returns the leader's calls to nodes.
+    pub(super) fn nodes(&self) -> NodeCalls {
+        self.broker.node_calls()
+    }
+
     /// Runs a transaction, and reports a failure of the store as a refusal. If the client saw the store's own error,
     /// such as a lost leadership, it would repeat the whole call, of which some steps may be done already.
     pub(super) async fn write(
@@ -91,7 +99,7 @@ impl VolumeCalls {
         volumes: &[String],
     ) -> Result<Vec<LocalVolume>, Error> {
         let view = self.store.view();
-        self.broker.find_volumes(&view, node, volumes, ANSWER_TIMEOUT).await.map_err(refused)
+        self.nodes().find_volumes(&view, node, volumes, ANSWER_TIMEOUT).await.map_err(refused)
     }
 
     /// Lists the volumes of one node with their bindings, or those of all nodes if the ID is empty. The request names
@@ -108,7 +116,7 @@ impl VolumeCalls {
             only_names: false,
             with_usage: asked.with_usage,
         };
-        let mut listed = self.broker.list_volumes(&view, request).await?;
+        let mut listed = self.nodes().list_volumes(&view, request).await?;
 
         let only_node = if node_id.is_empty() { None } else { Some(node_id.as_str()) };
         listing::complete(&view, only_node, &mut listed.volumes);
@@ -120,7 +128,7 @@ impl VolumeCalls {
     pub async fn remove(
         self,
         mut request: RemoveLocalVolumeRequest,
-    ) -> Result<Result<(), QuestionError>, Error> {
+    ) -> Result<Result<(), NodeCallError>, Error> {
         let view = self.store.view();
         let name = request.name.clone();
         let node = request.node_id.clone();
@@ -135,7 +143,7 @@ impl VolumeCalls {
 
         // Tells the node whether tasks have used the copy, which makes it the cluster's even if no task has created it.
         request.is_adopted = listing::is_adopted(&view, &name, &node);
-        let removed = self.broker.remove_volume(&view, request).await;
+        let removed = self.nodes().remove_volume(&view, request).await;
         if removed.is_ok() && !keeps_other_copy {
             self.write(move |tx| Ok(removal::forget_copy(tx, &name, &node)?)).await?;
         }
@@ -203,7 +211,7 @@ impl VolumeCalls {
     async fn compare_options(&self, view: &View, defined: LocalVolume) -> Option<String> {
         let names = [defined.name.clone()];
         let answer =
-            self.broker.find_volumes(view, &defined.node_id, &names, WARNING_TIMEOUT).await;
+            self.nodes().find_volumes(view, &defined.node_id, &names, WARNING_TIMEOUT).await;
 
         let found = answer.ok()?.into_iter().find(|copy| copy.executor == DOCKER)?;
         volume_warnings::other_options(view, &defined, &found)

@@ -3,7 +3,10 @@
 
 mod binder;
 mod calls;
+mod export;
+mod import;
 mod logic;
+mod moves;
 mod outside_users;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use actors_state::store::View;
 use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
@@ -15,8 +16,8 @@ use protocol::{
 use tokio::sync::Semaphore;
 
 use super::{
-    AttachAgent, Error, ExecBroker, HoldLease, ListenForExecs, OpenExec, STALL_TIMEOUT,
-    lease::Leases,
+    AskNode, AttachAgent, Error, ExecBroker, HoldLease, ListenForExecs, OpenExec, STALL_TIMEOUT,
+    lease::Leases, logic::check_node,
 };
 use crate::LeaderHandle;
 
@@ -67,6 +68,29 @@ impl ExecBrokerHandle {
             .await
             .ok_or(Error::Stopped)??
             .into_stream())
+    }
+
+    /// Opens a session that begins with a question of the leader, followed by `inputs`. Returns the node's messages.
+    pub(crate) async fn open_question(
+        &self,
+        view: &View,
+        node: &NodeId,
+        question: Input,
+        inputs: BoxStream<'static, ExecInput>,
+    ) -> Result<BoxStream<'static, Result<ExecOutput, Error>>, Error> {
+        check_node(view, node)?;
+        let permit = self.shared.permits.clone().acquire_owned().await;
+
+        // The end of the inputs would end the session before the node has answered.
+        let inputs = inputs.chain(stream::pending()).boxed();
+        let reply = self.send(AskNode { node: node.clone(), question, inputs }).await;
+        let client = reply.ok_or(Error::Stopped)??;
+
+        let messages = client.into_stream().inspect(move |_| {
+            // The stream owns the permit, so the question counts until the stream is dropped.
+            let _permit = &permit;
+        });
+        Ok(messages.boxed())
     }
 
     /// Tells the agent of `node` which sessions wait for it. The stream ends with an error when the

@@ -26,11 +26,11 @@ impl HoldLease {
     pub(super) fn new(leases: &Leases, id: String) -> Option<Self> {
         // The channel serves as a shared map. `send_if_modified` locks the map, and returns the result of the closure.
         let is_added = leases.send_if_modified(|open| {
-            if open.len() >= LEASES_MAX {
+            if open.len() >= LEASES_MAX || open.contains_key(&id) {
                 return false;
             }
-            let previous = open.insert(id.clone(), Instant::now());
-            previous.is_none()
+            open.insert(id.clone(), Instant::now());
+            true
         });
 
         is_added.then(|| Self { id, leases: leases.clone() })

@@ -1,18 +1,14 @@
 //! The exec broker connects a client that runs a command in a task with the agent of the task's
-//! node. The leader asks agents about their local volumes and usage in the same way. The broker runs while
+//! node. Its sessions also carry the leader's own calls to nodes ([`crate::node_calls`]). The broker runs while
 //! this manager leads.
 
 mod error;
 mod handle;
 mod lease;
-mod local_volumes;
 mod logic;
-mod proxies;
-mod question;
 mod session;
 #[cfg(test)]
 mod tests;
-mod usage;
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -36,10 +32,9 @@ use tokio::sync::mpsc;
 pub use error::Error;
 pub use handle::ExecBrokerHandle;
 pub use lease::{HoldLease, STALL_TIMEOUT};
-pub use question::QuestionError;
-// The name of earlier releases.
+// The names of earlier releases.
 #[doc(hidden)]
-pub use question::QuestionError as LocalVolumeError;
+pub use crate::node_calls::{NodeCallError as LocalVolumeError, NodeCallError as QuestionError};
 
 use self::session::{ExecClient, ExecSession};
 

@@ -15,6 +15,7 @@ use protocol::{
 use tokio::{task::LocalSet, time::Instant};
 
 use super::{logic::ATTACH_TIMEOUT, *};
+use crate::node_calls::NodeCalls;
 
 fn node(id: &str, state: State, engine: Option<wire::EngineDescription>) -> Object {
     let status = Some(wire::NodeStatus { state: state.into(), ..Default::default() });
@@ -103,6 +104,7 @@ struct Rig {
     tree: Tree,
     store: Store,
     broker: ExecBrokerHandle,
+    nodes: NodeCalls,
 }
 
 fn run(test: impl AsyncFnOnce(&Rig)) {
@@ -117,7 +119,7 @@ fn run(test: impl AsyncFnOnce(&Rig)) {
         broker.attach(tree.child_with_address("exec-broker", move |incarnation, own| {
             ExecBroker::new(of.clone(), environment(), incarnation, own)
         }));
-        test(&Rig { tree, store, broker }).await;
+        test(&Rig { tree, store, nodes: broker.node_calls(), broker }).await;
     });
 }
 
@@ -256,7 +258,7 @@ fn nodes_that_cannot_list_their_volumes_cost_one_warning_each() {
             let outputs = vec![Some(Output::Volume(claimed)), Some(Output::ExitCode(0))];
             rig.attach("n1", &id, outputs).await.map(drop)
         };
-        let listed = rig.broker.list_volumes(&view, Default::default());
+        let listed = rig.nodes.list_volumes(&view, Default::default());
         let (listed, answered) = tokio::join!(biased; listed, answered);
         assert_eq!(answered, Ok(()));
         let listed = listed.unwrap();
@@ -282,7 +284,7 @@ fn questions_share_a_limit_apart_from_that_of_commands() {
     run(async |rig| {
         let view = rig.store.view();
         let mut clients = vec![rig.client().await.unwrap()];
-        let listings = (0..=QUESTIONS_MAX).map(|_| rig.broker.list_volumes(&view, of_n1()));
+        let listings = (0..=QUESTIONS_MAX).map(|_| rig.nodes.list_volumes(&view, of_n1()));
         let commands = async {
             tokio::time::sleep(CHECK_INTERVAL).await;
             while let Ok(client) = rig.client().await {
@@ -310,11 +312,22 @@ fn listing_is_limited_in_time_and_size() {
             let view = rig.store.view();
             let outputs = vec![Some(Output::Volume(Default::default())); 3];
             let answered = async { rig.attach("n1", &rig.offered().await, outputs).await };
-            let listed = rig.broker.list_at_most(&view, of_n1(), volumes_max);
+            let listed = rig.nodes.list_at_most(&view, of_n1(), volumes_max);
             let (listed, _agent) = tokio::join!(biased; listed, answered);
             let listed = listed.unwrap();
             assert_eq!(listed.volumes.len(), expected);
             assert_eq!(listed.warnings, [format!("cannot list volumes of node host-n1: {reason}")]);
         });
     }
+}
+
+#[test]
+fn refused_lease_does_not_renew_the_lease_with_its_id() {
+    run(async |rig| {
+        let _stalled = rig.broker.lease("transfer".into()).unwrap();
+        tokio::time::sleep(STALL_TIMEOUT).await;
+
+        assert!(rig.broker.lease("transfer".into()).is_none());
+        assert!(!rig.broker.has_lease("transfer"));
+    });
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use actors_manager::http::{listening_nodes, overview};
-use actors_sessions::{exec::ExecBrokerHandle, ingress::logic::http::settings};
+use actors_sessions::{ingress::logic::http::settings, node_calls::NodeCalls};
 use protocol::swarm::{
     HttpOverview, ListHttpRoutesRequest, RenewHostRequest, RenewHostResponse,
     http_routes_server::HttpRoutes,
@@ -21,17 +21,17 @@ const CALLS_MAX: usize = 8;
 #[derive(Clone)]
 pub struct HttpRouteCalls {
     control: Control,
-    broker: ExecBrokerHandle,
+    node_calls: NodeCalls,
     calls: Arc<Semaphore>,
     turns: OperatorTurns,
 }
 
 impl HttpRouteCalls {
-    /// Creates a service that asks the proxies of the nodes through `broker`.
-    pub fn new(control: Control, broker: ExecBrokerHandle) -> Self {
+    /// Creates a service that asks the proxies of the nodes through `node_calls`.
+    pub fn new(control: Control, node_calls: NodeCalls) -> Self {
         Self {
             control,
-            broker,
+            node_calls,
             calls: Semaphore::new(CALLS_MAX).into(),
             turns: OperatorTurns::default(),
         }
@@ -55,7 +55,7 @@ impl HttpRoutes for HttpRouteCalls {
         let has_routes = !overview::routed_services(&view, &service_id).is_empty();
         let proxies = if has_routes {
             let _turn = self.calls.acquire().await;
-            self.broker.proxies(&view, listening_nodes(&view, &settings(&view))).await
+            self.node_calls.proxies(&view, listening_nodes(&view, &settings(&view))).await
         } else {
             Vec::new()
         };

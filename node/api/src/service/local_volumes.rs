@@ -6,7 +6,7 @@ use actors_manager::{
     control::{Error, logic::node},
     local_volumes::VolumeCalls,
 };
-use actors_sessions::exec::QuestionError;
+use actors_sessions::node_calls::NodeCallError;
 use futures_util::{
     StreamExt,
     future::ready,
@@ -116,7 +116,7 @@ impl LocalVolumes for LocalVolumeService {
             Ok(()) => Ok(Response::new(RemoveLocalVolumeResponse {})),
             // The node may have deleted the volume already. The code is not `Unavailable`, because
             // clients would repeat the call, and could delete a new volume with the same name.
-            Err(QuestionError::Broker(error)) => Err(Status::aborted(error.to_string())),
+            Err(NodeCallError::Broker(error)) => Err(Status::aborted(error.to_string())),
             Err(error) => Err(Status::failed_precondition(error.to_string())),
         }
     }

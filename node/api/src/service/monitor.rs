@@ -10,7 +10,7 @@ use actors_manager::{
     },
 };
 use actors_runtime::environment::Clock;
-use actors_sessions::exec::ExecBrokerHandle;
+use actors_sessions::node_calls::NodeCalls;
 use node_os::clock::SystemClock;
 use protocol::{
     objects::TaskState,
@@ -45,7 +45,7 @@ const USAGE_CALLS_MAX: usize = 8;
 #[derive(Clone)]
 pub struct MonitorService {
     raft: RaftReader,
-    broker: ExecBrokerHandle,
+    node_calls: NodeCalls,
     restarts: SharedRestarts,
     counter: Counter,
     /// Tables of tasks have their own queue, so that they do not wait for the scans of usage.
@@ -58,11 +58,11 @@ pub struct MonitorService {
 }
 
 impl MonitorService {
-    /// Reads the store of `raft`, and asks agents through `broker`.
-    pub fn new(raft: RaftReader, broker: ExecBrokerHandle, restarts: SharedRestarts) -> Self {
+    /// Reads the store of `raft`, and asks agents through `node_calls`.
+    pub fn new(raft: RaftReader, node_calls: NodeCalls, restarts: SharedRestarts) -> Self {
         Self {
             raft,
-            broker,
+            node_calls,
             restarts,
             counter: Counter::default(),
             table_scans: Arc::new(Semaphore::new(1)),
@@ -157,7 +157,7 @@ impl Usage for MonitorService {
         });
         let (nodes, selected, view, request) = selected.await?;
         let (usage, warnings) =
-            self.broker.usage(&view, nodes, &request).await.map_err(exec::status)?;
+            self.node_calls.usage(&view, nodes, &request).await.map_err(exec::status)?;
 
         let restarts = self.restarts.load_full();
         let mut response = Self::scan(&self.usage_scans, move || {

@@ -5,12 +5,12 @@
 
 use std::{io, os::fd::AsFd, path::Path, process::Stdio};
 
-use actors_agent::agent::traits::StorageError;
+use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
 use bytes::BytesMut;
 use nix::fcntl::{FcntlArg, fcntl};
 use protocol::{
     local_volume::{ArchiveChecksum, PART_BYTES_MAX},
-    swarm::{ArchivePart, ExecOutput, exec_output::Output},
+    swarm::ArchivePart,
 };
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -136,7 +136,7 @@ async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<(), StorageEr
 pub(super) async fn pack(
     directory: &Path,
     changes: FileChanges,
-    output: &mpsc::Sender<ExecOutput>,
+    output: &TransferOutput,
 ) -> Result<ArchivePart, StorageError> {
     let mut tar = command("tar");
     tar.args(PACK_OPTIONS).args(OPTIONS);
@@ -157,7 +157,7 @@ pub(super) async fn pack(
 /// Sends what tar writes, in parts. Returns the last part, which has only the checksum.
 async fn send_parts(
     mut pipe: ChildStdout,
-    output: &mpsc::Sender<ExecOutput>,
+    output: &TransferOutput,
 ) -> Result<ArchivePart, StorageError> {
     let mut checksum = ArchiveChecksum::default();
     loop {
@@ -169,9 +169,7 @@ async fn send_parts(
         if part.checksum.is_some() {
             return Ok(part);
         }
-        if output.send(Output::Archive(part).into()).await.is_err() {
-            return Err(StorageError("the session has ended".to_owned()));
-        }
+        output.send(TransferResponse::Archive(part)).await?;
     }
 }
 

@@ -11,14 +11,13 @@ use std::{
     sync::Arc,
 };
 
-use actors_agent::agent::traits::{NodeStorage, StorageError, StorageFuture};
+use actors_agent::agent::traits::{NodeStorage, StorageError, StorageFuture, TransferOutput};
 use actors_runtime::csi::PluginError;
 use futures_util::future::LocalBoxFuture;
 use protocol::{
     local_volume::{DOCKER, PROCESS},
     swarm::{
-        ArchivePart, ExecOutput, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest,
-        VolumeTransfer,
+        ArchivePart, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest, VolumeTransfer,
     },
     wire::VolumeAssignment,
 };
@@ -174,7 +173,7 @@ impl NodeStorage for NodeVolumes {
         &self,
         request: VolumeTransfer,
         parts: mpsc::Receiver<ArchivePart>,
-        output: mpsc::Sender<ExecOutput>,
+        output: TransferOutput,
     ) -> StorageFuture<()> {
         let volumes = self.clone();
         Box::pin(async move { volumes.run_transfer(request, parts, output).await })

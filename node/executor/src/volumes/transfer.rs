@@ -2,13 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use actors_agent::agent::traits::StorageError;
+use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
 use protocol::{
     local_volume::{DOCKER, PROCESS, is_name},
-    swarm::{
-        ArchivePart, ExecOutput, LocalVolume, VolumeTransfer, exec_output::Output,
-        volume_transfer::Action,
-    },
+    swarm::{ArchivePart, LocalVolume, VolumeTransfer, volume_transfer::Action},
 };
 use tokio::sync::mpsc;
 
@@ -25,7 +22,7 @@ impl NodeVolumes {
         &self,
         request: VolumeTransfer,
         parts: mpsc::Receiver<ArchivePart>,
-        output: mpsc::Sender<ExecOutput>,
+        output: TransferOutput,
     ) -> Result<(), StorageError> {
         let action = request.action();
         let aside_name = (!request.aside_name.is_empty()).then_some(&*request.aside_name);
@@ -36,19 +33,18 @@ impl NodeVolumes {
         archive::check_program().await?;
 
         let answer = match action {
-            Action::Measure => Output::ByteCount(self.used_bytes(&volume).await?),
-            Action::MeasureSpace => Output::ByteCount(self.free_bytes(&volume).await?),
-            Action::SendLive => Output::Archive(self.send_live(&volume, &output).await?),
-            Action::Send => Output::Archive(self.send_unused(&volume, &output).await?),
+            Action::Measure => TransferResponse::ByteCount(self.used_bytes(&volume).await?),
+            Action::MeasureSpace => TransferResponse::ByteCount(self.free_bytes(&volume).await?),
+            Action::SendLive => TransferResponse::Archive(self.send_live(&volume, &output).await?),
+            Action::Send => TransferResponse::Archive(self.send_unused(&volume, &output).await?),
             // There is an answer only if the volume had files, which have moved to the new volume
             // `aside_name`.
             Action::Receive => match self.receive(&volume, aside_name, parts).await? {
-                Some(set_aside) => Output::Volume(set_aside),
+                Some(set_aside) => TransferResponse::SetAside(Box::new(set_aside)),
                 None => return Ok(()),
             },
         };
-        output.send(answer.into()).await.ok();
-        Ok(())
+        output.send(answer).await
     }
 
     /// Returns the executor whose volume a request means. If the request names no executor, the
@@ -71,7 +67,7 @@ impl NodeVolumes {
     async fn send_live(
         &self,
         volume: &LocalVolume,
-        output: &mpsc::Sender<ExecOutput>,
+        output: &TransferOutput,
     ) -> Result<ArchivePart, StorageError> {
         let found = self.find_existing(volume).await?;
         archive::pack(found.path.as_ref(), FileChanges::Tolerated, output).await
@@ -81,7 +77,7 @@ impl NodeVolumes {
     async fn send_unused(
         &self,
         volume: &LocalVolume,
-        output: &mpsc::Sender<ExecOutput>,
+        output: &TransferOutput,
     ) -> Result<ArchivePart, StorageError> {
         let found = self.find_existing(volume).await?;
         check_unused(&found)?;

@@ -16,7 +16,7 @@ use protocol::{
 use tokio::sync::mpsc;
 
 use super::{
-    traits::{StorageError, StorageFuture},
+    traits::{StorageError, StorageFuture, TransferOutput},
     *,
 };
 use crate::agent::Assignment;
@@ -171,7 +171,7 @@ impl NodeStorage for UnreliableStorage {
         &self,
         _: swarm::VolumeTransfer,
         _: mpsc::Receiver<swarm::ArchivePart>,
-        _: mpsc::Sender<swarm::ExecOutput>,
+        _: TransferOutput,
     ) -> StorageFuture<()> {
         unreachable!("a removed node transfers no local volumes")
     }

@@ -7,7 +7,7 @@ use futures_util::future::LocalBoxFuture;
 use protocol::{
     swarm::{
         ArchivePart, ExecOutput, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest,
-        VolumeTransfer,
+        VolumeTransfer, exec_output::Output,
     },
     wire::VolumeAssignment,
 };
@@ -51,8 +51,40 @@ pub trait NodeStorage: 'static {
         &self,
         request: VolumeTransfer,
         parts: mpsc::Receiver<ArchivePart>,
-        output: mpsc::Sender<ExecOutput>,
+        output: TransferOutput,
     ) -> StorageFuture<()>;
+}
+
+/// One message of a node's answer to a [`VolumeTransfer`].
+pub enum TransferResponse {
+    /// The size of a volume, or the free space for it.
+    ByteCount(u64),
+    /// The next part of the archive of a volume.
+    Archive(ArchivePart),
+    /// The new volume that has taken the earlier content of a received volume.
+    SetAside(Box<LocalVolume>),
+}
+
+/// Carries the answer to a [`VolumeTransfer`] to the leader, and hides its encoding from the storage.
+pub struct TransferOutput(mpsc::Sender<ExecOutput>);
+
+impl TransferOutput {
+    /// Answers in the exec session that has brought the request.
+    pub fn new(session: mpsc::Sender<ExecOutput>) -> Self {
+        Self(session)
+    }
+
+    /// Sends a response at the leader's pace. Fails if the leader has ended the call.
+    pub async fn send(&self, response: TransferResponse) -> Result<(), StorageError> {
+        let output = match response {
+            TransferResponse::ByteCount(bytes) => Output::ByteCount(bytes),
+            TransferResponse::Archive(part) => Output::Archive(part),
+            TransferResponse::SetAside(volume) => Output::Volume(*volume),
+        };
+
+        let sent = self.0.send(output.into()).await;
+        sent.map_err(|_| StorageError("the leader has ended the call".to_owned()))
+    }
 }
 
 /// Why an operation on volumes failed, for the operator.

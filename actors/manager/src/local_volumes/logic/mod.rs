@@ -12,6 +12,7 @@ pub(super) mod removal;
 pub(super) mod reported_images;
 pub(super) mod requests;
 pub(super) mod search;
+pub(super) mod transfer;
 
 use actors_placement::bindings::{VolumeUser, of_volume, record};
 use actors_state::store::View;

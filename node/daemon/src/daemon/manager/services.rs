@@ -108,7 +108,7 @@ impl ManagerRuntime {
         });
         let http = HttpRoutesServer::new(service::HttpRouteCalls::new(
             services.control.clone(),
-            node.dispatcher_handle.exec_broker().clone(),
+            node.dispatcher_handle.exec_broker().node_calls(),
         ));
         let backups = BackupsServer::new(backups);
         let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
@@ -169,7 +169,7 @@ impl ManagerRuntime {
             certificates: CaService::new(leadership.clone(), node_id.clone(), end.clone()),
             monitor: service::MonitorService::new(
                 leadership.clone(),
-                handle.exec_broker().clone(),
+                handle.exec_broker().node_calls(),
                 node.restarts.clone(),
             ),
             diagnostics: Diagnostics::new(context.registry.clone()),

@@ -6,20 +6,18 @@ use std::{
 };
 
 use actors_state::store::View;
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use protocol::{
-    exec::QUESTIONS_MAX,
     features,
     id::NodeId,
     local_volume::FEATURE,
     swarm::{
         ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest,
-        exec_input::Input, exec_output::Output,
     },
 };
-use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Error, ExecBrokerHandle, QuestionError, logic::name};
+use super::{NodeCallError, NodeCalls, fan_out::Deadline};
+use crate::exec::Error;
 
 /// How long a listing may take in all. A node that does not attach is given up earlier.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -33,7 +31,7 @@ const VOLUMES_PER_NODE_MAX: usize = 10_000;
 /// A node can have two volumes with one name: one for processes, and one for containers.
 const VOLUMES_PER_NAME_MAX: usize = 2;
 
-impl ExecBrokerHandle {
+impl NodeCalls {
     /// Lists the local volumes of one node or of all. A node that does not answer costs one warning.
     pub async fn list_volumes(
         &self,
@@ -45,50 +43,36 @@ impl ExecBrokerHandle {
 
     /// Lists the volumes of the requested nodes, up to `volumes_max` in all. A node that fails or
     /// exceeds a limit only costs a warning, so that the others are still listed.
-    pub(super) async fn list_at_most(
+    pub(crate) async fn list_at_most(
         &self,
         view: &View,
         request: ListLocalVolumesRequest,
         volumes_max: usize,
     ) -> Result<ListLocalVolumesResponse, Error> {
-        let deadline = Instant::now() + LISTING_TIMEOUT;
         let total = &AtomicUsize::new(0);
         let nodes: Vec<NodeId> = match request.node_id.as_str() {
             "" => view.nodes().map(|node| node.id.clone()).collect(),
             id => vec![id.into()],
         };
 
-        let request = &request;
-        let answers = stream::iter(nodes).map(|node| async move {
-            let mut volumes = Vec::new();
-            let question = Input::ListVolumes(request.clone());
-            let add = |part| {
-                let Output::Volume(volume) = part else { return Ok(()) };
-                if volumes.len() == VOLUMES_PER_NODE_MAX {
-                    return Err(format!("it has more than {VOLUMES_PER_NODE_MAX}"));
-                }
-                if total.fetch_add(1, Ordering::Relaxed) >= volumes_max {
-                    return Err(format!("the listing is full with {volumes_max}, use --node"));
-                }
-                volumes.push(LocalVolume { node_id: node.to_string(), ..volume });
-                Ok(())
-            };
+        let add = |node: &NodeId, volumes: &mut Vec<LocalVolume>, volume: LocalVolume| {
+            if volumes.len() == VOLUMES_PER_NODE_MAX {
+                return Err(format!("it has more than {VOLUMES_PER_NODE_MAX}"));
+            }
+            if total.fetch_add(1, Ordering::Relaxed) >= volumes_max {
+                return Err(format!("the listing is full with {volumes_max}, use --node"));
+            }
+            volumes.push(LocalVolume { node_id: node.to_string(), ..volume });
+            Ok(())
+        };
+        let mut answers = self.fan_out(view, nodes, request, LISTING_TIMEOUT, add);
 
-            let result = timeout_at(deadline, self.ask_node(view, &node, question, add)).await;
-            let result = result.unwrap_or_else(|_| {
-                let reason = format!("its answer was not complete after {LISTING_TIMEOUT:?}");
-                Err(QuestionError::Node(name(view, &node), reason))
-            });
-            (volumes, result)
-        });
-
-        let mut answers = answers.buffer_unordered(QUESTIONS_MAX);
         let mut response = ListLocalVolumesResponse::default();
-        while let Some((volumes, result)) = answers.next().await {
-            response.volumes.extend(volumes);
-            match result {
+        while let Some(answer) = answers.next().await {
+            response.volumes.extend(answer.value);
+            match answer.outcome {
                 Ok(()) => {}
-                Err(QuestionError::Broker(error)) => return Err(error),
+                Err(NodeCallError::Broker(error)) => return Err(error),
                 Err(error) => response.warnings.push(format!("cannot list volumes of {error}")),
             }
         }
@@ -107,10 +91,9 @@ impl ExecBrokerHandle {
         node: &str,
         names: &[String],
         limit: Duration,
-    ) -> Result<Vec<LocalVolume>, QuestionError> {
+    ) -> Result<Vec<LocalVolume>, NodeCallError> {
         let node_id = NodeId::from(node);
-        let node_error =
-            |reason: &str| QuestionError::Node(name(view, &node_id), reason.to_owned());
+        let node_error = |reason: &str| NodeCallError::of_node(view, &node_id, reason);
 
         let description = view.node(&node_id).and_then(|node| node.description.as_ref());
         let Some(description) = description else {
@@ -122,29 +105,23 @@ impl ExecBrokerHandle {
             return Err(node_error("it needs swarmd 0.3.0 or later"));
         }
 
-        let question = Input::ListVolumes(ListLocalVolumesRequest {
+        let request = ListLocalVolumesRequest {
             names: names.to_vec(),
             // The node lists no volumes besides the named ones.
             only_names: true,
             ..Default::default()
-        });
-        let mut volumes = Vec::new();
+        };
         // The answer is filtered and bounded here too, so that a faulty node cannot fill the leader's memory.
-        let keep_requested = |part| {
-            if let Output::Volume(volume) = part
-                && names.contains(&volume.name)
-                && volumes.len() < VOLUMES_PER_NAME_MAX * names.len()
-            {
+        let keep_requested = |_: &NodeId, volumes: &mut Vec<LocalVolume>, volume: LocalVolume| {
+            if names.contains(&volume.name) && volumes.len() < VOLUMES_PER_NAME_MAX * names.len() {
                 volumes.push(LocalVolume { node_id: node.to_owned(), ..volume });
             }
             Ok(())
         };
 
-        match timeout(limit, self.ask_node(view, &node_id, question, keep_requested)).await {
-            Ok(Ok(())) => Ok(volumes),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(node_error("it did not answer in time")),
-        }
+        let answer =
+            self.gather(view, node_id, request, Deadline::after(limit), keep_requested).await;
+        answer.outcome.map(|()| answer.value)
     }
 
     /// Has a node delete one of its volumes.
@@ -152,8 +129,8 @@ impl ExecBrokerHandle {
         &self,
         view: &View,
         request: RemoveLocalVolumeRequest,
-    ) -> Result<(), QuestionError> {
+    ) -> Result<(), NodeCallError> {
         let node = NodeId::from(request.node_id.as_str());
-        self.ask_node(view, &node, Input::RemoveVolume(request), |_| Ok(())).await
+        self.call(view, &node, request).await.map(drop)
     }
 }

@@ -1,0 +1,115 @@
+//! The decisions that moves, exports and imports share. A *hold* keeps the tasks of a volume from starting meanwhile.
+
+use std::time::Duration;
+
+use actors_placement::bindings::VolumeUser;
+use actors_sessions::node_calls::SendMode;
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    local_volume::FEATURE, objects::Task, swarm::LocalVolume, wire::node_status::State,
+};
+use rand::RngCore;
+
+use super::{group::VolumeGroup, refused, removal::end_hold};
+use crate::control::{Error, logic::features::manager_without};
+
+/// How far the tasks of a held group are from their end.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum StopProgress {
+    Ended,
+    /// The leader cannot learn whether the tasks have ended.
+    NodeDown,
+    /// A task is within the time that its spec allows it to stop.
+    InGracePeriod,
+    Waiting,
+}
+
+/// Fails if a copy has no directory of its own, or must be sent exactly and has a user that no hold stops.
+pub(crate) fn check_source(view: &View, copy: &LocalVolume, mode: SendMode) -> Result<(), Error> {
+    let name = &copy.name;
+    if copy.driver != "local" || !copy.options.is_empty() {
+        return Err(refused(format!(
+            "volume {name} has a driver or driver options: copy its data by other means"
+        )));
+    }
+
+    if mode == SendMode::Exact
+        && let Some(user) = unbound_user(view, copy)
+    {
+        return Err(refused(format!(
+            "{user} uses volume {name} and is not bound to it: stop it first"
+        )));
+    }
+    Ok(())
+}
+
+/// Names a service or an outside container that uses a copy without being bound to it.
+fn unbound_user(view: &View, copy: &LocalVolume) -> Option<String> {
+    for task in copy.task_ids.iter().filter_map(|id| view.task(&id.as_str().into())) {
+        if view.service(&task.service_id).is_some() && VolumeUser::of(view, task).is_none() {
+            return Some(format!("service {}", task.service_annotations.name));
+        }
+    }
+    copy.outside_containers.first().map(|container| format!("container {container}"))
+}
+
+/// Holds the volumes of a group for the transfer `id`, and replaces their tasks. The new tasks wait for the hold's end.
+pub(crate) fn begin_hold(
+    tx: &mut Transaction,
+    group: &VolumeGroup,
+    id: &str,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<(), Error> {
+    if let Some(manager) = manager_without(tx, FEATURE) {
+        return Err(refused(format!(
+            "manager {} would start the tasks too early: upgrade or demote it first",
+            manager.id
+        )));
+    }
+
+    group.hold(tx, id)?;
+    group.replace_tasks(tx, now, random)
+}
+
+/// Says how far the tasks of a group have come, `waited` after they were told to stop.
+pub(crate) fn stop_progress(view: &View, group: &VolumeGroup, waited: Duration) -> StopProgress {
+    let tasks = group.live_tasks(view);
+    let node = view.node(&group.node.as_str().into());
+
+    if tasks.is_empty() {
+        StopProgress::Ended
+    } else if node.is_none_or(|node| node.status.state() == State::Down) {
+        StopProgress::NodeDown
+    } else if tasks.iter().any(|task| grace_period(task).is_some_and(|period| waited < period)) {
+        StopProgress::InGracePeriod
+    } else {
+        StopProgress::Waiting
+    }
+}
+
+fn grace_period(task: &Task) -> Option<Duration> {
+    Duration::try_from(task.spec.container()?.stop_grace_period?).ok()
+}
+
+/// Ends the hold of the transfer `id`. Fails if the hold has ended before, because tasks may have written since.
+pub(crate) fn end_unbroken_hold(
+    tx: &mut Transaction,
+    group: &VolumeGroup,
+    id: &str,
+) -> Result<(), Error> {
+    for volume in &group.volumes {
+        if !end_hold(tx, volume, id)? {
+            return Err(refused(format!(
+                "the tasks of volume {volume} have started again before the copy was complete: try again"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name of the volume that takes the content which the transfer `id` replaces.
+pub(crate) fn aside_name(volume: &str, id: &str) -> String {
+    format!("{volume:.200}.before-{id:.8}")
+}

@@ -1,0 +1,137 @@
+//! Measures the volumes of a move, and finds a node that can take them. The tasks still run meanwhile.
+
+use std::sync::Arc;
+
+use actors_sessions::{
+    exec::HoldLease,
+    node_calls::{MeasureSpace, MeasureVolume, NodeRequest, SendMode},
+};
+use actors_state::store::View;
+use protocol::{objects::Node, swarm::LocalVolume};
+
+use crate::{
+    control::{Error, logic::node},
+    local_volumes::{
+        VolumeCalls,
+        logic::{group::VolumeGroup, refused, transfer::check_source},
+    },
+};
+
+const MIB: u64 = 1 << 20;
+
+/// The space that a move leaves free on its target.
+const RESERVE_BYTES: u64 = 64 * MIB;
+
+/// How many nodes a move without a target asks for their space.
+const TARGETS_MAX: usize = 8;
+
+/// A copy on the source of a move.
+pub(super) struct MeasuredCopy {
+    pub(super) volume: LocalVolume,
+    pub(super) disk_bytes: u64,
+}
+
+impl VolumeCalls {
+    /// Returns the copies of a group with their sizes. Fails if a copy is missing or cannot be moved.
+    pub(super) async fn measure_sources(
+        &self,
+        group: &VolumeGroup,
+        lease: &HoldLease,
+    ) -> Result<Vec<MeasuredCopy>, Error> {
+        let mut copies = Vec::new();
+        for volume in self.copies(&group.node, &group.volumes).await? {
+            check_source(&self.store.view(), &volume, SendMode::Exact)?;
+
+            let disk_bytes = self.measure(&group.node, MeasureVolume(volume.clone())).await?;
+            copies.push(MeasuredCopy { volume, disk_bytes });
+            lease.renew();
+        }
+        Ok(copies)
+    }
+
+    /// Checks the wanted node, or if `wanted` is empty, finds the node with the fewest tasks that can take the group.
+    pub(super) async fn select_target(
+        &self,
+        group: &VolumeGroup,
+        copies: &[MeasuredCopy],
+        wanted: &str,
+    ) -> Result<String, Error> {
+        let view = self.store.view();
+
+        let mut reasons = Vec::new();
+        for node in candidates(&view, group, wanted)? {
+            let id = node.id.as_str();
+            if let Some(reason) = obstacle(&view, group, node) {
+                reasons.push(format!("node {}: {reason}", view.node_name(id)));
+                continue;
+            }
+            match self.check_space(group, copies, id).await {
+                Ok(()) => return Ok(id.to_owned()),
+                Err(error) => reasons.push(error.to_string()),
+            }
+        }
+        Err(refused(reasons.join("; ")))
+    }
+
+    /// Fails unless each disk of a node that gets a copy has space for all copies.
+    async fn check_space(
+        &self,
+        group: &VolumeGroup,
+        copies: &[MeasuredCopy],
+        node: &str,
+    ) -> Result<(), Error> {
+        // This fails early and clearly for a node that is too old to receive volumes.
+        self.find(node, &group.volumes).await?;
+
+        let sizes = copies.iter().map(|copy| copy.disk_bytes);
+        let needed = sizes.fold(RESERVE_BYTES, u64::saturating_add);
+        for copy in copies {
+            let volume = LocalVolume { node_id: node.to_owned(), ..copy.volume.clone() };
+            let free = self.measure(node, MeasureSpace(volume)).await?;
+            if free < needed {
+                return Err(refused(format!(
+                    "node {}: {} MiB are free, and {} MiB are needed",
+                    self.store.view().node_name(node),
+                    free / MIB,
+                    needed.div_ceil(MIB)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks a node for a number of bytes.
+    async fn measure(
+        &self,
+        node: &str,
+        request: impl NodeRequest<Response = u64>,
+    ) -> Result<u64, Error> {
+        let bytes = self.nodes().call(&self.store.view(), &node.into(), request).await;
+        Ok(bytes.map_err(refused)?.unwrap_or_default())
+    }
+}
+
+/// Returns the nodes to try, the best first. Unsuitable nodes come last, so that a refusal can give their reasons.
+fn candidates<'v>(
+    view: &'v View,
+    group: &VolumeGroup,
+    wanted: &str,
+) -> Result<Vec<&'v Arc<Node>>, Error> {
+    let mut nodes: Vec<_> =
+        if wanted.is_empty() { view.nodes().collect() } else { vec![node::get(view, wanted)?] };
+    nodes.retain(|node| node.id.as_str() != group.node);
+    if nodes.is_empty() {
+        return Err(refused("the target must be another node"));
+    }
+
+    nodes.sort_by_cached_key(|node| {
+        (obstacle(view, group, node).is_some(), view.tasks_on_node(&node.id).count())
+    });
+    nodes.truncate(TARGETS_MAX);
+    Ok(nodes)
+}
+
+/// Says why a group cannot move to a node, as far as the store knows.
+fn obstacle(view: &View, group: &VolumeGroup, node: &Arc<Node>) -> Option<String> {
+    group.obstacle(view, node).or_else(|| group.rival(view, node.id.as_str()))
+}

@@ -1,0 +1,155 @@
+//! All requests to nodes, each with its response and its encoding in the messages of an exec session.
+
+use std::convert::Infallible;
+
+use protocol::{
+    exec::QUESTIONS_MAX,
+    swarm::{
+        ArchivePart, GetUsageRequest, ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume,
+        NodeUsage, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input,
+        exec_output::Output, volume_transfer::Action,
+    },
+};
+
+/// A request of the leader to a node.
+pub trait NodeRequest: Send + 'static {
+    /// One message of the answer.
+    type Response: Send + 'static;
+
+    /// The `docker` command that an error suggests for a Docker engine, which answers no calls.
+    const DOCKER_COMMAND: &'static str = "volume";
+
+    /// How many calls one fan-out has open. By default, half of the leader's limit is left to other callers.
+    const CONCURRENT_CALLS_MAX: usize = QUESTIONS_MAX / 2;
+
+    /// Returns the first message of the session.
+    fn encode(self) -> Input;
+
+    /// Returns the response in a message. Other messages are skipped, so that later releases can add some.
+    fn decode(output: Output) -> Option<Self::Response>;
+}
+
+/// Declares the response of a request, and the variant of `Output` that carries the response.
+macro_rules! response {
+    ($variant:ident($response:ty)) => {
+        type Response = $response;
+
+        fn decode(output: Output) -> Option<$response> {
+            if let Output::$variant(response) = output { Some(response) } else { None }
+        }
+    };
+}
+
+impl NodeRequest for GetUsageRequest {
+    response!(Usage(NodeUsage));
+
+    const DOCKER_COMMAND: &'static str = "stats";
+
+    fn encode(self) -> Input {
+        Input::GetUsage(self)
+    }
+}
+
+/// Asks for the status of a node's HTTP proxy.
+#[derive(Clone)]
+pub(super) struct GetProxyStatus;
+
+impl NodeRequest for GetProxyStatus {
+    response!(Proxy(ProxyStatus));
+
+    fn encode(self) -> Input {
+        Input::GetProxy(ListHttpRoutesRequest::default())
+    }
+}
+
+impl NodeRequest for ListLocalVolumesRequest {
+    response!(Volume(LocalVolume));
+
+    // Listings are rare, and each node has to read its disk.
+    const CONCURRENT_CALLS_MAX: usize = QUESTIONS_MAX;
+
+    fn encode(self) -> Input {
+        Input::ListVolumes(self)
+    }
+}
+
+impl NodeRequest for RemoveLocalVolumeRequest {
+    type Response = Infallible;
+
+    fn encode(self) -> Input {
+        Input::RemoveVolume(self)
+    }
+
+    fn decode(_: Output) -> Option<Infallible> {
+        None
+    }
+}
+
+/// Asks how many bytes a volume takes on the disk.
+pub struct MeasureVolume(pub LocalVolume);
+
+impl NodeRequest for MeasureVolume {
+    response!(ByteCount(u64));
+
+    fn encode(self) -> Input {
+        Input::Transfer(transfer(Action::Measure, self.0))
+    }
+}
+
+/// Asks how many bytes are free for a volume, which need not exist.
+pub struct MeasureSpace(pub LocalVolume);
+
+impl NodeRequest for MeasureSpace {
+    response!(ByteCount(u64));
+
+    fn encode(self) -> Input {
+        Input::Transfer(transfer(Action::MeasureSpace, self.0))
+    }
+}
+
+/// Asks for the archive of a volume.
+pub struct SendVolume {
+    pub volume: LocalVolume,
+    pub mode: SendMode,
+}
+
+/// Whether a volume may be in use while its node sends it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum SendMode {
+    /// The node fails if anything uses the volume.
+    Exact,
+    /// The files may change meanwhile.
+    Live,
+}
+
+impl NodeRequest for SendVolume {
+    response!(Archive(ArchivePart));
+
+    fn encode(self) -> Input {
+        let action = match self.mode {
+            SendMode::Exact => Action::Send,
+            SendMode::Live => Action::SendLive,
+        };
+        Input::Transfer(transfer(action, self.volume))
+    }
+}
+
+/// Has a node fill a volume from an uploaded archive. The response is the volume that has taken the earlier content.
+pub struct ReceiveVolume {
+    pub volume: LocalVolume,
+    /// The name of a new volume for the earlier content. Without a name, the node refuses a volume that has content.
+    pub aside_name: Option<String>,
+}
+
+impl NodeRequest for ReceiveVolume {
+    response!(Volume(LocalVolume));
+
+    fn encode(self) -> Input {
+        let aside_name = self.aside_name.unwrap_or_default();
+        Input::Transfer(VolumeTransfer { aside_name, ..transfer(Action::Receive, self.volume) })
+    }
+}
+
+fn transfer(action: Action, volume: LocalVolume) -> VolumeTransfer {
+    VolumeTransfer { action: action.into(), volume: Some(volume), ..Default::default() }
+}
