@@ -50,6 +50,7 @@ const FILES: &[&str] = &[
     "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
     "swarm/v1/volume_data.proto",
+    "swarm/v1/volume_moves.proto",
     "swarm/v1/volumes.proto",
     "swarm/v1/workloads.proto",
 ];
@@ -78,6 +79,7 @@ const OWN: &[&str] = &[
     "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
     "swarm/v1/volume_data.proto",
+    "swarm/v1/volume_moves.proto",
     "swarm/v1/volumes.proto",
     "swarm/v1/workloads.proto",
 ];

@@ -6,7 +6,7 @@ use prost::Message;
 
 use crate::swarm::{
     HostCertificate, HttpIssuer, ServiceImages, Stack, StackPart, StackPlaces, StoredImage,
-    VolumeBinding, VolumeRecord,
+    VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -45,6 +45,10 @@ impl State for StackPlaces {
 
 impl State for StoredImage {
     const KIND: &'static str = "swarm.state.image";
+}
+
+impl State for VolumeMove {
+    const KIND: &'static str = "swarm.state.move";
 }
 
 impl State for VolumeRecord {

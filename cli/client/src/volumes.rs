@@ -4,6 +4,7 @@ use protocol::{
     swarm::{
         ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest,
         local_volumes_client::LocalVolumesClient, volume_data_client::VolumeDataClient,
+        volume_moves_client::VolumeMovesClient,
     },
     wire::{ListVolumesRequest, Volume, list_volumes_request::Filters},
 };
@@ -80,6 +81,11 @@ impl Client {
     /// Returns a client that binds, moves, exports and imports local volumes.
     pub fn volume_data(&self) -> VolumeDataClient<Channel> {
         VolumeDataClient::new(self.channel.clone())
+    }
+
+    /// Returns a client that follows and cancels the moves of local volumes.
+    pub fn volume_moves(&self) -> VolumeMovesClient<Channel> {
+        VolumeMovesClient::new(self.channel.clone())
     }
 
     fn local_volumes_client(&self) -> LocalVolumesClient<Channel> {

@@ -34,7 +34,7 @@ use crate::{
         table::{Layout, Table},
     },
     value::{Invalid, span},
-    volume::binding::move_all,
+    volume::moves::move_all,
 };
 
 /// The default timeout of a wait, which begins at the deadline if there is one.
@@ -116,8 +116,29 @@ pub(super) async fn run(
         return Box::pin(plan(client, &node, options)).await;
     }
 
-    let moved =
-        if options.move_volumes { Box::pin(move_all(client, &node.id)).await } else { Ok(()) };
+    if !options.move_volumes {
+        return Box::pin(drain(client, name, node, options, Ok(()))).await;
+    }
+
+    let moved = Box::pin(move_all(client, &node.id)).await;
+    // The moves have caught Ctrl-C, so it no longer ends the process by itself.
+    tokio::select! {
+        biased;
+        outcome = Box::pin(drain(client, name, node, options, moved)) => outcome,
+        _ = tokio::signal::ctrl_c() => Err(Error::Failed(
+            "interrupted after the moves: `swarmctl node ls` shows whether the drain has begun".to_owned(),
+        )),
+    }
+}
+
+/// Begins the drain unless a move of volumes has failed, and waits for its end if the flags say so.
+async fn drain(
+    client: &mut Client,
+    name: &str,
+    node: Node,
+    options: DrainOptions,
+    moved: Result<(), Error>,
+) -> Result<(), Error> {
     // The plan only serves the warnings, so its error is no reason to fail. They may explain a failed move.
     let is_immediate = false;
     if let Ok(plan) = Box::pin(client.plan_drain(&node.id, is_immediate)).await {

@@ -3,6 +3,7 @@
 mod archive;
 pub(crate) mod binding;
 mod create;
+pub(crate) mod moves;
 mod page;
 #[cfg(test)]
 mod tests;
@@ -59,16 +60,7 @@ pub(crate) enum Command {
         node: Option<String>,
     },
     /// Move a local volume and its tasks to another node
-    Move {
-        /// Volume name; volumes that are mounted with it move too
-        volume: String,
-        /// Node that receives the data
-        #[arg(long, value_name = "NODE")]
-        to: String,
-        /// Node to move from, if replicas have separate data
-        #[arg(long, value_name = "NODE")]
-        from: Option<String>,
-    },
+    Move(moves::MoveVolume),
     /// Let tasks start without the data of a local volume; deletes nothing
     Release {
         /// Volume name
@@ -143,11 +135,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::Export(flags) => Box::pin(archive::export(&mut client.await?, flags)).await,
         Command::Import(flags) => Box::pin(archive::import(&mut client.await?, flags)).await,
-        Command::Move { volume, to, from } => {
-            let mut client = client.await?;
-            let request = binding::request(&mut client, volume, Some(to), from).await?;
-            binding::move_volume(&client, request).await
-        }
+        Command::Move(flags) => Box::pin(moves::run(&mut client.await?, flags)).await,
         Command::Release { volume, node } => {
             let mut client = client.await?;
             let request = binding::request(&mut client, volume, node, None).await?;
@@ -220,6 +208,7 @@ async fn ls(
         })),
         Format::Table | Format::Template(_) => {
             let names = client.volume_nodes(&cluster, &local).await;
+            moves::report_listed(&local);
             text::print(&page::listing(&cluster, &local, &names))
         }
     }

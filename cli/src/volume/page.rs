@@ -165,6 +165,7 @@ pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> Page {
         ("Size", &usage::size(volume).unwrap_or_default()),
         ("Last Use", &usage::last_use(volume, &time::now()).unwrap_or_default()),
         ("Binding", &volume.binding),
+        ("Move", &volume.last_move),
         ("Users", &volume.users.join(", ")),
         ("Tasks", &volume.task_ids.join(", ")),
         ("Containers", &volume.containers.join(", ")),

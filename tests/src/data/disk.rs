@@ -45,11 +45,21 @@ pub struct VolumeDisk {
     pub volumes: Rc<RefCell<BTreeMap<String, Vec<u8>>>>,
     /// Whether the disk fills up while it receives a volume.
     pub is_full: Rc<Cell<bool>>,
+    /// Whether transfers make no progress, while the node stays connected.
+    pub is_hung: Rc<Cell<bool>>,
     /// Whether a container outside the cluster uses the volumes.
     pub has_outside_user: Rc<Cell<bool>>,
 }
 
 impl VolumeDisk {
+    /// Waits for one read or sync, and for as long as the disk hangs.
+    async fn access(&self) {
+        sleep(DISK_TIME).await;
+        while self.is_hung.get() {
+            sleep(DISK_TIME).await;
+        }
+    }
+
     /// Sends a volume slowly and in several parts, so that faults can interrupt the transfer.
     async fn send(self, name: String, output: TransferOutput) -> Result<(), StorageError> {
         let content = self.volumes.borrow()[&name].clone();
@@ -58,7 +68,7 @@ impl VolumeDisk {
 
         let mut checksum = ArchiveChecksum::default();
         for data in chunks.chain([end_of_archive]) {
-            sleep(DISK_TIME).await;
+            self.access().await;
             let part = checksum.part(data.to_vec().into());
             output.send(TransferResponse::Archive(part)).await?;
         }
@@ -85,9 +95,9 @@ impl VolumeDisk {
             if is_complete {
                 // The two pauses leave time for a fault before the copy is stored, and for a fault
                 // between the storing and the answer to the leader.
-                sleep(DISK_TIME).await;
+                self.access().await;
                 self.volumes.borrow_mut().insert(name, content);
-                sleep(DISK_TIME).await;
+                self.access().await;
                 return Ok(());
             }
         }

@@ -64,6 +64,7 @@ pub fn run(seed: u64) -> usize {
 
         world.settle(&application(image, STEPS)).await;
         world.check_convergence();
+        world.check_moves_have_ended();
         database_hosts.len()
     })
 }
@@ -76,7 +77,7 @@ impl DataWorld {
         let node = NODES[self.random.gen_range(0..NODES.len())];
         let leader = self.leader();
 
-        match (self.random.gen_range(0..18), leader) {
+        match (self.random.gen_range(0..21), leader) {
             (0..=1, _) => self.kill(node),
             (2, _) => self.crash_tasks(node),
             (3, _) => self.disk(node).is_full.set(true),
@@ -89,9 +90,11 @@ impl DataWorld {
             (6, _) => _ = self.set_availability(node, Availability::Drain).await,
             (7, Some(leader)) => self.cut_power(leader),
             (8, Some(leader)) => self.cut_off(leader),
-            // Moves run in the background, so this interrupts them as if their clients were killed.
+            // This kills the clients of moves. Only some moves outlive their calls.
             (9, _) => self.cluster.abort_background(),
             (10..=13, Some(_)) => self.begin_move(node),
+            (14, _) => self.cancel_move("a_data").await,
+            (15, _) => self.disk(node).is_hung.set(true),
             _ => self.heal().await,
         }
     }
@@ -126,6 +129,7 @@ impl DataWorld {
         let request = BindVolumeRequest {
             name: "a_data".into(),
             node_id: target.into(),
+            outlives_call: self.random.gen_bool(0.7),
             ..Default::default()
         };
         let (unread_progress, _) = mpsc::channel(1);
@@ -171,6 +175,7 @@ impl DataWorld {
         for node in NODES {
             self.start(node);
             self.disk(node).is_full.set(false);
+            self.disk(node).is_hung.set(false);
             self.set_availability(node, Availability::Active).await.ok();
         }
     }

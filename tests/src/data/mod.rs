@@ -5,6 +5,7 @@
 mod checks;
 mod disk;
 mod faults;
+mod moves;
 pub(crate) mod writers;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};

@@ -32,7 +32,7 @@ use protocol::id::NodeId;
 use super::meter::NodeMeter;
 use crate::{
     http::{CertificateKeeper, traits::SharedAuthorities},
-    local_volumes::VolumeBinder,
+    local_volumes::{VolumeBinder, VolumeMover},
     stacks::StackController,
 };
 
@@ -95,7 +95,7 @@ pub struct LeaderLoops {
     pub rebalancer: Address<ControlLoop<Rebalancer>>,
     /// Has CSI plugins create, publish and delete cluster volumes.
     pub volumes: Address<ControlLoop<VolumeManager>>,
-    /// Finds the existing data of local volumes, and ends abandoned moves.
+    /// Finds the existing data of local volumes, and ends abandoned holds.
     pub volume_binder: Address<ControlLoop<VolumeBinder>>,
     /// Rolls out the revisions of stacks.
     pub stacks: Address<ControlLoop<StackController>>,
@@ -161,6 +161,7 @@ impl LeaderLoops {
         let volumes = control_loop!(move |_| VolumeManager::new(plugins.clone()));
         let broker = dispatcher_handle.exec_broker().clone();
         let volume_binder = control_loop!(move |_| VolumeBinder::new(broker.clone()));
+        start_volume_mover(&tree, store, dependencies);
         let stacks = control_loop!(StackController::new);
 
         // The loops for the certificates and roles of nodes.
@@ -227,6 +228,16 @@ impl LeaderLoops {
         self.dispatcher_handle.network_broker().detach();
         self.tree.stop().await;
     }
+}
+
+/// Starts the loop that carries out the moves of local volumes.
+fn start_volume_mover(tree: &Tree, store: &Store, dependencies: &LeaderDependencies) {
+    let own_store = store.clone();
+    let broker = dependencies.dispatcher_handle.exec_broker().clone();
+
+    ControlLoop::start(tree, store, &dependencies.environment, move |environment| {
+        VolumeMover::new(own_store.clone(), broker.clone(), environment.clone())
+    });
 }
 
 /// Starts the actor that orders the certificates of HTTP routes. Tests that need no certificates pass no authorities,

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 use super::logic::{
     dropped,
     group::VolumeGroup,
-    image_warnings, listing, refused, removal,
+    image_warnings, listing, move_reports, refused, removal,
     requests::{self, CopyChoice},
 };
 use crate::control::{
@@ -59,12 +59,12 @@ impl VolumeCalls {
 
     /// Runs a transaction, and reports a failure of the store as a refusal. If the client saw the store's own error,
     /// such as a lost leadership, it would repeat the whole call, of which some steps may be done already.
-    pub(super) async fn write(
+    pub(super) async fn write<T: Send + 'static>(
         &self,
-        change: impl FnOnce(&mut Transaction) -> Result<(), Error> + Send + 'static,
-    ) -> Result<(), Error> {
+        change: impl FnOnce(&mut Transaction) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
         match self.store.transact(change).await {
-            Ok(()) => Ok(()),
+            Ok(value) => Ok(value),
             Err(TransactError::Aborted(error)) => Err(error),
             Err(error) => Err(refused(format!(
                 "{error}: `swarmctl volume ls` shows where the volume is bound"
@@ -120,6 +120,7 @@ impl VolumeCalls {
 
         let only_node = if node_id.is_empty() { None } else { Some(node_id.as_str()) };
         listing::complete(&view, only_node, &mut listed.volumes);
+        move_reports::add_to_listing(&view, &mut listed.volumes);
         Ok(listed)
     }
 
@@ -196,7 +197,7 @@ impl VolumeCalls {
 
         let defined = volume_warnings::defined_volumes(&view, service);
         let comparisons = defined.into_iter().map(|volume| self.compare_options(&view, volume));
-        let outside = super::outside_users::warnings(&self.broker, &view, service, WARNING_TIMEOUT);
+        let outside = super::outside_users::warnings(self.nodes(), &view, service, WARNING_TIMEOUT);
         let (other_options, outside_users) = join(join_all(comparisons), outside).await;
         warnings.extend(other_options.into_iter().flatten());
         warnings.extend(outside_users);

@@ -12,4 +12,4 @@ mod outside_users;
 mod tests;
 mod transfers;
 
-pub use self::{binder::VolumeBinder, calls::VolumeCalls};
+pub use self::{binder::VolumeBinder, calls::VolumeCalls, moves::VolumeMover};

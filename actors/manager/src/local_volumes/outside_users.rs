@@ -8,7 +8,7 @@ use std::{
 
 use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::bindings::record;
-use actors_sessions::exec::ExecBrokerHandle;
+use actors_sessions::node_calls::NodeCalls;
 use actors_state::store::View;
 use futures_util::future::join_all;
 use protocol::{
@@ -23,16 +23,17 @@ const TASKS_MAX: usize = 10;
 /// Returns a warning for each volume that a service writes to beside a container outside the cluster. A
 /// node that does not answer within `limit` causes no warning.
 pub(super) async fn warnings(
-    broker: &ExecBrokerHandle,
+    nodes: NodeCalls,
     view: &View,
     service: &Service,
     limit: Duration,
 ) -> Vec<String> {
     let mut questions = Vec::new();
     for (node, names) in written_volumes(view, service) {
+        let nodes = &nodes;
         questions.push(async move {
             let names = Vec::from_iter(names);
-            let copies = broker.find_volumes(view, &node, &names, limit).await.unwrap_or_default();
+            let copies = nodes.find_volumes(view, &node, &names, limit).await.unwrap_or_default();
             Vec::from_iter(copies.iter().filter_map(|copy| warning(view, &node, copy)))
         });
     }

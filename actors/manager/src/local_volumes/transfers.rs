@@ -33,8 +33,8 @@ use crate::control::Error;
 /// How often a transfer looks whether the tasks have ended.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often a transfer looks whether it has stalled.
-const STALL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a transfer looks whether it has stalled or was interrupted.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl VolumeCalls {
     /// Checks the name of a volume, and takes the lease for a transfer of that volume.
@@ -53,7 +53,10 @@ impl VolumeCalls {
     ) -> Result<T, Error> {
         let expiry = async {
             while self.broker.has_lease(&lease.id) {
-                sleep(STALL_POLL_INTERVAL).await;
+                sleep(LEASE_POLL_INTERVAL).await;
+            }
+            if lease.has_ended() {
+                return refused("its command was interrupted");
             }
             refused(format!("no progress for {STALL_TIMEOUT:?}: check the disks of the nodes"))
         };

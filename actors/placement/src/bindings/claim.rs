@@ -11,7 +11,7 @@ use actors_state::store::View;
 use protocol::{
     id::NodeId,
     objects::Task,
-    swarm::{VolumeBinding, VolumeRecord},
+    swarm::{VolumeBinding, VolumeMove, VolumeRecord},
 };
 
 use super::{MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, record, users_on};
@@ -98,7 +98,7 @@ impl RankedHomes {
         let name = &volume.name;
         let record = record(view, name);
         if !record.hold_id.is_empty() {
-            return Break(Claim::Wait(format!("volume {name} is being moved or exported")));
+            return Break(Claim::Wait(hold_reason(view, name, &record.hold_id)));
         }
 
         let home =
@@ -271,4 +271,15 @@ pub fn ways_out(view: &View, VolumeHome { volume, node_id }: &VolumeHome) -> Str
         "move the data with `swarmctl volume move {volume} --from {node} --to NODE`, \
          or give it up with `swarmctl volume release {volume} --node {node}`"
     )
+}
+
+/// Says which transfer keeps the tasks of a volume from starting. A move is stored under the ID of its hold.
+fn hold_reason(view: &View, volume: &str, hold_id: &str) -> String {
+    match view.state::<VolumeMove>(hold_id) {
+        Some(stored) => format!(
+            "volume {volume} is being moved to {}; wait, or run `swarmctl volume move {volume} --cancel`",
+            view.node_name(&stored.to_node_id)
+        ),
+        None => format!("volume {volume} is being moved or exported"),
+    }
 }

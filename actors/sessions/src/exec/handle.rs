@@ -46,6 +46,11 @@ impl ExecBrokerHandle {
         HoldLease::new(&self.shared.leases, id)
     }
 
+    /// Returns another handle on the lease with this ID, if the lease is open in this process.
+    pub fn share_lease(&self, id: &str) -> Option<HoldLease> {
+        HoldLease::share(&self.shared.leases, id)
+    }
+
     /// Whether the move or export of volumes with this ID is open in this process and makes progress.
     /// Otherwise it counts as abandoned, and the leader lets the tasks of its volumes start again.
     pub fn has_lease(&self, id: &str) -> bool {

@@ -87,6 +87,7 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "Stacks/Rollback"
         | "Stacks/Forget"
         | "HttpRoutes/RenewHost"
+        | "VolumeMoves/CancelMove"
         | "ClusterImages/CommitPush"
         | "ClusterImages/RemoveImage"
         | "ClusterImages/UploadBlob" => Name,

@@ -1,5 +1,5 @@
-//! `swarm.v1.LocalVolumes` and `VolumeData`: lists, removes, moves, exports and imports the volumes on the disks of
-//! nodes, and warns of missing data. The leader asks agents through its exec broker. It also changes bindings,
+//! `swarm.v1.LocalVolumes`, `VolumeData` and `VolumeMoves`: lists, removes, moves, exports and imports the volumes
+//! on the disks of nodes, and warns of missing data. It also changes bindings,
 //! which tie a volume to the node that has its data.
 
 use actors_manager::{
@@ -7,16 +7,13 @@ use actors_manager::{
     local_volumes::VolumeCalls,
 };
 use actors_sessions::node_calls::NodeCallError;
-use futures_util::{
-    StreamExt,
-    future::ready,
-    stream::{self, PollNext},
-};
+use futures_util::{StreamExt, TryFutureExt, stream};
 use protocol::swarm::{
-    ArchivePart, BindVolumeRequest, ExportVolumeRequest, ImportVolumeRequest,
-    ListLocalVolumesRequest, ListLocalVolumesResponse, ListVolumeWarningsRequest,
-    ListVolumeWarningsResponse, MoveProgress, RemoveLocalVolumeRequest, RemoveLocalVolumeResponse,
-    VolumeChange, local_volumes_server::LocalVolumes, volume_data_server::VolumeData,
+    ArchivePart, BindVolumeRequest, CancelMoveRequest, ExportVolumeRequest, FollowMoveRequest,
+    ImportVolumeRequest, ListLocalVolumesRequest, ListLocalVolumesResponse,
+    ListVolumeWarningsRequest, ListVolumeWarningsResponse, MoveProgress, RemoveLocalVolumeRequest,
+    RemoveLocalVolumeResponse, VolumeChange, local_volumes_server::LocalVolumes,
+    volume_data_server::VolumeData, volume_moves_server::VolumeMoves,
 };
 use rand::{SeedableRng, rngs::StdRng};
 use tokio::sync::mpsc;
@@ -27,7 +24,7 @@ use super::{
     control::checked,
     exec::{ExecService, status},
     status::{control_error, stopping},
-    streams::{ResponseStream, messages, until_shutdown},
+    streams::{ResponseStream, messages, sent_by, until_shutdown},
 };
 
 /// How many messages of a move or an export may wait for the client.
@@ -62,17 +59,9 @@ impl LocalVolumeService {
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
-        let (sender, mut receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
-        let sent = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
-        let failure = stream::once(work(sender))
-            .filter_map(|outcome| ready(outcome.err()))
-            .map(|error| Err(control_error(&error)));
-
-        // `sent`, the left stream, is polled first, so the work continues only when its queued
-        // messages are delivered.
-        let responses = stream::select_with_strategy(sent, failure, |(): &mut ()| PollNext::Left);
-        let mut responses =
-            until_shutdown(responses.boxed(), self.exec.end.clone()).into_inner().fuse();
+        let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
+        let responses = sent_by(work(sender).map_err(|error| control_error(&error)), receiver);
+        let mut responses = until_shutdown(responses, self.exec.end.clone()).into_inner().fuse();
 
         // The first item is awaited here, so that an immediate error becomes the status of the
         // call. The audit log records only that status, and no error within the stream.
@@ -191,5 +180,27 @@ impl VolumeData for LocalVolumeService {
             () = self.exec.end.clone() => Err(stopping()),
             result = import => changed(result),
         }
+    }
+}
+
+#[tonic::async_trait]
+impl VolumeMoves for LocalVolumeService {
+    type FollowMoveStream = ResponseStream<MoveProgress>;
+
+    /// Streams the progress of a stored move. The move does not depend on this call.
+    async fn follow_move(
+        &self,
+        request: Request<FollowMoveRequest>,
+    ) -> Result<Response<Self::FollowMoveStream>, Status> {
+        let calls = self.calls().await?;
+        self.respond(|progress| calls.follow_move(request.into_inner().move_id, progress)).await
+    }
+
+    /// Ends a move that has not committed.
+    async fn cancel_move(
+        &self,
+        request: Request<CancelMoveRequest>,
+    ) -> Result<Response<VolumeChange>, Status> {
+        changed(self.calls().await?.cancel_move(request.into_inner()).await)
     }
 }

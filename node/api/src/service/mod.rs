@@ -63,7 +63,7 @@ use protocol::{
         replication_server::ReplicationServer, stacks_server::StacksServer,
         summaries_server::SummariesServer, updates_server::UpdatesServer,
         usage_server::UsageServer, viewer_server::ViewerServer,
-        volume_data_server::VolumeDataServer,
+        volume_data_server::VolumeDataServer, volume_moves_server::VolumeMovesServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -211,6 +211,7 @@ impl Services {
         let advisor = AdvisorServer::new(self.advisor.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
         let volume_data = VolumeDataServer::new(volumes.clone());
+        let volume_moves = VolumeMovesServer::new(volumes.clone());
         let volumes = LocalVolumesServer::new(volumes);
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),
@@ -251,6 +252,7 @@ impl Services {
             .add_service(
                 ExecBrokerServer::new(self.exec.clone()).max_decoding_message_size(EXEC_BYTES_MAX),
             )
+            .add_service(limited!(volume_moves))
             .add_service(limited!(volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(volume_data.max_decoding_message_size(EXEC_BYTES_MAX))
             // Assignments have no limit: a node opens the stream again until it has received them.

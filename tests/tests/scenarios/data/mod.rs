@@ -5,6 +5,7 @@
 
 mod adoption;
 mod lost_nodes;
+mod moves;
 mod one_writer;
 mod placement;
 mod sharing;

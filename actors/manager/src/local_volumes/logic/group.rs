@@ -189,7 +189,8 @@ impl VolumeGroup {
     pub(crate) fn check_free(&self, view: &View) -> Result<(), Error> {
         match self.volumes.iter().find(|volume| is_held(view, volume)) {
             Some(held) => Err(refused(format!(
-                "volume {held} is being moved or exported: wait for that command, or interrupt it"
+                "volume {held} is being moved or exported: wait, interrupt that command, or run \
+                 `swarmctl volume move {held} --cancel`"
             ))),
             None => Ok(()),
         }

@@ -8,6 +8,8 @@ pub(super) mod group;
 pub(super) mod image_warnings;
 pub(super) mod keys;
 pub(super) mod listing;
+pub(super) mod move_reports;
+pub(super) mod moves;
 pub(super) mod removal;
 pub(super) mod reported_images;
 pub(super) mod requests;

@@ -114,7 +114,7 @@ impl CopyChoice {
 /// with such a warning come next: first a user that is on the chosen node, then a user that has left its data there.
 /// Otherwise the users of the main copy are meant. Without a main copy, the chosen node is returned.
 fn node_of_meant_users(view: &View, request: &BindVolumeRequest) -> String {
-    let BindVolumeRequest { node_id: chosen, name, from_node_id } = request;
+    let BindVolumeRequest { node_id: chosen, name, from_node_id, .. } = request;
     if !from_node_id.is_empty() {
         return from_node_id.clone();
     }

@@ -10,6 +10,7 @@ mod dropped;
 mod group;
 mod image_volumes;
 mod listing;
+mod moves;
 mod requests;
 
 use actors_loops::orchestrator::task::is_wanted;

@@ -1,0 +1,179 @@
+//! The stored phases of a move, and the transactions between them.
+//!
+//! ```text
+//! CHECKING -> STOPPING -> COPYING -> MOVED
+//!     '-----------'----------'-----> FAILED or CANCELLED
+//! ```
+//!
+//! A move is *open* in the first three phases. Each transaction reads the phase again, so of a cancellation and a
+//! commit only the first takes effect.
+
+use actors_placement::bindings::of_volume;
+use actors_state::store::{self, Transaction, View};
+use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
+
+use super::{
+    group::{RebindCause, VolumeGroup},
+    move_reports, refused,
+    removal::end_hold,
+    requests::node_or_main,
+    transfer::end_unbroken_hold,
+};
+use crate::control::Error;
+
+/// How many ended moves a new move leaves in the store.
+pub(crate) const ENDED_MAX: usize = 64;
+
+/// Whether a move has yet to end.
+pub(crate) fn is_open(stored: &VolumeMove) -> bool {
+    match stored.phase() {
+        Phase::Checking | Phase::Stopping | Phase::Copying => true,
+        Phase::Moved | Phase::Failed | Phase::Cancelled => false,
+    }
+}
+
+/// Returns all stored moves, in the order of their last change.
+pub(crate) fn history(view: &View) -> Vec<VolumeMove> {
+    let mut moves: Vec<VolumeMove> = view.all_states().collect();
+    moves.sort_by_cached_key(|stored| view.state_version::<VolumeMove>(&stored.id));
+    moves
+}
+
+/// Returns the last move of a volume. A volume has at most one open move, which is its last.
+pub(crate) fn last_of<'m>(history: &'m [VolumeMove], volume: &str) -> Option<&'m VolumeMove> {
+    history.iter().rfind(|stored| stored.volumes.iter().any(|moved| moved == volume))
+}
+
+/// Returns the move that a repeated request has begun earlier, if that move is open or its result still holds.
+pub(crate) fn repeated_by(view: &View, request: &BindVolumeRequest) -> Option<VolumeMove> {
+    let last = last_of(&history(view), &request.name)?.clone();
+    let source = node_or_main(view, &request.from_node_id, &request.name)?;
+    let accepts_target = request.node_id.is_empty() || request.node_id == last.to_node_id;
+    if is_open(&last) {
+        return (source == last.from_node_id && accepts_target).then_some(last);
+    }
+
+    let is_bound_to =
+        |node: &str| of_volume(view, &request.name).any(|(_, binding)| binding.node_id == node);
+    let has_arrived = last.phase() == Phase::Moved
+        && request.node_id == last.to_node_id
+        && is_bound_to(&last.to_node_id);
+    let has_left_source = source == last.from_node_id && !is_bound_to(&source);
+    let has_nothing_to_move = source == last.to_node_id || has_left_source;
+
+    (has_arrived && has_nothing_to_move).then_some(last)
+}
+
+/// Stores a new move. Fails while another transfer has one of its volumes.
+pub(crate) fn create(
+    tx: &mut Transaction,
+    id: &str,
+    request: &BindVolumeRequest,
+) -> Result<VolumeMove, Error> {
+    let name = &request.name;
+    let Some(source) = node_or_main(tx, &request.from_node_id, name) else {
+        return Err(refused(format!(
+            "no task is bound to volume {name}: name its node with --from"
+        )));
+    };
+    let group = VolumeGroup::around(tx, name, &source)?;
+
+    let (open, ended): (Vec<_>, Vec<_>) = history(tx).into_iter().partition(is_open);
+    if let Some(other) = group.volumes.iter().find_map(|volume| last_of(&open, volume)) {
+        return Err(refused(move_reports::summary(tx, other)));
+    }
+    group.check_free(tx)?;
+
+    for old in ended.iter().rev().skip(ENDED_MAX) {
+        tx.remove_state::<VolumeMove>(&old.id)?;
+    }
+
+    let created = VolumeMove {
+        id: id.to_owned(),
+        name: name.clone(),
+        volumes: group.volumes,
+        from_node_id: source,
+        to_node_id: request.node_id.clone(),
+        ..Default::default()
+    };
+    tx.put_state(id, &created)?;
+    Ok(created)
+}
+
+/// Returns the group that a move takes. Fails if the group no longer has the volumes of the move.
+pub(crate) fn group_of(view: &View, stored: &VolumeMove) -> Result<VolumeGroup, Error> {
+    let group = VolumeGroup::around(view, &stored.name, &stored.from_node_id)?;
+    if group.volumes != stored.volumes {
+        return Err(refused("the users of the volume have just changed: try again"));
+    }
+    Ok(group)
+}
+
+/// Changes a move. Fails if the move has ended, which discards the whole transaction.
+pub(crate) fn update(
+    tx: &mut Transaction,
+    id: &str,
+    change: impl FnOnce(&mut VolumeMove),
+) -> Result<(), Error> {
+    let Some(mut stored) = tx.state(id).filter(is_open) else {
+        return Err(refused("the move has ended"));
+    };
+
+    change(&mut stored);
+    Ok(tx.put_state(id, &stored)?)
+}
+
+/// Binds a group to the target, which has complete copies, and lets its tasks start there (DATA-2).
+pub(crate) fn commit(
+    tx: &mut Transaction,
+    id: &str,
+    group: &VolumeGroup,
+    target: &str,
+) -> Result<(), Error> {
+    if tx.node(&target.into()).is_none() {
+        return Err(refused("the target was removed from the cluster"));
+    }
+
+    update(tx, id, |stored| stored.set_phase(Phase::Moved))?;
+    end_unbroken_hold(tx, group, id)?;
+    group.rebind(tx, target, RebindCause::Move)
+}
+
+/// Records why a move has failed, unless it has ended. A commit whose outcome was unknown may have ended it.
+pub(crate) fn fail(tx: &mut Transaction, id: &str, failure: String) -> Result<(), store::Error> {
+    let Some(stored) = tx.state(id).filter(is_open) else { return Ok(()) };
+
+    abort(tx, &VolumeMove { phase: Phase::Failed.into(), failure, ..stored })
+}
+
+/// Cancels a move, and returns the message for the operator. A request with an ID can be repeated.
+pub(crate) fn cancel(tx: &mut Transaction, request: &CancelMoveRequest) -> Result<String, Error> {
+    let found = if request.move_id.is_empty() {
+        last_of(&history(tx), &request.name).cloned().filter(is_open)
+    } else {
+        tx.state(&request.move_id)
+    };
+    let Some(mut stored) = found else {
+        return Err(refused(format!(
+            "volume {} is not being moved: `swarmctl volume ls` shows where it is bound",
+            request.name
+        )));
+    };
+
+    if stored.phase() == Phase::Moved {
+        return Err(refused(format!("too late to cancel: {}", move_reports::summary(tx, &stored))));
+    }
+    if is_open(&stored) {
+        stored.set_phase(Phase::Cancelled);
+        abort(tx, &stored)?;
+    }
+    Ok(move_reports::summary(tx, &stored))
+}
+
+/// Stores a move that has ended without a commit, and lets its tasks start again at the source.
+fn abort(tx: &mut Transaction, ended: &VolumeMove) -> Result<(), store::Error> {
+    for volume in &ended.volumes {
+        end_hold(tx, volume, &ended.id)?;
+    }
+    tx.put_state(&ended.id, ended)
+}

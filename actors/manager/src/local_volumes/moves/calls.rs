@@ -1,0 +1,142 @@
+//! The calls that begin, follow and cancel a move.
+
+use std::time::Duration;
+
+use protocol::swarm::{
+    BindVolumeRequest, CancelMoveRequest, MoveProgress, VolumeMove, volume_move::Phase,
+};
+use tokio::{sync::mpsc, time::sleep};
+
+use crate::{
+    control::Error,
+    local_volumes::{
+        VolumeCalls,
+        logic::{move_reports, moves, refused},
+    },
+};
+
+/// How often a call reads the move that it follows.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Why the reports about a move have ended, if the move has not failed.
+enum FollowEnd {
+    Moved,
+    /// Only the next leader knows the outcome.
+    LeadershipLost,
+}
+
+impl VolumeCalls {
+    /// Moves a volume and those that are mounted with it, and reports the progress. Dropping the future ends the move,
+    /// unless the request has `outlives_call`.
+    pub async fn move_volume(
+        mut self,
+        request: BindVolumeRequest,
+        progress: mpsc::Sender<MoveProgress>,
+    ) -> Result<(), Error> {
+        if request.outlives_call {
+            return self.move_beyond_call(request, progress).await;
+        }
+
+        // This call keeps its handle on the lease, so the lease ends with the call.
+        let lease = self.lease(&request.name)?;
+        let id = lease.id.clone();
+        self.write(move |tx| moves::create(tx, &id, &request)).await?;
+
+        match self.report(&lease.id, &progress).await? {
+            FollowEnd::Moved => Ok(()),
+            FollowEnd::LeadershipLost => Err(refused(
+                "the leader was lost or has changed: `swarmctl volume ls` shows where the volume is bound",
+            )),
+        }
+    }
+
+    /// Begins a move that needs no client, or finds the move that the same request has begun, and follows it.
+    async fn move_beyond_call(
+        mut self,
+        request: BindVolumeRequest,
+        progress: mpsc::Sender<MoveProgress>,
+    ) -> Result<(), Error> {
+        let stored = match moves::repeated_by(&self.store.view(), &request) {
+            Some(earlier) => earlier,
+            None => self.begin_move(request).await?,
+        };
+
+        if moves::is_open(&stored) {
+            return self.follow_move(stored.id, progress).await;
+        }
+
+        let target = self.store.view().node_name(&stored.to_node_id).to_owned();
+        let message = format!("moved {} to {target} already", stored.volumes.join(" "));
+        progress.send(MoveProgress { message, is_complete: true, ..Default::default() }).await.ok();
+        Ok(())
+    }
+
+    /// Stores a move, and leaves its lease to the control loop.
+    async fn begin_move(&mut self, request: BindVolumeRequest) -> Result<VolumeMove, Error> {
+        let lease = self.lease(&request.name)?;
+        let id = lease.id.clone();
+        let created = self.write(move |tx| moves::create(tx, &id, &request)).await?;
+
+        lease.hand_over();
+        Ok(created)
+    }
+
+    /// Reports a move from its first step. Ends without a complete report if this manager stops leading.
+    pub async fn follow_move(
+        self,
+        id: String,
+        progress: mpsc::Sender<MoveProgress>,
+    ) -> Result<(), Error> {
+        // The ID is sent at once, because the checks before the first step can take minutes.
+        let move_id = self.stored_move(&id)?.id;
+        progress.send(MoveProgress { move_id, ..Default::default() }).await.ok();
+
+        self.report(&id, &progress).await.map(drop)
+    }
+
+    fn stored_move(&self, id: &str) -> Result<VolumeMove, Error> {
+        self.store.view().state(id).ok_or_else(|| {
+            refused("the move is not known: `swarmctl volume ls` shows where the volume is bound")
+        })
+    }
+
+    /// Cancels a move. Returns the message for the operator.
+    pub async fn cancel_move(self, request: CancelMoveRequest) -> Result<String, Error> {
+        self.write(move |tx| moves::cancel(tx, &request)).await
+    }
+
+    /// Sends the steps of a move as they are committed. A slow reader misses no step, and does not delay the move.
+    async fn report(
+        &self,
+        id: &str,
+        progress: &mpsc::Sender<MoveProgress>,
+    ) -> Result<FollowEnd, Error> {
+        let mut reported = VolumeMove::default();
+        while moves::is_open(&reported) {
+            sleep(FOLLOW_INTERVAL).await;
+
+            let stored = self.stored_move(id)?;
+            for report in move_reports::progress_since(&reported, &stored) {
+                progress.send(report).await.ok();
+            }
+
+            if moves::is_open(&stored) && self.has_lost_leadership(id).await {
+                return Ok(FollowEnd::LeadershipLost);
+            }
+            reported = stored;
+        }
+
+        let message = move_reports::summary(&self.store.view(), &reported);
+        if reported.phase() != Phase::Moved {
+            return Err(refused(message));
+        }
+        progress.send(MoveProgress { message, is_complete: true, ..Default::default() }).await.ok();
+        Ok(FollowEnd::Moved)
+    }
+
+    /// Whether this manager may never learn the end of an open move. The lease ends with the control loop, and only a
+    /// leader can commit a transaction, even an empty one.
+    async fn has_lost_leadership(&self, id: &str) -> bool {
+        !self.broker.has_lease(id) && self.write(|_| Ok(())).await.is_err()
+    }
+}

@@ -1,0 +1,92 @@
+//! Takes one move through its phases, for the control loop. Each phase is stored before its work begins.
+
+use actors_sessions::exec::HoldLease;
+use protocol::swarm::{VolumeMove, volume_move::Phase};
+
+use super::target::MeasuredCopy;
+use crate::{
+    control::Error,
+    local_volumes::{
+        VolumeCalls,
+        logic::{group::VolumeGroup, moves, refused, transfer::begin_hold},
+    },
+};
+
+/// What the checks of a move have found.
+struct MovePlan {
+    group: VolumeGroup,
+    copies: Vec<MeasuredCopy>,
+    target: String,
+}
+
+impl VolumeCalls {
+    /// Carries out a new move up to its commit. After an error, the caller has to record the failure.
+    pub(super) async fn run_move(
+        &self,
+        stored: &VolumeMove,
+        lease: &HoldLease,
+    ) -> Result<(), Error> {
+        let preparation = async {
+            let plan = self.check_move(stored, lease).await?;
+            self.stop_for_move(&plan, lease).await?;
+            self.copy_all(&plan, lease).await?;
+            Ok(plan)
+        };
+        let MovePlan { group, target, .. } = self.while_leased(lease, preparation).await?;
+
+        let id = lease.id.clone();
+        let to = target.clone();
+        self.write(move |tx| moves::commit(tx, &id, &group, &target)).await?;
+
+        tracing::info!(volume = stored.name, from = stored.from_node_id, to, "local volume moved");
+        Ok(())
+    }
+
+    /// The phase `CHECKING`: finds what would make the move fail, before any task stops.
+    async fn check_move(&self, stored: &VolumeMove, lease: &HoldLease) -> Result<MovePlan, Error> {
+        let group = moves::group_of(&self.store.view(), stored)?;
+        let copies = self.measure_sources(&group, lease).await?;
+        let target = self.select_target(&group, &copies, &stored.to_node_id).await?;
+
+        lease.renew();
+        Ok(MovePlan { group, copies, target })
+    }
+
+    /// The phase `STOPPING`: holds the volumes, and waits for the end of their tasks.
+    async fn stop_for_move(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
+        let id = lease.id.clone();
+        let group = plan.group.clone();
+        let target = plan.target.clone();
+        let now = self.now;
+        let mut random = self.random.clone();
+
+        self.write(move |tx| {
+            moves::update(tx, &id, |stored| {
+                stored.set_phase(Phase::Stopping);
+                stored.to_node_id = target;
+                stored.steps.push(format!("stopping the tasks of {}", group.volumes.join(", ")));
+            })?;
+            begin_hold(tx, &group, &id, now, &mut random)
+        })
+        .await?;
+
+        self.wait_for_stop(&plan.group, lease).await
+    }
+
+    /// The phase `COPYING`: gives the target a complete copy of each volume.
+    async fn copy_all(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
+        // The bindings may have changed during the checks. From here on, the hold keeps them as they are.
+        plan.group.check_current(&self.store.view())?;
+        if let Some(reason) = plan.group.rival(&self.store.view(), &plan.target) {
+            return Err(refused(reason));
+        }
+
+        for source in &plan.copies {
+            let copied = self.copy(source, &plan.target, lease).await;
+            if !injected_bug!(FailedCopyBound) {
+                copied?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,113 @@
+//! Tests of the stored phases of a move. The move `first` takes `data` from node `a` to node `b`.
+
+use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
+
+use super::*;
+use crate::{
+    control::Error,
+    local_volumes::logic::{group::VolumeGroup, move_reports::progress_since, moves},
+};
+
+const ID: &str = "first";
+
+fn move_to(node: &str) -> BindVolumeRequest {
+    BindVolumeRequest { name: DATA.into(), node_id: node.into(), ..Default::default() }
+}
+
+fn cluster_with_move() -> Transaction {
+    let mut tx = cluster_bound_to("a");
+    moves::create(&mut tx, ID, &move_to("b")).unwrap();
+    hold(&mut tx, ID);
+    tx
+}
+
+fn commit(tx: &mut Transaction) -> Result<(), Error> {
+    let group = VolumeGroup::single(tx, DATA, "a");
+    moves::commit(tx, ID, &group, "b")
+}
+
+fn cancel(tx: &mut Transaction) -> Result<String, Error> {
+    moves::cancel(tx, &CancelMoveRequest { name: DATA.into(), move_id: ID.into() })
+}
+
+#[test]
+fn cancelled_move_cannot_commit() {
+    let mut tx = cluster_with_move();
+    cancel(&mut tx).unwrap();
+
+    assert!(commit(&mut tx).is_err());
+    assert_eq!(bound_node(&tx, MAIN).unwrap(), "a");
+}
+
+#[test]
+fn committed_move_cannot_be_cancelled() {
+    let mut tx = cluster_with_move();
+    commit(&mut tx).unwrap();
+
+    assert!(cancel(&mut tx).unwrap_err().to_string().contains("too late"));
+}
+
+#[test]
+fn failure_does_not_hide_a_commit_whose_outcome_was_unknown() {
+    let mut tx = cluster_with_move();
+    commit(&mut tx).unwrap();
+
+    moves::fail(&mut tx, ID, "outcome unknown".into()).unwrap();
+
+    assert_eq!(tx.state::<VolumeMove>(ID).unwrap().phase(), Phase::Moved);
+}
+
+#[test]
+fn second_move_is_refused_before_the_first_has_a_hold() {
+    let mut tx = cluster_bound_to("a");
+    moves::create(&mut tx, ID, &move_to("b")).unwrap();
+
+    let error = moves::create(&mut tx, "second", &move_to("down")).unwrap_err();
+
+    assert!(error.to_string().contains("`swarmctl volume move data --cancel`"), "{error}");
+}
+
+#[test]
+fn request_with_another_target_does_not_follow_an_open_move() {
+    let tx = cluster_with_move();
+
+    for (target, follows) in [("b", true), ("", true), ("down", false)] {
+        assert_eq!(moves::repeated_by(&tx, &move_to(target)).is_some(), follows, "{target}");
+    }
+}
+
+#[test]
+fn ended_move_answers_a_repeated_request_only_while_its_result_holds() {
+    let mut tx = cluster_with_move();
+    commit(&mut tx).unwrap();
+    assert!(moves::repeated_by(&tx, &move_to("b")).is_some());
+
+    bind(&mut tx, DATA, MAIN, "a");
+
+    assert!(moves::repeated_by(&tx, &move_to("b")).is_none());
+}
+
+#[test]
+fn number_of_ended_moves_is_limited() {
+    let mut tx = cluster_bound_to("a");
+    for number in 0..moves::ENDED_MAX + 5 {
+        let id = number.to_string();
+        moves::create(&mut tx, &id, &move_to("b")).unwrap();
+        moves::fail(&mut tx, &id, "no space".into()).unwrap();
+    }
+
+    assert_eq!(moves::history(&tx).len(), moves::ENDED_MAX + 1);
+}
+
+#[test]
+fn slow_reader_gets_every_step_once() {
+    let after = |steps: &[&str]| VolumeMove {
+        steps: steps.iter().map(ToString::to_string).collect(),
+        ..Default::default()
+    };
+
+    let reports = progress_since(&after(&["stop"]), &after(&["stop", "copy", "set aside"]));
+
+    let messages: Vec<_> = reports.iter().map(|report| report.message.as_str()).collect();
+    assert_eq!(messages, ["copy", "set aside"]);
+}
