@@ -7,5 +7,15 @@ pub use actors_manager::{control, http, images, leadership, local_volumes, monit
 pub use actors_placement::{allocator, bindings, scheduler};
 pub use actors_runtime::{csi, environment, injected_bug, injected_bugs, supervised, supervision};
 pub use actors_security::{access, ca};
-pub use actors_sessions::{dispatcher, exec, gossip, ingress, log_broker, node_calls, overlay};
+pub use actors_sessions::{dispatcher, gossip, ingress, log_broker, node_calls, overlay};
 pub use actors_state::{log, managers, raft, store, watch};
+
+/// The exec broker.
+pub mod exec {
+    pub use actors_sessions::exec::*;
+    // The names of earlier releases.
+    #[doc(hidden)]
+    pub use actors_sessions::node_calls::{
+        NodeCallError as LocalVolumeError, NodeCallError as QuestionError,
+    };
+}

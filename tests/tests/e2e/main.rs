@@ -67,6 +67,7 @@ mod tutorial;
 mod unreachable_workers;
 mod updates;
 mod volume_data;
+mod volume_moves;
 mod volumes;
 mod walkthrough;
 mod watch;

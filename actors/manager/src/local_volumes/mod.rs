@@ -6,10 +6,11 @@ mod calls;
 mod export;
 mod import;
 mod logic;
+mod mover;
 mod moves;
 mod outside_users;
 #[cfg(test)]
 mod tests;
 mod transfers;
 
-pub use self::{binder::VolumeBinder, calls::VolumeCalls, moves::VolumeMover};
+pub use self::{binder::VolumeBinder, calls::VolumeCalls, mover::VolumeMover};

@@ -32,9 +32,6 @@ use tokio::sync::mpsc;
 pub use error::Error;
 pub use handle::ExecBrokerHandle;
 pub use lease::{HoldLease, STALL_TIMEOUT};
-// The names of earlier releases.
-#[doc(hidden)]
-pub use crate::node_calls::{NodeCallError as LocalVolumeError, NodeCallError as QuestionError};
 
 use self::session::{ExecClient, ExecSession};
 

@@ -21,7 +21,7 @@ struct MovePlan {
 
 impl VolumeCalls {
     /// Carries out a new move up to its commit. After an error, the caller has to record the failure.
-    pub(super) async fn run_move(
+    pub(crate) async fn run_move(
         &self,
         stored: &VolumeMove,
         lease: &HoldLease,

@@ -23,7 +23,7 @@ use futures_util::future::{AbortHandle, abortable};
 use protocol::{id::Id, swarm::VolumeMove};
 use tokio::time::Instant;
 
-use crate::local_volumes::{VolumeCalls, logic::moves};
+use super::{VolumeCalls, logic::moves};
 
 /// How long an ended move is kept, for operators whose client was lost.
 const RETENTION_TIME: Duration = Duration::from_secs(24 * 60 * 60);
