@@ -1,30 +1,53 @@
-//! Warns when an update has taken a volume away from a service, as a renamed volume in a compose file does.
+//! Warns when an update has taken data away from a service, as a renamed volume in a compose file does.
 
 use actors_placement::bindings::{MAIN, binding};
 use actors_state::store::View;
-use protocol::objects::Service;
+use protocol::{
+    objects::Service,
+    wire::{Mount, mount::Type},
+};
 
-/// Returns a warning for each volume that a service wrote to before its last update, and no longer mounts.
+/// Returns a warning for each path at which a service finds other data since its last update.
 pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
-    let previous = service.previous_spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let previous = service.previous_spec.as_ref().and_then(|spec| spec.container());
     let Some(previous) = previous else { return Vec::new() };
     let Some(current) = service.spec.container() else { return Vec::new() };
 
     let mut warnings = Vec::new();
-    for old in previous.binding_mounts().filter(|mount| !mount.readonly) {
-        if current.mounts.iter().any(|mount| mount.source == old.source) {
+    for old in previous.mounts.iter().filter(|mount| !mount.readonly) {
+        let replacement = current.mounts.iter().find(|mount| mount.target == old.target);
+        let is_unchanged = replacement.is_some_and(|new| new.source == old.source);
+        // Many bind mounts are sockets or source code, so only their replacement is worth a warning.
+        let is_removed_bind_mount = replacement.is_none() && old.r#type() == Type::Bind;
+        if is_unchanged || is_removed_bind_mount {
             continue;
         }
-        // Without a binding, the volume was never used, or an admin has deleted or released it.
-        let Some(bound) = binding(view, &old.source, MAIN) else { continue };
 
-        warnings.push(format!(
-            "since the last update, {} no longer has the data of volume {}, which stays on {}: \
-             mount that volume again if the data is needed",
-            old.target,
-            old.source,
-            view.node_name(&bound.node_id)
-        ));
+        if let Some(data) = describe_data(view, old) {
+            warnings.push(format!(
+                "since the last update, {} no longer has the data of {data}; nothing was deleted, \
+                 so undo that change of the mounts if the data is needed there",
+                old.target
+            ));
+        }
     }
     warnings
+}
+
+/// Names the place where a mount has lasting data, if it has any.
+fn describe_data(view: &View, mount: &Mount) -> Option<String> {
+    let source = &mount.source;
+    if mount.r#type() == Type::Bind {
+        return Some(format!("the host's path {source}"));
+    }
+    if !mount.binds() {
+        return None;
+    }
+    if mount.is_per_slot() {
+        return Some(format!("the volumes {source}"));
+    }
+
+    // Without a binding, the volume was never used, or an admin has deleted or released it.
+    let bound = binding(view, source, MAIN)?;
+    Some(format!("volume {source} on {}", view.node_name(&bound.node_id)))
 }

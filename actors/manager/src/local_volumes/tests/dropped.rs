@@ -1,30 +1,69 @@
-//! Tests of the warning about volumes that an update has taken away.
+//! Tests of the warning about data that an update has taken away.
 
 use super::*;
 use crate::local_volumes::logic::dropped;
 
-/// Returns the warnings about a service that mounted [`DATA`], and now mounts `volumes`.
-fn warnings_after_update(mut tx: Transaction, volumes: &[&str]) -> Vec<String> {
-    add_service(&mut tx, "updated", volumes);
-    let mut updated = Service::clone(tx.service_named("updated").unwrap());
-    updated.previous_spec = Some(tx.service_named("db").unwrap().spec.clone());
+/// Returns a spec with mounts in the notation of compose files, `SOURCE:TARGET`.
+fn spec_with(mounts: &[&str]) -> wire::ServiceSpec {
+    let mounts = mounts.iter().map(|text| {
+        let (source, target) = text.split_once(':').unwrap();
+        let kind = if source.starts_with('/') { mount::Type::Bind } else { mount::Type::Volume };
+        wire::Mount {
+            r#type: kind.into(),
+            source: source.into(),
+            target: target.into(),
+            ..Default::default()
+        }
+    });
 
-    dropped::warnings(&tx, &updated)
+    let container = wire::ContainerSpec { mounts: mounts.collect(), ..Default::default() };
+    let runtime = Some(Runtime::Container(container));
+    let task = Some(wire::TaskSpec { runtime, ..Default::default() });
+    wire::ServiceSpec { task, ..Default::default() }
+}
+
+/// Returns the warnings about a change of mounts. Only the volume `data` has been used, on the node `a`.
+fn warnings(before: &[&str], after: &[&str]) -> String {
+    let service = Service::from(wire::Service {
+        previous_spec: Some(spec_with(before)),
+        spec: Some(spec_with(after)),
+        ..Default::default()
+    });
+
+    dropped::warnings(&cluster_bound_to("a"), &service).concat()
 }
 
 #[test]
 fn renamed_volume_is_reported_with_its_node() {
-    let warnings = warnings_after_update(cluster_bound_to("a"), &["renamed"]);
+    assert!(warnings(&["data:/db"], &["renamed:/db"]).contains("volume data on a"));
+}
 
-    assert!(warnings[0].contains("volume data, which stays on a"), "{warnings:?}");
+#[test]
+fn changed_target_is_reported() {
+    assert!(warnings(&["data:/db"], &["data:/other"]).contains("/db no longer has"));
+}
+
+#[test]
+fn folder_that_a_volume_replaces_is_reported() {
+    assert!(warnings(&["/srv/db:/db"], &["data:/db"]).contains("path /srv/db"));
+}
+
+#[test]
+fn removed_volumes_of_slots_are_reported() {
+    assert!(warnings(&["db-{{.Task.Slot}}:/db"], &[]).contains("volumes db-"));
 }
 
 #[test]
 fn added_volume_causes_no_warning() {
-    assert!(warnings_after_update(cluster_bound_to("a"), &["added", DATA]).is_empty());
+    assert_eq!(warnings(&["data:/db"], &["logs:/logs", "data:/db"]), "");
+}
+
+#[test]
+fn removed_bind_mount_causes_no_warning() {
+    assert_eq!(warnings(&["/src:/code"], &[]), "");
 }
 
 #[test]
 fn volume_that_was_never_used_causes_no_warning() {
-    assert!(warnings_after_update(cluster(), &["renamed"]).is_empty());
+    assert_eq!(warnings(&["unused:/db"], &["data:/db"]), "");
 }
