@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, slice};
 
 use clap::{Args, Subcommand};
 use protocol::{
-    swarm::{LocalVolume, RemoveLocalVolumeRequest},
+    swarm::{ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest},
     wire::{
         CreateVolumeRequest, RemoveVolumeRequest, UpdateVolumeRequest, Volume,
         list_volumes_request::Filters,
@@ -184,7 +184,12 @@ async fn ls(
     let (mut cluster, mut local) = (Vec::new(), Vec::new());
     // Local volumes have no ID.
     if wanted.id_prefixes.is_empty() && (node.is_some() || !listing.quiet) {
-        local = local_volumes(client, node).await?;
+        let listed = if listing.quiet {
+            client.local_volumes(node).await?
+        } else {
+            client.measured_local_volumes(node).await?
+        };
+        local = warn_of_gaps(listed);
         local.retain(|volume| is_wanted(volume, &wanted));
     }
     if node.is_none() {
@@ -214,11 +219,10 @@ async fn ls(
     }
 }
 
-/// Returns the local volumes of one node or of all, and warns of nodes that did not answer.
-async fn local_volumes(client: &mut Client, node: Option<&str>) -> Result<Vec<LocalVolume>, Error> {
-    let listed = client.measured_local_volumes(node).await?;
+/// Warns of the nodes that did not answer, and returns the volumes of the other nodes.
+fn warn_of_gaps(listed: ListLocalVolumesResponse) -> Vec<LocalVolume> {
     text::warn(&listed.warnings);
-    Ok(listed.volumes)
+    listed.volumes
 }
 
 /// Whether a local volume has one of the names and all of the labels.
@@ -259,7 +263,7 @@ async fn inspect(
         return text::print(&page::cluster_page(&volume, &names));
     }
     if listed.is_none() {
-        *listed = Some(local_volumes(client, node).await?);
+        *listed = Some(warn_of_gaps(client.measured_local_volumes(node).await?));
     }
     let local: Vec<_> = listed.iter().flatten().filter(|one| one.name == name).cloned().collect();
     if local.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -18,6 +19,8 @@ use walkdir::WalkDir;
 
 /// How long a node reads folders for one listing. What is not read by then is reported as partial.
 const READING_TIME: Duration = Duration::from_secs(3);
+
+const FIRST_PASS_TIME: Duration = Duration::from_millis(500);
 
 /// When a listing goes on without the usage, because the disk hangs or other listings are reading.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(7);
@@ -64,13 +67,21 @@ fn is_plain(volume: &LocalVolume) -> bool {
     volume.driver == "local" && volume.options.is_empty()
 }
 
-/// Measures each folder for at most half of the remaining time, so that a huge volume leaves time for the others.
+/// Measures all folders within [`READING_TIME`]. A short first pass finishes the small folders, so that the large
+/// folders can share all of the remaining time.
 fn measure_all(folders: &[PathBuf]) -> Vec<Option<VolumeUsage>> {
-    let end = Instant::now() + READING_TIME;
-    let mut usages = Vec::new();
-    for folder in folders {
-        let remaining = end.saturating_duration_since(Instant::now());
-        usages.push(measure(folder, end - remaining / 2));
+    let start = Instant::now();
+    let mut usages = vec![None; folders.len()];
+
+    let mut unfinished: Vec<usize> = (0..folders.len()).collect();
+    for end in [start + FIRST_PASS_TIME, start + READING_TIME] {
+        for (done, &index) in unfinished.iter().enumerate() {
+            let folders_left = u32::try_from(unfinished.len() - done).unwrap_or(u32::MAX);
+            let now = Instant::now();
+            let share = end.saturating_duration_since(now) / folders_left;
+            usages[index] = measure(&folders[index], now + share);
+        }
+        unfinished.retain(|&index| usages[index].is_some_and(|usage| usage.is_partial));
     }
     usages
 }
@@ -84,14 +95,19 @@ fn measure(folder: &Path, deadline: Instant) -> Option<VolumeUsage> {
     let mut usage = VolumeUsage::default();
     let mut last_write = None;
     let mut hard_linked_inodes = BTreeSet::new();
-    for entry in WalkDir::new(folder).same_file_system(true) {
+    // The folder itself is skipped, or a volume that was recreated empty would look recently used.
+    for entry in WalkDir::new(folder).min_depth(1).same_file_system(true) {
         if Instant::now() >= deadline {
             usage.is_partial = true;
             break;
         }
-        let Ok(file) = entry.and_then(|entry| entry.metadata()) else {
-            usage.is_partial = true;
-            continue;
+        let file = match entry.and_then(|entry| entry.metadata()) {
+            Ok(file) => file,
+            Err(error) => {
+                let has_vanished = io::Error::from(error).kind() == io::ErrorKind::NotFound;
+                usage.is_partial |= !has_vanished;
+                continue;
+            }
         };
 
         let has_other_names = file.is_file() && file.nlink() > 1;
@@ -154,6 +170,11 @@ mod tests {
     #[test]
     fn measurement_that_runs_out_of_time_is_partial() {
         assert!(measure(folder_with_table().path(), Instant::now()).unwrap().is_partial);
+    }
+
+    #[test]
+    fn empty_folder_has_no_last_write() {
+        assert_eq!(measure_fully(TempDir::new().unwrap().path()), Some(VolumeUsage::default()));
     }
 
     #[test]
