@@ -50,6 +50,22 @@ impl Client {
         self.list_local_volumes(node, options).await
     }
 
+    /// Returns the volumes that are still bound to a node which has been removed.
+    pub async fn volumes_of_removed_node(
+        &self,
+        node_id: String,
+    ) -> Result<Vec<LocalVolume>, Error> {
+        let request = ListLocalVolumesRequest { node_id, ..Default::default() };
+        match self.local_volumes_client().list_local_volumes(request).await {
+            Ok(answer) => Ok(answer.into_inner().volumes),
+            // Nothing is bound to the node, or the leader knows no local volumes.
+            Err(status) if [Code::NotFound, Code::Unimplemented].contains(&status.code()) => {
+                Ok(Vec::new())
+            }
+            Err(status) => Err(failed(status)),
+        }
+    }
+
     async fn list_local_volumes(
         &mut self,
         node: Option<&str>,

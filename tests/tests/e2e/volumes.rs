@@ -127,6 +127,12 @@ fn local_volumes_outlive_their_tasks_until_they_are_removed() {
     let output = manager.run_words(&["volume", "inspect", "a", "b", "c"]);
     let warned = String::from_utf8_lossy(&output.stderr);
     assert_eq!(warned.matches("Warning:").count(), 1, "one listing serves all names: {warned}");
+    removal_names_the_remaining_volume(manager);
+}
+
+fn removal_names_the_remaining_volume(manager: &Daemon) {
+    let warning = crate::volume_data::said(manager, "node rm w1");
+    assert!(warning.contains("stays on the disk of w1: data-1."), "{warning}");
 }
 
 #[test]

@@ -84,11 +84,15 @@ impl LocalVolumes for LocalVolumeService {
     ) -> Result<Response<ListLocalVolumesResponse>, Status> {
         let calls = self.calls().await?;
         let request = request.into_inner();
-        if !request.node_id.is_empty() {
-            checked(node::get(&calls.store.view(), &request.node_id))?;
-        }
+        let node_id = request.node_id.clone();
+        let view = calls.store.view();
+        let listed = calls.list(request).await.map_err(status)?;
 
-        calls.list(request).await.map(Response::new).map_err(status)
+        // The ID of a removed node stays valid while volumes are bound to that node.
+        if !node_id.is_empty() && listed.volumes.is_empty() {
+            checked(node::get(&view, &node_id))?;
+        }
+        Ok(Response::new(listed))
     }
 
     /// Has a node delete a volume. The outer result is the leader's check of the request, and the
