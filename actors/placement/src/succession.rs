@@ -56,7 +56,7 @@ pub(crate) fn awaited<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<
     // A service that had the data before takes nothing over. It restarts beside the other users.
     let last = last_started(view, task, node);
     let had_before = last.map(written_by).unwrap_or_default();
-    taken_over.retain(|data| !had_before.contains(data));
+    taken_over.retain(|data| !data.overlaps_any(&had_before));
     if taken_over.is_empty() {
         return None;
     }
@@ -69,7 +69,8 @@ pub(crate) fn awaited<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<
     view.tasks_on_node(node)
         .filter(|other| is_live(other) && (!may_be_awaited || is_certain_to_end(other)))
         .find_map(|other| {
-            let data = given_up(view, other).into_iter().find(|data| taken_over.contains(data))?;
+            let data =
+                given_up(view, other).into_iter().find(|data| data.overlaps_any(&taken_over))?;
             Some(EarlierWriter { task: other, data })
         })
 }
@@ -98,6 +99,10 @@ fn given_up(view: &View, task: &Task) -> BTreeSet<WrittenData> {
         return BTreeSet::new();
     }
 
-    let wanted = Writer::of_service(&service.spec).map(|writer| writer.data(task.slot));
-    &written_by(task) - &wanted.unwrap_or_default()
+    let mut data = written_by(task);
+    if let Some(writer) = Writer::of_service(&service.spec) {
+        let wanted = writer.data(task.slot);
+        data.retain(|written| !written.overlaps_any(&wanted));
+    }
+    data
 }

@@ -1,12 +1,16 @@
-//! Tells an operator where several tasks of one service write to the same files, and where the order of
-//! its updates is changed to prevent that.
+//! Tells an operator where several tasks write to the same files, and where the order of
+//! updates is changed to prevent that.
 
 use protocol::{
-    wire::{Mount, ServiceSpec, update_config::UpdateOrder},
+    wire::{ListServicesRequest, Mount, ServiceSpec, update_config::UpdateOrder},
     writers::{StopFirstNotice, Writer, WrittenData, enforce_stop_first},
 };
+use rollout::second_writer::{SecondWriter, WriterChange, continuously_written};
 
-use crate::Client;
+use crate::{Client, Error};
+
+/// The most warnings about other services that write to the same data.
+const WARNINGS_MAX: usize = 10;
 
 impl Client {
     /// Whether the cluster makes `sticky: require` the default. False if its settings cannot be read.
@@ -28,6 +32,44 @@ impl Client {
         }
         enforce_stop_first(deployed, new, Box::pin(self.is_required_by_default()).await)
     }
+
+    /// Returns the specs of all services of the cluster.
+    pub async fn service_specs(&mut self) -> Result<Vec<ServiceSpec>, Error> {
+        let listed = self.control.list_services(ListServicesRequest::default()).await?;
+        Ok(listed.into_inner().services.into_iter().filter_map(|service| service.spec).collect())
+    }
+
+    /// Warns if a change lets a service write to the data of another one, as when it is scaled up from 0.
+    pub async fn second_writer_warnings(
+        &mut self,
+        before: &ServiceSpec,
+        after: &ServiceSpec,
+    ) -> Vec<String> {
+        if continuously_written(after).is_subset(&continuously_written(before)) {
+            return Vec::new();
+        }
+
+        // A warning is no reason to fail. If the manager is gone, the next call reports that.
+        let deployed = Box::pin(self.service_specs()).await.unwrap_or_default();
+        let mut change = WriterChange::default();
+        change.wanted.insert(after.name(), after);
+        change.deployed.extend(&deployed);
+        change.is_required_by_default = Box::pin(self.is_required_by_default()).await;
+
+        sharing_warnings(&change.second_writers())
+    }
+}
+
+/// Returns the warnings about services that begin to write to the data of others.
+pub fn sharing_warnings(writers: &[SecondWriter<'_>]) -> Vec<String> {
+    let warning = |SecondWriter { new, old, data, .. }: &SecondWriter<'_>| {
+        format!(
+            "service {}: {} also writes to {data}, and two writers on one node corrupt a database",
+            new.name(),
+            old.name()
+        )
+    };
+    writers.iter().take(WARNINGS_MAX).map(warning).collect()
 }
 
 /// Returns the mounts that a service writes to, unless it has declared that an overlap is safe.
@@ -41,7 +83,7 @@ pub(crate) fn guarded_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount>
 /// Warns if several tasks of a service write to the same files: its replicas, or the old and the new
 /// task of an update.
 pub fn overlap_warning(spec: &ServiceSpec) -> Option<String> {
-    let has_several_replicas = spec.replicas_max()? > 1;
+    let has_several_replicas = spec.replicas_max().is_some_and(|replicas| replicas > 1);
     if has_several_replicas && let Some(warning) = replicas_warning(spec) {
         return Some(warning);
     }

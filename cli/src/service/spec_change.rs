@@ -272,6 +272,7 @@ async fn warnings_of_new_spec(
     after: &ServiceSpec,
 ) -> Vec<String> {
     let mut warnings = spec_warnings::new_warnings(before, after);
+    warnings.extend(client.second_writer_warnings(before, after).await);
     warnings.extend(client.lost_setting(SERVICE, before, &[after]).await);
 
     let replaces_tasks = before.task != after.task;

@@ -12,12 +12,7 @@ use swarm_client::{Client, Error, convergence::within, spec_warnings};
 use tonic::Code;
 
 use super::{
-    deployment::Deployment,
-    files::ComposeFiles,
-    images::ImageResolution,
-    objects,
-    one_writer::{self, PresentWriters},
-    project,
+    deployment::Deployment, files::ComposeFiles, images::ImageResolution, objects, project,
 };
 use crate::{connection::Connection, service::ApplyOptions, text, value};
 
@@ -59,7 +54,7 @@ pub(super) struct DeployOptions {
     #[arg(long)]
     change_reading: bool,
     #[command(flatten)]
-    mounts: project::MountFlags,
+    pub(super) mounts: project::MountFlags,
     #[command(flatten)]
     pub(super) manner: ApplyOptions,
 }
@@ -86,23 +81,10 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
         flags.manner.dry_run = true;
     }
 
-    // This check comes before any image is pushed. It is repeated once the mounted folders have their places.
-    let writers = Box::pin(PresentWriters::read(client, &stack, flags.prune == Some(true))).await?;
-    writers.check(&stack)?;
-    Box::pin(one_writer::enforce_stop_first(client, &mut stack, &running)).await;
-
     let mut image_volumes = project::ImageVolumes::default();
-    let preparation = project::prepare(
-        client,
-        &mut stack,
-        &running,
-        stored.places,
-        flags.mounts,
-        flags.manner,
-        &mut image_volumes,
-    );
+    let preparation =
+        project::prepare(client, &mut stack, &running, stored.places, &flags, &mut image_volumes);
     let places = Box::pin(preparation).await?;
-    text::warn(&writers.check(&stack)?);
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&spec_warnings::of_stack(client, &specs).await);

@@ -1,23 +1,33 @@
 //! Keeps a deployment from giving data a second writer, through a rename or the order start-first.
 
-use std::{collections::BTreeSet, env};
+use std::env;
 
 use compose::{NAMESPACE_LABEL, Stack};
-use protocol::wire::{ListServicesRequest, Service, ServiceSpec};
-use rollout::second_writer::{self, SecondWriter, WriterRelation};
-use swarm_client::{Client, Error, object::service::name};
+use protocol::wire::{Service, ServiceSpec};
+use rollout::second_writer::{SecondWriter, WriterChange, WriterRelation, continuously_written};
+use swarm_client::{Client, Error, object::service::name, writers::sharing_warnings};
 
+use super::objects;
 use crate::text;
 
-/// The most warnings about services of other stacks.
-const WARNINGS_MAX: usize = 10;
-
-/// Sets the order stop-first for each service whose task is the only writer of its data, and says so.
-pub(super) async fn enforce_stop_first(
+/// Fails if a service would write beside its predecessor, and otherwise adapts the orders of updates. The
+/// mounts of the stack must be final. `prunes` says whether the deployment removes its orphans.
+pub(super) async fn enforce(
     client: &mut Client,
     stack: &mut Stack,
     running: &[Service],
-) {
+    prunes: bool,
+) -> Result<(), Error> {
+    if stack.services.iter().any(|service| !continuously_written(&service.spec).is_empty()) {
+        check_other_writers(client, stack, prunes).await?;
+    }
+
+    enforce_stop_first(client, stack, running).await;
+    Ok(())
+}
+
+/// Sets the order stop-first for each service whose task is the only writer of its data, and says so.
+async fn enforce_stop_first(client: &mut Client, stack: &mut Stack, running: &[Service]) {
     for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
         if !spec.has_start_first_order() {
             continue;
@@ -33,81 +43,66 @@ pub(super) async fn enforce_stop_first(
     }
 }
 
-/// The services that may go on writing after a deployment.
-#[derive(Default)]
-pub(super) struct PresentWriters {
-    specs: Vec<ServiceSpec>,
-    is_required_by_default: bool,
-}
+/// Fails if a service would write beside its predecessor. Warns of the other services outside the files
+/// whose data the stack begins to share.
+async fn check_other_writers(
+    client: &mut Client,
+    stack: &Stack,
+    prunes: bool,
+) -> Result<(), Error> {
+    let deployed = client.service_specs().await?;
 
-impl PresentWriters {
-    /// Reads the services of the cluster, unless the stack writes to no data. `prunes` says whether the
-    /// deployment removes its orphans.
-    pub(super) async fn read(
-        client: &mut Client,
-        stack: &Stack,
-        prunes: bool,
-    ) -> Result<Self, Error> {
-        let wanted = || stack.services.iter().map(|service| &service.spec);
-        if wanted().all(|spec| second_writer::continuously_written(spec).is_empty()) {
-            return Ok(Self::default());
-        }
-
-        let wanted_names: BTreeSet<_> = wanted().map(ServiceSpec::name).collect();
-        let is_pruned = |spec: &ServiceSpec| {
-            let is_of_stack = spec.label(NAMESPACE_LABEL) == Some(&stack.name);
-            prunes && is_of_stack && !wanted_names.contains(spec.name())
-        };
-        // A service of an inactive profile is still in the files, so it shares on purpose.
-        let is_inactive = |spec: &ServiceSpec| stack.inactive_services.contains(spec.name());
-
-        let listed = client.control.list_services(ListServicesRequest::default()).await?;
-        let specs = listed.into_inner().services.into_iter().filter_map(|service| service.spec);
-        Ok(Self {
-            specs: specs.filter(|spec| !is_pruned(spec) && !is_inactive(spec)).collect(),
-            is_required_by_default: client.is_required_by_default().await,
-        })
-    }
-
-    /// Fails if a service would write beside an orphan, or beside itself in a stack of another name.
-    /// Returns warnings about the other services whose data the stack begins to share.
-    pub(super) fn check(&self, stack: &Stack) -> Result<Vec<String>, Error> {
-        let wanted = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
-        let deployed = Vec::from_iter(&self.specs);
-        let found = second_writer::find(&wanted, &deployed, self.is_required_by_default);
-
-        match found.iter().find(|writer| writer.relation != WriterRelation::Unrelated) {
-            Some(conflict) => Err(Error::Failed(refusal(conflict))),
-            None => Ok(found.iter().take(WARNINGS_MAX).map(sharing_warning).collect()),
+    let mut change = WriterChange::default();
+    change.is_required_by_default = client.is_required_by_default().await;
+    change.inactive.extend(stack.inactive_services.iter().map(String::as_str));
+    for service in &stack.services {
+        change.wanted.insert(service.spec.name(), &service.spec);
+        if !service.depends_on.is_empty() {
+            change.delayed.insert(service.spec.name());
         }
     }
+
+    let is_orphan = |spec: &&ServiceSpec| {
+        let is_in_files =
+            change.wanted.contains_key(spec.name()) || change.inactive.contains(spec.name());
+        spec.label(NAMESPACE_LABEL) == Some(&stack.name) && !is_in_files
+    };
+    let (orphans, others): (Vec<_>, _) = deployed.iter().partition(is_orphan);
+    change.deployed = others;
+    if !prunes {
+        change.deployed.extend(&orphans);
+    }
+
+    let found = change.second_writers();
+    if let Some(conflict) = found.iter().find(|writer| writer.relation != WriterRelation::Unrelated)
+    {
+        return Err(Error::Failed(refusal(conflict, &orphans)));
+    }
+    text::warn(&sharing_warnings(&found));
+    Ok(())
 }
 
 /// Says why a deployment stops, and names the ways out.
-fn refusal(conflict: &SecondWriter<'_>) -> String {
+fn refusal(conflict: &SecondWriter<'_>, orphans: &[&ServiceSpec]) -> String {
     let SecondWriter { data, relation, .. } = conflict;
     let old = conflict.old.name();
     let new = conflict.new.name();
 
-    let removal = format!("`swarmctl service rm {old}` and deploy again");
+    let can_be_scaled = conflict.old.replicas().is_some() && !conflict.old.is_autoscaled();
     let handover = if *relation == WriterRelation::Orphan {
-        format!("`{}`, or {removal}", command_with_pruning(env::args().skip(1)))
+        let command = command_with_pruning(env::args().skip(1));
+        let removed = objects::listed(orphans.iter().map(|spec| spec.name()).collect());
+        format!("`{command}`, which removes {removed}")
+    } else if *relation == WriterRelation::LateHandover && can_be_scaled {
+        format!("`swarmctl service scale {old}=0` and deploy again")
     } else {
-        removal
+        format!("`swarmctl service rm {old}` and deploy again")
     };
-    format!(
-        "nothing was deployed, because service {old} is not in the files and would go on writing \
-         to {data} beside {new}: to hand the data over, run {handover}; to run both, give {new} \
-         other data, or allow_overlap: true under x-swarm"
-    )
-}
 
-fn sharing_warning(shared: &SecondWriter<'_>) -> String {
     format!(
-        "service {}: {} also writes to {}, and two writers on one node corrupt a database",
-        shared.new.name(),
-        shared.old.name(),
-        shared.data
+        "nothing was deployed, because service {old} would go on writing to {data} beside {new}: \
+         to hand the data over, run {handover}; to run both, give {new} other data, or \
+         allow_overlap: true under x-swarm"
     )
 }
 

@@ -1,5 +1,5 @@
 //! Finds the services that would go on writing to data which a deployment gives to another service, as
-//! after a rename. Services of the same files share their data on purpose, and are not compared.
+//! after a rename. Services to which the same files give the same data share it on purpose.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +21,10 @@ const FIRST_SLOT: u64 = 1;
 pub enum WriterRelation {
     /// It belongs to the same stack, and is no longer in the files.
     Orphan,
-    /// It is the same service in a stack with another name.
-    RenamedStack,
+    /// It is the same service in a stack with another name, or in an inactive profile.
+    SameService,
+    /// It gives the data up in the same deployment, but may do so after the new service has started.
+    LateHandover,
     /// It is any other service, which may well share the data on purpose.
     Unrelated,
 }
@@ -33,7 +35,7 @@ pub enum WriterRelation {
 pub struct SecondWriter<'s> {
     /// The service of the files.
     pub new: &'s ServiceSpec,
-    /// The service that stays although it is not in the files.
+    /// The service that writes to the data so far.
     pub old: &'s ServiceSpec,
     /// The data that both write to.
     pub data: WrittenData,
@@ -41,42 +43,101 @@ pub struct SecondWriter<'s> {
     pub relation: WriterRelation,
 }
 
-/// Returns where a service of `wanted` begins to write beside a service that is not in the files.
-/// `deployed` has the services of the cluster, without those that the deployment removes.
-/// `is_required_by_default` says whether the cluster makes `sticky: require` the default.
-pub fn find<'s>(
-    wanted: &[&'s ServiceSpec],
-    deployed: &[&'s ServiceSpec],
-    is_required_by_default: bool,
-) -> Vec<SecondWriter<'s>> {
-    let wanted_names: BTreeSet<_> = wanted.iter().map(|spec| spec.name()).collect();
-    let mut present_writers = BTreeMap::<_, Vec<_>>::new();
-    for &spec in deployed {
-        for data in continuously_written(spec) {
-            present_writers.entry(data).or_default().push(spec);
+/// A deployment, or the change of one service, as far as it decides who writes to which data.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct WriterChange<'s> {
+    /// The specs that are written, by their names.
+    pub wanted: BTreeMap<&'s str, &'s ServiceSpec>,
+    /// The services of the cluster, without those that the deployment removes.
+    pub deployed: Vec<&'s ServiceSpec>,
+    /// The services of the files that no active profile selects.
+    pub inactive: BTreeSet<&'s str>,
+    /// The services whose write waits for a dependency.
+    pub delayed: BTreeSet<&'s str>,
+    /// Whether the cluster makes `sticky: require` the default.
+    pub is_required_by_default: bool,
+}
+
+impl<'s> WriterChange<'s> {
+    /// Returns where a wanted service begins to write beside a service that the files do not give that data.
+    pub fn second_writers(&self) -> Vec<SecondWriter<'s>> {
+        let present: Vec<_> = self
+            .deployed
+            .iter()
+            .map(|&spec| (spec, continuously_written(spec)))
+            .filter(|(_, written)| !written.is_empty())
+            .collect();
+
+        let mut found = Vec::new();
+        for &new in self.wanted.values() {
+            for data in self.taken_over_by(new) {
+                for &(old, _) in present.iter().filter(|(_, written)| data.overlaps_any(written)) {
+                    if let Some(relation) = self.relation(old, new, &data) {
+                        found.push(SecondWriter { new, old, data: data.clone(), relation });
+                    }
+                }
+            }
         }
+        found
     }
 
-    let is_exclusive = |spec: &ServiceSpec| {
-        Writer::of_service(spec).is_some_and(|writer| writer.is_exclusive(is_required_by_default))
-    };
-
-    let mut found = Vec::new();
-    for &new in wanted.iter().filter(|spec| is_exclusive(spec)) {
-        for data in continuously_written(new) {
-            let Some(writers) = present_writers.get(&data) else { continue };
-            let writes_already = writers.iter().any(|old| old.name() == new.name());
-            if writes_already {
-                continue;
-            }
-
-            for &old in writers.iter().filter(|old| !wanted_names.contains(old.name())) {
-                let relation = relation(old, new);
-                found.push(SecondWriter { new, old, data: data.clone(), relation });
-            }
-        }
+    /// Returns the data that a service writes to before the change.
+    fn written_before(&self, name: &str) -> BTreeSet<WrittenData> {
+        let deployed = self.deployed.iter().copied().find(|spec| spec.name() == name);
+        deployed.map(continuously_written).unwrap_or_default()
     }
-    found
+
+    /// Returns the data that is new to a service, unless the service accepts other writers.
+    fn taken_over_by(&self, new: &ServiceSpec) -> BTreeSet<WrittenData> {
+        let is_exclusive = Writer::of_service(new)
+            .is_some_and(|writer| writer.is_exclusive(self.is_required_by_default));
+        let mut written = continuously_written(new);
+        if !is_exclusive || written.is_empty() {
+            return BTreeSet::new();
+        }
+
+        let before = self.written_before(new.name());
+        written.retain(|data| !data.overlaps_any(&before));
+        written
+    }
+
+    /// Returns what a present writer of `data` is to a new one; `None` if there is nothing to report.
+    fn relation(
+        &self,
+        old: &ServiceSpec,
+        new: &ServiceSpec,
+        data: &WrittenData,
+    ) -> Option<WriterRelation> {
+        if let Some(updated) = self.wanted.get(old.name()) {
+            let shares_on_purpose = data.overlaps_any(&continuously_written(updated));
+            let is_safe = shares_on_purpose || self.is_awaited(old, new);
+            return (!is_safe).then_some(WriterRelation::LateHandover);
+        }
+
+        let is_same_service = if self.inactive.contains(old.name()) {
+            runs_same_program(old, new)
+        } else if old.label(NAMESPACE_LABEL) == new.label(NAMESPACE_LABEL) {
+            return Some(WriterRelation::Orphan);
+        } else {
+            // Other constraints can mean another node, and so other files under the same name.
+            name_in_files(old) == name_in_files(new)
+                && runs_same_program(old, new)
+                && old.constraints() == new.constraints()
+        };
+        Some(if is_same_service { WriterRelation::SameService } else { WriterRelation::Unrelated })
+    }
+
+    /// Whether the scheduler lets `new` wait until `old` has given its data up. For that it must know the
+    /// update of `old` in time, and `new` must give up nothing itself, because two services could then block
+    /// each other.
+    fn is_awaited(&self, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+        let written = continuously_written(new);
+        let keeps_own_data =
+            self.written_before(new.name()).iter().all(|data| data.overlaps_any(&written));
+
+        keeps_own_data && !self.delayed.contains(old.name())
+    }
 }
 
 /// Returns the data that a service keeps open. A job, such as a backup, is meant to run beside a server.
@@ -85,18 +146,6 @@ pub fn continuously_written(spec: &ServiceSpec) -> BTreeSet<WrittenData> {
         return BTreeSet::new();
     }
     Writer::of_service(spec).map(|writer| writer.data(FIRST_SLOT)).unwrap_or_default()
-}
-
-fn relation(old: &ServiceSpec, new: &ServiceSpec) -> WriterRelation {
-    if old.label(NAMESPACE_LABEL) == new.label(NAMESPACE_LABEL) {
-        return WriterRelation::Orphan;
-    }
-
-    // Other constraints can mean another node, and so other files under the same name.
-    let is_same_service = name_in_files(old) == name_in_files(new)
-        && runs_same_program(old, new)
-        && old.constraints() == new.constraints();
-    if is_same_service { WriterRelation::RenamedStack } else { WriterRelation::Unrelated }
 }
 
 /// Returns `db` for the service `shop_db` of the stack `shop`.
@@ -140,15 +189,51 @@ mod tests {
         }
     }
 
+    fn stopped(spec: &ServiceSpec) -> ServiceSpec {
+        let mode = Some(Mode::Replicated(ReplicatedService { replicas: 0 }));
+        ServiceSpec { mode, ..spec.clone() }
+    }
+
+    fn change<'s>(wanted: &[&'s ServiceSpec], deployed: &[&'s ServiceSpec]) -> WriterChange<'s> {
+        WriterChange {
+            wanted: wanted.iter().map(|&spec| (spec.name(), spec)).collect(),
+            deployed: deployed.to_vec(),
+            is_required_by_default: true,
+            ..Default::default()
+        }
+    }
+
     fn relations(wanted: &[&ServiceSpec], deployed: &[&ServiceSpec]) -> Vec<WriterRelation> {
-        find(wanted, deployed, true).iter().map(|found| found.relation).collect()
+        change(wanted, deployed).second_writers().iter().map(|found| found.relation).collect()
+    }
+
+    #[test]
+    fn handover_is_reported_only_if_a_dependency_delays_it() {
+        let old = writer("shop", "db");
+        let retired = stopped(&old);
+        let new = writer("shop", "postgres");
+        let mut change = change(&[&retired, &new], &[&old]);
+        assert!(change.second_writers().is_empty());
+
+        change.delayed.insert("shop_db");
+
+        assert_eq!(change.second_writers()[0].relation, WriterRelation::LateHandover);
+    }
+
+    #[test]
+    fn same_program_in_an_inactive_profile_is_the_same_service() {
+        let old = writer("shop", "db");
+        let new = writer("shop", "postgres");
+        let change = WriterChange { inactive: ["shop_db"].into(), ..change(&[&new], &[&old]) };
+
+        assert_eq!(change.second_writers()[0].relation, WriterRelation::SameService);
     }
 
     #[test]
     fn new_writer_is_related_to_the_old_one_by_its_names() {
         for (new, expected) in [
             (writer("shop", "postgres"), WriterRelation::Orphan),
-            (writer("store", "db"), WriterRelation::RenamedStack),
+            (writer("store", "db"), WriterRelation::SameService),
             (writer("tools", "backup"), WriterRelation::Unrelated),
         ] {
             assert_eq!(relations(&[&new], &[&writer("shop", "db")]), [expected]);
@@ -171,8 +256,7 @@ mod tests {
 
     #[test]
     fn orphan_without_replicas_is_no_writer() {
-        let mode = Some(Mode::Replicated(ReplicatedService { replicas: 0 }));
-        let stopped = ServiceSpec { mode, ..writer("shop", "db") };
+        let stopped = stopped(&writer("shop", "db"));
 
         assert_eq!(relations(&[&writer("shop", "postgres")], &[&stopped]), []);
     }

@@ -20,13 +20,18 @@ use crate::{
 /// The label of services whose files were read as Compose does.
 pub const COMPOSE_LABEL: &str = "swarm.stack.compose";
 
-/// Files that outlast the task which writes to them. On one node, equal values mean the same files.
+/// How the names of settings, certificates, scripts and pages end. Projects often mount these without `:ro`,
+/// although their programs only read them.
+const CONFIGURATION_ENDINGS: &str = ".cfg .cnf .conf .crt .d .env .html .ini .js .json .key .pem \
+    .php .properties .py .sh .sock .sql .template .toml .txt .xml .yaml .yml Caddyfile";
+
+/// Files that outlast the task which writes to them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum WrittenData {
     /// A local volume, or only the folder `subpath` in it.
     Volume { name: String, subpath: String },
-    /// A folder of the node that a Compose project mounts.
+    /// A folder or a data file of the node that a Compose project mounts.
     Folder(String),
 }
 
@@ -45,13 +50,31 @@ impl WrittenData {
     pub fn named_by(mount: &Mount) -> Self {
         Self::new(mount, mount.source.clone())
     }
+
+    /// Whether, on one node, this has files in common with any of `others`. A folder includes those below it.
+    pub fn overlaps_any(&self, others: &BTreeSet<Self>) -> bool {
+        let are_nested = |one: &str, other: &str| {
+            Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
+        };
+
+        others.iter().any(|other| match (self, other) {
+            (Self::Folder(path), Self::Folder(other_path)) => are_nested(path, other_path),
+            (
+                Self::Volume { name, subpath },
+                Self::Volume { name: other_name, subpath: other_path },
+            ) => name == other_name && are_nested(subpath, other_path),
+            (Self::Folder(_), Self::Volume { .. }) | (Self::Volume { .. }, Self::Folder(_)) => {
+                false
+            }
+        })
+    }
 }
 
 impl fmt::Display for WrittenData {
     fn fmt(&self, output: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Volume { name, .. } => write!(output, "volume {name}"),
-            Self::Folder(path) => write!(output, "folder {path}"),
+            Self::Folder(path) => write!(output, "path {path}"),
         }
     }
 }
@@ -132,16 +155,10 @@ impl<'s> Writer<'s> {
             return false;
         }
 
-        // Files such as `nginx.conf` are often mounted without `:ro`. Managers cannot look at them.
-        let is_file = has_extension(&mount.source) && has_extension(&mount.target);
-        !is_file && !is_system_path(&mount.source)
+        let is_configuration =
+            CONFIGURATION_ENDINGS.split(' ').any(|ending| mount.target.ends_with(ending));
+        !is_configuration && !is_system_path(&mount.source)
     }
-}
-
-/// Whether a path ends like the name of a file. A version such as `9.6` does not.
-fn has_extension(path: &str) -> bool {
-    let extension = Path::new(path).extension().and_then(|extension| extension.to_str());
-    extension.is_some_and(|extension| extension.starts_with(char::is_alphabetic))
 }
 
 impl TaskSpec {

@@ -1,4 +1,4 @@
-//! Which specs lose the order start-first.
+//! Which specs lose the order start-first, and which mounts have the same files.
 
 use super::*;
 use crate::wire::{
@@ -58,6 +58,8 @@ fn only_writer_of_a_volume_or_folder_stops_first() {
         service(0, volume("data")),
         service(3, volume("data-{{.Task.Slot}}")),
         service(1, bind("/srv/postgres/9.6")),
+        service(1, bind("/srv/app.db")),
+        ServiceSpec { mode: Some(Mode::Global(wire::GlobalService {})), ..database() },
     ] {
         assert!(!keeps_start_first(None, spec.clone()), "{spec:?}");
     }
@@ -89,6 +91,24 @@ fn first_writable_volume_ends_start_first() {
     let reader = service(1, Mount { readonly: true, ..volume("data") });
 
     assert!(!keeps_start_first(Some(&reader), database()));
+}
+
+#[test]
+fn other_data_ends_start_first() {
+    assert!(!keeps_start_first(Some(&service(1, bind("/srv/html"))), database()));
+}
+
+#[test]
+fn scaling_a_project_to_one_replica_ends_start_first() {
+    assert!(!keeps_start_first(Some(&service(2, volume("data"))), database()));
+}
+
+#[test]
+fn part_of_a_volume_overlaps_only_with_what_contains_it() {
+    let part = |subpath: &str| WrittenData::Volume { name: "data".into(), subpath: subpath.into() };
+
+    assert!(part("pg").overlaps_any(&[part("")].into()));
+    assert!(!part("pg").overlaps_any(&[part("pg2")].into()));
 }
 
 #[test]

@@ -47,8 +47,9 @@ impl Agent {
     fn describe_earlier_writer(&self, task: &TaskId) -> Option<String> {
         let exclusive_data = self.task_table.exclusive_data(task);
 
-        // After a rejoin or the loss of the task database, the mounts of the old tasks are unknown. Only
-        // the first attempt to remove them is awaited, so that a broken engine does not block processes.
+        // After the loss of the task database, the mounts of the old tasks are unknown. Only the first
+        // attempt to remove them is awaited, so that a broken engine does not block processes. The
+        // executor of containers looks for remaining writers itself.
         let is_removing_unknown_tasks = self.cleanup.is_some() && self.failed_cleanups == 0;
         if is_removing_unknown_tasks && let Some(data) = exclusive_data.first() {
             return Some(format!(

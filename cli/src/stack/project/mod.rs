@@ -21,7 +21,8 @@ use swarm_client::{Client, Error, object::service::name};
 
 pub(super) use self::image_volumes::{ImageVolumes, warn_of_removal};
 use self::{builds::ProjectImages, mounts::MountPlan};
-use crate::{image::push::Pusher, service::ApplyOptions, text};
+use super::{deploy::DeployOptions, one_writer};
+use crate::{image::push::Pusher, text};
 
 #[derive(Args, Clone, Copy)]
 pub(super) struct MountFlags {
@@ -73,16 +74,19 @@ pub(super) async fn prepare(
     stack: &mut Stack,
     running: &[Service],
     stored: Option<StackPlaces>,
-    flags: MountFlags,
-    manner: ApplyOptions,
+    options: &DeployOptions,
     image_volumes: &mut ImageVolumes,
 ) -> Result<Option<StackPlaces>, Error> {
+    let DeployOptions { mounts: flags, manner, .. } = *options;
+    let prunes = options.prune == Some(true);
     if stack.project_folder.is_none() {
-        return match flags.send_files || flags.reset_mounts {
-            true => Err(Error::usage("--send-files and --reset-mounts need --compose")),
-            false => Ok(None),
-        };
+        if flags.send_files || flags.reset_mounts {
+            return Err(Error::usage("--send-files and --reset-mounts need --compose"));
+        }
+        Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
+        return Ok(None);
     }
+
     let (pusher, stored) = (Pusher::new(client, manner.quiet).await?, stored.unwrap_or_default());
     let here =
         if client.is_local() && !flags.send_files { client.node_id.clone() } else { String::new() };
@@ -91,6 +95,10 @@ pub(super) async fn prepare(
     let plan = MountPlan::apply(stack, places, &here, &pusher.nodes, mounts)?;
     plan.lines.iter().for_each(text::report_line);
     text::warn(&plan.warnings);
+
+    // The mounts are final now, and no image has been pushed yet.
+    Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
+
     let mut images = ProjectImages { client, pusher: &pusher, is_dry: manner.dry_run };
     Box::pin(images.build(stack, image_volumes)).await?;
     Box::pin(images.fill(stack, &plan.fills, running)).await?;

@@ -2,6 +2,7 @@
 
 mod docker;
 mod objects;
+mod one_writer;
 mod revisions;
 mod waits;
 

@@ -50,7 +50,7 @@ impl TaskTable {
         data: &WrittenData,
     ) -> Option<&Assignment> {
         let is_other_writer = |other: &&Assignment| {
-            other.task.id != id.as_str() && other.written_data().contains(data)
+            other.task.id != id.as_str() && data.overlaps_any(&other.written_data())
         };
         // A service that goes on writing with another task shares the data on purpose.
         let has_continuing_service = |stopping: &Assignment| {
