@@ -5,6 +5,7 @@ mod creation;
 mod image_volumes;
 mod mount_sources;
 mod name_files;
+mod stray_writers;
 mod streams;
 mod volume_fill;
 
@@ -183,6 +184,8 @@ impl TaskContainer {
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if container.phase == ContainerPhase::Created {
+            Box::pin(stray_writers::check(&self.node, &self.task)).await?;
+
             let routers = self.overlays().routers(Some(&container)).await?;
             let plan = self.plan(&routers).await?;
             let id = container.status.container_id;

@@ -9,6 +9,7 @@ mod interruptions;
 mod logs;
 mod manual_changes;
 mod payloads;
+mod stray_writers;
 mod volumes;
 
 use protocol::wire::task_spec::Runtime;

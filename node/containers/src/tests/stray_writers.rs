@@ -1,0 +1,45 @@
+//! A task waits for the containers of unknown tasks that write to its volume.
+
+use protocol::swarm::Sticky;
+use serde_json::json;
+
+use super::*;
+
+/// Starts `web.1`, which requires the volume `data`, while a container of another node mounts that volume.
+async fn start_beside(node: &DockerNode, name: &str, is_writable: bool) -> Result<(), String> {
+    let mut mount =
+        wire::Mount { source: "data".into(), target: "/d".into(), ..Default::default() };
+    mount.set_type(wire::mount::Type::Volume);
+    let mut task =
+        task_with("t", wire::ContainerSpec { mounts: vec![mount], ..Default::default() });
+    task.spec.as_mut().unwrap().placement.get_or_insert_default().set_sticky(Sticky::Require);
+    let controller = node.controller(&task);
+    controller.prepare().await.unwrap();
+
+    let other = json!({
+        "Names": [name],
+        "Labels": { "com.docker.swarm.node.id": "removed", "com.docker.swarm.task.name": name },
+        "Mounts": [{ "Type": "volume", "Name": "data", "RW": is_writable }],
+    });
+    node.fake.set_answer("GET /containers/json", json!([other]));
+    controller.start().await.map_err(|error| error.to_string())
+}
+
+#[test]
+fn writer_from_before_a_rejoin_holds_up_the_start() {
+    run_node(async |node| {
+        let error = start_beside(&node, "web.1.old", true).await.unwrap_err();
+
+        assert!(error.contains("`docker stop web.1.old`"), "{error}");
+    });
+}
+
+#[test]
+fn reader_does_not_hold_up_the_start() {
+    run_node(async |node| start_beside(&node, "web.1.old", false).await.unwrap());
+}
+
+#[test]
+fn other_replica_in_a_shared_engine_does_not_hold_up_the_start() {
+    run_node(async |node| start_beside(&node, "web.2.other", true).await.unwrap());
+}
