@@ -84,6 +84,16 @@ impl TaskSpec {
         self.binding_mounts().next().is_some() || self.instructions().keeps_image_volumes()
     }
 
+    /// Whether an operator has set `sticky`. Where `swarmctl up` sets it for the volumes in the file, it also lets the
+    /// replicas share them.
+    pub fn has_chosen_sticky(&self) -> bool {
+        match self.sticky() {
+            Sticky::Default => false,
+            Sticky::Prefer => true,
+            Sticky::Require => self.instructions().volume_sharing_stack().is_none(),
+        }
+    }
+
     /// Whether a mount of the spec takes the place of a volume that the image declares at this path.
     pub fn has_mount_at(&self, path: &str) -> bool {
         self.mount_around(path).is_some_and(|mount| Path::new(&mount.target) == Path::new(path))
@@ -102,7 +112,7 @@ impl ServiceSpec {
     /// `sticky` is set: many images declare a volume for a cache, which must not tie replicas to a lost node.
     pub fn binds_image_volumes(&self) -> bool {
         let Some(replicas_max) = self.replicas_max() else { return false };
-        let has_sticky = self.task.as_ref().is_some_and(|task| task.sticky() != Sticky::Default);
+        let has_sticky = self.task.as_ref().is_some_and(TaskSpec::has_chosen_sticky);
 
         replicas_max <= 1 || has_sticky
     }

@@ -8,6 +8,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     constraint::Constraint,
+    container_option::KEEP_IMAGE_VOLUMES,
     docker_api::has_same_role,
     objects::{EarlierSpec, List, Node, Service, Task, TaskState},
     wire::{ServiceSpec, TaskSpec},
@@ -63,7 +64,14 @@ pub fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> boo
     // Registry credentials do not matter once the image is pulled.
     let has_image = task.desired_state <= TaskState::RUNNING
         && (TaskState::READY..=TaskState::RUNNING).contains(&task.status.state);
-    let (kept, asked) = (comparable(&task.spec, has_image), comparable(asked, has_image));
+    let mut kept = comparable(&task.spec, has_image);
+    let mut asked = comparable(asked, has_image);
+    if has_no_image_volumes(task) {
+        for container in kept.container_mut().into_iter().chain(asked.container_mut()) {
+            container.remove_option(KEEP_IMAGE_VOLUMES);
+        }
+    }
+
     let placement = asked.placement.clone();
     let differs_in_placement_only = TaskSpec { placement, ..kept } == asked;
     !differs_in_placement_only
@@ -79,6 +87,12 @@ fn comparable(spec: &TaskSpec, has_image: bool) -> TaskSpec {
         container.pull_options = None;
     }
     spec
+}
+
+/// Whether a task has reported that its image adds no volume, so that it does not matter whether such volumes are kept.
+fn has_no_image_volumes(task: &Task) -> bool {
+    let declared = task.status.container.as_ref().and_then(|status| status.image_volumes.as_ref());
+    declared.is_some_and(|declared| declared.paths.iter().all(|path| task.spec.has_mount_at(path)))
 }
 
 /// Whether a node satisfies the constraints of a task spec. The control API refuses invalid

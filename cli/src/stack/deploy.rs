@@ -8,7 +8,11 @@ use protocol::{
     swarm::{GetStackRequest, GetStackResponse},
     wire::container_spec::PullOptions,
 };
-use swarm_client::{Client, Error, convergence::within, spec_warnings};
+use swarm_client::{
+    Client, Error,
+    convergence::{POLL_TIMEOUT, within},
+    spec_warnings,
+};
 use tonic::Code;
 
 use super::{
@@ -90,17 +94,25 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
     text::warn(&spec_warnings::of_stack(client, &specs).await);
 
     let name = stack.name.clone();
-    let is_dry_run = flags.manner.dry_run;
+    let manner = flags.manner;
     let deployment = Deployment::new(stack, flags, stored.ticket, places);
-    Box::pin(deployment.run(client)).await?;
+    let outcome = Box::pin(deployment.run(client)).await;
 
-    if !is_dry_run
-        && let Err(error) =
-            within(REPORT_TIMEOUT, Box::pin(image_volumes.report(client, &name))).await
-    {
-        text::warn_line(format!("cannot check the volumes that the images declare: {error}"));
+    // An empty volume may be the cause of a failed rollout.
+    if !manner.dry_run {
+        let is_complete = outcome.is_ok() && manner.wait_unless_detached().is_some();
+        let (progress, limit) = if is_complete {
+            (project::RolloutProgress::Complete, REPORT_TIMEOUT)
+        } else {
+            (project::RolloutProgress::Unfinished, POLL_TIMEOUT)
+        };
+
+        let report = Box::pin(image_volumes.finish(client, &name, progress));
+        if let Err(error) = within(limit, report).await {
+            text::warn_line(format!("cannot check the volumes that the images declare: {error}"));
+        }
     }
-    reading_check
+    outcome.and(reading_check)
 }
 
 /// Returns what the leader has stored about a stack, and a ticket, which identifies the deployment that begins now.

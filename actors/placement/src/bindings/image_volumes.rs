@@ -5,7 +5,7 @@ use protocol::{
     id::ServiceId,
     image_volume::VolumeOwner,
     objects::{Service, Task, TaskState},
-    swarm::{DeclaredVolumes, ServiceImages, Sticky},
+    swarm::{DeclaredVolumes, ServiceImages},
     wire::TaskSpec,
 };
 
@@ -55,7 +55,7 @@ pub fn bound(view: &View, service: &Service, spec: &TaskSpec, slot: u64) -> Vec<
         return Vec::new();
     }
 
-    let has_sticky = service.task_spec().is_some_and(|spec| spec.sticky() != Sticky::Default);
+    let has_sticky = service.task_spec().is_some_and(TaskSpec::has_chosen_sticky);
     if has_sticky || is_remaining_slot(view, service, slot) { volumes } else { Vec::new() }
 }
 

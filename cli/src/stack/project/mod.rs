@@ -19,7 +19,7 @@ use protocol::{
 };
 use swarm_client::{Client, Error, object::service::name};
 
-pub(super) use self::image_volumes::{ImageVolumes, warn_of_removal};
+pub(super) use self::image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal};
 use self::{builds::ProjectImages, mounts::MountPlan};
 use super::{deploy::DeployOptions, one_writer};
 use crate::{image::push::Pusher, text};

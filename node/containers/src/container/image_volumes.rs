@@ -4,7 +4,7 @@ use std::path::Path;
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{Mount, MountType, MountVolumeOptions};
-use protocol::{image_volume::VolumeOwner, wire::ContainerStatus};
+use protocol::{image_volume::VolumeOwner, wire::ContainerStatus, writers::Writer};
 
 use super::TaskContainer;
 use crate::{
@@ -43,9 +43,8 @@ impl TaskContainer {
     pub(crate) fn container_status(&self) -> Option<ContainerStatus> {
         let mut status = self.observed.borrow().as_ref()?.status.clone();
 
-        let instructions = self.task.instructions();
-        let is_of_project = instructions.has_own_names() || instructions.keeps_image_volumes();
-        if !is_of_project {
+        let is_of_project = Writer::of_assignment(&self.task).is_some_and(Writer::is_of_project);
+        if !is_of_project && !self.task.instructions().keeps_image_volumes() {
             status.image_volumes = None;
         }
         Some(status)

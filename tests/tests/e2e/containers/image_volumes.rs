@@ -6,6 +6,7 @@ use super::{await_containers, beside};
 use crate::{
     daemon::{Daemon, binary},
     docker_engine::{Engine, IMAGE},
+    fleet,
     swarm::Swarm,
     volume_data::{assert_has, said},
     volumes::await_output,
@@ -26,6 +27,7 @@ fn volume_of_an_image_is_bound_moved_and_reported() {
     volume_moves_with_its_task(manager, &target, &volume);
     start_first_keeps_the_data(manager, &target, folder);
     renamed_service_names_the_data_that_stays(manager, folder, &volume);
+    image_without_volumes_gets_start_first_without_a_restart(manager, folder);
 }
 
 /// Starts an engine with the image `database`, which declares the volume `/state`.
@@ -38,7 +40,7 @@ fn engine_with_image(folder: &Path) -> Engine {
 
 /// Deploys one service with further keys, from a machine without Docker. Returns the notes and warnings of `up`.
 fn up(manager: &Daemon, folder: &Path, service: &str, keys: &str) -> String {
-    let keys = format!("image: database, network_mode: none, stop_grace_period: 1s, {keys}");
+    let keys = format!("network_mode: none, stop_grace_period: 1s, {keys}");
     let file = format!("name: shop\nservices: {{{service}: {{{keys}}}}}");
     fs::write(folder.join("compose.yml"), file).expect("a file");
 
@@ -57,7 +59,10 @@ fn up(manager: &Daemon, folder: &Path, service: &str, keys: &str) -> String {
 
 /// Deploys `db` and writes a row. Returns the name of its volume.
 fn first_task_binds_the_volume(manager: &Daemon, engine: &Engine, folder: &Path) -> String {
-    assert_has(&up(manager, folder, "db", ""), "/state is a volume of its image, and binds");
+    assert_has(
+        &up(manager, folder, "db", "image: database"),
+        "/state is a volume of its image, and binds",
+    );
     engine.shell(&await_containers(manager, engine, "shop_db", 1)[0], "echo row >/state/table");
 
     await_output(manager, "volume ls", "m1 bound shop_db.1");
@@ -77,12 +82,26 @@ fn volume_moves_with_its_task(manager: &Daemon, target: &Engine, volume: &str) {
 }
 
 fn start_first_keeps_the_data(manager: &Daemon, engine: &Engine, folder: &Path) {
-    let keys = "environment: [A=1], deploy: {update_config: {order: start-first}}";
+    let keys = "image: database, environment: [A=1], deploy: {update_config: {order: start-first}}";
 
     assert_has(&up(manager, folder, "db", keys), "stop-first");
     assert_has_row(manager, engine);
 }
 
 fn renamed_service_names_the_data_that_stays(manager: &Daemon, folder: &Path, volume: &str) {
-    assert_has(&up(manager, folder, "postgres", ""), &format!("stays behind in volume {volume}"));
+    assert_has(
+        &up(manager, folder, "postgres", "image: database"),
+        &format!("stays behind in volume {volume}"),
+    );
+}
+
+fn image_without_volumes_gets_start_first_without_a_restart(manager: &Daemon, folder: &Path) {
+    let keys = format!("image: '{IMAGE}', deploy: {{update_config: {{order: start-first}}}}");
+
+    up(manager, folder, "web", &keys);
+
+    assert_has(&manager.swarmctl("service inspect shop_web --format json"), "START_FIRST");
+    // The second deployment waits for any update that the new order has begun.
+    up(manager, folder, "web", &keys);
+    assert_eq!(fleet::tasks(manager, "shop_web").expect("a list").len(), 1);
 }

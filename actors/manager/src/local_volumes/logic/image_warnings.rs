@@ -12,12 +12,27 @@ use protocol::{objects::Service, swarm::Sticky};
 /// Returns the warnings about the volumes of a service's image. The first slot stands for all.
 pub(crate) fn of_service(view: &View, service: &Service) -> Vec<String> {
     if !service.spec.binds_image_volumes() {
-        return Vec::new();
+        return Vec::from_iter(unbound_by_scaling(view, service));
     }
 
     let mut warnings = dropped_by_update(view, service);
     warnings.extend(lost_with_task(view, service));
     warnings
+}
+
+/// Warns if the last update has added replicas, and so has freed the first one from the volumes of its image.
+fn unbound_by_scaling(view: &View, service: &Service) -> Option<String> {
+    if !service.previous_spec.as_ref()?.binds_image_volumes() {
+        return None;
+    }
+
+    let volumes = image_volumes::kept(view, service, service.task_spec()?, 1);
+    let volume = volumes.iter().find(|volume| binding(view, &volume.name, MAIN).is_some())?;
+    Some(format!(
+        "each replica has separate data in {}, a volume of its image, and none waits for that \
+         data any more: if it matters, return to one replica, or set `sticky: require`",
+        volume.path
+    ))
 }
 
 /// Warns of each volume that the last update has taken away, by another image or by a mount at the same path.

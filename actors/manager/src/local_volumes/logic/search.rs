@@ -113,11 +113,12 @@ pub(crate) fn results(
         let copies: Vec<_> = all_copies.filter(|copy| copy.name == name).collect();
         let constraints = constraints_by_volume.remove(&name).unwrap_or_default();
 
-        // The volume of an image cannot be older than its service, so a silent node must not hold up a new replica.
-        let is_of_image = VolumeOwner::of_volume(&name)
-            .is_some_and(|owner| view.service(&owner.service_id.into()).is_some());
+        // A silent node must not hold up a further replica for the volume of its image, which is most likely new.
+        let is_of_new_replica = VolumeOwner::of_volume(&name).is_some_and(|owner| {
+            owner.slot > 1 && view.service(&owner.service_id.into()).is_some()
+        });
         let record = VolumeRecord {
-            unasked_node_ids: if is_of_image { Vec::new() } else { unasked_node_ids.clone() },
+            unasked_node_ids: if is_of_new_replica { Vec::new() } else { unasked_node_ids.clone() },
             constraints: constraints.into_iter().take(LISTED_MAX).collect(),
             ..record_of_copies(view, &copies)
         };
@@ -200,6 +201,7 @@ impl SearchResult {
 
         let is_decided = binding(tx, volume, MAIN).is_some() || stored.is_released;
         if is_decided {
+            super::reported_images::record_earlier_copies(tx, volume, &self.record)?;
             if is_awaited {
                 tx.put_state(volume, &VolumeRecord { is_remote: self.record.is_remote, ..stored })?;
             }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use actors_loops::orchestrator::task::awaits_its_node;
-use actors_placement::bindings::VolumeUser;
+use actors_placement::{bindings::VolumeUser, spec::is_dirty};
 use protocol::{
     container_option::Instruction,
     image_volume::VolumeOwner,
@@ -13,7 +13,7 @@ use protocol::{
 };
 
 use super::*;
-use crate::local_volumes::logic::{image_warnings, keys};
+use crate::local_volumes::logic::{image_warnings, keys, search};
 
 const PATH: &str = "/db/data";
 
@@ -109,6 +109,54 @@ fn scaling_up_frees_the_first_replica_from_a_lost_node() {
     scale(&mut tx, 3);
 
     assert!(!awaits_its_node(&tx, &task));
+}
+
+#[test]
+fn scaling_up_warns() {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+
+    scale(&mut tx, 3);
+
+    assert_eq!(image_warnings::of_service(&tx, tx.service_named("db").unwrap()).len(), 1);
+}
+
+#[test]
+fn sticky_that_a_named_volume_implies_binds_no_replicas() {
+    let mut tx = project(3);
+    set_sticky(&mut tx, Sticky::Require);
+    let sharing = Instruction::ShareVolumes { stack: "shop" };
+    update(&mut tx, |spec| spec.container_mut().unwrap().add_instruction(sharing).unwrap());
+
+    run_task(&mut tx, &[PATH]);
+
+    assert!(!next_task_mounts(&tx, PATH));
+}
+
+#[test]
+fn end_of_keeping_outdates_only_a_task_with_volumes() {
+    for (paths, is_outdated) in [(&[PATH][..], true), (&[], false)] {
+        let mut tx = project(1);
+        let task = run_task(&mut tx, paths);
+
+        update(&mut tx, |spec| spec.container_mut().unwrap().options.clear());
+
+        assert_eq!(is_dirty(&task, tx.service_named("db").unwrap(), None), is_outdated);
+    }
+}
+
+#[test]
+fn copy_from_before_the_first_report_counts_as_left_behind() {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+    let volume = volume_at(PATH);
+    let copies = Some(vec![LocalVolume { name: volume.clone(), ..copy_on("a") }]);
+    let answers = [search::NodeAnswer { node_id: "a", copies }];
+
+    let results = search::results(&tx, [(volume.clone(), 0)].into(), &answers);
+    results[&volume].write(&mut tx, &volume).unwrap();
+
+    assert_eq!(binding(&tx, &volume, "db.1").unwrap().left_node_ids, ["a"]);
 }
 
 #[test]

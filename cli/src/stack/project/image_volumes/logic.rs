@@ -11,7 +11,7 @@ use protocol::{
     wire::{Service, ServiceSpec, Task, TaskSpec, mount::Type, update_config::UpdateOrder},
     writers::Writer,
 };
-use swarm_client::object::task::{created, image};
+use swarm_client::object::task::{created, image, is_running, is_wanted};
 
 use crate::stack::objects::listed;
 
@@ -29,6 +29,8 @@ pub(super) struct DeployedService {
     pub(super) spec: ServiceSpec,
     /// The newest report from its lowest slot.
     pub(super) report: Option<TaskReport>,
+    /// The ID of a node on which one of its tasks runs.
+    pub(super) running_on: Option<String>,
 }
 
 /// What a task has reported about its image.
@@ -36,6 +38,9 @@ pub(super) struct DeployedService {
 pub(super) struct TaskReport {
     pub(super) image: String,
     pub(super) paths: Vec<String>,
+    /// The paths whose volumes are deleted with the container.
+    pub(super) anonymous_paths: Vec<String>,
+    pub(super) task_id: String,
     pub(super) slot: u64,
     pub(super) node_id: String,
 }
@@ -47,15 +52,26 @@ impl DeployedService {
         // `created` puts the newest task first.
         own.sort_by_key(|task| (task.slot, created(task)));
 
+        let running = own.iter().find(|task| is_wanted(task) && is_running(task));
+        let running_on = running.map(|task| task.node_id.clone());
+
         let report = own.into_iter().find_map(|task| {
+            let declared = task.declared_volumes()?;
             Some(TaskReport {
-                paths: task.declared_volumes()?.paths.clone(),
+                paths: declared.paths.clone(),
+                anonymous_paths: declared.anonymous_paths.clone(),
+                task_id: task.id.clone(),
                 image: image(task.spec.as_ref()).to_owned(),
                 slot: task.slot,
                 node_id: task.node_id.clone(),
             })
         });
-        Self { id: service.id.clone(), spec: service.spec.clone().unwrap_or_default(), report }
+        Self {
+            id: service.id.clone(),
+            spec: service.spec.clone().unwrap_or_default(),
+            report,
+            running_on,
+        }
     }
 
     /// Whether a copy is a volume of this service's image.
@@ -63,15 +79,10 @@ impl DeployedService {
         VolumeOwner::of_volume(&copy.name).is_some_and(|owner| owner.service_id == self.id)
     }
 
-    /// Whether any of these copies is a volume of this service's image.
-    pub(super) fn owns_any(&self, copies: &[LocalVolume]) -> bool {
-        copies.iter().any(|copy| self.owns(copy))
-    }
-
     /// Returns the path and the name of each volume of the image to which the service is bound.
     fn bound_volumes(&self) -> Vec<(&String, String)> {
         let Some(report) = &self.report else { return Vec::new() };
-        if !would_be_bound(&self.spec) {
+        if !would_be_bound(&self.spec) || !report.anonymous_paths.is_empty() {
             return Vec::new();
         }
 
@@ -89,11 +100,56 @@ impl DeployedService {
         for (path, volume) in self.bound_volumes() {
             if !kept_paths.iter().any(|kept| Path::new(kept) == Path::new(path)) {
                 warnings.push(Remark::Warning(format!(
-                    "{name}: the data of {path} stays behind in volume {volume}: no data is copied"
+                    "{name}: the data of {path} stays behind in volume {volume}{}",
+                    self.copy_advice(&volume, spec, path).unwrap_or_default()
                 )));
             }
         }
         warnings
+    }
+
+    /// Says how the data of a volume gets into the named volume that a new spec mounts in its place.
+    fn copy_advice(&self, volume: &str, spec: &ServiceSpec, path: &str) -> Option<String> {
+        let task = spec.task.as_ref().filter(|task| task.has_mount_at(path))?;
+        let mount =
+            task.mount_around(path).filter(|mount| mount.binds() && !mount.is_per_slot())?;
+
+        let command = copy_command(volume, &mount.source, &self.report.as_ref()?.node_id);
+        Some(format!(": after the deployment, copy it with {command}"))
+    }
+
+    /// Warns of each anonymous volume of the present task. The engine keeps it for as long as the ended task is listed.
+    pub(super) fn lost_with_task(&self) -> Vec<Remark> {
+        let Some(TaskReport { anonymous_paths, task_id, slot, node_id, .. }) = &self.report else {
+            return Vec::new();
+        };
+        if !needs_its_data(&self.spec) {
+            return Vec::new();
+        }
+
+        let name = self.spec.name();
+        let describe = |path| {
+            Remark::Warning(format!(
+                "{name}: the data of {path} is in an anonymous volume, which no new task gets: \
+                 save it on node {node_id} with `docker cp {name}.{slot}.{task_id}:{path}/. - \
+                 >data.tar`, which `swarmctl volume import` reads"
+            ))
+        };
+        anonymous_paths.iter().map(describe).collect()
+    }
+
+    /// Warns if a service that has no report runs with volumes of its image, so that the plan's promise does not hold.
+    pub(super) fn unreported(&self, paths: &[String]) -> Option<Remark> {
+        let has_volumes = would_be_bound(&self.spec) && !unmounted(&self.spec, paths).is_empty();
+        if !has_volumes || self.running_on.is_none() {
+            return None;
+        }
+
+        Some(Remark::Warning(format!(
+            "{}: the volumes of its image are not bound yet, so it may start empty on another \
+             node: upgrade its node and the managers",
+            self.spec.name()
+        )))
     }
 
     /// Warns of each bound volume that a later service with the same name does not get.
@@ -108,6 +164,23 @@ impl DeployedService {
 
         self.bound_volumes().into_iter().map(describe).collect()
     }
+}
+
+/// Returns the command that replaces the data of the volume `target` on a node. `source` selects the volume to export.
+fn copy_command(source: &str, target: &str, node_id: &str) -> String {
+    format!(
+        "`swarmctl volume export {source} --stop | swarmctl volume import {target} --node \
+         {node_id} --replace`"
+    )
+}
+
+/// Whether a service is a single replica, and has no setting that accepts empty volumes or overlapping tasks.
+fn needs_its_data(spec: &ServiceSpec) -> bool {
+    let is_required_by_default = true;
+    let is_exclusive =
+        Writer::of_service(spec).is_some_and(|writer| writer.is_exclusive(is_required_by_default));
+
+    is_exclusive && spec.replicas_max().is_some_and(|replicas| replicas <= 1)
 }
 
 fn keeps_volumes(spec: &ServiceSpec) -> bool {
@@ -130,23 +203,29 @@ pub(super) fn unmounted<'p>(spec: &ServiceSpec, paths: &'p [String]) -> Vec<&'p 
 }
 
 /// Whether a spec asks for start-first, with which each task has new volumes, although the service is a single replica
-/// that must keep its data. A service that is already deployed in this way stays so.
+/// that must keep its data. A service that is already deployed with such volumes stays so.
 pub(super) fn may_become_stop_first(spec: &ServiceSpec, before: Option<&DeployedService>) -> bool {
     let is_container = !is_host(image(spec.task.as_ref()));
     let starts_first = is_container && !keeps_volumes(spec) && !spec.uses_canaries();
-    let is_exclusive = Writer::of_service(spec).is_some_and(|writer| writer.is_exclusive(true));
-    let needs_data = is_exclusive && spec.replicas_max().is_some_and(|replicas| replicas <= 1);
+    let can_change = before.is_none_or(|before| {
+        let had_no_volumes =
+            before.report.as_ref().is_some_and(|report| report.anonymous_paths.is_empty());
+        keeps_volumes(&before.spec) || had_no_volumes
+    });
 
-    starts_first && needs_data && before.is_none_or(|before| keeps_volumes(&before.spec))
+    starts_first && needs_its_data(spec) && can_change
 }
 
 /// Lets each task of a service hand the volumes of the image on to the next one.
-pub(super) fn make_stop_first(spec: &mut ServiceSpec) -> Remark {
+pub(super) fn make_stop_first(spec: &mut ServiceSpec) {
     for config in spec.update.iter_mut().chain(&mut spec.rollback) {
         config.set_order(UpdateOrder::StopFirst);
     }
     compose::keep_image_volumes(spec);
+}
 
+/// Says why a service does not get the order start-first.
+pub(super) fn stop_first_note(spec: &ServiceSpec) -> Remark {
     Remark::Note(format!(
         "{}: is updated stop-first, to keep the volumes of its image; with `allow_overlap: true` \
          under x-swarm, each task starts first, and empty",
@@ -236,11 +315,10 @@ pub(super) fn earlier_data(
     ))];
 
     if let Some(DeployedService { id, report: Some(report), .. }) = created {
+        let target = VolumeOwner::new(name, report.slot, id).volume_at(path);
+        let command = copy_command(&source, &target, &report.node_id);
         remarks.push(Remark::Note(format!(
-            "Hint: {name} gets the earlier data of {path} with `swarmctl volume export {source} \
-             --stop | swarmctl volume import {} --node {} --replace`",
-            VolumeOwner::new(name, report.slot, id).volume_at(path),
-            report.node_id
+            "Hint: {name} gets the earlier data of {path} with {command}"
         )));
     }
     remarks

@@ -3,6 +3,7 @@
 //! The leader binds these volumes whatever this command knows. An image from a registry may be known only to the node
 //! that pulls it, so what the plan cannot say is said after the rollout.
 
+mod deferred_order;
 mod local_images;
 mod logic;
 #[cfg(test)]
@@ -21,8 +22,19 @@ use swarm_client::{
     object::{service::name, task::image},
 };
 
-use self::logic::{DeployedService, Remark};
+use self::{
+    deferred_order::DeferredOrder,
+    logic::{DeployedService, Remark},
+};
 use crate::{stack::objects, text};
+
+/// How far a rollout has come when its command ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RolloutProgress {
+    Complete,
+    /// It has failed, or the command has not waited for it.
+    Unfinished,
+}
 
 /// What one deployment knows and has said about the volumes of images.
 #[derive(Default)]
@@ -35,6 +47,8 @@ pub(crate) struct ImageVolumes {
     wanted: BTreeSet<String>,
     /// The volumes of all nodes. Most deployments need not ask for them.
     copies: Option<Vec<LocalVolume>>,
+    /// The services that ask for start-first with an unknown image, by name.
+    deferred_orders: BTreeMap<String, DeferredOrder>,
     printed: BTreeSet<Remark>,
 }
 
@@ -60,7 +74,7 @@ impl ImageVolumes {
         let mut unknown = Vec::new();
         for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
             let paths = self.paths_of(spec);
-            Box::pin(self.plan_service(client, spec, paths.as_deref().unwrap_or_default())).await?;
+            Box::pin(self.plan_service(client, spec, paths.as_deref())).await;
 
             if paths.is_none() && logic::would_be_bound(spec) {
                 unknown.push(spec.name());
@@ -76,38 +90,55 @@ impl ImageVolumes {
         Ok(())
     }
 
-    /// Plans one service, whose image declares these paths.
+    /// Plans one service. `paths` are those that its image declares, if they are known.
     async fn plan_service(
         &mut self,
         client: &mut Client,
         spec: &mut ServiceSpec,
-        paths: &[String],
-    ) -> Result<(), Error> {
+        paths: Option<&[String]>,
+    ) {
         let before = self.before.get(spec.name()).cloned();
-
         if logic::may_become_stop_first(spec, before.as_ref()) {
-            let has_volumes = match &before {
-                // The service has no task, or its node is too old to report volumes.
-                Some(before) if before.report.is_none() && paths.is_empty() => {
-                    before.owns_any(self.copies(client).await?)
-                }
-                Some(_) | None => !logic::unmounted(spec, paths).is_empty(),
-            };
-            if has_volumes {
-                self.print([logic::make_stop_first(spec)]);
-            }
+            self.choose_order(spec, paths);
         }
 
+        let paths = paths.unwrap_or_default();
         self.print(logic::describe(spec, paths));
         match before {
-            Some(before) => self.print(before.dropped_by(spec, paths)),
-            None => self.warn_of_earlier_data(client, spec, paths, None).await?,
+            Some(before) => {
+                self.print(before.dropped_by(spec, paths));
+                self.print(before.lost_with_task());
+            }
+            None => self.warn_of_earlier_data(client, spec, paths, None).await,
         }
-        Ok(())
     }
 
-    /// Prints what the nodes have reported during the rollout, unless the plan has said it.
-    pub(crate) async fn report(mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
+    /// Replaces the order start-first, unless the image is known to have no volumes of its own.
+    fn choose_order(&mut self, spec: &mut ServiceSpec, paths: Option<&[String]>) {
+        let note = match paths {
+            Some(paths) if logic::unmounted(spec, paths).is_empty() => return,
+            Some(_) => logic::stop_first_note(spec),
+            None => {
+                self.deferred_orders.insert(spec.name().to_owned(), DeferredOrder::of(spec));
+                Remark::Note(format!(
+                    "{}: gets start-first once `up` has seen that its image declares no volume",
+                    spec.name()
+                ))
+            }
+        };
+
+        logic::make_stop_first(spec);
+        self.print([note]);
+    }
+
+    /// Prints what the nodes have reported during the rollout, unless the plan has said it, and settles the orders
+    /// that have waited for these reports.
+    pub(crate) async fn finish(
+        mut self,
+        client: &mut Client,
+        stack: &str,
+        progress: RolloutProgress,
+    ) -> Result<(), Error> {
         if self.wanted.is_empty() {
             return Ok(());
         }
@@ -115,16 +146,51 @@ impl ImageVolumes {
         let mut running = objects::services(client, stack).await?;
         running.retain(|service| self.wanted.contains(name(service)));
 
-        for (name, service) in deployed(client, &running).await? {
-            let Some(report) = &service.report else { continue };
-            self.print(logic::describe(&service.spec, &report.paths));
-
-            if !self.before.contains_key(&name) {
-                self.warn_of_earlier_data(client, &service.spec, &report.paths, Some(&service))
-                    .await?;
+        for service in deployed(client, &running).await?.values() {
+            Box::pin(self.report_service(client, service)).await;
+            if progress == RolloutProgress::Complete {
+                Box::pin(self.settle_order(client, service)).await?;
             }
         }
         Ok(())
+    }
+
+    async fn report_service(&mut self, client: &mut Client, service: &DeployedService) {
+        let spec = &service.spec;
+        let Some(report) = &service.report else {
+            let paths = self.paths_of(spec).unwrap_or_default();
+            return self.print(service.unreported(&paths));
+        };
+
+        self.print(logic::describe(spec, &report.paths));
+        if !self.before.contains_key(spec.name()) {
+            self.warn_of_earlier_data(client, spec, &report.paths, Some(service)).await;
+        }
+    }
+
+    /// Gives a service its deferred order, if its image has turned out to have no volumes of its own.
+    async fn settle_order(
+        &mut self,
+        client: &mut Client,
+        service: &DeployedService,
+    ) -> Result<(), Error> {
+        let Some(order) = self.deferred_orders.remove(service.spec.name()) else { return Ok(()) };
+
+        let has_volumes = match (&service.report, &service.running_on) {
+            (Some(report), _) => !logic::unmounted(&service.spec, &report.paths).is_empty(),
+            // A node of 0.3 reports nothing, but lists the volumes that it has named.
+            (None, Some(node_id)) => {
+                let listed = client.local_volumes(Some(node_id)).await?;
+                !listed.warnings.is_empty() || listed.volumes.iter().any(|copy| service.owns(copy))
+            }
+            (None, None) => return Ok(()),
+        };
+
+        if has_volumes {
+            self.print([logic::stop_first_note(&service.spec)]);
+            return Ok(());
+        }
+        Box::pin(order.apply(client, service)).await
     }
 
     /// Warns if a new service starts empty although an earlier one has left data for the same path, as after `down`
@@ -135,13 +201,13 @@ impl ImageVolumes {
         spec: &ServiceSpec,
         paths: &[String],
         created: Option<&DeployedService>,
-    ) -> Result<(), Error> {
+    ) {
         if !logic::would_be_bound(spec) {
-            return Ok(());
+            return;
         }
 
         for path in logic::unmounted(spec, paths) {
-            let mut earlier = logic::copies_at(self.copies(client).await?, spec, path);
+            let mut earlier = logic::copies_at(self.copies(client).await, spec, path);
             let staying =
                 self.before.values().filter(|service| self.wanted.contains(service.spec.name()));
             for service in staying {
@@ -152,7 +218,6 @@ impl ImageVolumes {
 
             self.print(logic::earlier_data(spec, path, &earlier, created));
         }
-        Ok(())
     }
 
     /// Finds out what the images of the project declare: from the tasks that run them, or else from the local engine.
@@ -180,12 +245,17 @@ impl ImageVolumes {
         self.paths_of_image.get(image(spec.task.as_ref())).or_else(of_last_image).cloned()
     }
 
-    /// Returns the volumes of all nodes, which are asked at most once.
-    async fn copies(&mut self, client: &mut Client) -> Result<&[LocalVolume], Error> {
+    /// Returns the volumes of all nodes, which are asked at most once. Bound volumes are listed even if their node is
+    /// down. They serve only warnings, so an error does not stop the deployment.
+    async fn copies(&mut self, client: &mut Client) -> &[LocalVolume] {
         if self.copies.is_none() {
-            self.copies = Some(Box::pin(client.local_volumes(None)).await?.volumes);
+            let listed = Box::pin(client.local_volumes(None)).await;
+            if let Err(error) = &listed {
+                text::warn_line(format!("cannot look for the data of earlier services: {error}"));
+            }
+            self.copies = Some(listed.unwrap_or_default().volumes);
         }
-        Ok(self.copies.as_deref().unwrap_or_default())
+        self.copies.as_deref().unwrap_or_default()
     }
 
     /// Prints the remarks that this deployment has not printed before.

@@ -51,8 +51,10 @@ fn with_volume_at(target: &str) -> ServiceSpec {
 }
 
 fn running(spec: ServiceSpec) -> DeployedService {
-    let report = TaskReport { paths: vec![PATH.into()], slot: 1, ..Default::default() };
-    DeployedService { id: "id".into(), spec, report: Some(report) }
+    let anonymous_paths = if spec.has_start_first_order() { vec![PATH.into()] } else { Vec::new() };
+    let report =
+        TaskReport { paths: vec![PATH.into()], anonymous_paths, slot: 1, ..Default::default() };
+    DeployedService { id: "id".into(), spec, report: Some(report), running_on: Some("n".into()) }
 }
 
 #[track_caller]
@@ -85,6 +87,29 @@ fn new_mount_or_image_warns_of_the_data_that_stays_behind() {
     assert_says(&before.dropped_by(&with_volume_at(PATH), &[PATH.into()]), "stays behind");
     assert_says(&before.dropped_by(&spec(1), &["/db".into()]), "stays behind");
     assert_eq!(before.dropped_by(&spec(3), &[PATH.into()]), []);
+}
+
+#[test]
+fn anonymous_volume_is_named_before_its_task_is_replaced() {
+    assert_says(&running(start_first(1)).lost_with_task(), "docker cp shop_db.1.");
+}
+
+#[test]
+fn running_task_without_a_report_is_not_bound() {
+    let on_old_node = DeployedService { report: None, ..running(spec(1)) };
+
+    assert_says(on_old_node.unreported(&[PATH.into()]).as_slice(), "not bound yet");
+}
+
+#[test]
+fn unknown_image_defers_start_first() {
+    let mut volumes = ImageVolumes::default();
+    let mut wanted = start_first(1);
+
+    volumes.choose_order(&mut wanted, None);
+
+    assert!(!wanted.has_start_first_order());
+    assert!(volumes.deferred_orders.contains_key("shop_db"));
 }
 
 #[test]

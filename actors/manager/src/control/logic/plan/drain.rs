@@ -56,7 +56,7 @@ fn plan_task(view: &View, drained: &View, task: &Task, now: Timestamp) -> Option
             Action::Move | Action::Keep => Action::Keep,
             Action::Replace | Action::Stop => Action::Stop,
         };
-        reason = "bind mounts hold the service on this node";
+        reason = "bind mounts or port addresses hold the service on this node";
         // The warning suggests to move the volumes, which would not free the service.
         volume_warning = None;
     }

@@ -13,6 +13,7 @@ use protocol::{
     local_volume::is_system_path,
     objects::{Node, Service, Task},
     wire::{Mount, mount::Type, service_spec::Mode},
+    writers::Writer,
 };
 
 use crate::control::logic::volume_warnings::consequence_of_leaving;
@@ -20,11 +21,13 @@ use crate::control::logic::volume_warnings::consequence_of_leaving;
 /// The most warnings about one drain.
 const WARNINGS_MAX: usize = 200;
 
-/// Whether a service has bind mounts, and constraints that allow only this node, as `swarmctl up` sets them.
+/// Whether a service has bind mounts or port addresses, and constraints that allow only this node, as `up` sets them.
 pub(super) fn is_held_by_mounts(view: &View, service: &Service, node: &Node) -> bool {
     let Some(spec) = service.task_spec() else { return false };
     let has_constraints = !service.spec.constraints().is_empty();
-    if !has_constraints || is_on_every_node(service) || bind_mounts(service).next().is_none() {
+    let needs_node = bind_mounts(service).next().is_some()
+        || spec.instructions().port_addresses().next().is_some();
+    if !has_constraints || !needs_node || is_on_every_node(service) {
         return false;
     }
 
@@ -70,23 +73,41 @@ fn bind_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.r#type() == Type::Bind)
 }
 
-/// Says that a service cannot leave a node, and how to take it elsewhere with its files.
-fn held_by_mounts(view: &View, service: &Service, node: &Node) -> String {
+/// Says that a service cannot leave a node, and how to take it elsewhere with its data.
+fn held_by_mounts(view: &View, service: &Arc<Service>, node: &Node) -> String {
     let sources = Vec::from_iter(bind_mounts(service).map(|mount| mount.source.as_str()));
-    let is_of_project = service.task_spec().is_some_and(|spec| spec.instructions().has_own_names());
-    let last_step = if is_of_project {
-        "run `swarmctl up --reset-mounts` with a constraint for that node"
+    let cause = if sources.is_empty() {
+        "its port addresses".to_owned()
     } else {
-        "change the constraints"
+        format!("its bind mounts ({})", sources.join(", "))
     };
 
     format!(
-        "{} cannot start elsewhere, because its bind mounts ({}) hold it on {}: it waits until \
-         that node is active again; to move it, copy these files to another node, and {last_step}",
+        "{} cannot start elsewhere, because {cause} hold it on {}: it waits until that node is \
+         active again; to move it, {}",
         service.name(),
-        sources.join(", "),
-        view.node_name(node.id.as_str())
+        view.node_name(node.id.as_str()),
+        steps_to_leave(view, service).join(", then ")
     )
+}
+
+/// Returns what an operator does to run a held service on another node.
+fn steps_to_leave(view: &View, service: &Arc<Service>) -> Vec<String> {
+    let mut steps = Vec::new();
+    if bind_mounts(service).any(|mount| !is_system_path(&mount.source)) {
+        steps.push("copy its files once it has stopped, and mount their absolute paths".to_owned());
+    }
+
+    steps.push("give it a constraint for the new node".to_owned());
+    if Writer::of_service(&service.spec).is_some_and(Writer::is_of_project) {
+        steps.push(
+            "deploy with --reset-mounts, which places all mounts of the project anew".to_owned(),
+        );
+    }
+    if let Some(user) = VolumeUser::in_slot(view, service, 1) {
+        steps.push(format!("move volume {} there", user.volumes[0].name));
+    }
+    steps
 }
 
 /// Warns if a service that is free to leave a node writes to files of that node.
