@@ -142,7 +142,7 @@ impl MoveClient<'_> {
     /// Has the leader move a volume, and prints the progress until the move has ended.
     async fn move_volume(&mut self, mut request: BindVolumeRequest) -> Result<(), Error> {
         let name = request.name.clone();
-        request.outlives_call = can_follow_moves(self.client).await;
+        request.outlives_call = can_follow_moves(self.client).await?;
         // Until the leader has sent the ID, the name of the volume identifies the move.
         let by_name = CancelMoveRequest { name: name.clone(), move_id: String::new() };
         self.cancellation = request.outlives_call.then_some(by_name);
@@ -180,7 +180,7 @@ impl MoveClient<'_> {
                 Err(status) => Err(status.into()),
             }
         };
-        Box::pin(call_leader(self.client, &name, follow)).await
+        Box::pin(call_leader(self.client, &may_continue(&name), follow)).await
     }
 }
 
@@ -191,13 +191,13 @@ async fn cancel(client: &mut Client, request: CancelMoveRequest) -> Result<Strin
         let change = answer.map_err(|status| Error::of_call("cancellations of moves", status))?;
         Ok(change.into_inner().message)
     };
-    Box::pin(call_leader(client, &request.name, call)).await
+    Box::pin(call_leader(client, &may_continue(&request.name), call)).await
 }
 
-/// Repeats a call about the move of a volume while no leader is reachable, for up to [`SILENCE_MAX`].
+/// Repeats a call while no leader is reachable. Fails with `advice` after [`SILENCE_MAX`].
 async fn call_leader<T>(
     client: &mut Client,
-    volume: &str,
+    advice: &str,
     call: impl AsyncFn(&Client) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let began = Instant::now();
@@ -207,7 +207,6 @@ async fn call_leader<T>(
             Err(error) => unreachable(error)?,
         };
         if began.elapsed() >= SILENCE_MAX {
-            let advice = may_continue(volume);
             return Err(Error::Failed(format!("cluster not available: {}; {advice}", failure.why)));
         }
 
@@ -257,10 +256,22 @@ impl ProgressPrinter {
 
 /// Whether the leader, and the manager that forwards to it, know the calls that follow and cancel a move. Otherwise a
 /// move must end with its call, or Ctrl-C could not cancel it.
-async fn can_follow_moves(client: &Client) -> bool {
-    let answer = client.volume_moves().follow_move(FollowMoveRequest::default()).await;
-    // A leader that knows the call refuses the empty ID.
-    answer.is_err_and(|status| status.code() == Code::FailedPrecondition)
+async fn can_follow_moves(client: &mut Client) -> Result<bool, Error> {
+    let probe = async |client: &Client| {
+        match client.volume_moves().follow_move(FollowMoveRequest::default()).await {
+            // A leader that knows the call refuses the empty ID.
+            Err(status) if status.code() == Code::FailedPrecondition => Ok(true),
+            // If the caller has no right to move either, the call that begins the move says so.
+            Err(status)
+                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+            {
+                Ok(false)
+            }
+            Err(status) => Err(Error::from(status)),
+            Ok(_) => Ok(true),
+        }
+    };
+    Box::pin(call_leader(client, "try again later", probe)).await
 }
 
 /// Describes the present step of a move, with the amount of data once some is sent.

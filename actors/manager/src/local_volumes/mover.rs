@@ -20,7 +20,10 @@ use actors_state::{
     store::{Changes, Store, View, state_key},
 };
 use futures_util::future::{AbortHandle, abortable};
-use protocol::{id::Id, swarm::VolumeMove};
+use protocol::{
+    id::Id,
+    swarm::{VolumeMove, volume_move::Phase},
+};
 use tokio::time::Instant;
 
 use super::{VolumeCalls, logic::moves};
@@ -28,8 +31,11 @@ use super::{VolumeCalls, logic::moves};
 /// How long an ended move is kept, for operators whose client was lost.
 const RETENTION_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// How long a move is kept that has ended before it stopped any task, so that `volume ls` soon omits a mere refusal.
+const REFUSAL_RETENTION_TIME: Duration = Duration::from_secs(15 * 60);
+
 /// The recorded reason for a move without a lease.
-const INTERRUPTED: &str = "the leader has changed or restarted during the move: repeat the command";
+const INTERRUPTED: &str = "the leader has changed or restarted during the move";
 
 /// Carries out the stored moves. Its keys are their IDs.
 pub struct VolumeMover {
@@ -62,14 +68,13 @@ impl VolumeMover {
     fn take_over(&mut self, view: &View, stored: VolumeMove) -> MoveWork {
         match self.broker.share_lease(&stored.id) {
             Some(lease) => MoveWork::Run(self.prepare_run(view, stored, lease)),
-            None => failure(&stored.name, INTERRUPTED.to_owned()),
+            None => MoveWork::RecordFailure(INTERRUPTED.to_owned()),
         }
     }
 
     /// Queues the run of a move, and returns the handle that stops the run with its calls to the nodes.
     fn prepare_run(&mut self, view: &View, stored: VolumeMove, lease: HoldLease) -> AbortHandle {
         let id = stored.id.clone();
-        let volume = stored.name.clone();
         let calls = VolumeCalls {
             store: self.store.clone(),
             broker: self.broker.clone(),
@@ -82,7 +87,7 @@ impl VolumeMover {
             let outcome = run.await;
             let finish: FinishCall<Self> = Box::new(move |mover, queue| {
                 if let Ok(Err(error)) = outcome {
-                    mover.moves.insert(id.clone(), failure(&volume, error.to_string()));
+                    mover.moves.insert(id.clone(), MoveWork::RecordFailure(error.to_string()));
                     queue.enqueue([id]);
                 }
             });
@@ -92,21 +97,34 @@ impl VolumeMover {
     }
 
     /// Ends the run and the lease of a move that is no longer open.
-    fn wind_up(&self, id: &str, work: Option<MoveWork>) -> MoveWork {
+    fn wind_up(&self, ended: &VolumeMove, work: Option<MoveWork>) -> MoveWork {
         match work {
-            Some(ended @ (MoveWork::KeepUntil(_) | MoveWork::Delete)) => return ended,
-            Some(MoveWork::Run(run)) => run.abort(),
+            Some(later @ (MoveWork::KeepUntil(_) | MoveWork::Delete)) => return later,
+            Some(MoveWork::Run(run)) => {
+                run.abort();
+                log_outcome(ended);
+            }
+            Some(MoveWork::RecordFailure(_)) => log_outcome(ended),
             // A move that was cancelled before its run began still has its lease.
-            Some(MoveWork::RecordFailure(_)) | None => drop(self.broker.share_lease(id)),
+            None => self.broker.end_lease(&ended.id),
         }
-        MoveWork::KeepUntil(Instant::now() + RETENTION_TIME)
+
+        let retention =
+            if ended.steps.is_empty() { REFUSAL_RETENTION_TIME } else { RETENTION_TIME };
+        MoveWork::KeepUntil(Instant::now() + retention)
     }
 }
 
-/// Logs why the move of a volume has failed, and returns the work that stores the reason.
-fn failure(volume: &str, reason: String) -> MoveWork {
-    tracing::info!(volume, reason, "move of local volume aborted");
-    MoveWork::RecordFailure(reason)
+fn log_outcome(ended: &VolumeMove) {
+    let VolumeMove { name: volume, from_node_id: from, to_node_id: to, failure, .. } = ended;
+    match ended.phase() {
+        Phase::Moved => tracing::info!(volume, from, to, "local volume moved"),
+        Phase::Cancelled => tracing::info!(volume, from, to, "move of local volume cancelled"),
+        Phase::Failed => {
+            tracing::info!(volume, from, to, error = failure, "move of local volume failed")
+        }
+        Phase::Checking | Phase::Stopping | Phase::Copying => {}
+    }
 }
 
 impl MoveWork {
@@ -136,13 +154,13 @@ impl Reconciler for VolumeMover {
 
         let known = self.moves.remove(&id);
         let Some(stored) = view.state::<VolumeMove>(&id) else {
-            self.wind_up(&id, known);
+            self.broker.end_lease(&id);
             return plan;
         };
         let work = if moves::is_open(&stored) {
             known.unwrap_or_else(|| self.take_over(view, stored))
         } else {
-            self.wind_up(&id, known)
+            self.wind_up(&stored, known)
         };
 
         if matches!(work, MoveWork::RecordFailure(_) | MoveWork::Delete) {

@@ -51,6 +51,11 @@ impl ExecBrokerHandle {
         HoldLease::share(&self.shared.leases, id)
     }
 
+    /// Ends the lease with this ID, whatever handles it has.
+    pub fn end_lease(&self, id: &str) {
+        drop(self.share_lease(id));
+    }
+
     /// Whether the move or export of volumes with this ID is open in this process and makes progress.
     /// Otherwise it counts as abandoned, and the leader lets the tasks of its volumes start again.
     pub fn has_lease(&self, id: &str) -> bool {

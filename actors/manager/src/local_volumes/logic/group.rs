@@ -22,7 +22,7 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::{Node, Task},
-    swarm::{VolumeBinding, VolumeRecord},
+    swarm::{VolumeBinding, VolumeMove, VolumeRecord},
     wire::{node_spec::Availability, node_status::State},
 };
 use rand::RngCore;
@@ -187,13 +187,15 @@ impl VolumeGroup {
 
     /// Fails while a transfer holds a volume of the group.
     pub(crate) fn check_free(&self, view: &View) -> Result<(), Error> {
-        match self.volumes.iter().find(|volume| is_held(view, volume)) {
-            Some(held) => Err(refused(format!(
-                "volume {held} is being moved or exported: wait, interrupt that command, or run \
-                 `swarmctl volume move {held} --cancel`"
-            ))),
-            None => Ok(()),
-        }
+        let Some(held) = self.volumes.iter().find(|volume| is_held(view, volume)) else {
+            return Ok(());
+        };
+
+        let advice = match view.state::<VolumeMove>(&record(view, held).hold_id) {
+            Some(_) => format!("wait, or run `swarmctl volume move {held} --cancel`"),
+            None => "wait for that command, or interrupt it".to_owned(),
+        };
+        Err(refused(format!("volume {held} is being moved or exported: {advice}")))
     }
 
     /// Puts a hold for the transfer `id` on all volumes of the group, so that their new tasks get no node. Fails while

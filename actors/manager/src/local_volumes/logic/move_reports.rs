@@ -47,7 +47,7 @@ pub(crate) fn progress_since(reported: &VolumeMove, stored: &VolumeMove) -> Vec<
     reports
 }
 
-/// Describes the last move of each listed copy, if that move is open, or has stopped the tasks and then failed.
+/// Describes the last move of each listed copy, if that move is open or has failed.
 pub(crate) fn add_to_listing(view: &View, copies: &mut [LocalVolume]) {
     let history = history(view);
     for copy in copies {
@@ -56,15 +56,11 @@ pub(crate) fn add_to_listing(view: &View, copies: &mut [LocalVolume]) {
             continue;
         }
 
-        let has_stopped_tasks = !last.steps.is_empty();
         if is_open(last) {
             copy.last_move = summary(view, last);
-        } else if last.phase() == Phase::Failed && has_stopped_tasks {
-            let target = view.node_name(&last.to_node_id);
-            copy.last_move = format!(
-                "the move of volume {} to {target} has failed: {}",
-                last.name, last.failure
-            );
+        } else if last.phase() == Phase::Failed {
+            copy.last_move =
+                format!("the last move of volume {} has failed: {}", last.name, last.failure);
         }
     }
 }

@@ -48,20 +48,32 @@ pub(crate) fn last_of<'m>(history: &'m [VolumeMove], volume: &str) -> Option<&'m
 pub(crate) fn repeated_by(view: &View, request: &BindVolumeRequest) -> Option<VolumeMove> {
     let last = last_of(&history(view), &request.name)?.clone();
     let source = node_or_main(view, &request.from_node_id, &request.name)?;
-    let accepts_target = request.node_id.is_empty() || request.node_id == last.to_node_id;
-    if is_open(&last) {
-        return (source == last.from_node_id && accepts_target).then_some(last);
+
+    let is_repeated = if is_open(&last) {
+        let accepts_target = request.node_id.is_empty() || request.node_id == last.to_node_id;
+        source == last.from_node_id && accepts_target
+    } else {
+        has_fulfilled(view, &last, request, &source)
+    };
+    is_repeated.then_some(last)
+}
+
+/// Whether an ended move has brought a volume to the requested node, and has left nothing to move from `source`.
+fn has_fulfilled(
+    view: &View,
+    ended: &VolumeMove,
+    request: &BindVolumeRequest,
+    source: &str,
+) -> bool {
+    let target = &request.node_id;
+    if ended.phase() != Phase::Moved || ended.to_node_id != *target {
+        return false;
     }
 
     let is_bound_to =
         |node: &str| of_volume(view, &request.name).any(|(_, binding)| binding.node_id == node);
-    let has_arrived = last.phase() == Phase::Moved
-        && request.node_id == last.to_node_id
-        && is_bound_to(&last.to_node_id);
-    let has_left_source = source == last.from_node_id && !is_bound_to(&source);
-    let has_nothing_to_move = source == last.to_node_id || has_left_source;
-
-    (has_arrived && has_nothing_to_move).then_some(last)
+    let has_left_source = source == ended.from_node_id && !is_bound_to(source);
+    is_bound_to(target) && (source == target || has_left_source)
 }
 
 /// Stores a new move. Fails while another transfer has one of its volumes.
@@ -130,13 +142,25 @@ pub(crate) fn commit(
     group: &VolumeGroup,
     target: &str,
 ) -> Result<(), Error> {
-    if tx.node(&target.into()).is_none() {
-        return Err(refused("the target was removed from the cluster"));
-    }
+    check_target(tx, group, target)?;
 
     update(tx, id, |stored| stored.set_phase(Phase::Moved))?;
     end_unbroken_hold(tx, group, id)?;
     group.rebind(tx, target, RebindCause::Move)
+}
+
+/// Fails if the users of a group can no longer run on the target. During a long copy, the target may have been drained,
+/// or a service may have got new constraints.
+fn check_target(view: &View, group: &VolumeGroup, target: &str) -> Result<(), Error> {
+    let Some(node) = view.node(&target.into()) else {
+        return Err(refused("the target was removed from the cluster"));
+    };
+
+    let with_present_specs = VolumeGroup::around(view, &group.volumes[0], &group.node)?;
+    match with_present_specs.obstacle(view, node) {
+        Some(reason) => Err(refused(format!("node {}: {reason}", view.node_name(target)))),
+        None => Ok(()),
+    }
 }
 
 /// Records why a move has failed, unless it has ended. A commit whose outcome was unknown may have ended it.

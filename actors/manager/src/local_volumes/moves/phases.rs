@@ -35,11 +35,7 @@ impl VolumeCalls {
         let MovePlan { group, target, .. } = self.while_leased(lease, preparation).await?;
 
         let id = lease.id.clone();
-        let to = target.clone();
-        self.write(move |tx| moves::commit(tx, &id, &group, &target)).await?;
-
-        tracing::info!(volume = stored.name, from = stored.from_node_id, to, "local volume moved");
-        Ok(())
+        self.write(move |tx| moves::commit(tx, &id, &group, &target)).await
     }
 
     /// The phase `CHECKING`: finds what would make the move fail, before any task stops.

@@ -1,5 +1,7 @@
 //! Tests of the stored phases of a move. The move `first` takes `data` from node `a` to node `b`.
 
+use std::sync::Arc;
+
 use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
 
 use super::*;
@@ -110,4 +112,14 @@ fn slow_reader_gets_every_step_once() {
 
     let messages: Vec<_> = reports.iter().map(|report| report.message.as_str()).collect();
     assert_eq!(messages, ["copy", "set aside"]);
+}
+
+#[test]
+fn move_does_not_commit_to_a_node_that_was_drained_meanwhile() {
+    let mut tx = cluster_with_move();
+    let mut target = Node::clone(tx.node(&"b".into()).unwrap());
+    Arc::make_mut(&mut target.spec).set_availability(wire::node_spec::Availability::Drain);
+    tx.update(target).unwrap();
+
+    assert!(commit(&mut tx).unwrap_err().to_string().contains("not ready and active"));
 }
