@@ -76,6 +76,13 @@ impl Mount {
         !PER_NODE_OR_TASK.iter().any(|placeholder| self.has_placeholder(placeholder))
     }
 
+    /// Whether the volume only stands for a device or a folder of its node, whose data outlasts the volume.
+    pub fn is_device_volume(&self) -> bool {
+        let driver =
+            self.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+        driver.is_some_and(|driver| driver.options.contains_key("device"))
+    }
+
     /// Whether each slot has a volume of its own.
     pub fn is_per_slot(&self) -> bool {
         self.has_placeholder(".Task.Slot")

@@ -20,6 +20,9 @@ pub const NO_NODE_WITH_VOLUME: &str = "cannot fulfill requested CSI volume mount
 /// How the message of a task begins that was assigned to a node without its data.
 pub const DATA_LEFT: &str = "data stayed behind";
 
+/// How the error of [`StatusReason::DataAwaited`] begins.
+pub const DATA_AWAITED: &str = "waiting for its data";
+
 /// The beginnings of errors whose colon does not yet introduce the cause.
 const ERROR_PREFIXES: [&str; 2] = ["task: ", "dockerexec: "];
 
@@ -37,6 +40,8 @@ pub enum StatusReason<'a> {
     NoAddress(&'a str),
     /// A cluster volume keeps the task from a node.
     NoVolume,
+    /// The copy of a local volume may not have the data of the task.
+    DataAwaited,
 }
 
 impl Task {
@@ -54,6 +59,9 @@ impl Task {
 
 /// Decodes the reasons that travel in the error of a status, and not in its message.
 fn reason_of_error(error: &str) -> Option<StatusReason<'_>> {
+    if error.starts_with(DATA_AWAITED) {
+        return Some(StatusReason::DataAwaited);
+    }
     if error.contains(NO_VOLUME) || error.contains(NO_NODE_WITH_VOLUME) {
         return Some(StatusReason::NoVolume);
     }

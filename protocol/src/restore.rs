@@ -1,6 +1,10 @@
-//! How a restored store marks the nodes that it waits for.
+//! How a restored store marks the nodes that it waits for, and the volumes that may have moved since the backup.
 
 use std::time::Duration;
+
+use prost::Message;
+
+use crate::{state::State, swarm::VolumeRecord, wire::Resource};
 
 /// The status message of a worker that has not registered since the restore. It has more time for that than
 /// after an election, because an operator may have to give it the address of the new manager.
@@ -8,3 +12,41 @@ pub const RESTORED_NODE_MESSAGE: &str = "expected after the restore of a backup"
 
 /// How long that is, from the start of the manager.
 pub const RETURN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// Marks the records of local volumes among the resources of a backup. Tasks that require these volumes then start only
+/// after the nodes have reported their copies.
+pub fn mark_volumes(resources: &mut [Resource]) {
+    let records = resources.iter_mut().filter(|resource| resource.kind == VolumeRecord::KIND);
+    for payload in records.filter_map(|resource| resource.payload.as_mut()) {
+        if let Ok(record) = VolumeRecord::decode(&*payload.value) {
+            payload.value = VolumeRecord { is_restored: true, ..record }.encode_to_vec();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost_types::Any;
+
+    use super::*;
+
+    #[test]
+    fn only_readable_records_of_volumes_are_marked() {
+        let resource = |kind: &str, value: &[u8]| Resource {
+            kind: kind.into(),
+            payload: Some(Any { value: value.into(), ..Default::default() }),
+            ..Default::default()
+        };
+        let marked = VolumeRecord { is_restored: true, ..Default::default() }.encode_to_vec();
+
+        for (kind, before, after) in [
+            (VolumeRecord::KIND, vec![], marked),
+            (VolumeRecord::KIND, vec![0xff], vec![0xff]),
+            ("other", vec![], vec![]),
+        ] {
+            let mut resources = [resource(kind, &before)];
+            mark_volumes(&mut resources);
+            assert_eq!(resources, [resource(kind, &after)]);
+        }
+    }
+}

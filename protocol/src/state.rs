@@ -5,8 +5,8 @@
 use prost::Message;
 
 use crate::swarm::{
-    HostCertificate, HttpIssuer, ServiceImages, Stack, StackPart, StackPlaces, StoredImage,
-    VolumeBinding, VolumeMove, VolumeRecord,
+    CopyRecord, HostCertificate, HttpIssuer, ServiceImages, Stack, StackPart, StackPlaces,
+    StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -16,6 +16,10 @@ pub const PREFIX: &str = "swarm.state.";
 pub trait State: Message + Default {
     /// The kind of its resources, which begins with [`PREFIX`].
     const KIND: &'static str;
+}
+
+impl State for CopyRecord {
+    const KIND: &'static str = "swarm.state.volume-copy";
 }
 
 impl State for HostCertificate {

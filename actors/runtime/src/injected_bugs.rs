@@ -105,6 +105,8 @@ mod bugs {
         DrainNotAwaited,
         /// A task that requires its volumes starts on another node.
         RequiredVolumeLeft,
+        /// A node mounts a volume without checking its identity.
+        CopyUnchecked,
         /// A move binds the volume to its target although the copy has failed.
         FailedCopyBound,
         /// A singleton is replaced when its node is down.

@@ -81,17 +81,29 @@ impl Client {
             // SwarmKit's managers have cluster volumes only.
             Err(status) if status.code() == Code::Unimplemented && node.is_none() => {
                 let warnings = vec![failed(status).to_string()];
-                Ok(ListLocalVolumesResponse { volumes: Vec::new(), warnings })
+                Ok(ListLocalVolumesResponse { warnings, ..Default::default() })
             }
             answer => Ok(answer.map_err(failed)?.into_inner()),
         }
     }
 
+    /// Asks which of these volumes no node has. A leader of 0.3 names none.
+    pub async fn search_local_volumes(
+        &self,
+        searched_names: Vec<String>,
+    ) -> Result<ListLocalVolumesResponse, Error> {
+        let request = ListLocalVolumesRequest { searched_names, ..Default::default() };
+        let answer = self.local_volumes_client().list_local_volumes(request).await;
+        Ok(answer.map_err(failed)?.into_inner())
+    }
+
+    /// Deletes a copy of a local volume. Returns warnings about the tasks that had their data there.
     pub async fn remove_local_volume(
         &self,
         request: RemoveLocalVolumeRequest,
-    ) -> Result<(), Error> {
-        self.local_volumes_client().remove_local_volume(request).await.map(drop).map_err(failed)
+    ) -> Result<Vec<String>, Error> {
+        let answer = self.local_volumes_client().remove_local_volume(request).await;
+        Ok(answer.map_err(failed)?.into_inner().warnings)
     }
 
     /// Returns a client that binds, moves, exports and imports local volumes.

@@ -297,7 +297,8 @@ async fn remove(client: &mut Client, name: &str, flags: &RemoveVolumes) -> Resul
             executor: flags.executor.clone().unwrap_or_default(),
             ..Default::default()
         };
-        return client.remove_local_volume(request).await;
+        text::warn(&client.remove_local_volume(request).await?);
+        return Ok(());
     }
     let volume_id = find(client, name, "a local volume needs --node").await?.id;
     client.control.remove_volume(RemoveVolumeRequest { volume_id, force: flags.force }).await?;

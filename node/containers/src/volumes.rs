@@ -91,6 +91,16 @@ impl EngineVolumes {
         Ok(volumes.into_values().collect())
     }
 
+    /// Returns one volume without its users, whoever has created it. The caller has checked the name.
+    pub async fn locate(&self, name: &str) -> Result<Option<LocalVolume>, StorageError> {
+        let target = format!("/volumes/{name}");
+        match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
+            Ok(found) => Ok(local_volume(&found)),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(failed(&error)),
+        }
+    }
+
     /// Whether the engine gets no containers from this node, because it is in swarm mode.
     async fn is_engine_unused(&self) -> Result<bool, EngineError> {
         // With `--executor docker`, the node uses its engine in any case.

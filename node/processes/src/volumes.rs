@@ -45,6 +45,19 @@ impl ProcessVolumes {
         Ok(volumes.collect())
     }
 
+    /// Returns one volume without its users. The caller has checked the name.
+    pub fn locate(&self, name: &str) -> Result<Option<LocalVolume>, StorageError> {
+        let path = self.folder.join(name);
+        let exists = path.try_exists().map_err(|error| failed(&path, &error))?;
+
+        Ok(exists.then(|| LocalVolume {
+            name: name.to_owned(),
+            driver: "local".to_owned(),
+            path: path.to_string_lossy().into_owned(),
+            ..LocalVolume::default()
+        }))
+    }
+
     /// Creates a volume unless it exists, and returns its directory. The caller has checked the
     /// name.
     pub fn create(&self, name: &str) -> Result<PathBuf, StorageError> {

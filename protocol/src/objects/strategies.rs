@@ -200,6 +200,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             first_attempt: own.3,
             created_index: own.4,
             must_move: own.5,
+            copy_checks: Vec::new(),
         })
 }
 

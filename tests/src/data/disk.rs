@@ -15,10 +15,10 @@ use actors::{
 };
 use futures_util::future::LocalBoxFuture;
 use protocol::{
-    local_volume::{ArchiveChecksum, PROCESS},
+    local_volume::ArchiveChecksum,
     swarm::{
-        ArchivePart, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest,
-        VolumeTransfer, volume_transfer::Action,
+        ArchivePart, CopyIdentity, CopyReport, ListLocalVolumesRequest, LocalVolume,
+        MarkCopyRequest, RemoveLocalVolumeRequest, VolumeTransfer, volume_transfer::Action,
     },
     wire::VolumeAssignment,
 };
@@ -43,6 +43,8 @@ const FREE_BYTES: u64 = u64::MAX;
 pub struct VolumeDisk {
     /// The content of each volume.
     pub volumes: Rc<RefCell<BTreeMap<String, Vec<u8>>>>,
+    /// The identity of each volume that is marked.
+    pub identities: Rc<RefCell<BTreeMap<String, CopyIdentity>>>,
     /// Whether the disk fills up while it receives a volume.
     pub is_full: Rc<Cell<bool>>,
     /// Whether transfers make no progress, while the node stays connected.
@@ -58,6 +60,18 @@ impl VolumeDisk {
         while self.is_hung.get() {
             sleep(DISK_TIME).await;
         }
+    }
+
+    /// Deletes a volume, and with it its identity.
+    pub fn delete(&self, name: &str) {
+        self.volumes.borrow_mut().remove(name);
+        self.identities.borrow_mut().remove(name);
+    }
+
+    /// Creates a volume without an identity, in place of any that has the name.
+    pub fn replace(&self, name: &str, content: Vec<u8>) {
+        self.delete(name);
+        self.volumes.borrow_mut().insert(name.to_owned(), content);
     }
 
     /// Sends a volume slowly and in several parts, so that faults can interrupt the transfer.
@@ -96,7 +110,7 @@ impl VolumeDisk {
                 // The two pauses leave time for a fault before the copy is stored, and for a fault
                 // between the storing and the answer to the leader.
                 self.access().await;
-                self.volumes.borrow_mut().insert(name, content);
+                self.replace(&name, content);
                 self.access().await;
                 return Ok(());
             }
@@ -133,7 +147,8 @@ impl NodeStorage for VolumeDisk {
     }
 
     /// Lists all volumes, whatever the request asks for. While `has_outside_user` is set, each is
-    /// reported as used by `outsider`, a container that the cluster does not manage.
+    /// reported as used by `outsider`, a container that the cluster does not manage. No volume names an executor,
+    /// because processes and containers share this disk.
     fn list_local(
         &self,
         _: ListLocalVolumesRequest,
@@ -142,7 +157,8 @@ impl NodeStorage for VolumeDisk {
             if self.has_outside_user.get() { vec!["outsider".to_owned()] } else { Vec::new() };
         let describe = |name: &String| LocalVolume {
             name: name.clone(),
-            executor: PROCESS.into(),
+            identity: self.identities.borrow().get(name).cloned(),
+            can_be_marked: true,
             driver: "local".into(),
             outside_containers: outside_containers.clone(),
             ..Default::default()
@@ -152,9 +168,26 @@ impl NodeStorage for VolumeDisk {
         Box::pin(ready((listed, Ok(()))))
     }
 
+    fn report_copy(&self, volume: String, _: String) -> StorageFuture<CopyReport> {
+        let exists = self.volumes.borrow().contains_key(&volume);
+        let identity = self.identities.borrow().get(&volume).cloned();
+        Box::pin(ready(Ok(CopyReport { exists, can_be_marked: exists, identity })))
+    }
+
+    fn mark_copy(&self, request: MarkCopyRequest) -> StorageFuture<()> {
+        let mark = request.identity.unwrap_or_default();
+        let exists = self.volumes.borrow().contains_key(&request.volume);
+
+        let mut identities = self.identities.borrow_mut();
+        if exists && mark.can_replace(identities.get(&request.volume)) {
+            identities.insert(request.volume, mark);
+        }
+        Box::pin(ready(Ok(())))
+    }
+
     /// Deletes a volume even if it is in use, so that a wrong request from the leader shows as lost data.
     fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()> {
-        self.volumes.borrow_mut().remove(&request.name);
+        self.delete(&request.name);
         Box::pin(ready(Ok(())))
     }
 

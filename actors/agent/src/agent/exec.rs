@@ -172,6 +172,7 @@ async fn pass_inputs(
                 | Input::RemoveVolume(_)
                 | Input::GetUsage(_)
                 | Input::GetProxy(_)
+                | Input::MarkCopy(_)
                 | Input::Transfer(_)
                 | Input::Archive(_),
             )

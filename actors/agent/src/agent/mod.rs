@@ -8,6 +8,7 @@
 mod abort_on_drop;
 mod attached_run;
 mod backoff;
+mod copy_check;
 mod exec;
 mod heartbeats;
 mod logic;
@@ -456,18 +457,7 @@ impl Agent {
             move |TreeFailed { reason, .. }| drop(failures.send(RunnerFailed { task, reason })),
         );
         let (task, shared) = (id.clone(), self.shared.clone());
-        let address = tree.child(id.as_str(), move |_| {
-            let AgentContext { dependencies, payloads, controllers, environment, .. } = &*shared;
-            TaskRunner::new(
-                task.clone(),
-                shared.peers().agent.clone(),
-                dependencies.executor.clone(),
-                payloads.clone(),
-                shared.volumes.clone(),
-                controllers.clone(),
-                environment.clock.clone(),
-            )
-        });
+        let address = tree.child(id.as_str(), move |_| TaskRunner::new(task.clone(), &shared));
         self.tasks.insert(id, RunningTask { tree, address });
     }
 

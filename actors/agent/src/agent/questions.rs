@@ -65,6 +65,7 @@ async fn answer(
             }
             result
         }
+        Input::MarkCopy(request) => storage.mark_copy(request).await,
         Input::RemoveVolume(request) => storage.remove_local(request).await,
         Input::Transfer(request) => {
             storage.transfer(request, archive, TransferOutput::new(output.clone())).await

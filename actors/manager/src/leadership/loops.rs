@@ -32,7 +32,7 @@ use protocol::id::NodeId;
 use super::meter::NodeMeter;
 use crate::{
     http::{CertificateKeeper, traits::SharedAuthorities},
-    local_volumes::{VolumeBinder, VolumeMover},
+    local_volumes::{VolumeBinder, VolumeMover, VolumeSurveyor},
     stacks::StackController,
 };
 
@@ -162,6 +162,8 @@ impl LeaderLoops {
         let broker = dispatcher_handle.exec_broker().clone();
         let volume_binder = control_loop!(move |_| VolumeBinder::new(broker.clone()));
         start_volume_mover(&tree, store, dependencies);
+        let surveyed = dispatcher_handle.exec_broker().node_calls();
+        control_loop!(move |_| VolumeSurveyor::new(surveyed.clone()));
         let stacks = control_loop!(StackController::new);
 
         // The loops for the certificates and roles of nodes.

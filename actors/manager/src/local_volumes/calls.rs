@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use actors_placement::bindings::{copies, of_volume};
 use actors_sessions::{
     exec::{self, ExecBrokerHandle},
     node_calls::{NodeCallError, NodeCalls},
@@ -18,16 +19,18 @@ use protocol::{
     swarm::{
         BindVolumeRequest, ListLocalVolumesRequest, ListLocalVolumesResponse,
         ListVolumeWarningsResponse, LocalVolume, RemoveLocalVolumeRequest,
+        RemoveLocalVolumeResponse,
     },
 };
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::logic::{
-    dropped,
+    dropped, generations,
     group::VolumeGroup,
     image_warnings, listing, move_reports, refused, removal,
     requests::{self, CopyChoice},
+    standing,
 };
 use crate::control::{
     Error,
@@ -42,6 +45,11 @@ const WARNING_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// How often a node is asked whether it has removed the containers of deleted tasks.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long a command waits for the nodes to mark their copies.
+const MARK_TIMEOUT: Duration = Duration::from_secs(10);
+
+const MARK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What one call needs of the leader.
 pub struct VolumeCalls {
@@ -115,12 +123,14 @@ impl VolumeCalls {
             names: listing::known_names(&view),
             only_names: false,
             with_usage: asked.with_usage,
+            searched_names: Vec::new(),
         };
         let mut listed = self.nodes().list_volumes(&view, request).await?;
 
         let only_node = if node_id.is_empty() { None } else { Some(node_id.as_str()) };
         listing::complete(&view, only_node, &mut listed.volumes);
         move_reports::add_to_listing(&view, &mut listed.volumes);
+        standing::fill(&view, &mut listed);
         Ok(listed)
     }
 
@@ -129,7 +139,7 @@ impl VolumeCalls {
     pub async fn remove(
         self,
         mut request: RemoveLocalVolumeRequest,
-    ) -> Result<Result<(), NodeCallError>, Error> {
+    ) -> Result<Result<RemoveLocalVolumeResponse, NodeCallError>, Error> {
         let view = self.store.view();
         let name = request.name.clone();
         let node = request.node_id.clone();
@@ -144,11 +154,71 @@ impl VolumeCalls {
 
         // Tells the node whether tasks have used the copy, which makes it the cluster's even if no task has created it.
         request.is_adopted = listing::is_adopted(&view, &name, &node);
-        let removed = self.nodes().remove_volume(&view, request).await;
-        if removed.is_ok() && !keeps_other_copy {
-            self.write(move |tx| Ok(removal::forget_copy(tx, &name, &node)?)).await?;
+        if let Err(error) = self.nodes().remove_volume(&view, request).await
+            && !self.is_bound_and_missing(&name, &node).await
+        {
+            return Ok(Err(error));
         }
-        Ok(removed)
+        if keeps_other_copy {
+            return Ok(Ok(RemoveLocalVolumeResponse::default()));
+        }
+
+        let warnings = Vec::from_iter(standing::describe_removal(&view, &name, &node));
+        self.write(move |tx| Ok(removal::forget_copy(tx, &name, &node)?)).await?;
+        Ok(Ok(RemoveLocalVolumeResponse { warnings }))
+    }
+
+    /// Whether a bound copy was deleted by other means. Its removal then only ends the bindings, for a fresh start.
+    async fn is_bound_and_missing(&self, volume: &str, node: &str) -> bool {
+        copies::is_bound(&self.store.view(), volume, node)
+            && self.find(node, &[volume.to_owned()]).await.is_ok_and(|found| found.is_empty())
+    }
+
+    /// Makes a bound copy the newest after an archive has filled it. It would otherwise count as recreated.
+    pub(super) async fn accept_imported_copy(&self, volume: &str, node: &str) -> Result<(), Error> {
+        if !copies::is_bound(&self.store.view(), volume, node) {
+            return Ok(());
+        }
+
+        let name = volume.to_owned();
+        let node = node.to_owned();
+        self.write(move |tx| Ok(generations::advance(tx, &name, &node, &node, &[])?)).await?;
+
+        self.wait_for_marks(&[volume.to_owned()]).await;
+        Ok(())
+    }
+
+    /// Waits briefly until the nodes have marked the copies of volumes that were just moved or chosen. Once a command
+    /// has ended, its effect then survives the loss of all managers. The surveyor keeps trying after a timeout.
+    pub(super) async fn wait_for_marks(&self, volumes: &[String]) {
+        let began = Instant::now();
+        let is_awaited = |volume: &String| generations::awaits_marks(&self.store.view(), volume);
+
+        while began.elapsed() < MARK_TIMEOUT && volumes.iter().any(is_awaited) {
+            sleep(MARK_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Says which of these volumes no node has. A bound volume is not among them, because its tasks explain its absence.
+    pub async fn search(
+        self,
+        mut names: Vec<String>,
+    ) -> Result<ListLocalVolumesResponse, exec::Error> {
+        let view = self.store.view();
+        names.retain(|name| of_volume(&view, name).next().is_none());
+        if names.is_empty() {
+            return Ok(ListLocalVolumesResponse::default());
+        }
+
+        let request = ListLocalVolumesRequest {
+            names: names.clone(),
+            only_names: true,
+            ..Default::default()
+        };
+        let listed = self.nodes().list_volumes(&view, request).await?;
+
+        names.retain(|name| listed.volumes.iter().all(|copy| copy.name != *name));
+        Ok(ListLocalVolumesResponse { absent_names: names, volumes: Vec::new(), ..listed })
     }
 
     /// Whether a node answers that both of its executors have a volume with this name. The process executor and the
@@ -221,31 +291,43 @@ impl VolumeCalls {
     /// Binds the users of a volume to a copy that exists. Returns the message for the operator.
     pub async fn use_copy(self, request: BindVolumeRequest) -> Result<String, Error> {
         let view = self.store.view();
-        let choice = CopyChoice::new(&view, &request)?;
-        let volumes = &choice.group.volumes;
+        let mut choice = CopyChoice::new(&view, &request)?;
+        let volumes = choice.group.volumes.clone();
         let node = &request.node_id;
 
         // A Docker engine or a node of an older release cannot be asked, so the admin is trusted that it has the
         // copies.
         if choice.can_be_verified() {
-            self.copies(node, volumes).await?;
+            choice.verify(&view, self.find(node, &volumes).await?)?;
         }
-        let message = format!("tasks now use {} on {}", volumes.join(", "), view.node_name(node));
+        let message = choice.describe(&view);
 
         let now = self.now;
         let mut random = self.random.clone();
         self.write(move |tx| choice.write(tx, now, &mut random)).await?;
+        self.wait_for_marks(&volumes).await;
         Ok(message)
     }
 
     /// Gives up the data of a volume without deleting it, so that its tasks can start with an empty
     /// one. Returns the message for the operator.
     pub async fn release(self, request: BindVolumeRequest) -> Result<String, Error> {
-        let message = format!("released {}; no data was deleted", request.name);
+        let before = self.store.view();
+        let name = request.name.clone();
+        let node = requests::node_or_main(&before, &request.node_id, &name);
 
         let now = self.now;
         let mut random = self.random.clone();
         self.write(move |tx| requests::release(tx, &request, now, &mut random)).await?;
-        Ok(message)
+
+        let mut clauses = vec![format!("released {name}; no data was deleted")];
+        if let Some(node) = node
+            && copies::is_bound(&before, &name, &node)
+            && copies::stored(&self.store.view(), &name, &node)
+                != copies::stored(&before, &name, &node)
+        {
+            clauses.push(standing::describe_release(&before, &name, &node));
+        }
+        Ok(clauses.join("; "))
     }
 }

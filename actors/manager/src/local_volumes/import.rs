@@ -36,6 +36,7 @@ impl VolumeCalls {
         let passed = pass_archive(archive, &sender, &lease);
         self.while_leased(&lease, try_join(received, passed)).await?;
 
+        self.accept_imported_copy(&request.name, &request.node_id).await?;
         self.record_import(request.name, &request.node_id).await
     }
 

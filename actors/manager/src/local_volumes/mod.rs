@@ -9,8 +9,11 @@ mod logic;
 mod mover;
 mod moves;
 mod outside_users;
+mod surveyor;
 #[cfg(test)]
 mod tests;
 mod transfers;
 
-pub use self::{binder::VolumeBinder, calls::VolumeCalls, mover::VolumeMover};
+pub use self::{
+    binder::VolumeBinder, calls::VolumeCalls, mover::VolumeMover, surveyor::VolumeSurveyor,
+};

@@ -11,7 +11,7 @@ use protocol::{
 };
 
 use super::{
-    MAIN, UsedVolume, VolumeUser, binding, claim::followed_main, key, users_on, was_refused,
+    MAIN, UsedVolume, VolumeUser, binding, claim::followed_main, copies, key, users_on, was_refused,
 };
 
 /// How many earlier nodes a binding names. The copies on others are still listed.
@@ -76,6 +76,7 @@ impl BindingChange {
         if self.binding.node_id.is_empty() {
             tx.remove_state::<VolumeBinding>(&key)
         } else {
+            copies::allow_creation(tx, &self.volume, &self.binding.node_id)?;
             tx.put_state(&key, &self.binding)
         }
     }

@@ -11,10 +11,16 @@ use actors_state::store::View;
 use protocol::{
     id::NodeId,
     objects::Task,
+    reason::DATA_AWAITED,
     swarm::{VolumeBinding, VolumeMove, VolumeRecord},
+    wire::node_status::State,
 };
 
-use super::{MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, record, users_on};
+use super::{
+    MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies, record,
+    remedies::{self, node_argument},
+    users_on,
+};
 use crate::spec::satisfies_constraints;
 
 /// What the volumes of a task mean for its placement.
@@ -67,6 +73,10 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         && user.is_required
         && !injected_bug!(RequiredVolumeLeft)
     {
+        if let Some(why) = with_data.iter().find_map(|home| describe_unfit_copy(view, &user, home))
+        {
+            return Claim::Wait(format!("{DATA_AWAITED}: {why}"));
+        }
         return require_one_node(view, first, others);
     }
 
@@ -144,8 +154,8 @@ impl RankedHomes {
 
         // If the right copy is unclear, a task that requires its data waits for an operator. For
         // other tasks the copies are only fallbacks.
-        let rank = match doubt(view, name, &record) {
-            Some(doubt) if user.is_required => return Break(Claim::Wait(doubt)),
+        let rank = match describe_ambiguity(view, name, &record) {
+            Some(ambiguity) if user.is_required => return Break(Claim::Wait(ambiguity)),
             Some(_) => &mut self.fallbacks,
             None => &mut self.shared,
         };
@@ -159,6 +169,21 @@ impl RankedHomes {
     }
 }
 
+/// Says why the copy `home` may not have the data of a user, with the remedies. A node that is not ready has other
+/// remedies, so its copy is not judged.
+pub fn describe_unfit_copy(view: &View, user: &VolumeUser, home: &VolumeHome) -> Option<String> {
+    let volume = user.volumes.iter().find(|volume| volume.name == home.volume)?;
+    if view.node(&home.node_id.as_str().into())?.status.state() != State::Ready {
+        return None;
+    }
+
+    match copies::fault(view, user, volume, &home.node_id) {
+        Some(fault) => Some(remedies::describe_fault(view, home, fault)),
+        None if user.is_required => remedies::describe_restore(view, home),
+        None => None,
+    }
+}
+
 /// Requires the node that has all volumes of a task. If the volumes are on different nodes, the
 /// task waits until an operator has moved them together.
 fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> Claim {
@@ -166,8 +191,8 @@ fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> C
         return Claim::Require(first.clone());
     };
 
-    let here = view.node_name(&first.node_id);
-    let there = view.node_name(&stray.node_id);
+    let here = node_argument(view, &first.node_id);
+    let there = node_argument(view, &stray.node_id);
     Claim::Wait(format!(
         "volume {first} is on {here}, but volume {stray} is on {there}: \
          run `swarmctl volume move {stray} --from {there} --to {here}`",
@@ -220,8 +245,17 @@ pub(super) fn followed_main(
 
 /// Returns why the answers of the nodes do not say which copy of a volume to use, and how an
 /// operator can decide; `None` if the answers are clear.
-pub fn doubt(view: &View, name: &str, record: &VolumeRecord) -> Option<String> {
-    let choose = format!("`swarmctl volume use {name} --node NODE`");
+pub fn describe_ambiguity(view: &View, name: &str, record: &VolumeRecord) -> Option<String> {
+    let candidates = if record.found_node_ids.is_empty() {
+        &record.unasked_node_ids
+    } else {
+        &record.found_node_ids
+    };
+    let commands = candidates
+        .iter()
+        .map(|id| format!("`swarmctl volume use {name} --node {}`", node_argument(view, id)));
+    let choose = Vec::from_iter(commands).join(" or ");
+
     let container = &record.outside_container;
     if !container.is_empty() {
         return Some(format!(
@@ -248,12 +282,13 @@ pub fn doubt(view: &View, name: &str, record: &VolumeRecord) -> Option<String> {
     Some(match record.found_node_ids.first() {
         Some(found) => format!(
             "volume {name} was found on {}, but {unasked} could not be asked: \
-             select the right copy with {choose}",
+             start all nodes, or select the copy that was found with {choose}",
             view.node_name(found)
         ),
         None => format!(
-            "volume {name} may exist on {unasked}, which could not be asked: select a copy with \
-             {choose}, or accept an empty volume with `swarmctl volume release {name}`"
+            "volume {name} may exist on {unasked}, which could not be asked: start all nodes, \
+             select the copy of a running node with {choose}, \
+             or accept an empty volume with `swarmctl volume release {name}`"
         ),
     })
 }
@@ -261,16 +296,6 @@ pub fn doubt(view: &View, name: &str, record: &VolumeRecord) -> Option<String> {
 /// Lists the names of nodes for a message.
 fn node_names(view: &View, ids: &[String]) -> String {
     Vec::from_iter(ids.iter().map(|id| view.node_name(id))).join(", ")
-}
-
-/// Returns the advice for a task that waits for the node with its volume: the commands with which
-/// an operator moves the data or gives it up.
-pub fn ways_out(view: &View, VolumeHome { volume, node_id }: &VolumeHome) -> String {
-    let node = view.node_name(node_id);
-    format!(
-        "move the data with `swarmctl volume move {volume} --from {node} --to NODE`, \
-         or give it up with `swarmctl volume release {volume} --node {node}`"
-    )
 }
 
 /// Says which transfer keeps the tasks of a volume from starting. A move is stored under the ID of its hold.

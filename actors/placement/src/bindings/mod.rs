@@ -7,19 +7,21 @@
 
 mod changes;
 mod claim;
+pub mod copies;
 pub mod image_volumes;
+pub mod remedies;
 mod user;
 
 use actors_state::store::View;
 use protocol::{
     objects::{Task, TaskState},
     reason::StatusReason,
-    swarm::{VolumeBinding, VolumeRecord},
+    swarm::{CopyExpectation, VolumeBinding, VolumeRecord},
 };
 
 pub use self::{
     changes::{BindingChange, changes, reversals},
-    claim::{Claim, VolumeHome, claim, doubt, ways_out},
+    claim::{Claim, VolumeHome, claim, describe_ambiguity, describe_unfit_copy},
     user::{UsedVolume, VolumeUser},
 };
 
@@ -76,6 +78,20 @@ pub fn of_volume<'v>(
     })
 }
 
+/// Whether a user of a volume is bound to a node, or has left its data behind there.
+pub fn has_data_on(view: &View, volume: &str, node: &str) -> bool {
+    of_volume(view, volume).any(|(_, binding)| {
+        binding.node_id == node || binding.left_node_ids.iter().any(|left| left == node)
+    })
+}
+
+/// Returns constraints that exclude the nodes with superseded copies, on which a released volume would not start empty.
+fn avoid_superseded_copies(view: &View, volume: &str) -> impl Iterator<Item = String> {
+    copies::all(view, volume)
+        .filter(|(_, copy)| copy.expected.as_ref().is_some_and(CopyExpectation::is_superseded))
+        .map(|(node, _)| format!("node.id!={node}"))
+}
+
 /// Returns the users that are bound to a node for a volume. Bindings outlive specs and services, so
 /// users that no longer mount the volume are left out.
 pub fn users_on<'v>(
@@ -97,6 +113,7 @@ pub fn shared_constraints(view: &View, user: &VolumeUser) -> Vec<String> {
         // Before the first use, only the record knows the services that mount the volume.
         if binding(view, &volume.name, MAIN).is_none() {
             constraints.extend(record(view, &volume.name).constraints);
+            constraints.extend(avoid_superseded_copies(view, &volume.name));
         }
 
         for (name, _) in of_volume(view, &volume.name).take(SHARERS_MAX) {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use actors_state::store::View;
 use protocol::{
-    local_volume::is_name,
+    image::is_host,
+    local_volume::{DOCKER, PROCESS, is_name},
     objects::{Service, Task},
     swarm::Sticky,
     template::{Context, expand},
@@ -39,6 +40,8 @@ pub struct VolumeUser {
 #[derive(Clone, Debug)]
 pub struct UsedVolume {
     pub name: String,
+    /// Whether the spec defines it as a device or a folder of the node. It can be recreated without a loss of data.
+    pub is_device: bool,
     /// Whether the user goes to the main copy. Further replicas get separate data.
     pub follows_main: bool,
 }
@@ -94,7 +97,7 @@ impl VolumeUser {
         let of_image = image_volumes::bound(view, service, spec, slot);
         let has_image_volumes = !of_image.is_empty();
         for volume in of_image {
-            volumes.push(UsedVolume { name: volume.name, follows_main: true });
+            volumes.push(UsedVolume { name: volume.name, is_device: false, follows_main: true });
         }
         if volumes.is_empty() {
             return None;
@@ -126,6 +129,13 @@ impl VolumeUser {
     /// Whether the user is a whole job, and not a slot.
     pub fn is_job(&self) -> bool {
         self.service.spec.is_job()
+    }
+
+    /// Returns the executor that runs the tasks of the user, and so has their volumes.
+    pub fn executor(&self) -> &'static str {
+        let is_process =
+            self.service.spec.container().is_some_and(|container| is_host(&container.image));
+        if is_process { PROCESS } else { DOCKER }
     }
 
     /// Returns the placement constraints of the user's service.
@@ -183,7 +193,7 @@ fn local_volumes(
             // A volume such as `db-{{.Task.Slot}}` belongs to one slot, whose copy is the main
             // copy.
             let follows_main = !gets_separate_data || mount.is_per_slot();
-            volumes.push(UsedVolume { name, follows_main });
+            volumes.push(UsedVolume { name, is_device: mount.is_device_volume(), follows_main });
         }
     }
     volumes

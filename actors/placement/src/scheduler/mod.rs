@@ -34,6 +34,7 @@ pub use self::logic::{
     filter::Filter,
     side::NetworkSide,
     state::SchedulerState,
+    stranded::remedies_for_node,
 };
 pub use self::logic::{
     filter::is_engine, rebalance::PlannedMove, side::encrypts_networks, strategy::is_packed,

@@ -6,8 +6,8 @@ use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
         ArchivePart, GetUsageRequest, ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume,
-        NodeUsage, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input,
-        exec_output::Output, volume_transfer::Action,
+        MarkCopyRequest, NodeUsage, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer,
+        exec_input::Input, exec_output::Output, volume_transfer::Action,
     },
 };
 
@@ -78,6 +78,18 @@ impl NodeRequest for RemoveLocalVolumeRequest {
 
     fn encode(self) -> Input {
         Input::RemoveVolume(self)
+    }
+
+    fn decode(_: Output) -> Option<Infallible> {
+        None
+    }
+}
+
+impl NodeRequest for MarkCopyRequest {
+    type Response = Infallible;
+
+    fn encode(self) -> Input {
+        Input::MarkCopy(self)
     }
 
     fn decode(_: Output) -> Option<Infallible> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, iter};
 
 use prost_types::Timestamp;
 use protocol::{
-    reason::DATA_LEFT,
+    reason::{DATA_AWAITED, DATA_LEFT},
     swarm::Decision,
     wire::{
         self, Node, Service, Task, TaskState, WatchActionKind, object::Object,
@@ -153,8 +153,21 @@ impl ObjectState {
         };
         let event = subject.with(state.as_str_name(), &detail);
 
+        // The wait for data changes no state, so it is a property of its own.
+        let data_wait = match &task.status {
+            Some(status) if status.err.starts_with(DATA_AWAITED) => {
+                (1, subject.with("data-awaited", &status.err))
+            }
+            Some(_) | None => (0, ClusterEvent::default()),
+        };
+
         let has_ended = state > TaskState::Running;
-        Self { subject, properties: vec![(state as u64, event)], has_ended, decisions: Vec::new() }
+        Self {
+            subject,
+            properties: vec![(state as u64, event), data_wait],
+            has_ended,
+            decisions: Vec::new(),
+        }
     }
 
     fn values(&self) -> Vec<u64> {

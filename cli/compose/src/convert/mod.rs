@@ -49,6 +49,8 @@ pub struct Stack {
     pub networks: Vec<Declared<NetworkSpec>>,
     /// The names of the networks that must exist.
     pub external_networks: Vec<Declared<String>>,
+    /// The external local volumes that services mount, with the places of their definitions.
+    pub external_volumes: BTreeMap<String, Place>,
     pub secrets: PayloadSet,
     pub configs: PayloadSet,
     /// Each service follows those that it depends on.
@@ -146,6 +148,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         configs,
         services,
         inactive_services: inactive.keys().map(|key| scope.service_name(key)).collect(),
+        external_volumes: scope.external_volumes,
         project_folder,
         builds: scope.builds,
         pulled_always: scope.pulled_always,

@@ -137,6 +137,10 @@ fn mount(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
             let defined = volume_options(&definition, scope)?;
             mount.volume_options =
                 Some(VolumeOptions { nocopy: nocopy.flag()?, subpath: subpath.text()?, ..defined });
+            // A template stands for names that only the tasks know.
+            if definition.is_external && !definition.name.contains("{{") {
+                scope.external_volumes.insert(definition.name.clone(), definition.place.clone());
+            }
             mount.source = definition.name;
         }
     }

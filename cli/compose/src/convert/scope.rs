@@ -47,6 +47,7 @@ pub(super) struct StackScope<'s, 'r> {
     pub(super) context: Context<'r>,
     pub(super) refusals: BTreeSet<Diagnostic>,
     pub(super) builds: BTreeMap<String, super::Declared<super::Build>>,
+    pub(super) external_volumes: BTreeMap<String, Place>,
     pub(super) pulled_always: BTreeSet<String>,
     pub(super) relative_sources: BTreeMap<String, String>,
     /// The section and the key of every object that a service refers to.
@@ -74,6 +75,7 @@ impl<'s, 'r> StackScope<'s, 'r> {
             refusals: BTreeSet::new(),
             builds: BTreeMap::new(),
             pulled_always: BTreeSet::new(),
+            external_volumes: BTreeMap::new(),
             relative_sources: BTreeMap::new(),
             used: BTreeSet::new(),
             taken: BTreeSet::new(),

@@ -1,6 +1,7 @@
 //! Brings what a Compose project has on this machine into the cluster: its images, and the files that it mounts.
 
 mod builds;
+mod external_volumes;
 mod image_volumes;
 mod mounts;
 mod pack;
@@ -87,6 +88,7 @@ pub(super) async fn prepare(
         return Ok(None);
     }
 
+    Box::pin(external_volumes::check(client, stack)).await?;
     let (pusher, stored) = (Pusher::new(client, manner.quiet).await?, stored.unwrap_or_default());
     let here =
         if client.is_local() && !flags.send_files { client.node_id.clone() } else { String::new() };

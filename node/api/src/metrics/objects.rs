@@ -56,6 +56,11 @@ fn add_services(page: &mut MetricFamilies, services: &[ServiceSummary], restarts
         "Whether a task has started without the data of a volume",
         |service| (!service.data_left_behind.is_empty()).into(),
     );
+    add(
+        "swarm_service_data_awaited",
+        "Whether a task requires a volume that is missing, recreated, superseded, conflicting or on a lost node",
+        |service| (!service.data_awaited.is_empty()).into(),
+    );
 
     let counts = services.iter().map(|it| counter(&labels(it), restarts.of_service(&it.id) as f64));
     page.counters(

@@ -84,6 +84,10 @@ impl LocalVolumes for LocalVolumeService {
     ) -> Result<Response<ListLocalVolumesResponse>, Status> {
         let calls = self.calls().await?;
         let request = request.into_inner();
+        if !request.searched_names.is_empty() {
+            return calls.search(request.searched_names).await.map(Response::new).map_err(status);
+        }
+
         let node_id = request.node_id.clone();
         let view = calls.store.view();
         let listed = calls.list(request).await.map_err(status)?;
@@ -106,7 +110,7 @@ impl LocalVolumes for LocalVolumeService {
         checked(node::get(&calls.store.view(), &request.node_id))?;
 
         match checked(calls.remove(request).await)? {
-            Ok(()) => Ok(Response::new(RemoveLocalVolumeResponse {})),
+            Ok(response) => Ok(Response::new(response)),
             // The node may have deleted the volume already. The code is not `Unavailable`, because
             // clients would repeat the call, and could delete a new volume with the same name.
             Err(NodeCallError::Broker(error)) => Err(Status::aborted(error.to_string())),

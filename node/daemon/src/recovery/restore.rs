@@ -15,7 +15,7 @@ use node_images::{BlobStore, BlobWriter};
 use node_os::clock::SystemClock;
 use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::{
-    restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT},
+    restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT, mark_volumes},
     swarm::{BackupHeader, BlobPart},
     wire::{NodeRole, StoreSnapshot, node_status::State},
 };
@@ -184,8 +184,11 @@ fn check_empty(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Marks the workers that were up, so that their tasks are not replaced before they find the new manager.
+/// Marks the workers that were up, so that their tasks are not replaced before they find the new manager. Also marks the
+/// volumes, of which these workers may have newer copies.
 fn await_workers(objects: &mut StoreSnapshot) {
+    mark_volumes(&mut objects.resources);
+
     let workers = objects.nodes.iter_mut().filter(|node| node.role() == NodeRole::Worker);
     for status in
         workers.filter_map(|node| node.status.as_mut()).filter(|it| it.state() != State::Down)

@@ -1,6 +1,7 @@
 //! The volumes of this node: those of the cluster, and the local ones of both executors.
 
 mod archive;
+mod identity;
 mod receive;
 mod transfer;
 mod usage;
@@ -17,7 +18,8 @@ use futures_util::future::LocalBoxFuture;
 use protocol::{
     local_volume::{DOCKER, PROCESS},
     swarm::{
-        ArchivePart, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest, VolumeTransfer,
+        ArchivePart, CopyReport, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest,
+        RemoveLocalVolumeRequest, VolumeTransfer,
     },
     wire::VolumeAssignment,
 };
@@ -138,6 +140,7 @@ impl NodeVolumes {
             ))),
         };
         removed.inspect(|()| {
+            identity::forget(&volumes[0]);
             let executor = &volumes[0].executor;
             tracing::info!(node_id, volume = name, executor, "local volume deleted");
         })
@@ -195,8 +198,18 @@ impl NodeStorage for NodeVolumes {
             if request.with_usage {
                 volumes.meter.add_usage(&mut found).await;
             }
-            (found, result)
+            (identity::with_identities(found).await, result)
         })
+    }
+
+    fn report_copy(&self, volume: String, executor: String) -> StorageFuture<CopyReport> {
+        let volumes = self.clone();
+        Box::pin(async move { volumes.report(&volume, &executor).await })
+    }
+
+    fn mark_copy(&self, request: MarkCopyRequest) -> StorageFuture<()> {
+        let volumes = self.clone();
+        Box::pin(async move { volumes.mark(request).await })
     }
 
     fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()> {

@@ -18,9 +18,10 @@ use protocol::{id::TaskId, wire::ContainerSpec};
 use tokio::time::sleep;
 
 use super::{
-    Agent, GetAssignment, TaskRemoved, TaskStatusChanged,
+    Agent, AgentContext, GetAssignment, TaskRemoved, TaskStatusChanged,
     abort_on_drop::AbortOnDrop,
     attached_run::AttachedRun,
+    copy_check::CopyChecker,
     logs::TaskControllers,
     slot_turn::await_turn,
     traits::{Controller, Executor, ExecutorError, Payloads},
@@ -46,6 +47,7 @@ pub(super) struct TaskRunner {
     executor: Rc<dyn Executor>,
     payloads: Payloads,
     volumes: AssignedVolumes,
+    copies: CopyChecker,
     controllers: TaskControllers,
     clock: Arc<dyn Clock>,
     lifecycle: Option<TaskLifecycle>,
@@ -64,23 +66,16 @@ pub(super) struct TaskRunner {
 supervised!(TaskRunner, mailbox = 4);
 
 impl TaskRunner {
-    pub(super) fn new(
-        id: TaskId,
-        agent: Address<Agent>,
-        executor: Rc<dyn Executor>,
-        payloads: Payloads,
-        volumes: AssignedVolumes,
-        controllers: TaskControllers,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
+    pub(super) fn new(id: TaskId, shared: &AgentContext) -> Self {
         Self {
             id,
-            agent,
-            executor,
-            payloads,
-            volumes,
-            controllers,
-            clock,
+            agent: shared.peers().agent.clone(),
+            executor: shared.dependencies.executor.clone(),
+            payloads: shared.payloads.clone(),
+            volumes: shared.volumes.clone(),
+            copies: CopyChecker::new(shared.dependencies.facilities.storage.clone()),
+            controllers: shared.controllers.clone(),
+            clock: shared.environment.clock.clone(),
             lifecycle: None,
             controller: None,
             relay: None,
@@ -215,10 +210,15 @@ impl TaskRunner {
             Operation::Resolve | Operation::Advance(_) => Box::pin(async { Ok(()) }),
             Operation::Update => controller.update(task),
             Operation::Pull => controller.pull(),
-            Operation::Prepare => self.volumes.when_published(task, move || controller.prepare()),
+            Operation::Prepare => {
+                let prepare = self.copies.guard(task, move || controller.prepare());
+                self.volumes.when_published(task, prepare)
+            }
             Operation::Start => {
+                // A volume can be deleted while a prepared task waits.
+                let checked_start = self.copies.guard(task, move || controller.start());
                 let turn = await_turn(self.agent.clone(), self.id.clone());
-                let start = move || turn.and_then(move |()| controller.start()).boxed_local();
+                let start = move || turn.and_then(move |()| checked_start()).boxed_local();
                 self.volumes.when_published(task, start)
             }
             Operation::Wait => controller.wait(),

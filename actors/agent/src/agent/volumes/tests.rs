@@ -137,6 +137,14 @@ struct UnreliableStorage {
 }
 
 impl NodeStorage for UnreliableStorage {
+    fn report_copy(&self, _: String, _: String) -> StorageFuture<swarm::CopyReport> {
+        unreachable!("a removed node starts no tasks")
+    }
+
+    fn mark_copy(&self, _: swarm::MarkCopyRequest) -> StorageFuture<()> {
+        unreachable!("a removed node marks no local volumes")
+    }
+
     fn recorded(&self) -> Result<Vec<VolumeAssignment>, StorageError> {
         Ok(["hangs", "fails", "fails-once", "refuses", "works"].map(volume).into())
     }

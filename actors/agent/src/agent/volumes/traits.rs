@@ -6,8 +6,8 @@ use actors_runtime::csi::PluginError;
 use futures_util::future::LocalBoxFuture;
 use protocol::{
     swarm::{
-        ArchivePart, ExecOutput, ListLocalVolumesRequest, LocalVolume, RemoveLocalVolumeRequest,
-        VolumeTransfer, exec_output::Output,
+        ArchivePart, CopyReport, ExecOutput, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest,
+        RemoveLocalVolumeRequest, VolumeTransfer, exec_output::Output,
     },
     wire::VolumeAssignment,
 };
@@ -41,6 +41,12 @@ pub trait NodeStorage: 'static {
         &self,
         request: ListLocalVolumesRequest,
     ) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)>;
+
+    /// Says whether an executor has a local volume, and with which identity.
+    fn report_copy(&self, volume: String, executor: String) -> StorageFuture<CopyReport>;
+
+    /// Durably gives a local volume an identity, unless it has a later one. The identity ends with the content.
+    fn mark_copy(&self, request: MarkCopyRequest) -> StorageFuture<()>;
 
     /// Deletes a local volume with its data, unless a task uses it.
     fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()>;

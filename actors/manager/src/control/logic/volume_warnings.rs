@@ -10,20 +10,24 @@ use std::{
     sync::Arc,
 };
 
-use actors_loops::orchestrator::task::{awaits_its_node, is_wanted};
+use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::{
     bindings::{
-        MAIN, UsedVolume, VolumeHome, VolumeUser, binding, doubt, image_volumes::has_local_volumes,
-        record, ways_out,
+        MAIN, UsedVolume, VolumeHome, VolumeUser, binding, describe_ambiguity, describe_unfit_copy,
+        image_volumes::has_local_volumes, record, remedies::use_command,
     },
+    scheduler::remedies_for_node,
+    singleton::is_live,
     spec::satisfies_constraints,
 };
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task},
+    reason::StatusReason,
+    restore::RESTORED_NODE_MESSAGE,
     swarm::{LocalVolume, Sticky},
     template::{Context, expand},
-    wire::{Driver, Mount, TaskSpec},
+    wire::{Driver, Mount, TaskSpec, node_status::State},
 };
 
 /// The most warnings about one service.
@@ -58,8 +62,44 @@ fn tasks_with_users<'v>(
 /// Returns the warning for the first task of a service that has started without its data.
 pub fn first_left_behind(view: &View, service: &Service) -> Option<String> {
     tasks_with_users(view, service).find_map(|(_, user)| {
-        user.volumes.iter().find_map(|volume| left_behind(view, &user, &volume.name))
+        user.volumes.iter().find_map(|volume| {
+            let started_on_unfit_copy =
+                if user.is_required { None } else { unfit_copy(view, &user, &volume.name) };
+            left_behind(view, &user, &volume.name).or(started_on_unfit_copy)
+        })
     })
+}
+
+/// Returns why the first task of a service that requires its data cannot get it: the copy is unfit, or its node is lost.
+pub fn first_awaited(view: &View, service: &Service) -> Option<String> {
+    let mut required = tasks_with_users(view, service).filter(|(_, user)| user.is_required);
+    required.find_map(|(task, user)| {
+        if task.reason() == Some(StatusReason::DataAwaited) {
+            return Some(task.status.err.to_string());
+        }
+
+        user.volumes.iter().find_map(|UsedVolume { name, .. }| {
+            let bound = binding(view, name, &user.name).or_else(|| binding(view, name, MAIN))?;
+            if is_lost(view, &bound.node_id) {
+                let node = view.node_name(&bound.node_id);
+                return Some(format!("volume {name} is on {node}, which is down or removed"));
+            }
+            unfit_copy(view, &user, name)
+        })
+    })
+}
+
+/// Whether a node is down or removed, or has not returned since the restore of a backup.
+fn is_lost(view: &View, node_id: &str) -> bool {
+    view.node(&node_id.into()).is_none_or(|node| {
+        node.status.state() == State::Down || node.status.message == RESTORED_NODE_MESSAGE
+    })
+}
+
+/// Returns a warning if the copy to which a user is bound may not have its data.
+fn unfit_copy(view: &View, user: &VolumeUser, volume: &str) -> Option<String> {
+    let node_id = binding(view, volume, &user.name)?.node_id;
+    describe_unfit_copy(view, user, &VolumeHome { volume: volume.to_owned(), node_id })
 }
 
 /// Returns the warnings about a service that follow from the store alone, each once.
@@ -79,12 +119,16 @@ fn of_task(view: &View, task: &Task, user: &VolumeUser) -> Vec<String> {
     let mut warnings = Vec::new();
     for volume in &user.volumes {
         let name = &volume.name;
-        warnings.extend(doubt(view, name, &record(view, name)));
+        warnings.extend(describe_ambiguity(view, name, &record(view, name)));
 
         let Some(bound) = binding(view, name, &user.name) else { continue };
         let data_elsewhere = left_behind(view, user, name)
             .or_else(|| separate_data(view, user, volume, &bound.node_id));
         warnings.extend(data_elsewhere);
+        // A task that waits without a node has this text as its status.
+        if !task.node_id.is_empty() {
+            warnings.extend(unfit_copy(view, user, name));
+        }
         warnings.extend(unusable_node(view, task, user, name, &bound.node_id));
     }
     warnings
@@ -94,15 +138,22 @@ fn of_task(view: &View, task: &Task, user: &VolumeUser) -> Vec<String> {
 fn left_behind(view: &View, user: &VolumeUser, volume: &str) -> Option<String> {
     let bound = binding(view, volume, &user.name)?;
     let left: Vec<_> = bound.left_node_ids.iter().map(|id| view.node_name(id)).collect();
-    let first = left.first()?;
+    let first = bound.left_node_ids.first()?;
     let here = view.node_name(&bound.node_id);
 
+    let home = VolumeHome { volume: volume.to_owned(), node_id: bound.node_id.clone() };
+    let way_back = if view.node(&first.as_str().into()).is_some() {
+        format!("return to it with {}", use_command(view, &home, first))
+    } else {
+        "join that machine again and select its copy".to_owned()
+    };
+
     Some(format!(
-        "{} is on {here}, but its data in volume {volume} stayed behind on {}: return to it with \
-         `swarmctl volume use {volume} --node {first}`, or accept the new copy with \
-         `--node {here}`",
+        "{} is on {here}, but its data in volume {volume} stayed behind on {}: {way_back}, \
+         or accept the new copy with {}",
         user.name,
-        left.join(", ")
+        left.join(", "),
+        use_command(view, &home, &home.node_id)
     ))
 }
 
@@ -137,12 +188,12 @@ fn unusable_node(
     node_id: &str,
 ) -> Option<String> {
     let here = view.node_name(node_id);
-    if awaits_its_node(view, task) {
+    if user.is_required && is_live(task) && is_lost(view, node_id) {
+        let home = VolumeHome { volume: volume.to_owned(), node_id: node_id.to_owned() };
         return Some(format!(
-            "{} is not replaced, because volume {volume} is on {here}, which is down: start that \
-             node, select a restored copy with `swarmctl volume use`, or give the data up with \
-             `swarmctl volume release {volume} --node {here}`",
-            user.name
+            "{} is not replaced, because volume {volume} is on {here}, which is down: {}",
+            user.name,
+            remedies_for_node(view, user, &home)
         ));
     }
 
@@ -181,7 +232,7 @@ pub(super) fn consequence_of_leaving(
     let home = VolumeHome { volume: volume.to_owned(), node_id: node_id.to_owned() };
     format!(
         "{name} cannot start elsewhere, because volume {volume} is on {node}; {}",
-        ways_out(view, &home)
+        remedies_for_node(view, user, &home)
     )
 }
 

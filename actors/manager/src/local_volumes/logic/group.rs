@@ -13,7 +13,7 @@ use actors_loops::orchestrator::{
     task::{creation_order, is_wanted},
 };
 use actors_placement::{
-    bindings::{MAIN, VolumeUser, binding, key, of_volume, record, users_on},
+    bindings::{MAIN, VolumeUser, binding, copies, key, of_volume, record, users_on},
     scheduler::Filter,
     singleton::is_live,
     spec::satisfies_constraints,
@@ -27,7 +27,7 @@ use protocol::{
 };
 use rand::RngCore;
 
-use super::{has_data_on, is_held, refused};
+use super::{generations, has_data_on, is_held, refused};
 use crate::control::Error;
 
 /// The most volumes, and the most users, of a group. One transaction changes all of them.
@@ -262,6 +262,9 @@ impl VolumeGroup {
             tx.put_state(&key, &binding)?;
         }
 
+        let given_up = self.given_up_copies(tx, volume, cause);
+        generations::advance(tx, volume, &self.node, target, &given_up)?;
+
         former.push(self.node.clone());
         former.dedup();
         let latest_former = former.split_off(former.len().saturating_sub(FORMER_MAX));
@@ -272,6 +275,19 @@ impl VolumeGroup {
             RebindCause::Choice => VolumeRecord::default(),
         };
         Ok(tx.put_state(volume, &VolumeRecord { former_node_ids: latest_former, ..kept })?)
+    }
+
+    /// Returns the nodes whose copies of a volume the new bindings supersede. A choice settles all conflicts, so it also
+    /// supersedes every marked copy in which no user has data.
+    fn given_up_copies(&self, view: &View, volume: &str, cause: RebindCause) -> Vec<String> {
+        let mut nodes = vec![self.node.clone()];
+        if cause == RebindCause::Choice {
+            let unused = copies::all(view, volume).filter(|(node, copy)| {
+                copies::reported_generation(copy) > 0 && !has_data_on(view, volume, node)
+            });
+            nodes.extend(unused.take(FORMER_MAX).map(|(node, _)| node.to_owned()));
+        }
+        nodes
     }
 
     /// Returns the bindings of a volume to the node of the group, each with its store key. If the volume has no main

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use actors_placement::bindings::{
+    VolumeUser,
     image_volumes::{has_local_volumes, report},
     record,
 };
@@ -79,7 +80,7 @@ pub(crate) fn affected(view: &View, changes: &Changes) -> impl Iterator<Item = B
     let changed_images = changes.resources.keys().filter_map(state_key::<ServiceImages>);
     let of_images = changed_services.chain(changed_images).flat_map(|id| image_keys(view, id));
 
-    slots.chain(holds).chain(given_up_volumes(changes)).chain(of_images)
+    slots.chain(holds).chain(given_up_volumes(view, changes)).chain(of_images)
 }
 
 /// Returns the keys of all services whose images have declared volumes, including removed ones.
@@ -102,16 +103,18 @@ fn image_keys(view: &View, id: &str) -> Vec<BinderKey> {
 
 /// Returns the volumes of removed services, and of changed one-off jobs, which give up their
 /// volumes when they end.
-fn given_up_volumes(changes: &Changes) -> impl Iterator<Item = BinderKey> {
+fn given_up_volumes(view: &View, changes: &Changes) -> impl Iterator<Item = BinderKey> {
     let giving_up = changes.services.values().filter(|change| match &change.after {
         None => true,
         Some(service) => service.runs().is_some_and(|runs| runs.is_one_off()),
     });
 
+    // Only jobs, which count their slots from 0, and first slots can lose their bindings.
     giving_up
-        .filter_map(|change| change.before.as_ref()?.task_spec())
-        .flat_map(|spec| spec.binding_mounts())
-        .map(|mount| BinderKey::Unused { volume: mount.source.clone() })
+        .filter_map(|change| change.before.as_ref())
+        .filter_map(|service| VolumeUser::in_slot(view, service, u64::from(!service.spec.is_job())))
+        .flat_map(|user| user.volumes)
+        .map(|volume| BinderKey::Unused { volume: volume.name })
 }
 
 /// Returns the keys of all holds. A scan of the services would not find them.

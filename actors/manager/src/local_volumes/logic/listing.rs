@@ -6,11 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors_placement::bindings::{VolumeUser, of_volume, record};
+use actors_placement::bindings::{VolumeUser, copies, of_volume, record};
 use actors_state::store::View;
 use protocol::swarm::{LocalVolume, VolumeRecord};
 
 use super::{has_data_on, is_held};
+
+/// The `binding` of a bound copy that its node has not listed.
+pub(super) const NOT_LISTED: &str = "not listed";
 
 /// The size of all names in one question to a node.
 const NAME_BYTES_MAX: usize = 200 << 10;
@@ -52,7 +55,9 @@ pub(crate) fn is_adopted(view: &View, name: &str, node: &str) -> bool {
         return false;
     }
 
-    record.former_node_ids.iter().any(|former| former == node) || has_data_on(view, name, node)
+    let is_former = record.former_node_ids.iter().any(|former| former == node);
+    let is_marked = copies::reported_generation(&copies::stored(view, name, node)) > 0;
+    is_former || is_marked || has_data_on(view, name, node)
 }
 
 /// Turns the copies that nodes have listed into the listing for an operator: drops foreign copies that no task has
@@ -123,7 +128,7 @@ fn add_unlisted_copies(
                     name: name.to_owned(),
                     node_id,
                     users,
-                    binding: "not listed".to_owned(),
+                    binding: NOT_LISTED.to_owned(),
                     ..Default::default()
                 });
             }

@@ -4,6 +4,7 @@
 
 pub(super) mod adoption;
 pub(super) mod dropped;
+pub(super) mod generations;
 pub(super) mod group;
 pub(super) mod image_warnings;
 pub(super) mod keys;
@@ -14,9 +15,11 @@ pub(super) mod removal;
 pub(super) mod reported_images;
 pub(super) mod requests;
 pub(super) mod search;
+pub(super) mod standing;
+pub(super) mod survey;
 pub(super) mod transfer;
 
-use actors_placement::bindings::{VolumeUser, of_volume, record};
+use actors_placement::bindings::{VolumeUser, has_data_on, record};
 use actors_state::store::View;
 use protocol::objects::Task;
 
@@ -30,13 +33,6 @@ pub(super) fn refused(reason: impl ToString) -> Error {
 /// Whether a move or an export keeps the tasks of a volume from starting.
 fn is_held(view: &View, volume: &str) -> bool {
     !record(view, volume).hold_id.is_empty()
-}
-
-/// Whether a user of a volume is bound to a node, or has left its data behind there.
-fn has_data_on(view: &View, volume: &str, node: &str) -> bool {
-    of_volume(view, volume).any(|(_, binding)| {
-        binding.node_id == node || binding.left_node_ids.iter().any(|left| left == node)
-    })
 }
 
 /// Returns the user to which a task belongs, if the task mounts this volume.

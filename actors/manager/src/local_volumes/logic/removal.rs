@@ -15,7 +15,7 @@ use actors_state::store::{Error, Transaction, View};
 use protocol::{
     id::TaskId,
     objects::{Kind, Task},
-    swarm::{LocalVolume, VolumeBinding, VolumeRecord},
+    swarm::{CopyRecord, LocalVolume, VolumeBinding, VolumeRecord},
 };
 
 use super::user_mounting;
@@ -100,6 +100,7 @@ pub(crate) fn is_kept_by(copy: &LocalVolume, tasks: &[TaskId]) -> bool {
 /// Removes every reference to the copy of a volume on a node. Its users are then placed like new
 /// ones.
 pub(crate) fn forget_copy(tx: &mut Transaction, volume: &str, node: &str) -> Result<(), Error> {
+    tx.remove_state::<CopyRecord>(&key(volume, node))?;
     remove_from_bindings(tx, volume, node)?;
     remove_from_record(tx, volume, node)
 }

@@ -6,22 +6,28 @@
 
 use std::sync::Arc;
 
-use actors_placement::bindings::{MAIN, binding, doubt, of_volume, record};
+use actors_placement::bindings::{
+    MAIN, binding, describe_ambiguity, of_volume, record, remedies::node_argument,
+};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     features,
     local_volume::{FEATURE, is_name},
     objects::{Node, Task},
-    swarm::{BindVolumeRequest, VolumeRecord},
+    reason::StatusReason,
+    restore::RESTORED_NODE_MESSAGE,
+    swarm::{BindVolumeRequest, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
 use rand::RngCore;
 
 use super::{
+    generations,
     group::{RebindCause, VolumeGroup},
     has_data_on, refused,
     removal::forget_copy,
+    standing::describe_switch,
 };
 use crate::control::{Error, logic::node};
 
@@ -48,6 +54,8 @@ pub(crate) fn node_or_main(view: &View, node: &str, volume: &str) -> Option<Stri
 pub(crate) struct CopyChoice {
     pub(crate) group: VolumeGroup,
     target: Arc<Node>,
+    /// The copies that the chosen node has listed; `None` if it was not asked.
+    listed: Option<Vec<LocalVolume>>,
 }
 
 impl CopyChoice {
@@ -58,7 +66,7 @@ impl CopyChoice {
         let target = node::get(view, &request.node_id)?.clone();
         let group = VolumeGroup::around(view, name, &node_of_meant_users(view, request))?;
 
-        let choice = Self { group, target };
+        let choice = Self { group, target, listed: None };
         if choice.changes_node()
             && let Some(why) = choice.obstacle(view)
         {
@@ -90,6 +98,40 @@ impl CopyChoice {
         description.is_some_and(|description| features::contains(description.features(), FEATURE))
     }
 
+    /// Checks the copies that the chosen node has listed. Users that change their node need all their volumes there.
+    /// Users that stay need only the named one, and keep waiting for any other.
+    pub(crate) fn verify(&mut self, view: &View, listed: Vec<LocalVolume>) -> Result<(), Error> {
+        let node = view.node_name(self.target.id.as_str());
+        let named = &self.group.volumes[0];
+        let is_absent = |volume: &&String| listed.iter().all(|copy| copy.name != **volume);
+
+        match self.group.volumes.iter().find(is_absent) {
+            Some(absent) if absent == named => Err(refused(format!(
+                "node {node} has no volume {named}: `swarmctl volume ls` shows all copies"
+            ))),
+            Some(absent) if self.changes_node() => Err(refused(format!(
+                "node {node} has no volume {absent}, which is mounted with {named}: import it there \
+                 first, or give its data up with `swarmctl volume release {absent} --node {}`",
+                node_argument(view, &self.group.node)
+            ))),
+            Some(_) | None => {
+                self.listed = Some(listed);
+                Ok(())
+            }
+        }
+    }
+
+    /// Says which copies the tasks get, and which data they lose by that.
+    pub(crate) fn describe(&self, view: &View) -> String {
+        let node = view.node_name(self.target.id.as_str());
+        let mut clauses =
+            vec![format!("tasks now use {} on {node}", self.group.volumes.join(", "))];
+
+        let listed = self.listed.iter().flatten();
+        clauses.extend(listed.filter_map(|copy| describe_switch(view, &self.group.node, copy)));
+        clauses.join("; ")
+    }
+
     /// Binds the users to the chosen node, and replaces their tasks if these run elsewhere. The group was built before
     /// this transaction, so the write fails if a transfer has begun or the users have changed since.
     pub(crate) fn write(
@@ -104,7 +146,15 @@ impl CopyChoice {
         if self.changes_node() {
             self.group.replace_tasks(tx, now, random)?;
         }
-        self.group.rebind(tx, self.target.id.as_str(), RebindCause::Choice)
+
+        let mut chosen = self.group.clone();
+        if let Some(listed) = &self.listed {
+            chosen.volumes.retain(|volume| listed.iter().any(|copy| copy.name == *volume));
+            for copy in listed.iter().filter(|copy| copy.identity.is_some()) {
+                generations::record_report(tx, copy)?;
+            }
+        }
+        chosen.rebind(tx, self.target.id.as_str(), RebindCause::Choice)
     }
 }
 
@@ -135,8 +185,8 @@ fn node_of_meant_users(view: &View, request: &BindVolumeRequest) -> String {
 
 /// Allows a volume to start empty. Gives up the copy on the node in the request, or the main copy if no node is named.
 ///
-/// A volume is in *doubt* if the answers of the nodes have not shown which copy is right. A request without a node then
-/// only ends the doubt, unless there is a main copy that no task uses.
+/// A volume is *ambiguous* if the answers of the nodes have not shown which copy is right. A request without a node then
+/// only ends the ambiguity, unless there is a main copy that no task uses.
 pub(crate) fn release(
     tx: &mut Transaction,
     request: &BindVolumeRequest,
@@ -152,14 +202,15 @@ pub(crate) fn release(
 
     let names_node = !request.node_id.is_empty();
     let has_idle_copy = node.is_some() && task_using(tx, &group).is_none();
-    let only_ends_doubt = !names_node && !has_idle_copy && doubt(tx, name, &stored).is_some();
-    if !only_ends_doubt {
+    let only_ends_ambiguity =
+        !names_node && !has_idle_copy && describe_ambiguity(tx, name, &stored).is_some();
+    if !only_ends_ambiguity {
         check_can_give_up(tx, &group, name)?;
         group.replace_tasks(tx, now, random)?;
         forget_copy(tx, name, &group.node)?;
     }
 
-    // The answers of the nodes are dropped, which ends any doubt. `is_released` keeps a later search from binding the
+    // The answers of the nodes are dropped, which ends any ambiguity. `is_released` keeps a later search from binding the
     // old data again.
     let released = VolumeRecord {
         is_released: true,
@@ -188,11 +239,11 @@ fn check_can_give_up(view: &View, group: &VolumeGroup, name: &str) -> Result<(),
 }
 
 /// Returns a task that is using the volumes of a group. Tasks on a node that is down or removed do
-/// not count, because a release is the way to stop waiting for that node.
+/// not count, because a release is the way to stop waiting for that node. Nor do tasks that wait for their data.
 fn task_using(view: &View, group: &VolumeGroup) -> Option<Arc<Task>> {
     let node = view.node(&group.node.as_str().into())?;
-    if node.status.state() == State::Down {
+    if node.status.state() == State::Down || node.status.message == RESTORED_NODE_MESSAGE {
         return None;
     }
-    group.live_tasks(view).into_iter().next()
+    group.live_tasks(view).into_iter().find(|task| task.reason() != Some(StatusReason::DataAwaited))
 }

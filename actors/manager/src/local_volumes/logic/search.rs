@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors_loops::orchestrator::task::is_wanted;
-use actors_placement::bindings::{Claim, MAIN, VolumeUser, binding, claim, doubt, key, record};
+use actors_placement::bindings::{
+    Claim, MAIN, VolumeUser, binding, claim, describe_ambiguity, key, record,
+};
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     id::ServiceId,
@@ -130,7 +132,8 @@ pub(crate) fn results(
 /// Returns the record for the copies of one volume: their nodes, any container outside the cluster that uses a copy,
 /// and whether all copies are remote.
 fn record_of_copies(view: &View, copies: &[&LocalVolume]) -> VolumeRecord {
-    let node_ids: BTreeSet<_> = copies.iter().map(|copy| copy.node_id.clone()).collect();
+    let current = copies.iter().filter(|copy| !has_successor(copy, copies));
+    let node_ids: BTreeSet<_> = current.map(|copy| copy.node_id.clone()).collect();
     let has_local_copy = copies.iter().any(|copy| is_on_node(&copy.driver, &copy.options));
     let outside_container = copies.iter().find_map(|copy| {
         let container = copy.outside_containers.first()?;
@@ -143,6 +146,14 @@ fn record_of_copies(view: &View, copies: &[&LocalVolume]) -> VolumeRecord {
         is_remote: !copies.is_empty() && !has_local_copy,
         ..Default::default()
     }
+}
+
+/// Whether a copy is marked as superseded by one of the others, so that no operator has to choose between the two.
+fn has_successor(copy: &LocalVolume, others: &[&LocalVolume]) -> bool {
+    let Some(own) = copy.identity.as_ref().filter(|own| own.is_superseded) else { return false };
+
+    let mut identities = others.iter().filter_map(|other| other.identity.as_ref());
+    identities.any(|other| other.id == own.id && other.generation > own.generation)
 }
 
 /// Returns, for each wanted volume, the constraints of all services that mount the volume. The first task decides where
@@ -210,7 +221,7 @@ impl SearchResult {
 
         let record = VolumeRecord { hold_id: stored.hold_id.clone(), ..self.record.clone() };
         if let [only_node] = record.found_node_ids.as_slice()
-            && doubt(tx, volume, &record).is_none()
+            && describe_ambiguity(tx, volume, &record).is_none()
             && !record.is_remote
         {
             let main = VolumeBinding { node_id: only_node.clone(), ..Default::default() };

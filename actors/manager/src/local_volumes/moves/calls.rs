@@ -130,6 +130,8 @@ impl VolumeCalls {
         if reported.phase() != Phase::Moved {
             return Err(refused(message));
         }
+
+        self.wait_for_marks(&reported.volumes).await;
         progress.send(MoveProgress { message, is_complete: true, ..Default::default() }).await.ok();
         Ok(FollowEnd::Moved)
     }

@@ -13,7 +13,9 @@ use crate::{
     control::{Error, logic::node},
     local_volumes::{
         VolumeCalls,
-        logic::{group::VolumeGroup, refused, transfer::check_source},
+        logic::{
+            generations::obstacle_to_move, group::VolumeGroup, refused, transfer::check_source,
+        },
     },
 };
 
@@ -41,6 +43,9 @@ impl VolumeCalls {
         let mut copies = Vec::new();
         for volume in self.copies(&group.node, &group.volumes).await? {
             check_source(&self.store.view(), &volume, SendMode::Exact)?;
+            if let Some(obstacle) = obstacle_to_move(&self.store.view(), &volume) {
+                return Err(refused(obstacle));
+            }
 
             let disk_bytes = self.measure(&group.node, MeasureVolume(volume.clone())).await?;
             copies.push(MeasuredCopy { volume, disk_bytes });

@@ -162,3 +162,16 @@ fn only_removed_jobs_and_first_slots_lose_bindings_that_repeat_the_main_one() {
         assert_eq!(bound_node(&tx, user).is_none(), is_pruned, "{user} on {node}");
     }
 }
+
+#[test]
+fn removed_service_queues_the_expanded_name_of_its_volume() {
+    let mut tx = cluster();
+    add_service(&mut tx, "cache", &["{{.Service.Name}}-{{.Task.Slot}}"]);
+    let mut tx = Transaction::begin(&tx.seal(1, NOW).view);
+    tx.remove(Kind::Service, &"cache".into()).unwrap();
+    let committed = tx.seal(2, NOW);
+
+    let queued: Vec<_> = keys::affected(&committed.view, &committed.changes).collect();
+
+    assert_eq!(queued, [BinderKey::Unused { volume: "cache-1".into() }]);
+}

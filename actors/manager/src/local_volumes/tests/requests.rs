@@ -92,12 +92,12 @@ fn node_without_data_cannot_be_released() {
 }
 
 #[test]
-fn release_without_a_node_ends_a_doubt_and_spares_the_copy_in_use() {
+fn release_without_a_node_ends_an_ambiguity_and_spares_the_copy_in_use() {
     let mut tx = cluster_bound_to("a");
     tx.create(running_task(&tx, "a")).unwrap();
     // A node that could not be asked may have another copy, so it is in doubt which copy is right.
-    let in_doubt = VolumeRecord { unasked_node_ids: vec!["down".into()], ..Default::default() };
-    tx.put_state(DATA, &in_doubt).unwrap();
+    let ambiguous = VolumeRecord { unasked_node_ids: vec!["down".into()], ..Default::default() };
+    tx.put_state(DATA, &ambiguous).unwrap();
 
     release(&mut tx, None).unwrap();
 

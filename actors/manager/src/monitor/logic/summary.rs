@@ -16,7 +16,10 @@ use protocol::{
 };
 
 use super::{is_active, is_running, networks, shortened};
-use crate::control::logic::{network, service_status, volume_warnings::first_left_behind};
+use crate::control::logic::{
+    network, service_status,
+    volume_warnings::{first_awaited, first_left_behind},
+};
 
 const STACK_LABEL: &str = "com.docker.stack.namespace";
 
@@ -144,6 +147,7 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         autoscale: service.spec.autoscale_range_text().unwrap_or_default().to_owned(),
         has_canaries: matches!(service.rollout_phase(), RolloutPhase::Trial(_)),
         keeps_restarting: false,
+        data_awaited: shortened(&first_awaited(view, service).unwrap_or_default()),
         data_left_behind: shortened(&first_left_behind(view, service).unwrap_or_default()),
         update: service.update_status.clone(),
         outdated: if is_updating { outdated(view, &service.id).count() as u64 } else { 0 },

@@ -20,10 +20,11 @@ use super::{
     node_set::{NodeIndex, counts, is_active},
     reason::Reason,
     state::SchedulerState,
+    stranded::remedies_for_node,
     strategy::is_packed,
 };
 use crate::{
-    bindings::{Claim, VolumeHome, VolumeUser, claim, shared_constraints, ways_out},
+    bindings::{Claim, VolumeHome, VolumeUser, claim, shared_constraints},
     singleton, succession,
 };
 
@@ -94,7 +95,7 @@ impl SchedulerState {
             // The placement is only a preview. The nodes are never asked for it, so waiting would not end.
             Claim::Search => Vec::new(),
             Claim::Wait(reason) => return BoundPlacement::Wait(reason.into()),
-            Claim::Require(home) => return self.place_required(kind, &home),
+            Claim::Require(home) => return self.place_required(task, kind, &home),
             Claim::Prefer(homes) => homes,
         };
 
@@ -112,13 +113,21 @@ impl SchedulerState {
     }
 
     /// Places a task on the node with its data, or lets it wait and tells the operator what to do.
-    fn place_required(&self, kind: &EquivalenceClass, home: &VolumeHome) -> BoundPlacement {
+    fn place_required(
+        &self,
+        task: &Task,
+        kind: &EquivalenceClass,
+        home: &VolumeHome,
+    ) -> BoundPlacement {
         let node = DataNode::of(home);
         match self.try_node(kind, &node.id) {
             Ok(chosen) => BoundPlacement::Assign(chosen),
             Err(failed) => {
                 let obstacle = self.describe_unfit(&node, failed);
-                BoundPlacement::Wait(format!("{obstacle}; {}", ways_out(&self.view, home)).into())
+                let user = VolumeUser::of(&self.view, task)
+                    .expect("only the user of a volume requires it");
+                let remedies = remedies_for_node(&self.view, &user, home);
+                BoundPlacement::Wait(format!("{obstacle}; {remedies}").into())
             }
         }
     }

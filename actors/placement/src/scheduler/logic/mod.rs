@@ -20,6 +20,7 @@ mod resources;
 pub(super) mod side;
 mod spread;
 pub(super) mod state;
+pub(super) mod stranded;
 pub(super) mod strategy;
 mod substitution;
 mod vacated;

@@ -6,10 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use actors_placement::bindings::copies;
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{Task, TaskState},
+    reason::StatusReason,
     wire::{
         self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     },
@@ -138,8 +140,9 @@ impl AssignmentSet {
             item(view, &payload, action).map(|item| change(action, item))
         });
         // Changes are large, so they are created in their final list.
-        let tasks =
-            tasks.into_iter().map(|(id, task)| task.map_or_else(|| removal(&id), |it| update(it)));
+        let tasks = tasks
+            .into_iter()
+            .map(|(id, task)| task.map_or_else(|| removal(&id), |task| update(view, task)));
         payloads.chain(volumes).chain(tasks).collect()
     }
 }
@@ -149,11 +152,13 @@ fn is_assigned(task: &Task) -> bool {
 }
 
 /// Whether a task need not be sent again. In state ASSIGNED it is always sent, since the node has not
-/// confirmed it yet.
+/// confirmed it yet. So is a task that waits for its data, because the checks of its copies may have changed.
 fn is_unchanged_for_node(known: &Task, task: &Task) -> bool {
     let stops = task.desired_state > TaskState::RUNNING;
     let is_known = has_same_spec(known, task) || stops && injected_bug!(StopsUntold);
-    task.status.state > TaskState::ASSIGNED && is_known
+    let awaits_data =
+        !task.status.err.is_empty() && task.reason() == Some(StatusReason::DataAwaited);
+    task.status.state > TaskState::ASSIGNED && is_known && !awaits_data
 }
 
 /// Whether two versions of a task are equal in all fields but status and bookkeeping.
@@ -200,8 +205,10 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
         && (Arc::ptr_eq(spec, &other.spec) || *spec == other.spec)
 }
 
-fn update(task: &Task) -> wire::AssignmentChange {
-    change(AssignmentAction::Update, Item::Task(task.into()))
+/// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
+fn update(view: &View, task: &Task) -> wire::AssignmentChange {
+    let assigned = wire::Task { copy_checks: copies::checks(view, task), ..task.into() };
+    change(AssignmentAction::Update, Item::Task(assigned))
 }
 
 /// Returns the removal of a task, which contains only its ID.

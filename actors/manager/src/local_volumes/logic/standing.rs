@@ -1,0 +1,126 @@
+//! Tells operators how the copies of a volume compare: in listings, and when a command switches or strands data.
+
+use actors_placement::bindings::{
+    VolumeHome,
+    copies::{self, CopyAge},
+    remedies::{node_argument, use_command},
+};
+use actors_state::store::View;
+use protocol::swarm::{CopyFault, CopyRecord, CopyReport, ListLocalVolumesResponse, LocalVolume};
+
+use super::{generations::present_fault, listing::NOT_LISTED};
+
+/// Fills in the standing of each copy in a listing.
+pub(crate) fn fill(view: &View, listing: &mut ListLocalVolumesResponse) {
+    let has_all_answers = listing.warnings.is_empty();
+
+    for copy in &mut listing.volumes {
+        let fault = if copy.binding == NOT_LISTED {
+            of_unlisted(view, copy, has_all_answers)
+        } else if !copy.is_of(&copies::stored(view, &copy.name, &copy.node_id).executor) {
+            None
+        } else if copies::is_bound(view, &copy.name, &copy.node_id) {
+            Some(present_fault(view, copy))
+        } else {
+            of_unbound(view, copy)
+        };
+        copy.standing = fault.map(CopyFault::adjective).unwrap_or_default().to_owned();
+    }
+}
+
+/// A bound copy that is not listed is missing only if its node has answered.
+fn of_unlisted(view: &View, copy: &LocalVolume, has_all_answers: bool) -> Option<CopyFault> {
+    let LocalVolume { name, node_id, .. } = copy;
+    let fault = if has_all_answers && view.node(&node_id.as_str().into()).is_some() {
+        copies::expectation(view, name, node_id).fault_of(&CopyReport::default())
+    } else {
+        copies::stored(view, name, node_id).fault()
+    };
+    (fault == CopyFault::Missing).then_some(fault)
+}
+
+/// Compares a copy without users with the bound copies. `None` means that it is related to none of them.
+fn of_unbound(view: &View, copy: &LocalVolume) -> Option<CopyFault> {
+    let LocalVolume { name, node_id, .. } = copy;
+    let own = CopyRecord { report: Some(copy.report()), ..copies::stored(view, name, node_id) };
+    if copy.identity.as_ref().is_some_and(|identity| identity.is_superseded) {
+        return Some(CopyFault::Superseded);
+    }
+
+    for (_, bound) in copies::all(view, name).filter(|(node, _)| copies::is_bound(view, name, node))
+    {
+        if CopyAge::of(&own, &bound) == Some(CopyAge::Older) {
+            return Some(CopyFault::Superseded);
+        }
+        if copies::is_rival(&own, &bound) {
+            let is_conflict = bound.fault() == CopyFault::Conflicting;
+            return Some(if is_conflict { CopyFault::Conflicting } else { CopyFault::None });
+        }
+    }
+    None
+}
+
+/// Says what the users of the copy on `source` lose by getting the listed copy instead, if anything.
+pub(crate) fn describe_switch(view: &View, source: &str, chosen: &LocalVolume) -> Option<String> {
+    let LocalVolume { name, node_id, .. } = chosen;
+    if source == node_id {
+        return match present_fault(view, chosen) {
+            CopyFault::None | CopyFault::Missing => None,
+            CopyFault::Recreated => {
+                Some(format!("{name} was recreated, and its earlier data is given up"))
+            }
+            CopyFault::Superseded => {
+                Some(format!("{name} was superseded, and lacks the later writes"))
+            }
+            CopyFault::Conflicting => {
+                Some(format!("the writes in other copies of {name} are given up"))
+            }
+        };
+    }
+
+    let left = copies::stored(view, name, source);
+    let own = CopyRecord { report: Some(chosen.report()), ..copies::stored(view, name, node_id) };
+    let from = view.node_name(source);
+    Some(match CopyAge::of(&own, &left) {
+        Some(CopyAge::Older) => {
+            format!("this copy of {name} is older, and lacks the later writes on {from}")
+        }
+        Some(CopyAge::Newer | CopyAge::Same | CopyAge::Unknown) | None => {
+            format!("nothing was copied, so what only {from} has in {name} stays behind")
+        }
+    })
+}
+
+/// Says what the release of a bound copy means for its tasks, and how they can return to it.
+pub(crate) fn describe_release(view: &View, volume: &str, node_id: &str) -> String {
+    let node = node_argument(view, node_id);
+    let consequence =
+        format!("the data on {node} is given up, and its tasks may start with an empty volume");
+
+    let is_missing = copies::stored(view, volume, node_id).fault() == CopyFault::Missing;
+    if is_missing || view.node(&node_id.into()).is_none() {
+        return consequence;
+    }
+    format!("{consequence}; `swarmctl volume use {volume} --node {node}` returns to it")
+}
+
+/// Says what the removal of a copy means for the next tasks; `None` if no user is bound to the copy.
+pub(crate) fn describe_removal(view: &View, volume: &str, node_id: &str) -> Option<String> {
+    if !copies::is_bound(view, volume, node_id) {
+        return None;
+    }
+    let removed = format!("tasks had their data in {volume} on {}", view.node_name(node_id));
+
+    let mut others = copies::all(view, volume).map(|(node, _)| node);
+    let Some(other) = others.find(|node| !copies::is_bound(view, volume, node)) else {
+        return Some(format!("{removed}, and now start with an empty volume"));
+    };
+
+    let home = VolumeHome { volume: volume.to_owned(), node_id: node_id.to_owned() };
+    Some(format!(
+        "{removed}, and another copy remains: select it with {}, or remove it with \
+         `swarmctl volume rm {volume} --node {}` for a fresh start",
+        use_command(view, &home, other),
+        node_argument(view, other)
+    ))
+}

@@ -1,0 +1,58 @@
+//! Which changes of the store call for a survey of the copies on the nodes.
+
+use std::collections::BTreeSet;
+
+use actors_placement::bindings::{VolumeUser, copies};
+use actors_state::store::{Changes, View, state_key};
+use protocol::{
+    objects::{Task, TaskState},
+    reason::StatusReason,
+    swarm::{CopyFault, CopyRecord, VolumeBinding, copy_expectation::Phase},
+    wire::node_status::State,
+};
+
+/// Whether a node has returned, was upgraded or was removed. Any volume may have a copy on that node.
+pub(crate) fn affects_all(view: &View, changes: &Changes) -> bool {
+    let has_node_changed = changes.nodes.values().any(|change| {
+        let Some(after) = &change.after else { return true };
+        let is_as_before = change.before.as_ref().is_some_and(|before| {
+            before.status.state() == State::Ready && before.description == after.description
+        });
+        after.status.state() == State::Ready && !is_as_before
+    });
+
+    has_node_changed && view.states::<VolumeBinding>("").next().is_some()
+}
+
+/// Returns the volumes of changed tasks that need a survey, and the volumes whose copies were just chosen.
+pub(crate) fn affected(view: &View, changes: &Changes) -> BTreeSet<String> {
+    let mut volumes = BTreeSet::new();
+    for task in changes.tasks.values().filter_map(|change| change.after.as_ref()) {
+        let Some(user) = VolumeUser::of(view, task) else { continue };
+        let names = user.volumes.into_iter().map(|volume| volume.name);
+        volumes.extend(names.filter(|volume| needs_survey(view, task, volume)));
+    }
+
+    let changed_copies = changes.resources.keys().filter_map(state_key::<CopyRecord>);
+    for (volume, node) in changed_copies.filter_map(|key| key.split_once('/')) {
+        let record = copies::stored(view, volume, node);
+        let is_chosen = record.expected.is_some_and(|expected| expected.phase() == Phase::Chosen);
+        if is_chosen && record.report.is_none() {
+            volumes.insert(volume.to_owned());
+        }
+    }
+    volumes
+}
+
+/// Whether a task waits for a volume, or may have created a copy that the leader has not seen.
+fn needs_survey(view: &View, task: &Task, volume: &str) -> bool {
+    if task.reason() == Some(StatusReason::DataAwaited) {
+        return true;
+    }
+    if task.node_id.is_empty() || task.status.state < TaskState::STARTING {
+        return false;
+    }
+
+    let record = copies::stored(view, volume, task.node_id.as_str());
+    record.fault() != CopyFault::None || record.report.is_none_or(|report| !report.exists)
+}

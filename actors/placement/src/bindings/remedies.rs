@@ -1,0 +1,215 @@
+//! Tells operators why the data of a task is out of reach, and what they can do. Each command works as it is printed,
+//! and the remedies that keep the most data come first.
+//!
+//! A *copy* is the data of a volume on one node, and a *home* is the copy to which a task is bound.
+
+use std::cmp::Reverse;
+
+use actors_state::store::View;
+use protocol::{
+    objects::Node,
+    swarm::CopyFault,
+    wire::{node_spec::Availability, node_status::State},
+};
+
+use super::{
+    MAIN, VolumeHome, binding,
+    copies::{self, CopyAge},
+    record,
+};
+
+/// How many other copies a message offers.
+const OFFERED_MAX: usize = 3;
+
+/// The command that fills a volume from a backup of the cluster.
+const RESTORE: &str = "swarmctl volume restore --passphrase-file PATH BACKUP";
+
+/// The flag with which a restore or an import sets the present files aside.
+const REPLACE: &str = " --replace";
+
+/// Returns how a command names a node: by its ID if another node has the same hostname, as after a second join.
+pub fn node_argument<'a>(view: &'a View, id: &'a str) -> &'a str {
+    let name = view.node_name(id);
+    let is_ambiguous = view.nodes().any(|node| node.hostname() == name && node.id.as_str() != id);
+    if is_ambiguous { id } else { name }
+}
+
+/// Whether a node can get tasks.
+pub fn is_usable(node: &Node) -> bool {
+    node.status.state() == State::Ready && node.spec.availability() == Availability::Active
+}
+
+/// Returns the commands that send the users of `home` to the copy on a node.
+pub fn use_command(view: &View, home: &VolumeHome, node_id: &str) -> String {
+    let volume = &home.volume;
+    let node = node_argument(view, node_id);
+    let is_main = binding(view, volume, MAIN).is_some_and(|main| main.node_id == home.node_id);
+    let command = if is_main {
+        format!("`swarmctl volume use {volume} --node {node}`")
+    } else {
+        let from = node_argument(view, &home.node_id);
+        format!("`swarmctl volume use {volume} --node {node} --from {from}`")
+    };
+
+    match view.node(&node_id.into()) {
+        Some(target) if target.status.state() != State::Ready => {
+            format!("{command} once {node} is up")
+        }
+        Some(target) if !is_usable(target) && node_id != home.node_id => {
+            format!("`swarmctl node activate {node}` and {command}")
+        }
+        Some(_) | None => command,
+    }
+}
+
+/// Returns the remedy that gives the data up.
+pub fn release(view: &View, home: &VolumeHome) -> String {
+    let node = node_argument(view, &home.node_id);
+    format!("give the data up with `swarmctl volume release {} --node {node}`", home.volume)
+}
+
+/// Returns the remedies that bring the data back to its node from a file.
+fn restore(volume: &str, node: &str, flags: &str) -> String {
+    format!(
+        "restore a backup with `{RESTORE} {volume}{flags}`, \
+         or an archive with `swarmctl volume import {volume} --node {node} --input FILE{flags}`"
+    )
+}
+
+/// Joins remedies to one clause.
+pub fn one_of(remedies: &[String]) -> String {
+    remedies.join(", or ")
+}
+
+/// The remedies that switch to the copy of another node.
+#[derive(Default)]
+struct OtherCopies {
+    /// For the copies that may have all writes.
+    current: Vec<String>,
+    /// For the copies that are older, or of unknown age.
+    outdated: Vec<String>,
+}
+
+impl OtherCopies {
+    /// Offers the best copies to which no user is bound.
+    fn of(view: &View, home: &VolumeHome) -> Self {
+        let bound = copies::stored(view, &home.volume, &home.node_id);
+        let mut others: Vec<_> = copies::all(view, &home.volume)
+            .filter(|(node, _)| view.node(&(*node).into()).is_some())
+            .filter(|(node, _)| !copies::is_bound(view, &home.volume, node))
+            .filter_map(|(node, other)| Some((CopyAge::of(&other, &bound)?, node, other)))
+            .collect();
+        others.sort_by_key(|(age, _, other)| (*age, Reverse(copies::reported_generation(other))));
+
+        let mut offers = Self::default();
+        for (age, node, other) in others.into_iter().take(OFFERED_MAX) {
+            let copy = match age {
+                CopyAge::Newer => "the newer copy",
+                CopyAge::Same => "the copy of the same generation",
+                CopyAge::Unknown if other.is_newer_than_backup => {
+                    "the copy that was begun after the backup"
+                }
+                CopyAge::Unknown => "a copy of unknown age",
+                CopyAge::Older => "an older copy, which lacks the later writes,",
+            };
+            let remedy = format!("switch to {copy} with {}", use_command(view, home, node));
+
+            if copies::is_rival(&other, &bound) {
+                offers.current.push(remedy);
+            } else {
+                offers.outdated.push(remedy);
+            }
+        }
+        offers
+    }
+}
+
+/// Says what is wrong with the copy to which a task is bound, and what an operator can do.
+pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> String {
+    let volume = &home.volume;
+    let node = node_argument(view, &home.node_id);
+    let OtherCopies { current: mut remedies, mut outdated } = OtherCopies::of(view, home);
+    let accept = use_command(view, home, &home.node_id);
+
+    let problem = match fault {
+        CopyFault::Missing => {
+            remedies.push(restore(volume, node, ""));
+            remedies.append(&mut outdated);
+            remedies.push(release(view, home));
+            format!("volume {volume} is missing on {node}")
+        }
+        CopyFault::Recreated => {
+            remedies.push(restore(volume, node, REPLACE));
+            remedies.append(&mut outdated);
+            remedies.push(format!("give the data up and accept the new content with {accept}"));
+            format!("volume {volume} on {node} was deleted and recreated")
+        }
+        CopyFault::Superseded => {
+            if remedies.is_empty() {
+                remedies.push("start or join the node that has the newer copy".to_owned());
+                remedies.push(restore(volume, node, REPLACE));
+            }
+            remedies.push(format!("accept this copy, which lacks the later writes, with {accept}"));
+            format!("volume {volume} on {node} is superseded by a newer copy")
+        }
+        CopyFault::Conflicting | CopyFault::None => {
+            // Among copies of one generation, the bound copy has the latest writes that the cluster knows of.
+            let position = if has_later_rival(view, home) { remedies.len() } else { 0 };
+            remedies.insert(position, format!("keep the copy on {node} with {accept}"));
+            format!("volume {volume} has conflicting copies, and each may lack writes of another")
+        }
+    };
+    format!("{problem}; {}", one_of(&remedies))
+}
+
+/// Whether a copy that conflicts with `home` was made after it.
+fn has_later_rival(view: &View, home: &VolumeHome) -> bool {
+    let bound = copies::stored(view, &home.volume, &home.node_id);
+    copies::all(view, &home.volume).any(|(_, other)| {
+        copies::is_rival(&other, &bound) && CopyAge::of(&other, &bound) != Some(CopyAge::Same)
+    })
+}
+
+/// Returns the remedies for data on a node that is down or removed. `spare` is a node that could run its tasks.
+pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> String {
+    let OtherCopies { current: mut remedies, mut outdated } = OtherCopies::of(view, home);
+
+    let is_removed = view.node(&home.node_id.as_str().into()).is_none();
+    remedies.push(if is_removed { "join its machine again" } else { "start that node" }.to_owned());
+    if let Some(spare) = spare {
+        remedies.push(format!("restore a backup with `{RESTORE} {}`", home.volume));
+        remedies.push(format!(
+            "import an archive with `swarmctl volume import {} --node {} --input FILE --replace` and {}",
+            home.volume,
+            node_argument(view, spare),
+            use_command(view, home, spare)
+        ));
+    }
+
+    remedies.append(&mut outdated);
+    remedies.push(release(view, home));
+    one_of(&remedies)
+}
+
+/// Says why a restored manager does not trust the binding to `home` yet; `None` once all nodes have reported their copies.
+pub fn describe_restore(view: &View, home: &VolumeHome) -> Option<String> {
+    let volume = &home.volume;
+    let record = record(view, volume);
+    if !record.is_restored {
+        return None;
+    }
+
+    let problem = format!("volume {volume} may have moved since the backup");
+    if record.silent_node_ids.is_empty() {
+        return Some(format!("{problem}, so the nodes are asked for their copies"));
+    }
+
+    let awaited = Vec::from_iter(record.silent_node_ids.iter().map(|id| view.node_name(id)));
+    Some(format!(
+        "{problem}, and {} could not be asked; connect all nodes to this manager, or if they are lost, \
+         accept the copy on {} with {}",
+        awaited.join(", "),
+        view.node_name(&home.node_id),
+        use_command(view, home, &home.node_id)
+    ))
+}
