@@ -101,6 +101,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.service }} has started without the data of a volume. `swarmctl service explain` says where that is."
+      - alert: SwarmDataAwaited
+        expr: >
+          max by (job, service) (swarm_service_data_awaited == 1
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.service }} lacks the right copy of a volume. `swarmctl service explain` names the remedies."
       - alert: SwarmNodeDown
         expr: >
           max by (job, node) (swarm_node_ready == 0

@@ -61,6 +61,7 @@ tests:
       - {series: 'swarm_disk_size_bytes', values: 100+0x70}
       - {series: 'swarm_audit_lost_lines_total', values: 0+1x70}
       - {series: 'swarm_service_update_state{service="web",state="paused"}', values: 1+0x70}
+      - {series: 'swarm_service_data_awaited{service="db"}', values: 1+0x70}
       - {series: 'swarm_service_data_left_behind{service="db"}', values: 1+0x70}
       - {series: 'swarm_node_ready{node="w1"}', values: 0+0x70}
       - {series: 'swarm_network_used_addresses{network="n"}', values: 250+0x70}
@@ -82,6 +83,7 @@ tests:
           - {labels: '{alertname="SwarmDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="SwarmAuditLinesLost"}', value: 1}
           - {labels: '{alertname="SwarmUpdatePaused"}', value: 1}
+          - {labels: '{alertname="SwarmDataAwaited"}', value: 1}
           - {labels: '{alertname="SwarmDataLeftBehind"}', value: 1}
           - {labels: '{alertname="SwarmNodeDown"}', value: 1}
           - {labels: '{alertname="SwarmSubnetNearlyFull"}', value: 1}

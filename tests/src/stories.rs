@@ -18,6 +18,8 @@ pub enum Story {
     Images,
     /// Renames and updates of a service whose volume must have one writer.
     Writers,
+    /// Volumes that are deleted, and managers that are restored from backups.
+    Copies,
 }
 
 impl Story {
@@ -28,6 +30,7 @@ impl Story {
             Self::Automation => automation::run(seed),
             Self::Images => _ = images::run(seed),
             Self::Writers => data::writers::run(seed),
+            Self::Copies => data::copies::run(seed),
         });
 
         // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it

@@ -125,6 +125,7 @@ fn every_injected_bug_of_a_story_is_found() {
         (Bug::FailedCopyBound, Story::Data, "DATA-2"),
         (Bug::LostSingletonReplaced, Story::Data, "DATA-3"),
         (Bug::StartsBesideStopping, Story::Data, "DATA-4"),
+        (Bug::CopyUnchecked, Story::Copies, "DATA-5"),
         (Bug::DueTimeRepeated, Story::Automation, "CRON-1"),
         (Bug::RequestRepeated, Story::Automation, "RUN-1"),
         (Bug::UnpromotedSpecUsed, Story::Automation, "CANARY-1"),

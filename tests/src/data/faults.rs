@@ -117,7 +117,7 @@ impl DataWorld {
 
     /// Moves the volumes of the database in the background, so that later steps can interrupt the
     /// move.
-    fn begin_move(&mut self, target: &'static str) {
+    pub(super) fn begin_move(&mut self, target: &'static str) {
         let Some(calls) = self.calls() else { return };
         // The leader moves `a_log` along with `a_data` only because `a_db` mounts both. While that
         // service is removed, a move would separate the two volumes.

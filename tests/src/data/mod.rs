@@ -3,6 +3,7 @@
 //! believe.
 
 mod checks;
+pub(crate) mod copies;
 mod disk;
 mod faults;
 mod moves;

@@ -66,6 +66,7 @@ mod tasks;
 mod tutorial;
 mod unreachable_workers;
 mod updates;
+mod volume_copies;
 mod volume_data;
 mod volume_moves;
 mod volumes;

@@ -117,7 +117,7 @@ fn move_and_archive_keep_everything_and_overwrite_nothing() {
     await_starts(manager, &worker, 1);
 
     let advice = said(manager, "node drain w1 --dry-run");
-    assert_has(&advice, "`swarmctl volume move data --from w1 --to NODE`");
+    assert_has(&advice, "`swarmctl volume move data --from w1 --to m");
     move_to_a_small_disk_is_refused(manager);
     move_takes_the_task_and_all_its_volumes(manager, m1, &original);
     drain_moves_volumes_back_and_sets_older_copies_aside(manager, &worker);

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// This machine with an engine for the containers of the node.
-fn beside(engine: &Engine, hostname: &str) -> Place {
+pub(crate) fn beside(engine: &Engine, hostname: &str) -> Place {
     Place { engine: engine.host(), ..Place::here(hostname) }
 }
 
@@ -63,7 +63,12 @@ fn create(manager: &Daemon, flags: &str, words: &[&str]) {
 /// Waits until exactly `count` containers run for a service, one for each running task, and returns
 /// their names.
 #[track_caller]
-fn await_containers(manager: &Daemon, engine: &Engine, service: &str, count: usize) -> Vec<String> {
+pub(crate) fn await_containers(
+    manager: &Daemon,
+    engine: &Engine,
+    service: &str,
+    count: usize,
+) -> Vec<String> {
     let names = eventually(&format!("{service}: {count} containers"), || {
         let tasks = fleet::tasks(manager, service)?;
         let running = tasks.iter().filter(|task| task["status"]["state"] == "RUNNING");

@@ -43,7 +43,7 @@ fn unpack_state(daemon: &Daemon, archive: &str) {
 }
 
 /// Creates the state directory of a daemon from the backup and the passphrase in the folder of a release.
-fn restore_backup(daemon: &Daemon, folder: &str) {
+pub(crate) fn restore_backup(daemon: &Daemon, folder: &str) {
     let state = daemon.state();
     let restore = format!("restore -d {} --passphrase-file passphrase backup.age", state.display());
     swarmd(Path::new(folder), &restore).expect("it is restored");

@@ -12,6 +12,7 @@ use crate::{
     docker_engine::Engine,
     http_routes::https_get,
     network::within,
+    volume_copies::release_missing_volume,
     volumes::await_output,
 };
 
@@ -49,6 +50,7 @@ fn check_backup(engine: &Engine) {
     restore_backup(&manager, FILES);
     manager.launch();
 
+    release_missing_volume(&manager, "shop_db");
     check_cluster(&manager, engine);
 }
 
@@ -68,7 +70,8 @@ fn check_cluster(manager: &Daemon, engine: &Engine) {
     await_output(manager, "volume ls", "old-1 bound shop_db.1");
     await_output(manager, "image ls", "swarm.invalid/pages 1 sha256:c4a5a416");
 
-    // The new engine fills the volume from the image that holds the sent folder `uploads`.
+    // The new engine lacks the volume. After its release, it is filled from the image with the sent folder `uploads`.
+    release_missing_volume(manager, "shop_files");
     await_output(manager, "service logs shop_files", "sent upload");
 
     await_output(manager, "service inspect shop_report", r#"cron: "30 2 1 1 *""#);

@@ -4,6 +4,7 @@
 //! keys of a service are its settings in a compose file.
 
 mod adoption;
+mod identity;
 mod lost_nodes;
 mod moves;
 mod one_writer;

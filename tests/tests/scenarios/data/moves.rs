@@ -54,7 +54,7 @@ async fn run_to_end(world: &mut DataWorld, request: BindVolumeRequest) -> Result
 
 /// Checks what `volume ls` says about moves.
 async fn assert_listed(world: &mut DataWorld, expected: &str) {
-    let copies = volume_calls(world).list(String::new()).await.expect("a leader").volumes;
+    let copies = volume_calls(world).list(Default::default()).await.expect("a leader").volumes;
     assert!(copies.iter().any(|copy| copy.last_move.contains(expected)), "{copies:?}");
 }
 
