@@ -20,19 +20,14 @@ use tokio::{
     task::spawn_blocking,
 };
 
-use super::binding::{call_error, node_id, print_change};
+use super::{
+    binding::{call_error, node_id, print_change},
+    compression,
+};
 use crate::text;
 
 /// How many parts the thread that reads an archive can be ahead of the connection.
 const QUEUED_PARTS_MAX: usize = 4;
-
-/// How compressed files begin, and the programs that read them.
-const COMPRESSED: [(&[u8], &str); 4] = [
-    (b"\x1f\x8b", "zcat"),
-    (b"\x28\xb5\x2f\xfd", "zstdcat"),
-    (b"\xfd7zXZ", "xzcat"),
-    (b"BZh91AY", "bzcat"),
-];
 
 /// `volume export`.
 #[derive(Args)]
@@ -209,16 +204,12 @@ fn open_input(flag: Option<PathBuf>) -> Result<Box<dyn Read + Send>, Error> {
 }
 
 /// Queues an archive in parts, until its end or the end of the call. An empty last part carries the checksum.
-fn read_parts(mut input: impl Read, parts: &mpsc::Sender<ArchivePart>) -> io::Result<()> {
+fn read_parts(input: impl Read, parts: &mpsc::Sender<ArchivePart>) -> io::Result<()> {
+    let mut input = compression::plain(input)?;
     let mut checksum = ArchiveChecksum::default();
-    let mut is_first = true;
     loop {
         let mut data = Vec::with_capacity(PART_BYTES_MAX);
         input.by_ref().take(PART_BYTES_MAX as u64).read_to_end(&mut data)?;
-        if is_first {
-            refuse_compressed(&data)?;
-            is_first = false;
-        }
 
         let is_last = data.is_empty();
         let has_call_ended = parts.blocking_send(checksum.part(data.into())).is_err();
@@ -226,14 +217,4 @@ fn read_parts(mut input: impl Read, parts: &mpsc::Sender<ArchivePart>) -> io::Re
             return Ok(());
         }
     }
-}
-
-/// Fails with advice if an archive begins like a compressed file. Nodes read only plain tar archives.
-fn refuse_compressed(start: &[u8]) -> io::Result<()> {
-    for (magic, program) in COMPRESSED {
-        if start.starts_with(magic) {
-            return Err(io::Error::other(format!("it is compressed: pipe it through {program}")));
-        }
-    }
-    Ok(())
 }

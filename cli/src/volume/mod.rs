@@ -2,6 +2,7 @@
 
 mod archive;
 pub(crate) mod binding;
+mod compression;
 mod create;
 pub(crate) mod moves;
 mod page;

@@ -177,15 +177,15 @@ fn import_takes_only_a_whole_archive_into_a_new_volume(
 ) {
     let top = folder.display();
     let import = |name, file| format!("volume import {name} --node m1 -i {top}/{file}");
-    manager.swarmctl(&import("new", "a.tar"));
+    shell(folder, "gzip -k a.tar");
+    manager.swarmctl(&import("new", "a.tar.gz"));
     assert_eq!(fingerprint(&volume_path(m1, "new")), original);
 
-    // A volume with data, a truncated archive, a compressed archive and a bad name are refused.
-    shell(folder, "head -c 99999 a.tar >cut; gzip -k a.tar");
+    // A volume with data, a truncated archive and a bad name are refused.
+    shell(folder, "head -c 99999 a.tar >cut");
     for (name, file, error) in [
         ("new", "a.tar", "is not empty"),
         ("b", "cut", "tar"),
-        ("b", "a.tar.gz", "zcat"),
         ("../b", "a.tar", "the name of a volume"),
     ] {
         assert_has(&manager.refused(&import(name, file)), error);

@@ -16,8 +16,11 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     process::{Child, ChildStdin, ChildStdout, Command},
     sync::mpsc,
+    task::spawn_blocking,
     try_join,
 };
+
+use super::foreign::{self, ArchiveOrigin};
 
 /// The options for both packing and unpacking. The extended attributes include access control
 /// lists, but not the labels of `SELinux`, which belong to their machine.
@@ -112,21 +115,33 @@ pub(super) async fn disk_bytes(directory: &Path) -> Result<u64, StorageError> {
     Ok(kibibytes.saturating_mul(KIB))
 }
 
-/// Waits for the end of tar. Any message counts as an error and ends tar at once, because tar only
-/// warns when it loses attributes.
-async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<(), StorageError> {
-    let stderr = tar.stderr.take().expect("it is piped");
-    let mut messages = BufReader::new(stderr.take(ERROR_BYTES_MAX));
-    let mut first_message = Vec::new();
-    messages.read_until(b'\n', &mut first_message).await.map_err(failed)?;
-    if !first_message.is_empty() {
-        tar.kill().await.ok();
-        return Err(StorageError(String::from_utf8_lossy(&first_message).trim().to_owned()));
+/// Waits for the end of tar. A message counts as an error and ends tar at once, because tar only
+/// warns when it loses attributes. Messages about the attributes of other systems are the exception,
+/// and show where the archive comes from.
+async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<ArchiveOrigin, StorageError> {
+    let mut messages = BufReader::new(tar.stderr.take().expect("it is piped"));
+    let mut origin = ArchiveOrigin::Other;
+    loop {
+        let mut line = Vec::new();
+        (&mut messages).take(ERROR_BYTES_MAX).read_until(b'\n', &mut line).await.map_err(failed)?;
+        if line.is_empty() {
+            break;
+        }
+
+        let message = String::from_utf8_lossy(&line);
+        match foreign::origin_of_skipped_attribute(&message) {
+            Some(ArchiveOrigin::MacOs) => origin = ArchiveOrigin::MacOs,
+            Some(ArchiveOrigin::Other) => {}
+            None => {
+                tar.kill().await.ok();
+                return Err(StorageError(message.trim().to_owned()));
+            }
+        }
     }
 
     let status = tar.wait().await.map_err(failed)?;
     match status.code() {
-        Some(code) if accepted_codes.contains(&code) => Ok(()),
+        Some(code) if accepted_codes.contains(&code) => Ok(origin),
         Some(_) | None => Err(StorageError(format!("tar has failed: {status}"))),
     }
 }
@@ -150,7 +165,8 @@ pub(super) async fn pack(
     let pipe = tar.stdout.take().expect("it is piped");
     widen(&pipe);
 
-    let ((), last_part) = try_join!(finish(&mut tar, accepted_codes), send_parts(pipe, output))?;
+    let (_origin, last_part) =
+        try_join!(finish(&mut tar, accepted_codes), send_parts(pipe, output))?;
     Ok(last_part)
 }
 
@@ -184,9 +200,19 @@ pub(super) async fn unpack(
     let pipe = tar.stdin.take().expect("it is piped");
     widen(&pipe);
 
-    let ((), is_complete) = try_join!(finish(&mut tar, &[EXIT_SUCCESS]), write_parts(parts, pipe))?;
+    let (origin, is_complete) =
+        try_join!(finish(&mut tar, &[EXIT_SUCCESS]), write_parts(parts, pipe))?;
     if !is_complete {
         return Err(StorageError("the input is not a complete tar archive".to_owned()));
+    }
+
+    // In an archive from Linux, such files are the user's data, as on a file server for Macs.
+    if origin == ArchiveOrigin::MacOs {
+        let top = directory.to_owned();
+        let removal = spawn_blocking(move || foreign::remove_apple_doubles(&top)).await;
+        removal.unwrap_or_else(|panic| Err(panic.into())).map_err(|error| {
+            StorageError(format!("cannot remove the metadata files of macOS: {error}"))
+        })?;
     }
     Ok(())
 }
@@ -252,10 +278,10 @@ mod tests {
         }
 
         /// Unpacks the archive, and checks that nothing has appeared in `outside`.
-        async fn unpack(self) -> Result<(), StorageError> {
+        async fn unpack(&self) -> Result<(), StorageError> {
             let (sender, parts) = mpsc::channel(2);
-            sender.try_send(self.content).unwrap();
-            sender.try_send(self.last_part).unwrap();
+            sender.try_send(self.content.clone()).unwrap();
+            sender.try_send(self.last_part.clone()).unwrap();
 
             let result = unpack(&self.top.path().join("volume"), parts).await;
             assert_eq!(self.top.path().join("outside").read_dir().unwrap().count(), 0);
@@ -266,6 +292,42 @@ mod tests {
     #[tokio::test]
     async fn whole_archive_is_accepted() {
         assert_eq!(Delivery::of("tar c file").await.unpack().await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn older_formats_are_accepted() {
+        for format in ["v7", "ustar", "oldgnu", "pax"] {
+            let delivery = Delivery::of(&format!("tar c -b1 --format={format} file")).await;
+            assert_eq!(delivery.unpack().await, Ok(()), "{format}");
+        }
+    }
+
+    /// Unpacks `file` with its `AppleDouble` file, and `notes` with a text that is only named like one.
+    /// Returns the names in the volume.
+    async fn names_after_unpacking(tar_options: &str) -> Vec<String> {
+        let script = format!(
+            r"printf '\0\5\26\7' >._file; echo text | tee notes >._notes
+            tar c --format=pax {tar_options} ._file file ._notes notes"
+        );
+        let delivery = Delivery::of(&script).await;
+        delivery.unpack().await.unwrap();
+
+        let entries = delivery.top.path().join("volume").read_dir().unwrap();
+        let mut names: Vec<_> =
+            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        names
+    }
+
+    #[tokio::test]
+    async fn archive_of_macos_loses_only_its_metadata() {
+        let attribute = "--pax-option=SCHILY.xattr.com.apple.provenance:=1";
+        assert_eq!(names_after_unpacking(attribute).await, ["._notes", "file", "notes"]);
+    }
+
+    #[tokio::test]
+    async fn archive_of_linux_keeps_apple_double_files() {
+        assert_eq!(names_after_unpacking("").await, ["._file", "._notes", "file", "notes"]);
     }
 
     #[tokio::test]

@@ -109,10 +109,12 @@ impl NodeVolumes {
 /// Checks the names of the volumes in a request, because they become parts of paths. `aside_name`
 /// is for the volume that gets the replaced files, and `INCOMING` is reserved for unpacking.
 fn check_names(name: &str, aside_name: Option<&str>) -> Result<(), StorageError> {
-    if is_name(name) && name != INCOMING && aside_name.is_none_or(is_name) {
-        return Ok(());
+    for name in [name].into_iter().chain(aside_name) {
+        if !is_name(name) || name == INCOMING {
+            return Err(StorageError(format!("a volume cannot have the name {name:?}")));
+        }
     }
-    Err(StorageError(format!("a volume cannot have the name {name:?}")))
+    Ok(())
 }
 
 /// Fails if a task or another container has a volume open. The error names that task or container.
@@ -128,4 +130,15 @@ pub(super) fn check_unused(volume: &LocalVolume) -> Result<(), StorageError> {
         }
         None => StorageError::in_use(name, &volume.task_ids),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_not_set_aside_in_the_volume_that_each_transfer_deletes() {
+        assert!(check_names("data", Some("data.before-1")).is_ok());
+        assert!(check_names("data", Some(INCOMING)).is_err());
+    }
 }
