@@ -36,6 +36,7 @@ pub mod template;
 pub mod token;
 pub mod unlock_key;
 pub mod usage;
+mod volume_backup;
 mod volume_copy;
 pub mod wire;
 pub mod workload;

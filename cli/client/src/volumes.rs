@@ -3,8 +3,8 @@
 use protocol::{
     swarm::{
         ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest,
-        local_volumes_client::LocalVolumesClient, volume_data_client::VolumeDataClient,
-        volume_moves_client::VolumeMovesClient,
+        local_volumes_client::LocalVolumesClient, volume_backups_client::VolumeBackupsClient,
+        volume_data_client::VolumeDataClient, volume_moves_client::VolumeMovesClient,
     },
     wire::{ListVolumesRequest, Volume, list_volumes_request::Filters},
 };
@@ -114,6 +114,11 @@ impl Client {
     /// Returns a client that follows and cancels the moves of local volumes.
     pub fn volume_moves(&self) -> VolumeMovesClient<Channel> {
         VolumeMovesClient::new(self.channel.clone())
+    }
+
+    /// Returns a client that saves and restores the volumes of a backup.
+    pub fn volume_backups(&self) -> VolumeBackupsClient<Channel> {
+        VolumeBackupsClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     fn local_volumes_client(&self) -> LocalVolumesClient<Channel> {

@@ -62,6 +62,9 @@ pub(crate) struct ImportVolume {
     /// Read from a file [default: standard input]
     #[arg(short, long, value_name = "FILE")]
     input: Option<PathBuf>,
+    /// Stop the tasks of the volume meanwhile, and keep its present files as the volume NAME.before-ID
+    #[arg(long)]
+    replace: bool,
 }
 
 fn unwritable(error: impl Into<io::Error>) -> Error {
@@ -160,13 +163,14 @@ async fn write_part<W: Write + Send + 'static>(mut output: W, part: ArchivePart)
 
 /// Fills a local volume from a tar archive. The first message names the volume, and the others carry the data.
 pub(super) async fn import(client: &mut Client, flags: ImportVolume) -> Result<(), Error> {
-    let ImportVolume { volume: name, node, executor, input } = flags;
+    let ImportVolume { volume: name, node, executor, input, replace } = flags;
     let input = open_input(input)?;
     let first = ImportVolumeRequest {
         node_id: client.node(&node).await?.id,
         name,
         executor: executor.unwrap_or_default(),
         part: None,
+        replace,
     };
 
     // A plain thread reads the input, because tokio waits for `spawn_blocking` threads at exit. If the leader

@@ -6,6 +6,7 @@ mod compression;
 mod create;
 pub(crate) mod moves;
 mod page;
+mod restore;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -39,7 +40,7 @@ pub(crate) enum Command {
     Create(Box<CreateVolume>),
     /// Write the content of a local volume as a tar archive
     Export(archive::ExportVolume),
-    /// Fill a new or empty local volume from a tar archive
+    /// Fill a local volume from a tar archive, plain or gzip
     Import(archive::ImportVolume),
     /// Inspect volumes
     Inspect {
@@ -73,6 +74,8 @@ pub(crate) enum Command {
     /// Remove volumes that no task uses, with their data
     #[command(visible_alias = "rm")]
     Remove(RemoveVolumes),
+    /// Bring the local volumes of a backup to the nodes
+    Restore(restore::RestoreVolumes),
     /// Update a cluster volume
     Update(UpdateVolume),
     /// Run the tasks of a local volume with the copy on a node
@@ -137,6 +140,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Export(flags) => Box::pin(archive::export(&mut client.await?, flags)).await,
         Command::Import(flags) => Box::pin(archive::import(&mut client.await?, flags)).await,
         Command::Move(flags) => Box::pin(moves::run(&mut client.await?, flags)).await,
+        Command::Restore(flags) => Box::pin(restore::run(flags, connection)).await,
         Command::Release { volume, node } => {
             let mut client = client.await?;
             let request = binding::request(&mut client, volume, node, None).await?;

@@ -2,7 +2,12 @@
 //!
 //! It is an [age](https://age-encryption.org/v1) file with a passphrase. Its content is the line `swarm backup 1`,
 //! then each `swarm.v1.BackupPart` of the stream after its length, as four bytes with the highest first.
+//!
+//! A backup with volumes begins with `swarm backup 2`, so that a release which would ignore their data refuses it.
+//! Its last part is the catalog, because only then is it known which volumes the nodes have delivered.
 
+mod error;
+mod inventory;
 mod passphrase;
 #[cfg(test)]
 mod tests;
@@ -19,9 +24,15 @@ use protocol::{
     wire::StoreSnapshot,
 };
 
-pub use self::passphrase::{Passphrase, PassphraseError};
+use self::error::damaged;
+pub use self::{
+    error::Error,
+    inventory::{Contents, Inventory},
+    passphrase::{Passphrase, PassphraseError},
+};
 
 const MAGIC: &[u8] = b"swarm backup 1\n";
+const MAGIC_WITH_VOLUMES: &[u8] = b"swarm backup 2\n";
 
 /// The largest part. Managers send far smaller ones.
 pub const PART_BYTES_MAX: usize = 16 << 20;
@@ -31,41 +42,36 @@ pub const PART_BYTES_MAX: usize = 16 << 20;
 const WORK_FACTOR: u8 = if cfg!(test) { 2 } else { 18 };
 const WORK_FACTOR_MAX: u8 = WORK_FACTOR + 2;
 
-/// Why a backup cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// It is another kind of file.
-    #[error("it is not a backup, or one of a later version")]
-    NoBackup,
-    /// The key cannot be decrypted.
-    #[error("the passphrase is wrong, or the beginning of the file is damaged")]
-    Passphrase,
-    /// A byte has changed, or the end is missing.
-    #[error("it is damaged or cut off ({0}): use another copy")]
-    Damaged(String),
-}
-
-fn damaged(reason: impl ToString) -> Error {
-    Error::Damaged(reason.to_string())
-}
-
 /// Encrypts the parts of a backup.
 pub struct BackupWriter<W: Write>(StreamWriter<W>);
 
 impl<W: Write> BackupWriter<W> {
     /// Begins a file. It takes about a second.
     pub fn new(file: W, passphrase: &Passphrase) -> io::Result<Self> {
+        Self::begin(file, passphrase, MAGIC)
+    }
+
+    /// Begins a file that also gets volumes, and must end with their catalog.
+    pub fn with_volumes(file: W, passphrase: &Passphrase) -> io::Result<Self> {
+        Self::begin(file, passphrase, MAGIC_WITH_VOLUMES)
+    }
+
+    fn begin(file: W, passphrase: &Passphrase, magic: &[u8]) -> io::Result<Self> {
         let mut recipient = scrypt::Recipient::new(passphrase.0.clone());
         recipient.set_work_factor(WORK_FACTOR);
         let encryptor =
             Encryptor::with_recipients(iter::once(&recipient as _)).map_err(io::Error::other)?;
         let mut stream = encryptor.wrap_output(file)?;
-        stream.write_all(MAGIC)?;
+        stream.write_all(magic)?;
         Ok(Self(stream))
     }
 
     /// Adds the next part.
     pub fn write(&mut self, part: &BackupPart) -> io::Result<()> {
+        if part.encoded_len() > PART_BYTES_MAX {
+            return Err(io::Error::other("a part is too large to be read again"));
+        }
+
         let length = u32::try_from(part.encoded_len()).map_err(io::Error::other)?;
         self.0.write_all(&length.to_be_bytes())?;
         self.0.write_all(&part.encode_to_vec())
@@ -93,8 +99,24 @@ pub fn read_with_blobs(
     file: impl Read,
     passphrase: &Passphrase,
     add: impl FnMut(StoreSnapshot),
-    add_blob: impl FnMut(BlobPart),
+    mut add_blob: impl FnMut(BlobPart),
 ) -> Result<BackupHeader, Error> {
+    let contents = read_parts(file, passphrase, add, |part| {
+        if let Some(blob) = part.blob {
+            add_blob(blob);
+        }
+    })?;
+    Ok(contents.header)
+}
+
+/// Reads a whole backup. Passes its decoded objects to `add`, and every part to `add_part`.
+/// Both are complete and unchanged only if this succeeds.
+pub fn read_parts(
+    file: impl Read,
+    passphrase: &Passphrase,
+    add: impl FnMut(StoreSnapshot),
+    add_part: impl FnMut(BackupPart),
+) -> Result<Contents, Error> {
     let mut identity = scrypt::Identity::new(passphrase.0.clone());
     identity.set_max_work_factor(WORK_FACTOR_MAX);
     let decryptor = Decryptor::new_buffered(io::BufReader::new(file));
@@ -109,44 +131,31 @@ pub fn read_with_blobs(
         | DecryptError::NoMatchingKeys
         | DecryptError::UnknownFormat => Error::NoBackup,
     })?;
-    read_content(content, add, add_blob)
+    read_content(content, add, add_part)
 }
 
-/// Reads the decrypted parts of a backup, and checks that they have as many objects and blobs as
-/// the header announces.
+/// Reads the decrypted parts of a backup, and checks that none is missing.
 fn read_content(
     mut content: impl Read,
     mut add: impl FnMut(StoreSnapshot),
-    mut add_blob: impl FnMut(BlobPart),
-) -> Result<BackupHeader, Error> {
-    if read_up_to(&mut content, MAGIC.len())? != MAGIC {
+    mut add_part: impl FnMut(BackupPart),
+) -> Result<Contents, Error> {
+    let magic = read_up_to(&mut content, MAGIC.len())?;
+    if magic != MAGIC && magic != MAGIC_WITH_VOLUMES {
         return Err(Error::NoBackup);
     }
-    let header = next_part(&mut content)?.and_then(|first| first.header);
-    let header = header.ok_or_else(|| damaged("it has no header"))?;
 
-    let mut count = 0;
-    let mut blob_count = 0;
+    let mut inventory = Inventory::default();
     while let Some(part) = next_part(&mut content)? {
-        if let Some(blob) = part.blob {
-            if blob.is_last {
-                blob_count += 1;
-            }
-            add_blob(blob);
-        }
-        // From a slice: objects that are decoded from `Bytes` would keep the whole part in memory.
-        let objects = StoreSnapshot::decode(&*part.objects).map_err(damaged)?;
-        count += object_count(&objects) as u64;
-        add(objects);
+        add(inventory.add(&part)?);
+        add_part(part);
     }
 
-    if count != header.object_count {
-        return Err(damaged(format!("{count} of its {} objects can be read", header.object_count)));
+    let contents = inventory.finish()?;
+    if magic == MAGIC_WITH_VOLUMES && contents.catalog.is_none() {
+        return Err(damaged("the list of its volumes is missing"));
     }
-    if blob_count != header.blob_count {
-        return Err(damaged("its images are incomplete"));
-    }
-    Ok(header)
+    Ok(contents)
 }
 
 fn read_up_to(content: &mut impl Read, length: usize) -> Result<Vec<u8>, Error> {
@@ -166,29 +175,4 @@ fn next_part(content: &mut impl Read) -> Result<Option<BackupPart>, Error> {
         return Err(cut());
     }
     BackupPart::decode(&*bytes).map(Some).map_err(damaged)
-}
-
-fn object_count(objects: &StoreSnapshot) -> usize {
-    let StoreSnapshot {
-        nodes,
-        services,
-        networks,
-        tasks,
-        clusters,
-        secrets,
-        resources,
-        extensions,
-        configs,
-        volumes,
-    } = objects;
-    nodes.len()
-        + services.len()
-        + networks.len()
-        + tasks.len()
-        + clusters.len()
-        + secrets.len()
-        + resources.len()
-        + extensions.len()
-        + configs.len()
-        + volumes.len()
 }

@@ -7,6 +7,7 @@ use age::secrecy::SecretString;
 const FILE_BYTES_MAX: usize = 1024;
 
 /// One line of text.
+#[derive(Clone)]
 pub struct Passphrase(pub(crate) SecretString);
 
 /// Why a file has no passphrase.

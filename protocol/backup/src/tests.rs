@@ -2,7 +2,11 @@
 
 use age::secrecy::ExposeSecret;
 use proptest::prelude::*;
-use protocol::wire::{Secret, SecretSpec};
+use protocol::{
+    local_volume::ArchiveChecksum,
+    swarm::{SavedGroup, SavedVolume, VolumeCatalog, VolumePart, volume_part::Content},
+    wire::{Secret, SecretSpec},
+};
 
 use super::*;
 
@@ -57,6 +61,49 @@ fn backup_with_a_missing_object_or_a_changed_byte_is_refused() {
         assert!(secrets_in(&file[..position], "right").is_err(), "cut at {position}");
     }
     assert!(secrets_in(&[&file[..], b"\n"].concat(), "right").is_err());
+}
+
+fn saved(name: &str) -> SavedVolume {
+    SavedVolume { name: name.into(), archive_id: name.into(), ..Default::default() }
+}
+
+/// Writes and reads a backup with the archives `cut`, which its node has broken off, and `whole`. The catalog
+/// has the volume `listed`, or is missing.
+fn read_with_catalog(listed: Option<&str>) -> Result<Contents, Error> {
+    let mut writer = BackupWriter::with_volumes(Vec::new(), &passphrase("right")).unwrap();
+    let header = Some(BackupHeader::default());
+    writer.write(&BackupPart { header, ..Default::default() }).unwrap();
+
+    let mut checksum = ArchiveChecksum::default();
+    let data = Content::Archive(checksum.part("files".into()));
+    let end = Content::Archive(checksum.part("".into()));
+    let start = |name| Content::Start(saved(name));
+    for content in [start("cut"), data.clone(), start("whole"), data, end] {
+        let volume = Some(VolumePart { content: Some(content) });
+        writer.write(&BackupPart { volume, ..Default::default() }).unwrap();
+    }
+
+    if let Some(name) = listed {
+        let groups = vec![SavedGroup { volumes: vec![saved(name)], ..Default::default() }];
+        let catalog = Some(VolumeCatalog { groups, ..Default::default() });
+        writer.write(&BackupPart { catalog, ..Default::default() }).unwrap();
+    }
+    read_parts(&*writer.finish().unwrap(), &passphrase("right"), drop, drop)
+}
+
+#[test]
+fn archive_that_was_broken_off_does_not_spoil_the_others() {
+    assert_eq!(read_with_catalog(Some("whole")).unwrap().catalog.unwrap().volume_count(), 1);
+}
+
+#[test]
+fn catalog_with_an_incomplete_archive_is_refused() {
+    assert!(matches!(read_with_catalog(Some("cut")), Err(Error::Damaged(_))));
+}
+
+#[test]
+fn volumes_without_a_catalog_are_refused() {
+    assert!(matches!(read_with_catalog(None), Err(Error::Damaged(_))));
 }
 
 #[test]

@@ -4,7 +4,8 @@
 use crate::{assert_none, sources::sources};
 
 /// The files that may write output that is not escaped.
-const RAW_WRITERS: [(&str, &str); 8] = [
+const RAW_WRITERS: [(&str, &str); 9] = [
+    ("cli/src/cluster/backup/mod.rs", "a backup for a pipe"),
     ("cli/src/image/builder.rs", "the progress of a build"),
     ("cli/src/wait/progress_bars.rs", "moves the cursor"),
     ("cli/src/events/mod.rs", "JSON"),

@@ -174,20 +174,6 @@ impl VolumeCalls {
             && self.find(node, &[volume.to_owned()]).await.is_ok_and(|found| found.is_empty())
     }
 
-    /// Makes a bound copy the newest after an archive has filled it. It would otherwise count as recreated.
-    pub(super) async fn accept_imported_copy(&self, volume: &str, node: &str) -> Result<(), Error> {
-        if !copies::is_bound(&self.store.view(), volume, node) {
-            return Ok(());
-        }
-
-        let name = volume.to_owned();
-        let node = node.to_owned();
-        self.write(move |tx| Ok(generations::advance(tx, &name, &node, &node, &[])?)).await?;
-
-        self.wait_for_marks(&[volume.to_owned()]).await;
-        Ok(())
-    }
-
     /// Waits briefly until the nodes have marked the copies of volumes that were just moved or chosen. Once a command
     /// has ended, its effect then survives the loss of all managers. The surveyor keeps trying after a timeout.
     pub(super) async fn wait_for_marks(&self, volumes: &[String]) {

@@ -2,7 +2,7 @@
 
 use std::slice;
 
-use actors_placement::bindings::{MAIN, VolumeUser, binding, of_volume, record};
+use actors_placement::bindings::{MAIN, VolumeUser, binding, copies, of_volume};
 use actors_sessions::{exec::HoldLease, node_calls::ReceiveVolume};
 use actors_state::store::View;
 use futures_util::{
@@ -13,15 +13,22 @@ use futures_util::{
 use protocol::{
     image::is_host,
     local_volume::{DOCKER, PROCESS},
-    swarm::{ArchivePart, ImportVolumeRequest, LocalVolume, VolumeRecord},
+    swarm::{ArchivePart, ImportVolumeRequest, LocalVolume},
 };
 use tokio::sync::mpsc;
 
-use super::{calls::VolumeCalls, logic::refused};
+use super::{
+    calls::VolumeCalls,
+    logic::{
+        group::VolumeGroup,
+        refused,
+        transfer::{accept_import, aside_name},
+    },
+};
 use crate::control::Error;
 
 impl VolumeCalls {
-    /// Fills a new or empty volume. Returns the message for the operator.
+    /// Fills a new or empty volume, or with `replace` any volume. Returns the message for the operator.
     pub async fn import(
         mut self,
         request: ImportVolumeRequest,
@@ -29,15 +36,47 @@ impl VolumeCalls {
     ) -> Result<String, Error> {
         let lease = self.lease(&request.name)?;
         let volume = self.imported_copy(&request).await?;
+        let ImportVolumeRequest { name, node_id, replace, part, .. } = request;
 
-        let archive = stream::iter(request.part).chain(parts).boxed();
+        let group = VolumeGroup::single(&self.store.view(), &name, &node_id);
+        group.check_free(&self.store.view())?;
+        let stops_tasks = replace && copies::is_bound(&self.store.view(), &name, &node_id);
+
+        let mut archive = stream::iter(part).chain(parts).boxed();
+        let receive =
+            ReceiveVolume { volume, aside_name: replace.then(|| aside_name(&name, &lease.id)) };
+        let work = async {
+            if stops_tasks {
+                self.stop_tasks(&group, &lease).await?;
+            }
+            self.receive_from_client(receive, &mut archive, &lease).await
+        };
+        let earlier_files = self.while_leased(&lease, work).await?;
+
+        let hold_id = stops_tasks.then(|| lease.id.clone());
+        self.write(move |tx| accept_import(tx, &group, hold_id.as_deref())).await?;
+        self.wait_for_marks(slice::from_ref(&name)).await;
+
+        let mut clauses = vec![describe_import(&self.store.view(), &name, &node_id)];
+        clauses.extend(earlier_files);
+        Ok(clauses.join("; "))
+    }
+
+    /// Has a node fill a volume from the next archive of a client. If the volume had files, says where they are now.
+    pub(super) async fn receive_from_client(
+        &self,
+        request: ReceiveVolume,
+        archives: &mut BoxStream<'static, ArchivePart>,
+        lease: &HoldLease,
+    ) -> Result<Option<String>, Error> {
+        let name = request.volume.name.clone();
         let (sender, receiver) = mpsc::channel(1);
-        let received = self.receive(ReceiveVolume { volume, aside_name: None }, receiver);
-        let passed = pass_archive(archive, &sender, &lease);
-        self.while_leased(&lease, try_join(received, passed)).await?;
+        let (set_aside, ()) =
+            try_join(self.receive(request, receiver), pass_archive(archives, &sender, lease))
+                .await?;
 
-        self.accept_imported_copy(&request.name, &request.node_id).await?;
-        self.record_import(request.name, &request.node_id).await
+        Ok(set_aside
+            .map(|aside| format!("the earlier files of {name} are now the volume {}", aside.name)))
     }
 
     /// Returns the copy that a request fills. Without an executor, the node selects one.
@@ -59,33 +98,24 @@ impl VolumeCalls {
             ..Default::default()
         })
     }
+}
 
-    /// Ends the permission of a released volume to start empty, now that it has data again. Returns the message for the
-    /// operator.
-    async fn record_import(&self, name: String, node_id: &str) -> Result<String, Error> {
-        let view = self.store.view();
-        let node = view.node_name(node_id);
-        let message = format!("imported {name} on {node}");
+/// Says where a volume was imported, and how its tasks get there if they are elsewhere.
+fn describe_import(view: &View, name: &str, node_id: &str) -> String {
+    let node = view.node_name(node_id);
+    let message = format!("imported {name} on {node}");
 
-        if binding(&view, &name, MAIN).is_some_and(|main| main.node_id != node_id) {
-            return Ok(format!(
-                "{message}; its tasks use another copy until `swarmctl volume use {name} --node {node}`"
-            ));
-        }
-
-        if record(&view, &name).is_released {
-            self.write(move |tx| {
-                Ok(tx.put_state(&name, &VolumeRecord { is_released: false, ..record(tx, &name) })?)
-            })
-            .await?;
-        }
-        Ok(message)
+    if binding(view, name, MAIN).is_none() || copies::is_bound(view, name, node_id) {
+        return message;
     }
+    format!(
+        "{message}; its tasks use another copy until `swarmctl volume use {name} --node {node}`"
+    )
 }
 
 /// Passes the client's archive on, up to its last part. If the node stops reading, its own call reports why.
 async fn pass_archive(
-    mut archive: BoxStream<'static, ArchivePart>,
+    archive: &mut BoxStream<'static, ArchivePart>,
     node: &mpsc::Sender<ArchivePart>,
     lease: &HoldLease,
 ) -> Result<(), Error> {

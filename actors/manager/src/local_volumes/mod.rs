@@ -1,6 +1,7 @@
 //! The leader's work on local volumes apart from placement. See
 //! `docs/internals/design/local-volumes.md`.
 
+mod backup;
 mod binder;
 mod calls;
 mod export;

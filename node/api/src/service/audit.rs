@@ -77,6 +77,8 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         "Control/RemoveNetwork" => Network,
         // These requests begin with the same fields.
         "LocalVolumes/RemoveLocalVolume"
+        | "VolumeBackups/SaveGroup"
+        | "VolumeBackups/RestoreGroup"
         | "VolumeData/MoveVolume"
         | "VolumeData/UseVolume"
         | "VolumeData/ReleaseVolume"

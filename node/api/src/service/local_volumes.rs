@@ -39,7 +39,7 @@ pub(super) struct LocalVolumeService {
 
 impl LocalVolumeService {
     /// Returns the operations on volumes for one call. Fails unless this manager is the leader.
-    async fn calls(&self) -> Result<VolumeCalls, Status> {
+    pub(super) async fn calls(&self) -> Result<VolumeCalls, Status> {
         self.control.read().await?;
 
         Ok(VolumeCalls {
@@ -52,7 +52,7 @@ impl LocalVolumeService {
 
     /// Responds with the messages that `work` sends, and then with its error if it fails. The
     /// response drives the work, so the work ends when the client leaves.
-    async fn respond<T: Send + 'static, F>(
+    pub(super) async fn respond<T: Send + 'static, F>(
         &self,
         work: impl FnOnce(mpsc::Sender<T>) -> F,
     ) -> Result<Response<ResponseStream<T>>, Status>

@@ -42,6 +42,7 @@ mod task_list;
 mod tests;
 mod updates;
 mod viewer;
+mod volume_backups;
 mod watch;
 
 use std::{sync::Arc, time::Duration};
@@ -63,7 +64,8 @@ use protocol::{
         replication_server::ReplicationServer, stacks_server::StacksServer,
         summaries_server::SummariesServer, updates_server::UpdatesServer,
         usage_server::UsageServer, viewer_server::ViewerServer,
-        volume_data_server::VolumeDataServer, volume_moves_server::VolumeMovesServer,
+        volume_backups_server::VolumeBackupsServer, volume_data_server::VolumeDataServer,
+        volume_moves_server::VolumeMovesServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -210,6 +212,7 @@ impl Services {
         let stacks = StacksServer::new(stacks::StackCalls::new(self.control.clone()));
         let advisor = AdvisorServer::new(self.advisor.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
+        let volume_backups = VolumeBackupsServer::new(volumes.clone());
         let volume_data = VolumeDataServer::new(volumes.clone());
         let volume_moves = VolumeMovesServer::new(volumes.clone());
         let volumes = LocalVolumesServer::new(volumes);
@@ -252,6 +255,7 @@ impl Services {
             .add_service(
                 ExecBrokerServer::new(self.exec.clone()).max_decoding_message_size(EXEC_BYTES_MAX),
             )
+            .add_service(limited!(volume_backups).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(volume_moves))
             .add_service(limited!(volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(volume_data.max_decoding_message_size(EXEC_BYTES_MAX))

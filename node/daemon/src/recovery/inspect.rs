@@ -10,10 +10,11 @@ use std::{
 use actors_runtime::environment::Clock;
 use actors_state::{raft::read_log, store::View};
 use anyhow::{Context, Result, bail, ensure};
+use backup::Contents;
 use clap::Args;
 use node_os::clock::SystemClock;
 use node_transport::identity::KeyFileAccess;
-use protocol::{objects::Object, swarm::BackupHeader};
+use protocol::{objects::Object, swarm::VolumeCatalog};
 
 use super::{read_backup, with_log};
 use crate::{
@@ -37,17 +38,17 @@ pub struct InspectOptions {
 /// Prints one line for each object.
 pub async fn inspect(options: InspectOptions) -> Result<()> {
     let InspectOptions { passphrase_file, unlock_key_file, path } = options;
-    let (view, header) = if path.is_dir() {
+    let (view, contents) = if path.is_dir() {
         let view = read_directory(&path, unlock_key_file.as_deref()).await;
         (view.with_context(|| format!("cannot inspect {}", path.display()))?, None)
     } else {
         fs::metadata(&path).with_context(|| format!("cannot inspect {}", path.display()))?;
         let passphrase_file = passphrase_file.context("a backup needs --passphrase-file")?;
-        let (header, view) = read_backup(&path, &passphrase_file, |_| {}, |index| index)?;
-        (view, Some(header))
+        let (contents, view) = read_backup(&path, &passphrase_file, |_| {}, |index| index)?;
+        (view, Some(contents))
     };
 
-    match print(&view, header.as_ref()) {
+    match print(&view, contents.as_ref()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => printed.context("cannot write to standard output"),
     }
@@ -94,8 +95,9 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Prints a heading and the objects of a view. `backup` is its header if it is from a backup.
-fn print(view: &View, backup: Option<&BackupHeader>) -> io::Result<()> {
+/// Prints a heading and the objects of a view. `contents` is set if it is from a backup.
+fn print(view: &View, contents: Option<&Contents>) -> io::Result<()> {
+    let backup = contents.map(|contents| &contents.header);
     let mut out = BufWriter::new(io::stdout().lock());
     let cluster = view.default_cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
     write!(out, "Cluster {} at index {}", cluster.escape_debug(), view.index())?;
@@ -121,5 +123,26 @@ fn print(view: &View, backup: Option<&BackupHeader>) -> io::Result<()> {
             name.unwrap_or_default().escape_debug()
         )?;
     }
+
+    if let Some(catalog) = contents.and_then(|contents| contents.catalog.as_ref()) {
+        print_volumes(&mut out, catalog)?;
+    }
     out.flush()
+}
+
+/// Prints which data of tasks a backup has, and which it lacks.
+fn print_volumes(out: &mut impl Write, catalog: &VolumeCatalog) -> io::Result<()> {
+    writeln!(out)?;
+    for group in &catalog.groups {
+        let node = group.node_name.escape_debug();
+        for volume in &group.volumes {
+            let name = volume.name.escape_debug();
+            writeln!(out, "Has volume {name} of {node}: {} bytes", volume.archive_bytes)?;
+        }
+    }
+
+    for omission in &catalog.omissions {
+        writeln!(out, "Lacks {}", omission.message.escape_debug())?;
+    }
+    Ok(())
 }

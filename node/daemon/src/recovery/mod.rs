@@ -12,11 +12,11 @@ use actors_state::{
     store::{View, ViewBuilder},
 };
 use anyhow::{Context, Result};
-use backup::Passphrase;
+use backup::{Contents, Passphrase};
 use node_os::thread::ActorThread;
 use node_transport::identity::DataKey;
 use prost::Message;
-use protocol::{swarm::BackupHeader, wire::StoreSnapshot};
+use protocol::wire::StoreSnapshot;
 use tokio::sync::watch;
 
 pub use self::{
@@ -31,21 +31,22 @@ fn read_backup(
     passphrase_file: &Path,
     edit: impl Fn(&mut StoreSnapshot),
     index: impl FnOnce(u64) -> u64,
-) -> Result<(BackupHeader, View)> {
+) -> Result<(Contents, View)> {
     let passphrase = Passphrase::read(passphrase_file)?;
     let read = || {
         let (mut view, mut outcome) = (ViewBuilder::default(), Ok(()));
-        let header = backup::read(File::open(file)?, &passphrase, |mut objects| {
+        let add = |mut objects: StoreSnapshot| {
             edit(&mut objects);
             let encoded = objects.encode_to_vec();
             let mut rest = &encoded[..];
             while outcome.is_ok() && !rest.is_empty() {
                 outcome = view.add_field(&mut rest);
             }
-        })?;
+        };
+        let contents = backup::read_parts(File::open(file)?, &passphrase, add, drop)?;
         outcome?;
-        let view = view.finish(index(header.index));
-        anyhow::Ok((header, view))
+        let view = view.finish(index(contents.header.index));
+        anyhow::Ok((contents, view))
     };
     read().with_context(|| format!("cannot read backup {}", file.display()))
 }

@@ -9,7 +9,7 @@ use std::{
 use actors_runtime::environment::Clock;
 use actors_state::{log::LogIdentity, raft::write_log, store::View};
 use anyhow::{Context, Result, anyhow, ensure};
-use backup::Passphrase;
+use backup::{Contents, Passphrase};
 use clap::Args;
 use node_images::{BlobStore, BlobWriter};
 use node_os::clock::SystemClock;
@@ -53,10 +53,11 @@ pub struct RestoreOptions {
 pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> Result<()> {
     let RestoreOptions { state_dir, passphrase_file, file } = options;
     check_empty(&state_dir)?;
-    let (header, view) = read_backup(&file, &passphrase_file, await_workers, |index| {
+    let (contents, view) = read_backup(&file, &passphrase_file, await_workers, |index| {
         index.saturating_add(INDEX_GAP)
     })?;
 
+    let header = &contents.header;
     let cluster = view.default_cluster().context("the backup has no cluster object")?;
     let pair = (&header.certificate[..], &header.private_key[..]);
     let identity = RestoredIdentity::new(
@@ -70,7 +71,7 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
         node_id: identity.chain.subject.node_id.to_string(),
         cluster_id: cluster.id.to_string(),
     };
-    let report = report(&header, &view, &member.node_id, &state_dir);
+    let report = report(header, &view, &member.node_id, &state_dir);
 
     let state = StateDirectory::open(&state_dir)?;
     check_empty(&state_dir)?;
@@ -101,6 +102,9 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
     }
 
     writeln!(io::stdout(), "{}", report.0).ok();
+    if let Some(step) = step_for_volumes(&contents, &file, &passphrase_file) {
+        writeln!(io::stdout(), "{step}").ok();
+    }
     writeln!(io::stderr(), "{}", report.1).ok();
     Ok(())
 }
@@ -196,6 +200,26 @@ fn await_workers(objects: &mut StoreSnapshot) {
         status.set_state(State::Unknown);
         RESTORED_NODE_MESSAGE.clone_into(&mut status.message);
     }
+}
+
+/// Says how the data of volumes returns, which no manager stores. `None` if the cluster has no such data.
+fn step_for_volumes(contents: &Contents, file: &Path, passphrase_file: &Path) -> Option<String> {
+    if contents.catalog.as_ref().is_some_and(|catalog| !catalog.groups.is_empty()) {
+        return Some(format!(
+            "The volumes are not restored yet. Remove lost nodes with `swarmctl node rm --force`, \
+             let new ones join, and run `swarmctl volume restore --passphrase-file {} {}`.",
+            passphrase_file.display(),
+            file.display()
+        ));
+    }
+
+    let count = contents.bound_volume_count;
+    (count > 0).then(|| {
+        format!(
+            "The backup has no data of volumes, of which the cluster has {count}. Bring those of \
+             lost machines back with `swarmctl volume import`."
+        )
+    })
 }
 
 /// Returns the result and the warnings.

@@ -123,7 +123,10 @@ impl NodeVolumes {
         match self.inspect_target(volume).await? {
             TargetContent::Empty => Ok(None),
             TargetContent::Files if aside_name.is_some() => Ok(aside_name),
-            TargetContent::Files => Err(in_the_way(volume, "is not empty")),
+            TargetContent::Files => Err(StorageError(format!(
+                "volume {} exists and is not empty: --replace sets its files aside",
+                volume.name
+            ))),
         }
     }
 

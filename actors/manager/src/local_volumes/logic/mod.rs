@@ -3,6 +3,7 @@
 //! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume.
 
 pub(super) mod adoption;
+pub(super) mod backup;
 pub(super) mod dropped;
 pub(super) mod generations;
 pub(super) mod group;

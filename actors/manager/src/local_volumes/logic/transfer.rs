@@ -2,16 +2,23 @@
 
 use std::time::Duration;
 
-use actors_placement::bindings::VolumeUser;
+use actors_placement::bindings::{VolumeUser, copies, record};
 use actors_sessions::node_calls::SendMode;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
-    local_volume::FEATURE, objects::Task, swarm::LocalVolume, wire::node_status::State,
+    local_volume::FEATURE,
+    objects::Task,
+    swarm::{LocalVolume, VolumeRecord},
+    wire::node_status::State,
 };
 use rand::RngCore;
 
-use super::{group::VolumeGroup, refused, removal::end_hold};
+use super::{
+    group::{RebindCause, VolumeGroup},
+    refused,
+    removal::end_hold,
+};
 use crate::control::{Error, logic::features::manager_without};
 
 /// How far the tasks of a held group are from their end.
@@ -105,6 +112,30 @@ pub(crate) fn end_unbroken_hold(
                 "the tasks of volume {volume} have started again before the copy was complete: try again"
             )));
         }
+    }
+    Ok(())
+}
+
+/// Records that an archive has filled the only volume of a group, and ends the hold of the import, if it has one.
+pub(crate) fn accept_import(
+    tx: &mut Transaction,
+    group: &VolumeGroup,
+    hold_id: Option<&str>,
+) -> Result<(), Error> {
+    if let Some(id) = hold_id {
+        end_unbroken_hold(tx, group, id)?;
+    }
+
+    // A bound copy becomes the newest, as with `volume use`. It would otherwise count as recreated.
+    let name = &group.volumes[0];
+    if copies::is_bound(tx, name, &group.node) {
+        return group.rebind(tx, &group.node, RebindCause::Choice);
+    }
+
+    // A released volume has data again, so it may no longer start empty.
+    let stored = record(tx, name);
+    if stored.is_released {
+        tx.put_state(name, &VolumeRecord { is_released: false, ..stored })?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names.
 
+mod backup;
 mod binder;
 mod drain;
 mod dropped;

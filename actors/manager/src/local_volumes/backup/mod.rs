@@ -1,0 +1,5 @@
+//! The calls that save and restore the volumes of a backup. Each handles one *group*, the volumes of one node that
+//! are mounted together, and ends with its client.
+
+mod restore;
+mod save;

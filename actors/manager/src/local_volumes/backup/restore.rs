@@ -1,0 +1,246 @@
+//! Fills the volumes of a group from the archives of a backup, and sends their tasks to them.
+
+use actors_sessions::{
+    exec::HoldLease,
+    node_calls::{MeasureSpace, ReceiveVolume},
+};
+use futures_util::stream::BoxStream;
+use protocol::swarm::{
+    ArchivePart, GroupPlacement, LocalVolume, RestoreGroupRequest, RestoreGroupResponse,
+    SavedGroup, SavedVolume,
+};
+use rand::{RngCore, SeedableRng, rngs::StdRng};
+
+use crate::{
+    control::Error,
+    local_volumes::{
+        calls::VolumeCalls,
+        logic::{
+            backup::restore::{GroupRestore, is_ready, record_origin},
+            refused,
+            transfer::aside_name,
+        },
+    },
+};
+
+/// How many nodes are asked for their space, and how many unsuitable nodes an error names.
+const NODES_MAX: usize = 8;
+
+const MIB: u64 = 1 << 20;
+
+impl VolumeCalls {
+    /// Says where a group would go, or that its tasks have the data already. Changes nothing.
+    pub async fn place_group(
+        mut self,
+        request: RestoreGroupRequest,
+    ) -> Result<GroupPlacement, Error> {
+        let lease = self.lease(&request.name)?;
+        let restore =
+            GroupRestore::new(&self.store.view(), request.group.clone().unwrap_or_default())?;
+        self.while_leased(&lease, self.place(&restore, &request)).await
+    }
+
+    /// Restores a group. Its users are bound to the new copies only when all of these are complete.
+    pub async fn restore_group(
+        mut self,
+        request: RestoreGroupRequest,
+        archives: BoxStream<'static, ArchivePart>,
+    ) -> Result<RestoreGroupResponse, Error> {
+        let lease = self.lease(&request.name)?;
+        let restore =
+            GroupRestore::new(&self.store.view(), request.group.clone().unwrap_or_default())?;
+        let placement = self.while_leased(&lease, self.place(&restore, &request)).await?;
+        if placement.is_present {
+            return Err(refused("its data has just returned: try again"));
+        }
+
+        let target = placement.node_id;
+        let work = async {
+            self.stop_users(&restore, &lease).await?;
+            self.receive_group(&restore.saved, &target, archives, &lease).await
+        };
+        let mut warnings = self.while_leased(&lease, work).await?;
+        warnings.extend(self.change_pins(&restore, &target).await?);
+
+        let message = format!("restored {} on {}", restore.saved.label(), placement.node_name);
+        let names = restore.saved.names();
+        let hold_id = lease.id.clone();
+        let node_id = target.clone();
+        self.write(move |tx| restore.commit(tx, &hold_id, &target)).await?;
+
+        tracing::info!(volume = request.name, node_id, "local volume restored");
+        self.wait_for_marks(&names).await;
+        Ok(RestoreGroupResponse { node_id, message, warnings })
+    }
+
+    /// Compares a group with the copies that its users have now, and selects a node unless these are the saved ones.
+    async fn place(
+        &self,
+        restore: &GroupRestore,
+        request: &RestoreGroupRequest,
+    ) -> Result<GroupPlacement, Error> {
+        let placement = |node_id: &str| GroupPlacement {
+            node_id: node_id.to_owned(),
+            node_name: self.store.view().node_name(node_id).to_owned(),
+            is_present: false,
+        };
+        if request.replace {
+            return Ok(placement(&self.select_node(restore, request).await?));
+        }
+
+        let mut listed = Vec::new();
+        for home in &restore.homes {
+            if is_ready(&self.store.view(), &home.node) {
+                listed.extend(self.find(&home.node, &home.volumes).await?);
+            }
+        }
+
+        let view = self.store.view();
+        if restore.is_present(&view, &listed) {
+            return Ok(GroupPlacement { is_present: true, ..placement(restore.home()) });
+        }
+        restore.check_no_newer_copy(&view)?;
+        restore.check_replaceable(&view, &listed)?;
+
+        let target = self.select_node(restore, request).await?;
+        restore.check_replaceable(&view, &self.find(&target, &restore.saved.names()).await?)?;
+        Ok(placement(&target))
+    }
+
+    /// Returns the best node that suits the users of a group, and has space for its volumes.
+    async fn select_node(
+        &self,
+        restore: &GroupRestore,
+        request: &RestoreGroupRequest,
+    ) -> Result<String, Error> {
+        let view = self.store.view();
+        let mut random = self.random.clone();
+        let mut unsuitable = Vec::new();
+        let mut refusals = Vec::new();
+
+        for node in restore.candidates(&view, request)? {
+            if let Err(error) = restore.check_target(&view, node, self.now, &mut random) {
+                unsuitable.push(error.to_string());
+                continue;
+            }
+            match self.check_space_for(&restore.saved, node.id.as_str()).await {
+                Ok(()) => return Ok(node.id.to_string()),
+                Err(error) => refusals.push(error.to_string()),
+            }
+            if refusals.len() == NODES_MAX {
+                break;
+            }
+        }
+
+        let mut clauses: Vec<_> = refusals.into_iter().chain(unsuitable).take(NODES_MAX).collect();
+        clauses.push("let a suitable node join, or name one with --node".to_owned());
+        Err(refused(clauses.join("; ")))
+    }
+
+    /// Fails if a node lacks the space or the executor for a group.
+    async fn check_space_for(&self, saved: &SavedGroup, node: &str) -> Result<(), Error> {
+        // This fails clearly for a node that is too old to receive volumes.
+        self.find(node, &saved.names()).await?;
+
+        // A node does not measure for a volume that is in use, so the request has a name that no task mounts.
+        let first = &saved.volumes[0];
+        let name = aside_name(&first.name, "restore");
+        let request = MeasureSpace(LocalVolume { name, ..new_copy(first, node) });
+        let answer = self.nodes().call(&self.store.view(), &node.into(), request).await;
+        let free = answer.map_err(refused)?.unwrap_or_default();
+
+        let needed =
+            saved.volumes.iter().map(|volume| volume.archive_bytes).fold(0, u64::saturating_add);
+        if free < needed {
+            return Err(refused(format!(
+                "node {}: {} MiB are free, and {} MiB are needed",
+                self.store.view().node_name(node),
+                free / MIB,
+                needed.div_ceil(MIB)
+            )));
+        }
+        Ok(())
+    }
+
+    /// Holds the volumes, and waits for the end of their tasks. A lost node cannot report that end.
+    async fn stop_users(&self, restore: &GroupRestore, lease: &HoldLease) -> Result<(), Error> {
+        let held = restore.clone();
+        let id = lease.id.clone();
+        let now = self.now;
+        let mut random = self.random.clone();
+        self.write(move |tx| held.hold(tx, &id, now, &mut random)).await?;
+
+        for home in &restore.homes {
+            if is_ready(&self.store.view(), &home.node) {
+                self.wait_for_stop(home, lease).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Has a node fill each volume of a group. Returns where the node has put earlier files.
+    async fn receive_group(
+        &self,
+        saved: &SavedGroup,
+        target: &str,
+        mut archives: BoxStream<'static, ArchivePart>,
+        lease: &HoldLease,
+    ) -> Result<Vec<String>, Error> {
+        let mut notes = Vec::new();
+        for volume in &saved.volumes {
+            let request = ReceiveVolume {
+                volume: new_copy(volume, target),
+                aside_name: Some(aside_name(&volume.name, &lease.id)),
+            };
+            match self.receive_from_client(request, &mut archives, lease).await {
+                Ok(note) => notes.extend(note),
+                Err(error) => {
+                    notes.insert(0, error.to_string());
+                    return Err(refused(notes.join("; ")));
+                }
+            }
+
+            let filled = volume.clone();
+            let node = target.to_owned();
+            self.write(move |tx| record_origin(tx, &filled, &node)).await?;
+        }
+        Ok(notes)
+    }
+
+    /// Pins the services of a lost node to `target`, and returns a warning for each. A service can fill a transaction.
+    async fn change_pins(
+        &mut self,
+        restore: &GroupRestore,
+        target: &str,
+    ) -> Result<Vec<String>, Error> {
+        let view = self.store.view();
+        let Some(change) = restore.pin_change(&view, target) else { return Ok(Vec::new()) };
+        let names = restore.saved.names();
+        let mut services = change.users(&view, &names);
+        services.extend(change.companions(&view, &names));
+
+        let mut warnings = Vec::new();
+        for id in services {
+            warnings.extend(view.service(&id).map(|service| change.describe(&view, service)));
+
+            let change = change.clone();
+            let now = self.now;
+            // A clone of the generator would repeat the IDs of the tasks that earlier writes have created.
+            let mut random = StdRng::seed_from_u64(self.random.next_u64());
+            self.write(move |tx| Ok(change.apply(tx, &id, now, &mut random)?)).await?;
+        }
+        Ok(warnings)
+    }
+}
+
+/// Returns the copy that a node has to create for a saved volume.
+fn new_copy(volume: &SavedVolume, node: &str) -> LocalVolume {
+    let LocalVolume { executor, labels, .. } = volume.copy.clone().unwrap_or_default();
+    LocalVolume {
+        name: volume.name.clone(),
+        node_id: node.to_owned(),
+        executor,
+        labels,
+        ..Default::default()
+    }
+}

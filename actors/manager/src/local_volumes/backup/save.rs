@@ -1,0 +1,106 @@
+//! Sends the archives of a group to the client that writes a backup.
+
+use actors_sessions::{
+    exec::HoldLease,
+    node_calls::{SendMode, SendVolume},
+};
+use futures_util::TryStreamExt;
+use protocol::{
+    id::NodeId,
+    swarm::{LocalVolume, SaveGroupRequest, VolumeCatalog, VolumePart, volume_part::Content},
+};
+use tokio::sync::mpsc;
+
+use crate::{
+    control::Error,
+    local_volumes::{
+        calls::VolumeCalls,
+        logic::{backup::catalog, group::VolumeGroup, refused, transfer::check_source},
+    },
+};
+
+impl VolumeCalls {
+    /// Returns the groups that a backup should get, and the mounts that it cannot get.
+    pub fn list_groups(&self) -> VolumeCatalog {
+        catalog::plan(&self.store.view())
+    }
+
+    /// Sends the archives of a group. If its tasks are to stop, they stop once for all archives.
+    pub async fn save_group(
+        mut self,
+        request: SaveGroupRequest,
+        parts: mpsc::Sender<VolumePart>,
+    ) -> Result<(), Error> {
+        let lease = self.lease(&request.name)?;
+        let mode = if request.stop { SendMode::Exact } else { SendMode::Live };
+        let copies = self.copies_to_save(&request, mode, &parts).await?;
+        if !request.stop || copies.is_empty() {
+            return self
+                .while_leased(&lease, self.send_archives(copies, mode, &lease, &parts))
+                .await;
+        }
+
+        let group = VolumeGroup::around(&self.store.view(), &request.name, &request.node_id)?;
+        let work = async {
+            self.stop_tasks(&group, &lease).await?;
+            self.send_archives(copies, mode, &lease, &parts).await
+        };
+        self.while_leased(&lease, work).await?;
+        self.resume_tasks(group, &lease).await
+    }
+
+    /// Asks the node for the volumes of a request, and tells the client which of them are left out.
+    async fn copies_to_save(
+        &self,
+        request: &SaveGroupRequest,
+        mode: SendMode,
+        parts: &mpsc::Sender<VolumePart>,
+    ) -> Result<Vec<LocalVolume>, Error> {
+        let mut names = vec![request.name.clone()];
+        names.extend_from_slice(&request.other_names);
+        // A new copy gets its identity first, so that a restore can tell that the copy has survived.
+        self.wait_for_marks(&names).await;
+        let listed = self.find(&request.node_id, &names).await?;
+
+        let view = self.store.view();
+        let mut copies = Vec::new();
+        for name in &names {
+            match catalog::select_copies(&view, name, &request.node_id, &listed) {
+                Ok(selected) => copies.extend(selected),
+                Err(omission) => send(parts, Content::Omission(omission)).await?,
+            }
+        }
+
+        copies.iter().try_for_each(|copy| check_source(&view, copy, mode))?;
+        Ok(copies)
+    }
+
+    async fn send_archives(
+        &self,
+        copies: Vec<LocalVolume>,
+        mode: SendMode,
+        lease: &HoldLease,
+        parts: &mpsc::Sender<VolumePart>,
+    ) -> Result<(), Error> {
+        for (position, volume) in copies.into_iter().enumerate() {
+            let archive_id = format!("{}-{position}", lease.id);
+            let entry = catalog::entry(&self.store.view(), &volume, archive_id);
+            send(parts, Content::Start(entry)).await?;
+
+            let node = NodeId::from(volume.node_id.as_str());
+            let opened =
+                self.nodes().stream(&self.store.view(), &node, SendVolume { volume, mode }).await;
+            let mut archive = opened.map_err(refused)?;
+            while let Some(part) = archive.try_next().await.map_err(refused)? {
+                lease.renew();
+                send(parts, Content::Archive(part)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn send(parts: &mpsc::Sender<VolumePart>, content: Content) -> Result<(), Error> {
+    let part = VolumePart { content: Some(content) };
+    parts.send(part).await.map_err(|_| refused("the client has left"))
+}

@@ -1,0 +1,153 @@
+//! Which data a backup with volumes gets, and how it names the rest.
+
+use std::collections::BTreeSet;
+
+use actors_placement::bindings::{copies, image_volumes, of_volume, record, users_on};
+use actors_state::store::View;
+use protocol::{
+    local_volume::is_system_path,
+    objects::Service,
+    swarm::{
+        BackupOmission, LocalVolume, SavedGroup, SavedVolume, VolumeBinding, VolumeCatalog,
+        copy_expectation::Phase,
+    },
+    wire::{Mount, mount::Type, service_spec::Mode},
+};
+
+use crate::local_volumes::logic::{generations, group::VolumeGroup};
+
+/// Returns the groups of all bound copies, and the mounts of services that are no such copies.
+pub(crate) fn plan(view: &View) -> VolumeCatalog {
+    let mut catalog = VolumeCatalog::default();
+    let mut planned = BTreeSet::new();
+    for (volume, node) in bound_copies(view) {
+        if planned.contains(&(volume.to_owned(), node.clone())) {
+            continue;
+        }
+
+        // A group that is too large to stop can still be read volume by volume.
+        let group = VolumeGroup::around(view, volume, &node);
+        let mut names = group.map_or_else(|_| vec![volume.to_owned()], |group| group.volumes);
+        names.retain(|name| planned.insert((name.clone(), node.clone())));
+
+        if view.node(&node.as_str().into()).is_none() {
+            let lost = names.iter().map(|name| absent(view, name, &node, "the node was removed"));
+            catalog.omissions.extend(lost);
+            continue;
+        }
+        let volumes = names.into_iter().map(|name| SavedVolume { name, ..Default::default() });
+        catalog.groups.push(SavedGroup {
+            node_name: view.node_name(&node).to_owned(),
+            node_id: node,
+            volumes: volumes.collect(),
+        });
+    }
+
+    for service in view.services() {
+        for data in unsaved_data(view, service) {
+            let message = format!("{data} of service {}", service.name());
+            catalog.omissions.push(BackupOmission { message, is_failure: false });
+        }
+    }
+    catalog
+}
+
+/// Returns the volume and the node of each binding. The main copy of a volume comes first.
+fn bound_copies(view: &View) -> impl Iterator<Item = (&str, String)> {
+    let keys = view.states::<VolumeBinding>("").filter_map(|(key, _)| key.split_once('/'));
+    let volumes: BTreeSet<_> = keys.map(|(volume, _user)| volume).collect();
+
+    let local = volumes.into_iter().filter(|volume| !record(view, volume).is_remote);
+    local.flat_map(|volume| of_volume(view, volume).map(move |(_, bound)| (volume, bound.node_id)))
+}
+
+/// Names the places in which a service can keep data that no backup includes.
+fn unsaved_data(view: &View, service: &Service) -> BTreeSet<String> {
+    let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
+    let mut places: BTreeSet<_> =
+        mounts.filter_map(|mount| unsaved_mount(view, service, mount)).collect();
+
+    for report in view.tasks_of_service(&service.id).filter_map(|task| image_volumes::report(task))
+    {
+        places.extend(report.anonymous_paths.iter().map(|path| format!("anonymous volume {path}")));
+    }
+    places
+}
+
+fn unsaved_mount(view: &View, service: &Service, mount: &Mount) -> Option<String> {
+    let source = &mount.source;
+    let is_global = matches!(service.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
+
+    match mount.r#type() {
+        Type::Bind if !is_system_path(source) => Some(format!("bind mount {source}")),
+        Type::Cluster => Some(format!("cluster volume {source}")),
+        Type::Volume if source.is_empty() => Some(format!("anonymous volume {}", mount.target)),
+        Type::Volume if is_global => Some(format!("volume {source} on each node")),
+        Type::Volume if !mount.binds() || record(view, source).is_remote => {
+            Some(format!("remote or temporary volume {source}"))
+        }
+        Type::Bind | Type::Volume | Type::Tmpfs | Type::Npipe => None,
+    }
+}
+
+/// Returns the copies of a volume to save, among those that its node has listed. Processes and containers can each
+/// have one.
+pub(crate) fn select_copies(
+    view: &View,
+    volume: &str,
+    node: &str,
+    listed: &[LocalVolume],
+) -> Result<Vec<LocalVolume>, BackupOmission> {
+    let failure = |cause: &str| omission(view, volume, node, cause);
+    if !copies::is_bound(view, volume, node) {
+        return Err(failure("it has just moved"));
+    }
+
+    let is_used = |copy: &&LocalVolume| {
+        copy.is_of(&copies::executor(view, volume, node))
+            || users_on(view, volume, node).any(|user| copy.is_of(user.executor()))
+    };
+    let selected: Vec<_> =
+        listed.iter().filter(|copy| copy.name == volume).filter(is_used).cloned().collect();
+    if selected.is_empty() {
+        return Err(absent(view, volume, node, "the node does not have it"));
+    }
+
+    for copy in &selected {
+        if copy.driver != "local" || !copy.options.is_empty() {
+            let omitted = failure("it has a driver or driver options");
+            return Err(BackupOmission { is_failure: false, ..omitted });
+        }
+        // A restore would make an empty or outdated copy the newest, as a move would.
+        if let Some(fault) = generations::obstacle_to_move(view, copy) {
+            return Err(failure(&fault));
+        }
+    }
+    Ok(selected)
+}
+
+/// Returns the entry of the catalog for a copy.
+pub(crate) fn entry(view: &View, copy: &LocalVolume, archive_id: String) -> SavedVolume {
+    let bound = of_volume(view, &copy.name).filter(|(_, binding)| binding.node_id == copy.node_id);
+    SavedVolume {
+        name: copy.name.clone(),
+        users: bound.map(|(user, _)| user.to_owned()).collect(),
+        copy: Some(copy.clone()),
+        archive_bytes: 0,
+        archive_id,
+    }
+}
+
+/// Reports a bound copy that does not exist. That fails the backup only if a service expects data in the copy, so that
+/// the binding of a forgotten service cannot fail every backup.
+fn absent(view: &View, volume: &str, node: &str, cause: &str) -> BackupOmission {
+    let is_mounted = users_on(view, volume, node).next().is_some();
+    let had_data = copies::expectation(view, volume, node).phase() != Phase::New;
+
+    BackupOmission { is_failure: is_mounted && had_data, ..omission(view, volume, node, cause) }
+}
+
+fn omission(view: &View, volume: &str, node: &str, cause: &str) -> BackupOmission {
+    let message = format!("volume {volume} on {}: {cause}", view.node_name(node));
+    BackupOmission { message, is_failure: true }
+}

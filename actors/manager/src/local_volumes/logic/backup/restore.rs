@@ -1,0 +1,282 @@
+//! Where a group of a backup goes, which present data is in its way, and what its restore writes.
+//!
+//! The *home* of a saved volume is the node to which its users are bound now. That need not be the node in the backup.
+
+use std::sync::Arc;
+
+use actors_placement::bindings::{binding, copies, key};
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    objects::Node,
+    swarm::{
+        CopyFault, CopyRecord, LocalVolume, RestoreGroupRequest, SavedGroup, SavedVolume,
+        VolumeBinding,
+    },
+    wire::node_status::State,
+};
+use rand::RngCore;
+
+use super::pins::PinChange;
+use crate::{
+    control::{Error, logic::node},
+    local_volumes::logic::{
+        generations::present_fault,
+        group::{RebindCause, VolumeGroup},
+        refused,
+        requests::check_name,
+        transfer::{begin_hold, end_unbroken_hold},
+    },
+};
+
+const REPLACE_ADVICE: &str = "--replace restores the backup all the same, and deletes nothing";
+
+/// The restore of one group.
+#[derive(Clone)]
+pub(crate) struct GroupRestore {
+    pub(crate) saved: SavedGroup,
+    /// Each volume with its users, at its home. It is never empty.
+    pub(crate) homes: Vec<VolumeGroup>,
+}
+
+impl GroupRestore {
+    /// Checks a saved group, and finds the homes of its volumes.
+    pub(crate) fn new(view: &View, saved: SavedGroup) -> Result<Self, Error> {
+        if saved.volumes.is_empty() || saved.node_id.is_empty() {
+            return Err(Error::incomplete());
+        }
+        saved.volumes.iter().try_for_each(|volume| check_name(&volume.name))?;
+
+        let mut draft = Transaction::begin(view);
+        bind_unknown_volumes(&mut draft, &saved)?;
+
+        let mut homes = Vec::new();
+        for volume in &saved.volumes {
+            let home = home_of(&draft, volume).ok_or_else(Error::incomplete)?;
+            homes.push(VolumeGroup::single(&draft, &volume.name, &home));
+        }
+        // Processes and containers can each have a volume with the name.
+        homes.dedup_by(|one, other| one.volumes == other.volumes);
+        Ok(Self { saved, homes })
+    }
+
+    /// Returns the home of the first volume, which stands for the group.
+    pub(crate) fn home(&self) -> &str {
+        &self.homes[0].node
+    }
+
+    /// Whether the copies that the homes have listed are the saved ones, or were made from this backup. Tasks may have
+    /// written to them since.
+    pub(crate) fn is_present(&self, view: &View, listed: &[LocalVolume]) -> bool {
+        self.saved.volumes.iter().all(|volume| {
+            let saved_identity = volume.copy.as_ref().and_then(|copy| copy.identity.as_ref());
+            let mut valid =
+                listed.iter().filter(|copy| copy.name == volume.name && is_valid(view, copy));
+
+            valid.any(|copy| {
+                let has_survived =
+                    saved_identity.is_some() && copy.identity.as_ref() == saved_identity;
+                has_survived || self.has_made(view, copy)
+            })
+        })
+    }
+
+    /// Whether an earlier restore of this backup has filled a copy.
+    fn has_made(&self, view: &View, copy: &LocalVolume) -> bool {
+        let archive_id = copies::stored(view, &copy.name, &copy.node_id).restored_archive_id;
+        self.saved.volumes.iter().any(|volume| volume.archive_id == archive_id)
+    }
+
+    /// Fails if a listed copy may have data that the operator wants to keep in use.
+    pub(crate) fn check_replaceable(
+        &self,
+        view: &View,
+        listed: &[LocalVolume],
+    ) -> Result<(), Error> {
+        for copy in listed {
+            let is_of_interrupted_restore = self.has_made(view, copy) && !is_valid(view, copy);
+            let is_superseded =
+                copy.identity.as_ref().is_some_and(|identity| identity.is_superseded);
+            let is_dispensable = is_of_interrupted_restore || is_superseded;
+
+            if copy.is_open || !is_dispensable {
+                return Err(refused(format!(
+                    "{} has other data in volume {}, which may be newer: {REPLACE_ADVICE}",
+                    view.node_name(&copy.node_id),
+                    copy.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a node has reported a copy without users that may be newer than the backup.
+    pub(crate) fn check_no_newer_copy(&self, view: &View) -> Result<(), Error> {
+        for home in &self.homes {
+            let name = &home.volumes[0];
+            let bound = copies::stored(view, name, &home.node);
+
+            for (node, other) in copies::all(view, name) {
+                let is_usable = is_ready(view, node) && !copies::is_bound(view, name, node);
+                if is_usable && copies::is_rival(&other, &bound) {
+                    let node = view.node_name(node);
+                    return Err(refused(format!(
+                        "{node} has a copy that may be newer: `swarmctl volume use {name} --node \
+                         {node}` continues with it; {REPLACE_ADVICE}"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the nodes that may get the group, the best first.
+    pub(crate) fn candidates<'v>(
+        &self,
+        view: &'v View,
+        request: &RestoreGroupRequest,
+    ) -> Result<Vec<&'v Arc<Node>>, Error> {
+        if !request.node_id.is_empty() {
+            return Ok(vec![node::get(view, &request.node_id)?]);
+        }
+
+        let is_namesake = |node: &Node| view.node_name(node.id.as_str()) == self.saved.node_name;
+        let mut nodes: Vec<_> =
+            view.nodes().filter(|node| node.status.state() == State::Ready).collect();
+        match view.node(&self.home().into()) {
+            Some(home) if home.status.state() == State::Ready => return Ok(vec![home]),
+            // Only a node that has taken its name shows that the home will not return.
+            Some(home) if home.status.state() != State::Down => {
+                nodes.retain(|node| is_namesake(node));
+                if nodes.is_empty() {
+                    return Err(self.home_may_return(view));
+                }
+            }
+            Some(_) | None => {}
+        }
+
+        nodes.sort_by_cached_key(|node| {
+            let is_preferred = node.id.as_str() == request.preferred_node_id;
+            (!is_namesake(node), !is_preferred, view.tasks_on_node(&node.id).count())
+        });
+        Ok(nodes)
+    }
+
+    fn home_may_return(&self, view: &View) -> Error {
+        let home = view.node_name(self.home());
+        refused(format!(
+            "node {home} may return with newer data: reconnect it, or if it is lost, run \
+             `swarmctl node rm --force {home}` and try again"
+        ))
+    }
+
+    /// Returns how pins change if the group goes to `target`. A pin to a node that still works stays.
+    pub(crate) fn pin_change(&self, view: &View, target: &str) -> Option<PinChange> {
+        let is_lost = !is_ready(view, self.home());
+        is_lost.then(|| PinChange { lost: self.home().to_owned(), target: target.to_owned() })
+    }
+
+    /// Fails if the users could not run on a node, even with changed pins, or would take the copy of other users.
+    pub(crate) fn check_target(
+        &self,
+        view: &View,
+        node: &Arc<Node>,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        let target = node.id.as_str();
+        let mut draft = Transaction::begin(view);
+        bind_unknown_volumes(&mut draft, &self.saved)?;
+        if let Some(change) = self.pin_change(view, target) {
+            for service in change.users(&draft, &self.saved.names()) {
+                change.apply(&mut draft, &service, now, random)?;
+            }
+        }
+
+        for home in self.homes.iter().filter(|home| home.node != target) {
+            let name = &home.volumes[0];
+            let obstacle = if copies::is_bound(view, name, target) {
+                Some(format!("other replicas have their own volume {name} there"))
+            } else {
+                VolumeGroup::single(&draft, name, &home.node).obstacle(&draft, node)
+            };
+            if let Some(obstacle) = obstacle {
+                return Err(refused(format!("node {}: {obstacle}", view.node_name(target))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the tasks of all volumes, and keeps new ones from starting with a part of the data.
+    pub(crate) fn hold(
+        &self,
+        tx: &mut Transaction,
+        id: &str,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        let current = Self::new(tx, self.saved.clone())?;
+        if current
+            .homes
+            .iter()
+            .zip(&self.homes)
+            .any(|(current, checked)| current.node != checked.node)
+        {
+            return Err(refused("its tasks have just changed their node: try again"));
+        }
+
+        bind_unknown_volumes(tx, &self.saved)?;
+        self.homes.iter().try_for_each(|home| begin_hold(tx, home, id, now, random))
+    }
+
+    /// Ends the hold, and makes the copies on `target` the newest, as `volume use` does.
+    pub(crate) fn commit(&self, tx: &mut Transaction, id: &str, target: &str) -> Result<(), Error> {
+        for home in &self.homes {
+            end_unbroken_hold(tx, home, id)?;
+            home.rebind(tx, target, RebindCause::Choice)?;
+        }
+        self.saved.volumes.iter().try_for_each(|volume| record_origin(tx, volume, target))
+    }
+}
+
+/// Notes from which archive the copy on a node was filled, so that a repeated restore recognises the copy.
+pub(crate) fn record_origin(
+    tx: &mut Transaction,
+    volume: &SavedVolume,
+    node: &str,
+) -> Result<(), Error> {
+    let stored = copies::stored(tx, &volume.name, node);
+    let record = CopyRecord { restored_archive_id: volume.archive_id.clone(), ..stored };
+    Ok(tx.put_state(&key(&volume.name, node), &record)?)
+}
+
+/// Whether a node is in the cluster and connected.
+pub(crate) fn is_ready(view: &View, node: &str) -> bool {
+    view.node(&node.into()).is_some_and(|node| node.status.state() == State::Ready)
+}
+
+/// Whether tasks are bound to a listed copy, and would accept it.
+fn is_valid(view: &View, copy: &LocalVolume) -> bool {
+    copies::is_bound(view, &copy.name, &copy.node_id)
+        && present_fault(view, copy) == CopyFault::None
+}
+
+fn home_of(view: &View, volume: &SavedVolume) -> Option<String> {
+    let bound = volume.users.iter().find_map(|user| binding(view, &volume.name, user))?;
+    Some(bound.node_id)
+}
+
+/// Gives volumes without a home the bindings of the backup. A restore into a new cluster is then like that of a
+/// removed node.
+fn bind_unknown_volumes(tx: &mut Transaction, saved: &SavedGroup) -> Result<(), Error> {
+    let as_saved = VolumeBinding { node_id: saved.node_id.clone(), ..Default::default() };
+    for volume in &saved.volumes {
+        if home_of(tx, volume).is_none() {
+            volume
+                .users
+                .iter()
+                .try_for_each(|user| tx.put_state(&key(&volume.name, user), &as_saved))?;
+        }
+    }
+    Ok(())
+}

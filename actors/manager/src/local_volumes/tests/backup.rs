@@ -1,0 +1,203 @@
+//! What a backup with volumes includes, and where a restore puts it.
+
+use std::sync::Arc;
+
+use protocol::swarm::{CopyIdentity, RestoreGroupRequest, SavedGroup, SavedVolume, StackPlaces};
+use rand::{SeedableRng, rngs::StdRng};
+
+use super::*;
+use crate::local_volumes::logic::backup::{
+    catalog,
+    restore::{GroupRestore, record_origin},
+};
+
+fn random() -> StdRng {
+    StdRng::seed_from_u64(1)
+}
+
+/// Returns the restore of [`DATA`], which `db.1` had on `node`.
+fn restore_of(view: &View, node: &str) -> GroupRestore {
+    let volume = SavedVolume {
+        name: DATA.into(),
+        users: vec![MAIN.into(), "db.1".into()],
+        copy: Some(marked_copy(node, 1)),
+        archive_id: "archive".into(),
+        archive_bytes: 0,
+    };
+    let saved = SavedGroup { node_id: node.into(), node_name: node.into(), volumes: vec![volume] };
+    GroupRestore::new(view, saved).unwrap()
+}
+
+fn marked_copy(node: &str, generation: u64) -> LocalVolume {
+    let identity = Some(CopyIdentity { id: "x".into(), generation, is_superseded: false });
+    LocalVolume { identity, can_be_marked: true, ..copy_on(node) }
+}
+
+fn complete(tx: &mut Transaction, restore: &GroupRestore, target: &str) {
+    restore.hold(tx, "hold", NOW, &mut random()).unwrap();
+    restore.commit(tx, "hold", target).unwrap();
+}
+
+fn candidates(view: &View, restore: &GroupRestore) -> Result<Vec<String>, String> {
+    let nodes = restore.candidates(view, &RestoreGroupRequest::default());
+    Ok(nodes.map_err(|error| error.to_string())?.iter().map(|node| node.id.to_string()).collect())
+}
+
+/// Makes a service a part of the project `shop`, with a bind mount on the node `down`.
+fn pin(tx: &mut Transaction, name: &str) {
+    let mut service = Service::clone(tx.service_named(name).unwrap());
+    let spec = Arc::make_mut(&mut service.spec);
+    spec.annotations
+        .as_mut()
+        .unwrap()
+        .labels
+        .insert(rollout::NAMESPACE_LABEL.into(), "shop".into());
+
+    let task = spec.task.as_mut().unwrap();
+    task.placement.get_or_insert_default().constraints.push("node.id==down".into());
+    task.container_mut().unwrap().mounts.push(wire::Mount {
+        source: "/srv/uploads".into(),
+        bind_options: Some(mount::BindOptions { createmountpoint: true, ..Default::default() }),
+        ..Default::default()
+    });
+    tx.update(service).unwrap();
+
+    let services = [(name.into(), "down".into())].into();
+    tx.put_state("shop", &StackPlaces { services, ..Default::default() }).unwrap();
+}
+
+#[test]
+fn volumes_that_are_mounted_together_are_saved_together() {
+    let mut tx = cluster_bound_to("a");
+    add_service(&mut tx, "archiver", &[DATA, "log"]);
+    bind(&mut tx, "log", MAIN, "a");
+    bind(&mut tx, "unused", MAIN, "a");
+
+    let labels: Vec<_> = catalog::plan(&tx).groups.iter().map(SavedGroup::label).collect();
+    assert_eq!(labels, ["volumes data, log", "volume unused"]);
+}
+
+#[test]
+fn bind_mount_is_named_and_fails_no_backup() {
+    let mut tx = cluster();
+    pin(&mut tx, "db");
+
+    let plan = catalog::plan(&tx);
+    assert_eq!(plan.omissions[0].message, "bind mount /srv/uploads of service db");
+    assert!(!plan.has_failures());
+}
+
+#[test]
+fn volume_of_a_removed_node_fails_a_backup_only_if_a_service_mounts_it() {
+    assert!(catalog::plan(&cluster_bound_to("removed")).has_failures());
+
+    let mut tx = cluster();
+    bind(&mut tx, "unused", MAIN, "removed");
+    assert!(!catalog::plan(&tx).has_failures());
+}
+
+#[test]
+fn missing_copy_fails_a_backup() {
+    assert!(catalog::select_copies(&cluster_bound_to("a"), DATA, "a", &[]).unwrap_err().is_failure);
+}
+
+#[test]
+fn restore_goes_to_the_ready_node_of_the_users() {
+    let tx = cluster_bound_to("b");
+    assert_eq!(candidates(&tx, &restore_of(&tx, "a")).unwrap(), ["b"]);
+}
+
+#[test]
+fn restore_prefers_the_namesake_of_a_lost_node() {
+    let tx = cluster_bound_to("down");
+    let mut restore = restore_of(&tx, "down");
+    restore.saved.node_name = "b".into();
+
+    assert_eq!(candidates(&tx, &restore).unwrap(), ["b", "a"]);
+}
+
+#[test]
+fn restore_waits_for_a_node_that_may_return() {
+    let mut tx = cluster_bound_to("silent");
+    tx.create(Node::from(wire::Node { id: "silent".into(), ..Default::default() })).unwrap();
+
+    let error = candidates(&tx, &restore_of(&tx, "silent")).unwrap_err();
+    assert!(error.contains("node rm --force silent"), "{error}");
+}
+
+#[test]
+fn restore_does_not_take_the_copy_of_another_replica() {
+    let mut tx = cluster_bound_to("down");
+    bind(&mut tx, DATA, "db.2", "a");
+
+    let node = tx.node(&"a".into()).unwrap();
+    assert!(restore_of(&tx, "down").check_target(&tx, node, NOW, &mut random()).is_err());
+}
+
+#[test]
+fn restore_into_a_new_cluster_binds_the_saved_users() {
+    let mut tx = cluster();
+    let restore = restore_of(&tx, "foreign");
+    complete(&mut tx, &restore, "b");
+
+    assert_eq!(bound_node(&tx, "db.1").unwrap(), "b");
+}
+
+#[test]
+fn repeated_restore_recognises_its_copy_and_that_of_no_other_backup() {
+    let mut tx = cluster_bound_to("down");
+    let mut restore = restore_of(&tx, "down");
+    complete(&mut tx, &restore, "a");
+    assert!(restore.is_present(&tx, &[copy_on("a")]));
+
+    restore.saved.volumes[0].archive_id = "other".into();
+    assert!(!restore.is_present(&tx, &[copy_on("a")]));
+}
+
+#[test]
+fn copy_that_an_admin_has_chosen_since_is_not_taken_for_the_saved_one() {
+    let tx = cluster_bound_to("a");
+    let restore = restore_of(&tx, "a");
+
+    assert!(restore.is_present(&tx, &[marked_copy("a", 1)]));
+    assert!(!restore.is_present(&tx, &[marked_copy("a", 2)]));
+}
+
+#[test]
+fn only_the_copy_of_an_interrupted_restore_is_replaced_unasked() {
+    let mut tx = cluster_bound_to("down");
+    let restore = restore_of(&tx, "down");
+    assert!(restore.check_replaceable(&tx, &[copy_on("a")]).is_err());
+
+    record_origin(&mut tx, &restore.saved.volumes[0], "a").unwrap();
+    assert!(restore.check_replaceable(&tx, &[copy_on("a")]).is_ok());
+}
+
+#[test]
+fn pinned_service_follows_its_volume_and_creates_no_empty_folder() {
+    let mut tx = cluster_bound_to("down");
+    pin(&mut tx, "db");
+    let restore = restore_of(&tx, "down");
+    restore.check_target(&tx, tx.node(&"a".into()).unwrap(), NOW, &mut random()).unwrap();
+
+    let change = restore.pin_change(&tx, "a").unwrap();
+    change.apply(&mut tx, &"db".into(), NOW, &mut random()).unwrap();
+
+    let spec = &tx.service_named("db").unwrap().spec;
+    assert_eq!(spec.constraints(), ["node.id==a"]);
+    assert!(!spec.container().unwrap().mounts[1].bind_options.unwrap().createmountpoint);
+    assert_eq!(tx.state::<StackPlaces>("shop").unwrap().services["db"], "a");
+}
+
+#[test]
+fn pinned_service_of_the_project_comes_along_unless_it_has_other_volumes() {
+    let mut tx = cluster_bound_to("down");
+    add_service(&mut tx, "web", &[]);
+    add_service(&mut tx, "queue", &["messages"]);
+    for name in ["db", "web", "queue"] {
+        pin(&mut tx, name);
+    }
+
+    let change = restore_of(&tx, "down").pin_change(&tx, "a").unwrap();
+    assert_eq!(change.companions(&tx, &[DATA.into()]), ["web".into()].into());
+}

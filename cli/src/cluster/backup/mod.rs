@@ -1,0 +1,208 @@
+//! `cluster backup`.
+
+mod sink;
+mod volumes;
+
+use std::{
+    fs::File,
+    io::{self, IsTerminal},
+    path::{Path, PathBuf},
+    thread,
+};
+
+use backup::{BackupWriter, Contents, PART_BYTES_MAX, Passphrase};
+use clap::Args;
+use protocol::swarm::{
+    BackupPart, ExportRequest, VolumeCatalog, backups_client::BackupsClient,
+    local_manager_client::LocalManagerClient,
+};
+use swarm_client::{Error, context::file_beside, error::reason};
+use tokio::sync::oneshot;
+use tonic::{Code, Streaming, transport::Channel};
+
+use self::sink::{BackupSink, Destination, unwritable};
+use crate::{connection::Connection, signals::Signals, text};
+
+/// The arguments of `cluster backup`.
+#[derive(Args)]
+pub(crate) struct BackupArguments {
+    /// File with the passphrase that encrypts the backup
+    #[arg(long, value_name = "PATH")]
+    passphrase_file: PathBuf,
+    /// Leave out the images that were pushed to the cluster
+    #[arg(long)]
+    no_images: bool,
+    /// Include the data of the local volumes that are bound to nodes
+    #[arg(long)]
+    volumes: bool,
+    /// Stop the tasks of each volume while it is read
+    #[arg(long, requires = "volumes")]
+    stop: bool,
+    /// File to create, or - for standard output
+    file: PathBuf,
+}
+
+/// Writes an encrypted backup. If a bound volume cannot be read, the rest is still written, and the command fails.
+pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> Result<(), Error> {
+    let passphrase = Passphrase::read(&arguments.passphrase_file)
+        .map_err(|error| Error::Failed(error.to_string()))?;
+    let job = BackupJob { arguments: &arguments, passphrase, connection };
+
+    let contents = if arguments.file == Path::new("-") {
+        job.write_to_standard_output().await?
+    } else {
+        // Signals are caught, so that the temporary file is deleted.
+        let mut signals = Signals::catch()?;
+        tokio::select! {
+            biased;
+            _ = signals.next_ending() => {
+                return Err(Error::Failed("the backup was interrupted".to_owned()));
+            }
+            contents = job.write_to_file(&arguments.file) => contents?,
+        }
+    };
+
+    warn_of_gaps(&contents, &arguments);
+    if contents.catalog.as_ref().is_some_and(VolumeCatalog::has_failures) {
+        let advice = "the backup can be restored, but lacks bound volumes: remove the causes \
+                      above, and make another one";
+        return Err(Error::Failed(advice.to_owned()));
+    }
+    Ok(())
+}
+
+/// What a backup needs, wherever it is written.
+struct BackupJob<'a> {
+    arguments: &'a BackupArguments,
+    passphrase: Passphrase,
+    connection: &'a Connection,
+}
+
+impl BackupJob<'_> {
+    async fn write_to_standard_output(&self) -> Result<Contents, Error> {
+        if io::stdout().is_terminal() {
+            return Err(Error::usage("standard output is a terminal: name a file, or use a pipe"));
+        }
+
+        let contents = Box::pin(self.write(Box::new(text::raw::strict_output()))).await?;
+        text::report_line(format!("wrote {}", summary(&contents)));
+        Ok(contents)
+    }
+
+    /// Writes a file, which gets its name only when it is complete, durable and verified.
+    async fn write_to_file(&self, path: &Path) -> Result<Contents, Error> {
+        let failed = |error: io::Error| {
+            Error::Failed(format!("cannot write {}: {}", path.display(), reason(&error)))
+        };
+        if path.symlink_metadata().is_ok() {
+            return Err(failed(io::Error::other("a backup needs a new file")));
+        }
+
+        let file = file_beside(path).map_err(failed)?;
+        Box::pin(self.write(Box::new(file.reopen().map_err(failed)?))).await?;
+        file.as_file().sync_all().map_err(failed)?;
+        let contents = self.verify(file.reopen().map_err(failed)?).await?;
+
+        let folder = file.path().parent().map(File::open);
+        file.persist_noclobber(path).map_err(|error| failed(error.error))?;
+        // A folder that cannot be read cannot be synced.
+        folder.into_iter().flatten().try_for_each(|folder| folder.sync_all()).map_err(failed)?;
+
+        text::print_line(format!("{}: {}, verified", path.display(), summary(&contents)))?;
+        Ok(contents)
+    }
+
+    /// Streams the objects, the images and the volumes. The objects come first, so that they show no task as
+    /// stopped by this backup.
+    async fn write(&self, destination: Destination) -> Result<Contents, Error> {
+        let arguments = self.arguments;
+        let writer = if arguments.volumes {
+            BackupWriter::with_volumes(destination, &self.passphrase)
+        } else {
+            BackupWriter::new(destination, &self.passphrase)
+        };
+        let mut sink = BackupSink::new(writer.map_err(unwritable)?);
+
+        let mut client = self.connection.open().await?;
+        let request = ExportRequest { with_images: !arguments.no_images };
+        let mut parts = start_export(client.channel.clone(), request).await?;
+        while let Some(part) = parts.message().await? {
+            sink.write(part).await?;
+        }
+
+        if arguments.volumes {
+            let plan = volumes::plan(&mut client).await?;
+            volumes::save(&client, plan, arguments.stop, &mut sink).await?;
+        }
+        sink.finish()
+    }
+
+    /// Reads a written file again. A plain thread does that, so that a signal ends the command at once.
+    async fn verify(&self, file: File) -> Result<Contents, Error> {
+        let passphrase = self.passphrase.clone();
+        let (sender, outcome) = oneshot::channel();
+        thread::spawn(move || drop(sender.send(backup::read_parts(file, &passphrase, drop, drop))));
+
+        outcome.await.expect("reading a backup does not panic").map_err(|error| {
+            Error::Failed(format!("the backup failed its verification and was removed: {error}"))
+        })
+    }
+}
+
+/// Asks the leader to stream the data of the cluster. Without a leader, the connected manager streams its own copy.
+/// If that fallback fails too, the first error is returned, because the missing leader is the cause.
+async fn start_export(
+    channel: Channel,
+    request: ExportRequest,
+) -> Result<Streaming<BackupPart>, Error> {
+    let mut backups = BackupsClient::new(channel.clone()).max_decoding_message_size(PART_BYTES_MAX);
+    let answer = match backups.export(request).await {
+        Err(no_leader) if no_leader.code() == Code::Unavailable => {
+            let mut manager =
+                LocalManagerClient::new(channel).max_decoding_message_size(PART_BYTES_MAX);
+            manager.export_local(request).await.map_err(|_| no_leader)
+        }
+        answer => answer,
+    };
+
+    Ok(answer.map_err(|status| Error::of_call("online backups", status))?.into_inner())
+}
+
+/// Says how much a backup contains.
+fn summary(contents: &Contents) -> String {
+    let header = &contents.header;
+    let objects = format!("{} objects at index {}", header.object_count, header.index);
+    match &contents.catalog {
+        Some(catalog) => format!("{objects}, {}", counted_volumes(catalog.volume_count())),
+        None => objects,
+    }
+}
+
+fn counted_volumes(count: usize) -> String {
+    if count == 1 { "1 volume".to_owned() } else { format!("{count} volumes") }
+}
+
+/// Warns if a backup lacks data of tasks or images that were requested, or may lack recent writes.
+fn warn_of_gaps(contents: &Contents, arguments: &BackupArguments) {
+    if let Some(catalog) = &contents.catalog {
+        for omission in &catalog.omissions {
+            text::warn_line(format!("the backup lacks {}", omission.message));
+        }
+    } else if contents.bound_volume_count > 0 {
+        let volumes = counted_volumes(contents.bound_volume_count);
+        text::warn_line(format!("the backup omits the data of {volumes}: --volumes includes it"));
+    }
+
+    let header = &contents.header;
+    if header.may_be_behind {
+        text::warn_line(
+            "there is no leader: the backup has the data of this manager, which is possibly behind",
+        );
+    }
+    if !arguments.no_images && header.missing_blob_count > 0 {
+        text::warn_line(
+            "the backup lacks images that this manager does not have: `swarmctl image ls` counts \
+             their copies",
+        );
+    }
+}

@@ -1,0 +1,123 @@
+//! Adds the data of volumes to a backup. A *group* is the volumes of one node that are mounted together.
+
+use std::collections::BTreeSet;
+
+use protocol::swarm::{
+    BackupOmission, BackupPart, ListGroupsRequest, SaveGroupRequest, SavedGroup, SavedVolume,
+    VolumeCatalog, volume_part::Content,
+};
+use swarm_client::{Client, Error};
+use tonic::Status;
+
+use super::sink::BackupSink;
+use crate::text;
+
+/// Why a group is not in the backup.
+enum SaveError {
+    /// The cluster has not delivered this group. The others are still worth saving.
+    Group(Status),
+    /// The backup cannot be written.
+    Backup(Error),
+}
+
+/// Returns the groups to save, and all other data that the cluster knows of.
+pub(super) async fn plan(client: &mut Client) -> Result<VolumeCatalog, Error> {
+    let answer = client.volume_backups().list_groups(ListGroupsRequest {}).await;
+    let mut plan =
+        answer.map_err(|status| Error::of_call("backups of volumes", status))?.into_inner();
+
+    let mut planned = BTreeSet::new();
+    for group in &plan.groups {
+        planned.extend(group.volumes.iter().map(|volume| (&group.node_id, &volume.name)));
+    }
+
+    let listed = client.local_volumes(None).await?;
+    text::warn(&listed.warnings);
+    let nodes = client.volume_nodes(&[], &listed.volumes).await;
+    for copy in &listed.volumes {
+        if !planned.contains(&(&copy.node_id, &copy.name)) {
+            let node = nodes.name(&copy.node_id);
+            let message = format!("volume {} on {node}: this copy is not bound", copy.name);
+            plan.omissions.push(BackupOmission { message, is_failure: false });
+        }
+    }
+    Ok(plan)
+}
+
+/// Writes the archives of all groups, and then the catalog, which says which of them are valid.
+pub(super) async fn save(
+    client: &Client,
+    plan: VolumeCatalog,
+    stop: bool,
+    sink: &mut BackupSink,
+) -> Result<(), Error> {
+    let mut catalog = VolumeCatalog { groups: Vec::new(), omissions: plan.omissions };
+    for group in plan.groups {
+        let subject = format!("{} on {}", group.label(), group.node_name);
+        text::report_line(format!("saving {subject}"));
+
+        match save_group(client, &group, stop, sink, &mut catalog.omissions).await {
+            Ok(volumes) if volumes.is_empty() => {}
+            Ok(volumes) => catalog.groups.push(SavedGroup { volumes, ..group }),
+            Err(SaveError::Group(status)) => {
+                let message = format!("{subject}: {}", Error::from(status));
+                catalog.omissions.push(BackupOmission { message, is_failure: true });
+            }
+            Err(SaveError::Backup(error)) => return Err(error),
+        }
+    }
+
+    sink.write(BackupPart { catalog: Some(catalog), ..Default::default() }).await
+}
+
+/// Writes the archives of one group, and returns their volumes. Adds the volumes that the leader skips to
+/// `omissions`.
+async fn save_group(
+    client: &Client,
+    group: &SavedGroup,
+    stop: bool,
+    sink: &mut BackupSink,
+    omissions: &mut Vec<BackupOmission>,
+) -> Result<Vec<SavedVolume>, SaveError> {
+    let mut names = group.names().into_iter();
+    let request = SaveGroupRequest {
+        node_id: group.node_id.clone(),
+        name: names.next().unwrap_or_default(),
+        other_names: names.collect(),
+        stop,
+    };
+    let answer = client.volume_backups().save_group(request).await;
+    let mut parts = answer.map_err(SaveError::Group)?.into_inner();
+
+    let mut saved = Vec::new();
+    while let Some(part) = parts.message().await.map_err(SaveError::Group)? {
+        match &part.content {
+            Some(Content::Start(volume)) => {
+                if !stop {
+                    warn_if_in_use(volume);
+                }
+                saved.push(volume.clone());
+            }
+            Some(Content::Archive(archive)) => {
+                if let Some(volume) = saved.last_mut() {
+                    volume.archive_bytes += archive.data.len() as u64;
+                }
+            }
+            Some(Content::Omission(omission)) => omissions.push(omission.clone()),
+            None => {}
+        }
+
+        let part = BackupPart { volume: Some(part), ..Default::default() };
+        sink.write(part).await.map_err(SaveError::Backup)?;
+    }
+    Ok(saved)
+}
+
+fn warn_if_in_use(volume: &SavedVolume) {
+    if volume.copy.as_ref().is_some_and(|copy| copy.is_open) {
+        text::warn_line(format!(
+            "volume {} is in use, so its files may be inconsistent: --stop stops its tasks meanwhile",
+            volume.name
+        ));
+    }
+}

@@ -1,0 +1,161 @@
+//! `volume restore`. A *group* is the volumes of one node that are mounted together, and are restored together.
+
+mod archives;
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use backup::Passphrase;
+use clap::Args;
+use futures_util::{StreamExt, stream};
+use protocol::swarm::{RestoreGroupRequest, SavedGroup, VolumeCatalog};
+use swarm_client::{Client, Error};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use self::archives::Archives;
+use crate::{connection::Connection, text};
+
+/// `volume restore`.
+#[derive(Args)]
+pub(crate) struct RestoreVolumes {
+    /// Backup of `swarmctl cluster backup --volumes`
+    file: PathBuf,
+    /// Restore only these volumes, and those that are mounted with them
+    volumes: Vec<String>,
+    /// File with the passphrase of the backup
+    #[arg(long, value_name = "PATH")]
+    passphrase_file: PathBuf,
+    /// Node that gets the volumes of the node OLD, or all volumes [default: the same node, its namesake, or one that fits]
+    #[arg(long, value_name = "[OLD=]NODE")]
+    node: Vec<String>,
+    /// Stop the tasks of volumes that have data, and set that data aside
+    #[arg(long)]
+    replace: bool,
+}
+
+/// The IDs of present nodes, by the IDs of nodes in the backup.
+type Successors = BTreeMap<String, String>;
+
+/// Restores each group that needs it. A group that fails does not keep the others from being restored.
+pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Result<(), Error> {
+    let passphrase = Passphrase::read(&flags.passphrase_file)
+        .map_err(|error| Error::Failed(error.to_string()))?;
+    let (catalog, mut archives) = Archives::open(&flags.file, passphrase)?;
+    for omission in &catalog.omissions {
+        text::warn_line(format!("the backup lacks {}", omission.message));
+    }
+    let groups = select(&catalog, &flags.volumes)?;
+
+    let mut client = connection.open().await?;
+    let named = named_successors(&mut client, &catalog, &flags.node).await?;
+    let mut used = Successors::new();
+    let mut errors = Vec::new();
+    for group in groups {
+        let request = RestoreGroupRequest {
+            node_id: named.get(&group.node_id).cloned().unwrap_or_default(),
+            name: group.names().into_iter().next().unwrap_or_default(),
+            group: Some(group.clone()),
+            preferred_node_id: used.get(&group.node_id).cloned().unwrap_or_default(),
+            replace: flags.replace,
+            part: None,
+        };
+        match restore(&client, group, request, &mut archives).await {
+            Ok(node_id) => drop(used.insert(group.node_id.clone(), node_id)),
+            Err(error) => {
+                errors.push(Error::Failed(format!("cannot restore {}: {error}", group.label())));
+            }
+        }
+    }
+
+    if flags.volumes.is_empty() && catalog.has_failures() {
+        let advice = "the backup lacks bound volumes: restore those from another one";
+        errors.push(Error::Failed(advice.to_owned()));
+    } else if catalog.groups.is_empty() {
+        text::print_line("the backup has no volumes")?;
+    }
+    Error::combined(errors)
+}
+
+/// Returns the groups that have one of these volumes, or all groups if none is named.
+fn select<'c>(catalog: &'c VolumeCatalog, names: &[String]) -> Result<Vec<&'c SavedGroup>, Error> {
+    for name in names {
+        if !catalog.groups.iter().any(|group| group.names().contains(name)) {
+            return Err(Error::usage(format!(
+                "the backup has no volume {name}: `swarmd inspect` lists its volumes"
+            )));
+        }
+    }
+
+    let is_named = |group: &SavedGroup| group.names().iter().any(|name| names.contains(name));
+    Ok(catalog.groups.iter().filter(|group| names.is_empty() || is_named(group)).collect())
+}
+
+/// Resolves the values of `--node`. `OLD=NODE` has precedence over a plain `NODE`.
+async fn named_successors(
+    client: &mut Client,
+    catalog: &VolumeCatalog,
+    values: &[String],
+) -> Result<Successors, Error> {
+    let mut successors = Successors::new();
+    for value in values {
+        let Some((old, new)) = value.split_once('=') else {
+            let node_id = client.node(value).await?.id;
+            for group in &catalog.groups {
+                successors.entry(group.node_id.clone()).or_insert_with(|| node_id.clone());
+            }
+            continue;
+        };
+
+        let is_meant = |group: &&SavedGroup| group.node_name == old || group.node_id == old;
+        let group = catalog.groups.iter().find(is_meant).ok_or_else(|| {
+            Error::usage(format!(
+                "the backup has no volume of {old}: `swarmd inspect` lists its volumes"
+            ))
+        })?;
+        successors.insert(group.node_id.clone(), client.node(new).await?.id);
+    }
+    Ok(successors)
+}
+
+/// Restores one group, unless its tasks have the data. Returns the ID of the node that has the group.
+async fn restore(
+    client: &Client,
+    group: &SavedGroup,
+    first: RestoreGroupRequest,
+    archives: &mut Archives,
+) -> Result<String, Error> {
+    let mut backups = client.volume_backups();
+    let placement = backups.place_group(first.clone()).await.map_err(call_error)?.into_inner();
+    let subject = format!("{} on {}", group.label(), placement.node_name);
+    if placement.is_present {
+        text::print_line(format!(
+            "kept {subject}: the data is that of the backup, or newer; --replace goes back to the backup"
+        ))?;
+        return Ok(placement.node_id);
+    }
+
+    text::report_line(format!("restoring {subject}"));
+    // Skipping other archives can take long, so it comes before the call, which stops tasks.
+    archives.seek(group).await?;
+
+    let (sender, mut parts) = mpsc::channel(1);
+    let data = stream::poll_fn(move |context| parts.poll_recv(context))
+        .map(|part| RestoreGroupRequest { part: Some(part), ..Default::default() });
+    let first = RestoreGroupRequest { preferred_node_id: placement.node_id, ..first };
+
+    // A read error has precedence, because the leader would only see an incomplete archive.
+    let answer = tokio::select! {
+        biased;
+        Err(error) = archives.send(group, sender) => return Err(error),
+        answer = backups.restore_group(stream::iter([first]).chain(data)) => answer,
+    };
+
+    let restored = answer.map_err(call_error)?.into_inner();
+    text::print_line(restored.message)?;
+    text::warn(&restored.warnings);
+    Ok(restored.node_id)
+}
+
+fn call_error(status: Status) -> Error {
+    Error::of_call("backups of volumes", status)
+}
