@@ -5,6 +5,8 @@ mod anonymous_clients;
 mod audit;
 mod autolock;
 mod backup;
+mod backup_guide;
+mod backup_volumes;
 mod bad_inputs;
 mod bench;
 mod checks;
