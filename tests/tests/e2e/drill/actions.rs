@@ -10,7 +10,7 @@ use super::{
     round::Round,
     steps::{Edit, Machine, Stop, Storage},
 };
-use crate::daemon::eventually;
+use crate::daemon::{Daemon, eventually};
 
 impl Round {
     /// Deploys the project for the first time. The database begins on a worker in every replay.
@@ -101,12 +101,22 @@ impl Round {
         Ok(())
     }
 
-    /// Removes a node, and lets its machine join again. A worker stands in for the only manager.
-    pub(super) fn rejoin(&mut self, host: usize) -> Result<(), Finding> {
-        let worker = if host == MANAGER { self.host(Machine::Other) } else { host };
-
+    /// Removes a node, and lets its machine join again.
+    pub(super) fn rejoin(&mut self, worker: usize) -> Result<(), Finding> {
         self.cluster.run(&format!("node rm --force h{worker}"))?;
         self.cluster.hosts.nodes[worker].wait();
+        self.cluster.start_daemon(worker);
+        Ok(())
+    }
+
+    /// Removes the database's node while its daemon is dead, so that the container outlasts it.
+    pub(super) fn kill_and_rejoin(&mut self) -> Result<(), Finding> {
+        let worker = self.worker(Machine::Database);
+        self.cluster.hosts.nodes[worker].kill();
+        self.cluster.run(&format!("node rm --force h{worker}"))?;
+
+        let hosts = &mut self.cluster.hosts;
+        hosts.nodes[worker] = Daemon::at(hosts.place(worker));
         self.cluster.start_daemon(worker);
         Ok(())
     }
@@ -123,10 +133,14 @@ impl Round {
             running => Err(format!("{running:?}")),
         });
 
+        self.check_data()?;
+        let before = self.rows_of_copies();
         let engine = &self.cluster.hosts.engines[host];
         eprintln!("{}", engine.docker("system prune --force --volumes"));
         // Engines from version 23 on keep named volumes without this flag, which older ones lack.
         engine.try_docker("volume prune --force --all").ok();
+        let after = self.rows_of_copies();
+        self.ledger.record_destruction(&before, &after);
 
         match stop {
             Stop::Down => self.up("--detach"),

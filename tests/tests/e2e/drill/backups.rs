@@ -8,9 +8,9 @@ use super::{
     finding::Finding,
     ledger::Rows,
     postgres,
-    remedies::{Effect, PASSPHRASE_FILE, Remedy},
+    remedies::PASSPHRASE_FILE,
     round::Round,
-    steps::Content,
+    steps::{Content, Machine},
 };
 use crate::{backup::swarmd, daemon::Daemon, routers::Hosts};
 
@@ -21,6 +21,15 @@ pub(super) struct Backup {
     pub(super) rows: Rows,
     has_volumes: bool,
 }
+
+impl Backup {
+    fn restore_command(&self) -> String {
+        format!("volume restore {} --passphrase-file {PASSPHRASE_FILE}", self.file)
+    }
+}
+
+/// How long a restored manager cannot reach the database: enough to start it on another copy.
+const PARTITION_SECONDS: u64 = 20;
 
 impl Round {
     pub(super) fn back_up(&mut self, content: Content) -> Result<(), Finding> {
@@ -44,13 +53,30 @@ impl Round {
         self.backups.iter().rfind(|backup| backup.has_volumes)
     }
 
-    /// Restores the manager into a new state directory. Its engine keeps containers and volumes.
     pub(super) fn lose_manager(&mut self) -> Result<(), Finding> {
+        self.replace_manager();
+        self.cluster.remove_former_nodes()
+    }
+
+    pub(super) fn lose_manager_in_partition(&mut self) -> Result<(), Finding> {
+        let worker = self.worker(Machine::Database);
+        self.cluster.hosts.network.unplug(worker);
+        self.replace_manager();
+
+        self.partition(worker, PARTITION_SECONDS);
+        self.cluster.remove_former_nodes()
+    }
+
+    /// Restores the manager into a new state directory. Its engine keeps containers and volumes.
+    fn replace_manager(&mut self) {
         let hosts = &mut self.cluster.hosts;
         hosts.nodes[MANAGER] = Daemon::at(hosts.place(MANAGER));
-
         self.restore_manager();
-        self.cluster.remove_former_nodes()
+
+        // `swarmd restore` advises this command. The data has survived, so it must change nothing.
+        if let Some(backup) = self.backups.last().filter(|backup| backup.has_volumes) {
+            self.cluster.attempt(&backup.restore_command()).ok();
+        }
     }
 
     pub(super) fn lose_all(&mut self) -> Result<(), Finding> {
@@ -59,6 +85,8 @@ impl Round {
         hosts.nodes = (0..hosts.engines.len()).map(|host| Daemon::at(hosts.place(host))).collect();
 
         self.check_data()?;
+        let before = self.rows_of_copies();
+        self.ledger.record_destruction(&before, &[]);
         self.client = client::start(&hosts.network);
         self.cluster.hosts = hosts;
 
@@ -68,9 +96,12 @@ impl Round {
         }
         self.cluster.remove_former_nodes()?;
 
+        self.check_data()?;
         let Some(backup) = self.backup_with_volumes() else { return Ok(()) };
-        let line = format!("volume restore {} --passphrase-file {PASSPHRASE_FILE}", backup.file);
-        self.follow(&Remedy { line, effect: Effect::RestoresBackup })
+        let saved = backup.rows.clone();
+        self.cluster.run(&backup.restore_command())?;
+        self.ledger.accept_reported_loss(&saved);
+        Ok(())
     }
 
     fn restore_manager(&mut self) {

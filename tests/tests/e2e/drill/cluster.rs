@@ -29,6 +29,9 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The time after which a command counts as hung, as an argument of `timeout`.
 const COMMAND_TIMEOUT: &str = "4m";
 
+/// The exit code of `timeout` for a hung command.
+pub(super) const TIMED_OUT: i32 = 124;
+
 /// A running container of the database.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Server {
@@ -59,7 +62,7 @@ impl Cluster {
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net={}", self.hosts.network.file(CLIENT).display()))
-            .args(["timeout", "--verbose", "--kill-after=10s", COMMAND_TIMEOUT])
+            .args(["timeout", "--foreground", COMMAND_TIMEOUT])
             .arg(binary("swarmctl"))
             .args(line.split_whitespace())
             .current_dir(self.folder())
@@ -85,6 +88,7 @@ impl Cluster {
         let printable = str::from_utf8(&stdout).ok().filter(|text| !text.contains('\0'));
         let said = format!("{}{}", printable.unwrap_or_default(), String::from_utf8_lossy(&stderr));
         eprint!("{said}");
+        assert_ne!(status.code(), Some(TIMED_OUT), "swarmctl {line} hangs");
         if status.success() { Ok(stdout) } else { Err(said) }
     }
 

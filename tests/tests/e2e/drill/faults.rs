@@ -1,13 +1,22 @@
 //! Kills and partitions. Each fault is repaired before its step ends.
 
-use std::{thread, time::Duration};
+use std::{process::Child, thread, time::Duration};
 
-use nix::sys::signal::Signal;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
-use super::{round::Round, steps::Machine};
+use super::{cluster::TIMED_OUT, round::Round, steps::Machine};
 
 /// Shorter than a transfer of the database, so that a kill falls into it.
 const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Waits for the client of a disturbed move, which may fail or succeed.
+fn await_end(mut command: Child) {
+    let status = command.wait().expect("its status");
+    assert_ne!(status.code(), Some(TIMED_OUT), "the move hangs");
+}
 
 impl Round {
     pub(super) fn kill_database(&self) {
@@ -26,21 +35,39 @@ impl Round {
         engine.launch();
     }
 
-    /// Kills a daemon when the target of a move begins to receive. The move may fail or succeed.
     pub(super) fn kill_during_move(&mut self, host: usize) {
+        let Some(command) = self.begin_move() else { return };
+        self.kill_daemon(host);
+        await_end(command);
+    }
+
+    /// Sends a signal to the client of a move, as Ctrl-C or a closed terminal does.
+    pub(super) fn interrupt_move(&self, signal: Signal) {
+        let Some(command) = self.begin_move() else { return };
+        let pid = Pid::from_raw(command.id().try_into().expect("a process ID"));
+        kill(pid, signal).expect("it can be signalled");
+        await_end(command);
+    }
+
+    /// Starts a move, and returns its client once files arrive, or `None` if it has ended before.
+    fn begin_move(&self) -> Option<Child> {
         let target = self.host(Machine::Other);
         let engine = &self.cluster.hosts.engines[target];
-        let incoming = engine.folder().join("data/volumes/swarm-incoming");
+        let incoming = engine.folder().join("data/volumes/swarm-incoming/_data/data/postgres");
+        let changed_at = || incoming.metadata().and_then(|folder| folder.modified()).ok();
+        let left_by_earlier_move = changed_at();
 
         let line = self.move_command(target);
         eprintln!("$ swarmctl {line}");
         let mut command = self.cluster.command(&line).spawn().expect("swarmctl starts");
-        while !incoming.exists() && command.try_wait().expect("its status").is_none() {
+        while command.try_wait().expect("its status").is_none() {
+            if changed_at().is_some_and(|time| Some(time) != left_by_earlier_move) {
+                return Some(command);
+            }
             thread::sleep(MOVE_POLL_INTERVAL);
         }
-
-        self.kill_daemon(host);
-        command.wait().expect("its status");
+        await_end(command);
+        None
     }
 
     pub(super) fn partition(&self, host: usize, seconds: u64) {

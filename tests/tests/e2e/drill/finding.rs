@@ -26,7 +26,7 @@ impl fmt::Display for Finding {
                 format!("`service run` succeeded, but its dump is damaged: {reason}")
             }
             Self::NoService { reason } => format!("the service does not return: {reason}"),
-            Self::UselessRemedy { line } => format!("the remedy `swarmctl {line}` does not help"),
+            Self::UselessRemedy { line } => format!("the remedy `{line}` does not help"),
             Self::FailedCommand { line, output } => format!("`swarmctl {line}` fails: {output}"),
             Self::Panic => "a step has panicked, with the message above".to_owned(),
         };

@@ -10,6 +10,8 @@ pub(super) type Rows = BTreeSet<u64>;
 #[derive(Default)]
 pub(super) struct Ledger {
     acknowledged: Rows,
+    /// Whether the present step itself has destroyed the last complete copy.
+    is_loss_expected: bool,
 }
 
 impl Ledger {
@@ -28,11 +30,21 @@ impl Ledger {
         }
     }
 
+    pub(super) fn begin_step(&mut self) {
+        self.is_loss_expected = false;
+    }
+
+    /// Compares the copies before and after the drill has deleted some. A copy that was gone
+    /// before is the fault of the cluster.
+    pub(super) fn record_destruction(&mut self, before: &[Rows], after: &[Rows]) {
+        let is_complete = |copy: &Rows| copy.is_superset(&self.acknowledged);
+        self.is_loss_expected = before.iter().any(is_complete) && !after.iter().any(is_complete);
+    }
+
     /// Takes note that a command has reported lost data, and offers to go on with the `offered`
-    /// rows. That excuses the loss of the others only if none of the remaining copies is complete.
-    pub(super) fn accept_reported_loss(&mut self, remaining: &[Rows], offered: &Rows) {
-        let has_complete_copy = remaining.iter().any(|copy| copy.is_superset(&self.acknowledged));
-        if !has_complete_copy {
+    /// rows. That excuses the loss of the others only if the drill has caused it.
+    pub(super) fn accept_reported_loss(&mut self, offered: &Rows) {
+        if self.is_loss_expected {
             self.acknowledged.retain(|row| offered.contains(row));
         }
     }

@@ -31,12 +31,13 @@ use crate::daemon::now;
 
 /// The sequence that runs unless a variable asks for another.
 const FIXED_SEQUENCE: &str =
-    "Named Backup(State) Move(Other) LoseManager Up(Rename) Dump Prune(Scale,Database)";
+    "Named Backup(Volumes) Move(Other) LoseManager Up(Rename) Dump Prune(Scale,Database)";
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn database_keeps_its_rows_and_one_writer() {
     let failures = if let Some(minutes) = number_in("SWARM_DRILL_MINUTES") {
+        assert!(minutes > 0, "a drill needs at least one minute");
         let seed = number_in("SWARM_DRILL_SEED").unwrap_or_else(|| OsRng.next_u32().into());
         run_random_rounds(seed, now() + Duration::from_secs(60 * minutes))
     } else {
@@ -86,6 +87,10 @@ fn run_round(sequence: &Sequence, deadline: Option<Instant>) -> Result<(), Strin
             taken.steps.push(step);
             round.take(step).inspect_err(|_| round.cluster.print_state())?;
         }
+
+        let rows = round.ledger.acknowledged().len();
+        let seconds = (now() - begun).as_secs();
+        eprintln!("== passed {} steps in {seconds} s, with {rows} rows", taken.steps.len());
         Ok(())
     };
 

@@ -7,27 +7,26 @@ pub(super) const PASSPHRASE_FILE: &str = "passphrase";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     KeepsData,
-    /// The data is not where it was, and the operator selects another copy or none.
-    SwitchesData,
+    SelectsCopy,
     RestoresBackup,
+    GivesDataUp,
 }
 
 /// The commands that can end a wait. Texts also name others, which only show something.
-const COMMANDS: [(&str, Effect); 9] = [
-    ("up ", Effect::KeepsData),
-    ("service rm ", Effect::KeepsData),
-    ("task rm ", Effect::KeepsData),
-    ("node activate ", Effect::KeepsData),
-    ("volume move ", Effect::KeepsData),
-    ("volume rm ", Effect::SwitchesData),
-    ("volume use ", Effect::SwitchesData),
-    ("volume release ", Effect::SwitchesData),
-    ("volume restore ", Effect::RestoresBackup),
+const COMMANDS: &[(&str, Effect)] = &[
+    ("swarmctl up ", Effect::KeepsData),
+    ("swarmctl service rm ", Effect::KeepsData),
+    ("swarmctl task rm ", Effect::KeepsData),
+    ("swarmctl node activate ", Effect::KeepsData),
+    ("swarmctl volume move ", Effect::KeepsData),
+    ("swarmctl volume use ", Effect::SelectsCopy),
+    ("swarmctl volume restore ", Effect::RestoresBackup),
+    ("swarmctl volume release ", Effect::GivesDataUp),
+    ("docker volume create ", Effect::GivesDataUp),
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Remedy {
-    /// The arguments of `swarmctl`.
     pub(super) line: String,
     pub(super) effect: Effect,
 }
@@ -60,9 +59,17 @@ impl Placeholders {
 
 /// Returns the first command between backticks that can end a wait, and that the operator can run.
 pub(super) fn first(text: &str, placeholders: &Placeholders) -> Option<Remedy> {
-    text.split('`').skip(1).step_by(2).find_map(|quoted| {
-        let line = quoted.strip_prefix("swarmctl ")?;
-        let (_, effect) = COMMANDS.into_iter().find(|(start, _)| line.starts_with(*start))?;
+    let pieces = Vec::from_iter(text.split('`'));
+
+    pieces.chunks_exact(2).find_map(|pair| {
+        let &[introduction, line] = pair else { return None };
+        let completes_skipped_command = introduction == " and ";
+        let is_alternative_to_waiting = introduction.ends_with("wait, or run ");
+        if completes_skipped_command || is_alternative_to_waiting {
+            return None;
+        }
+
+        let (_, effect) = *COMMANDS.iter().find(|(start, _)| line.starts_with(*start))?;
         Some(Remedy { line: placeholders.fill(line)?, effect })
     })
 }

@@ -64,6 +64,7 @@ impl Round {
 
     /// Takes a step, and waits until the service has returned.
     pub(super) fn take(&mut self, step: Step) -> Result<(), Finding> {
+        self.ledger.begin_step();
         let outcome = self.execute(step);
 
         // Harm to the data is the more important finding, and may be why a command has failed.
@@ -80,12 +81,15 @@ impl Round {
             Step::Dump => self.dump()?,
             Step::Move(target) => self.move_volume(self.host(target))?,
             Step::KillDuringMove(machine) => self.kill_during_move(self.host(machine)),
+            Step::InterruptMove(signal) => self.interrupt_move(signal),
             Step::Drain(machine) => self.drain(self.host(machine), "")?,
             Step::DrainWithVolumes => self.drain(self.server.host, "--move-volumes")?,
-            Step::Rejoin(machine) => self.rejoin(self.host(machine))?,
+            Step::Rejoin(machine) => self.rejoin(self.worker(machine))?,
+            Step::KillAndRejoin => self.kill_and_rejoin()?,
             Step::Prune(stop, machine) => self.prune(stop, self.host(machine))?,
             Step::Backup(content) => self.back_up(content)?,
             Step::LoseManager => self.lose_manager()?,
+            Step::LoseManagerInPartition => self.lose_manager_in_partition()?,
             Step::LoseAll => self.lose_all()?,
             Step::KillDatabase => self.kill_database(),
             Step::KillDaemon(machine) => self.kill_daemon(self.host(machine)),
@@ -103,6 +107,18 @@ impl Round {
             Machine::Other if self.server.host == WORKERS[0] => WORKERS[1],
             Machine::Other => WORKERS[0],
         }
+    }
+
+    /// Returns the host that has a role, or a worker in place of the only manager.
+    pub(super) fn worker(&self, machine: Machine) -> usize {
+        match self.host(machine) {
+            MANAGER => self.host(Machine::Other),
+            worker => worker,
+        }
+    }
+
+    pub(super) fn rows_of_copies(&self) -> Vec<Rows> {
+        self.copies().iter().map(DataCopy::rows).collect()
     }
 
     fn copies(&self) -> Vec<DataCopy> {
@@ -199,23 +215,31 @@ impl Round {
         remedies::first(text, &placeholders)
     }
 
-    /// Runs a remedy. Only this excuses a loss, and only in later answers: the cluster has waited,
-    /// and has left the decision to the operator.
+    /// Runs a remedy. It excuses a loss only in later answers, because the cluster must wait for
+    /// the decision of the operator.
     pub(super) fn follow(&mut self, remedy: &Remedy) -> Result<(), Finding> {
         self.check_data()?;
 
-        let offered = match remedy.effect {
-            Effect::KeepsData => None,
-            Effect::SwitchesData => Some(Rows::new()),
-            Effect::RestoresBackup => self.backup_with_volumes().map(|backup| backup.rows.clone()),
-        };
-        if let Some(offered) = offered {
-            let remaining = Vec::from_iter(self.copies().iter().map(DataCopy::rows));
-            self.ledger.accept_reported_loss(&remaining, &offered);
+        match remedy.effect {
+            Effect::KeepsData => {}
+            Effect::SelectsCopy => {
+                let copy = self.copies().into_iter().find(|copy| copy.is_selected_by(&remedy.line));
+                self.ledger.accept_reported_loss(&copy.map(|copy| copy.rows()).unwrap_or_default());
+            }
+            // Giving up must not be the first advice for an operator who has a backup.
+            Effect::RestoresBackup | Effect::GivesDataUp => {
+                let saved = self.backup_with_volumes().map(|backup| backup.rows.clone());
+                self.ledger.accept_reported_loss(&saved.unwrap_or_default());
+            }
         }
 
-        // A failure counts only if the wait goes on, because it may have ended by itself.
-        self.cluster.attempt(&remedy.line).ok();
+        eprintln!("== remedy: {}", remedy.line);
+        if let Some(arguments) = remedy.line.strip_prefix("docker ") {
+            self.cluster.hosts.engines[self.server.host].docker(arguments);
+        } else {
+            // A failure counts only if the wait goes on, because it may have ended by itself.
+            self.cluster.attempt(remedy.line.trim_start_matches("swarmctl ")).ok();
+        }
         Ok(())
     }
 }

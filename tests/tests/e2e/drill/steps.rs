@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use nix::sys::signal::Signal;
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 /// The length of a random sequence. A short one is quick to replay.
@@ -64,13 +65,17 @@ pub(super) enum Step {
     Move(Machine),
     /// Kills the daemon of a machine while the volume moves to [`Machine::Other`].
     KillDuringMove(Machine),
+    InterruptMove(Signal),
     Drain(Machine),
     DrainWithVolumes,
     Rejoin(Machine),
+    KillAndRejoin,
     Prune(Stop, Machine),
     Backup(Content),
     /// Loses the manager's state directory, and restores the last backup.
     LoseManager,
+    /// Restores the manager while the database's machine is disconnected.
+    LoseManagerInPartition,
     /// Loses all machines, and restores the last backup on new ones.
     LoseAll,
     KillDatabase,
@@ -95,17 +100,21 @@ pub(super) const WEIGHTED_STEPS: &[(Step, u32)] = &[
     (Step::KillDuringMove(Machine::Manager), 1),
     (Step::KillDuringMove(Machine::Database), 1),
     (Step::KillDuringMove(Machine::Other), 1),
+    (Step::InterruptMove(Signal::SIGINT), 1),
+    (Step::InterruptMove(Signal::SIGHUP), 1),
     (Step::Drain(Machine::Database), 2),
     (Step::Drain(Machine::Other), 1),
     (Step::DrainWithVolumes, 2),
     (Step::Rejoin(Machine::Database), 3),
     (Step::Rejoin(Machine::Other), 1),
+    (Step::KillAndRejoin, 2),
     (Step::Prune(Stop::Down, Machine::Database), 2),
     (Step::Prune(Stop::Scale, Machine::Database), 2),
     (Step::Prune(Stop::Down, Machine::Other), 1),
     (Step::Backup(Content::State), 4),
     (Step::Backup(Content::Volumes), 5),
-    (Step::LoseManager, 9),
+    (Step::LoseManager, 7),
+    (Step::LoseManagerInPartition, 3),
     (Step::LoseAll, 6),
     (Step::KillDatabase, 2),
     (Step::KillDaemon(Machine::Manager), 1),
@@ -161,7 +170,9 @@ impl Sequence {
     /// Refuses a step that makes no sense after the present ones.
     fn check_next(&self, step: Step) -> Result<(), String> {
         let has_backup = self.steps.iter().any(|earlier| matches!(earlier, Step::Backup(_)));
-        if matches!(step, Step::LoseManager | Step::LoseAll) && !has_backup {
+        let is_restore =
+            matches!(step, Step::LoseManager | Step::LoseManagerInPartition | Step::LoseAll);
+        if is_restore && !has_backup {
             return Err(format!("{step} needs an earlier Backup"));
         }
 

@@ -34,16 +34,38 @@ fn unacknowledged_row_may_appear_and_disappear() {
 fn reported_loss_is_not_excused_while_a_complete_copy_remains() {
     let mut ledger = ledger_with_rows_1_and_2();
 
-    ledger.accept_reported_loss(&[Rows::from([1]), Rows::from([1, 2])], &Rows::new());
+    let complete = [Rows::from([1, 2])];
+    ledger.record_destruction(&complete, &complete);
+    ledger.accept_reported_loss(&Rows::new());
 
     assert_eq!(ledger.acknowledged(), &Rows::from([1, 2]));
+}
+
+#[test]
+fn reported_loss_is_not_excused_if_the_cluster_has_deleted_the_data() {
+    let mut ledger = ledger_with_rows_1_and_2();
+
+    ledger.record_destruction(&[Rows::from([1])], &[]);
+    ledger.accept_reported_loss(&Rows::new());
+
+    assert_eq!(ledger.acknowledged(), &Rows::from([1, 2]));
+}
+
+#[test]
+fn loss_is_not_excused_until_a_command_reports_it() {
+    let mut ledger = ledger_with_rows_1_and_2();
+
+    ledger.record_destruction(&[Rows::from([1, 2])], &[]);
+
+    assert!(ledger.record(3, &Rows::from([3])).is_err());
 }
 
 #[test]
 fn excused_loss_still_requires_the_rows_of_the_backup() {
     let mut ledger = ledger_with_rows_1_and_2();
 
-    ledger.accept_reported_loss(&[Rows::from([2])], &Rows::from([1]));
+    ledger.record_destruction(&[Rows::from([1, 2])], &[Rows::from([2])]);
+    ledger.accept_reported_loss(&Rows::from([1]));
 
     assert_eq!(ledger.acknowledged(), &Rows::from([1]));
 }
@@ -63,7 +85,7 @@ fn first_remedy_is_the_first_command_that_changes_something() {
 
     let remedy = remedies::first(text, &placeholders).unwrap();
 
-    assert_eq!(remedy.line, "volume move data --to h2");
+    assert_eq!(remedy.line, "swarmctl volume move data --to h2");
     assert_eq!(remedy.effect, Effect::KeepsData);
 }
 
@@ -73,7 +95,7 @@ fn remedy_that_needs_a_backup_is_skipped_without_one() {
 
     let remedy = remedies::first(text, &Placeholders::default()).unwrap();
 
-    assert_eq!(remedy.line, "volume release data");
+    assert_eq!(remedy.line, "swarmctl volume release data");
 }
 
 #[test]
