@@ -13,7 +13,9 @@ use protocol::{
 };
 
 use super::*;
-use crate::local_volumes::logic::{image_warnings, keys, search};
+use crate::local_volumes::logic::{
+    backup::catalog, image_warnings, keys, search, survey::triggers,
+};
 
 const PATH: &str = "/db/data";
 
@@ -157,6 +159,29 @@ fn copy_from_before_the_first_report_counts_as_left_behind() {
     results[&volume].write(&mut tx, &volume).unwrap();
 
     assert_eq!(binding(&tx, &volume, "db.1").unwrap().left_node_ids, ["a"]);
+}
+
+#[test]
+fn new_binding_has_its_copy_surveyed() {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+    let next_index = tx.index() + 1;
+
+    let bound = tx.seal(next_index, NOW);
+
+    assert!(triggers::affected(&bound.view, &bound.changes).contains(&volume_at(PATH)));
+}
+
+#[test]
+fn backup_includes_a_bound_volume_and_names_unbound_ones() {
+    for (replicas, saved, omitted) in [(1, 1, 0), (3, 0, 1)] {
+        let mut tx = project(replicas);
+        run_task(&mut tx, &[PATH]);
+
+        let catalog = catalog::plan(&tx);
+
+        assert_eq!((catalog.groups.len(), catalog.omissions.len()), (saved, omitted));
+    }
 }
 
 #[test]

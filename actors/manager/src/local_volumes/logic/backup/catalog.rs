@@ -71,6 +71,12 @@ fn unsaved_data(view: &View, service: &Service) -> BTreeSet<String> {
     {
         places.extend(report.anonymous_paths.iter().map(|path| format!("anonymous volume {path}")));
     }
+
+    if let Some(spec) = service.task_spec().filter(|_| !service.spec.binds_image_volumes()) {
+        let unbound = image_volumes::kept(view, service, spec, 1);
+        places
+            .extend(unbound.iter().map(|volume| format!("the replicas' volumes {}", volume.path)));
+    }
     places
 }
 

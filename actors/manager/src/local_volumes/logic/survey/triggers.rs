@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use actors_placement::bindings::{VolumeUser, copies};
 use actors_state::store::{Changes, View, state_key};
 use protocol::{
+    image_volume::VolumeOwner,
     objects::{Task, TaskState},
     reason::StatusReason,
     swarm::{CopyFault, CopyRecord, VolumeBinding, copy_expectation::Phase},
@@ -38,6 +39,14 @@ pub(crate) fn affected(view: &View, changes: &Changes) -> BTreeSet<String> {
         let record = copies::stored(view, volume, node);
         let is_chosen = record.expected.is_some_and(|expected| expected.phase() == Phase::Chosen);
         if is_chosen && record.report.is_none() {
+            volumes.insert(volume.to_owned());
+        }
+    }
+
+    // The volume of an image is bound only after its task has reported it, and that task may not change again.
+    let changed_bindings = changes.resources.keys().filter_map(state_key::<VolumeBinding>);
+    for (volume, _user) in changed_bindings.filter_map(|key| key.split_once('/')) {
+        if VolumeOwner::of_volume(volume).is_some() {
             volumes.insert(volume.to_owned());
         }
     }
