@@ -15,6 +15,7 @@ pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
         if answer.absent_names.contains(name) {
             let mut clauses = vec![format!(
                 "the external volume {name} was not found: restore it with \
+                 `swarmctl volume restore --passphrase-file PATH BACKUP {name}` or \
                  `swarmctl volume import {name} --node NODE --input FILE`, correct its name, or \
                  create it empty with `docker volume create {name}` on a node"
             )];
