@@ -67,6 +67,7 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
         "Node",
         "Binding",
         "Users",
+        "Copy",
         "Size",
         "Last Use",
     ]);
@@ -89,6 +90,7 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
             "",
             "",
             "",
+            "",
         ]);
     }
 
@@ -105,6 +107,7 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
             node,
             &volume.binding,
             &volume.users.join(","),
+            &volume.standing,
             &usage::size(volume).unwrap_or_default(),
             &usage::last_use(volume, &now).unwrap_or_default(),
         ]);
@@ -162,6 +165,7 @@ pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> Page {
         ("Executor", &volume.executor),
         ("Driver", &volume.driver),
         ("Path", &volume.path),
+        ("Copy", &volume.standing),
         ("Size", &usage::size(volume).unwrap_or_default()),
         ("Last Use", &usage::last_use(volume, &time::now()).unwrap_or_default()),
         ("Binding", &volume.binding),

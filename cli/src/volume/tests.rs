@@ -73,6 +73,7 @@ fn pages_say_where_a_volume_is_and_what_it_waits_for() {
         node_id: "n2".into(),
         executor: "process".into(),
         driver: "local".into(),
+        standing: "newest".into(),
         ..Default::default()
     };
     let listing = page::listing(&[volume], &[local], &NodeNames::default());
@@ -80,6 +81,6 @@ fn pages_say_where_a_volume_is_and_what_it_waits_for() {
     let rows: Vec<_> = rows.map(|row| row.join(" ")).collect();
     assert_eq!(
         rows,
-        ["v1 data cluster nfs active publishing n1", "- logs process local - created n2"]
+        ["v1 data cluster nfs active publishing n1", "- logs process local - created n2 newest"]
     );
 }
