@@ -5,13 +5,15 @@
 use std::ops::RangeInclusive;
 
 use actors_loops::orchestrator::runs;
+use actors_placement::bindings::image_volumes;
 use actors_runtime::injected_bug;
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
-    objects::Service,
-    swarm::{JobRun, StartRunRequest, StopRunRequest},
+    objects::{Service, TaskState},
+    swarm::{JobRun, StartRunRequest, Sticky, StopRunRequest},
+    wire::{Mount, ServiceSpec, mount},
     workload::SCHEDULE,
 };
 
@@ -115,13 +117,38 @@ fn create_one_off(
     check_one_off_limits(tx, source)?;
     check_not_one_off(source)?;
 
-    let valid = ValidService::try_from(Some(request.job_spec(source)))?;
+    let mut spec = request.job_spec(source);
+    mount_image_volumes(tx, source, &mut spec);
+
+    let valid = ValidService::try_from(Some(spec))?;
     task_payloads::check(tx, id.as_str(), &valid)?;
     service::create(tx, id.clone(), &valid, now)?;
 
     let mut job = Service::clone(service::get(tx, id.as_str())?);
     job.workload_mut().runs.get_or_insert_default().source_id = source.id.to_string();
     Ok(job)
+}
+
+/// Gives a job the volumes of the image to which the first replica of `source` is bound. The engine would create
+/// empty ones for the job.
+pub(crate) fn mount_image_volumes(view: &View, source: &Service, job: &mut ServiceSpec) {
+    let (Some(source_task), Some(task)) = (source.task_spec(), &mut job.task) else { return };
+    let replicas =
+        view.tasks_of_service(&source.id).filter(|task| task.desired_state != TaskState::REMOVE);
+    let first_slot = replicas.map(|task| task.slot).min().unwrap_or(1);
+
+    for volume in image_volumes::bound(view, source, source_task, first_slot) {
+        let mount = Mount {
+            r#type: mount::Type::Volume.into(),
+            source: volume.name,
+            target: volume.path,
+            ..Default::default()
+        };
+        if let Some(container) = task.container_mut() {
+            container.mounts.push(mount);
+        }
+        task.placement.get_or_insert_default().set_sticky(Sticky::Require);
+    }
 }
 
 /// Refuses one-off jobs if commands are switched off, or if a manager is too old to run such jobs.

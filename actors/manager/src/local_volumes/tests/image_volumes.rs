@@ -94,6 +94,19 @@ fn single_replica_is_bound_and_waits_for_its_node() {
 }
 
 #[test]
+fn one_off_job_mounts_the_volume_of_the_replica() {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+    let source = tx.service(&"db".into()).unwrap();
+    let mut job = protocol::swarm::StartRunRequest::default().job_spec(source);
+
+    crate::control::logic::runs::mount_image_volumes(&tx, source, &mut job);
+
+    assert_eq!(job.container().unwrap().mounts[0].source, volume_at(PATH));
+    assert_eq!(job.task.unwrap().sticky(), Sticky::Require);
+}
+
+#[test]
 fn image_without_volumes_stores_nothing() {
     let mut tx = project(1);
 
