@@ -218,9 +218,10 @@ mod tests {
         };
         let read = async {
             sleep(10 * LIFETIME).await;
-            while outputs.recv().await.is_some() {}
+            stream::poll_fn(|context| outputs.poll_recv(context)).count().await
         };
-        let (copied, ()) = join(copy, read).await;
+        let (copied, received) = join(copy, read).await;
+        assert!(copied.is_err() || received == count, "{received} of {count}");
         (copied, last_read.get())
     }
 

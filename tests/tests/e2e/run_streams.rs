@@ -34,6 +34,7 @@ fn check_runs(manager: &Daemon, image: &str) {
 
     run_outlasts_its_client_and_fails_for_its_input(manager);
     binary_data_returns_unchanged(manager);
+    slow_reader_gets_the_end(manager);
     absent_program_is_named(manager);
     shell_has_a_terminal(manager);
 }
@@ -63,6 +64,14 @@ fn binary_data_returns_unchanged(manager: &Daemon) {
         cmp sent received";
 
     assert_eq!(shell(manager, &format!("cd {}{script}", folder.path().display())), "note");
+}
+
+/// The reader pauses for longer than an engine waits, with about as much unread as all buffers hold.
+fn slow_reader_gets_the_end(manager: &Daemon) {
+    let script = "head -c 4000000 /dev/zero | swarmctl service run -i app cat |
+        { dd bs=1 count=1 status=none; sleep 5; cat; } | wc -c";
+
+    assert_eq!(shell(manager, script), "4000000\n");
 }
 
 fn absent_program_is_named(manager: &Daemon) {

@@ -58,14 +58,28 @@ impl TaskContainer {
         terminal: Option<TerminalSize>,
         client: ExecStreams,
     ) -> Result<StreamCopy, ExecutorError> {
+        let (id, connection) = loop {
+            match self.connect(terminal.is_some()).await {
+                Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
+                connected => break connected?,
+            }
+        };
+        Ok(Box::pin(async move { self.copy_streams(&id, terminal, connection, client).await }))
+    }
+
+    /// Returns the ID of the container, and the connection to its streams.
+    async fn connect(
+        &self,
+        has_terminal: bool,
+    ) -> Result<(String, AttachConnection), ExecutorError> {
         let container = self.look().await?.ok_or_else(destroyed)?;
         if container.phase != ContainerPhase::Created {
             return Err(ExecutorError::AlreadyStarted);
         }
 
         let id = container.status.container_id;
-        let connection = AttachConnection::open(&self.node.engine, &id, terminal.is_some()).await?;
-        Ok(Box::pin(async move { self.copy_streams(&id, terminal, connection, client).await }))
+        let connection = AttachConnection::open(&self.node.engine, &id, has_terminal).await?;
+        Ok((id, connection))
     }
 
     async fn copy_streams(
@@ -102,10 +116,11 @@ impl TaskContainer {
         copied.map(drop)
     }
 
+    /// Whether the program runs or has yet to start, so that its output cannot be complete.
     async fn is_running(&self, id: &str) -> Result<bool, EngineError> {
         let target = format!("/containers/{id}/json");
         let answer = read(&self.node.engine, |docker| answers::get(docker, &target)).await?;
-        Ok(answer["State"]["Running"] == true)
+        Ok(answer["State"]["Running"] == true || answer["State"]["Status"] == "created")
     }
 
     /// Fails silently, because the container may just have ended.

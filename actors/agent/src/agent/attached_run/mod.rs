@@ -61,6 +61,7 @@ impl RunState {
         let phase = self.await_phase(|phase| *phase != StartPhase::AwaitingClient).await;
         if let StartPhase::Refused(error) = phase {
             self.inner.shutdown().await?;
+            self.phase.send_replace(StartPhase::Abandoned);
             return Err(error);
         }
 

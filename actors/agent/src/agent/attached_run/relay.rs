@@ -52,7 +52,8 @@ pub(super) async fn run(state: Rc<RunState>, client: oneshot::Receiver<RunClient
     let serve = async {
         state.await_phase(|phase| *phase == StartPhase::AwaitingClient).await;
         match timeout(CLIENT_TIMEOUT, client).await {
-            Ok(Ok(client)) => connect(&state, client).await,
+            // The client may have been lost while the task waited for a volume.
+            Ok(Ok(client)) if !client.streams.controls.is_closed() => connect(&state, client).await,
             // The run could only fail, and might replace data with its empty input.
             _ if state.streams.has_piped_input() => {
                 let error = failed("the client did not connect to send the input");
@@ -88,29 +89,41 @@ async fn connect(state: &Rc<RunState>, client: RunClient) {
     state.input.set(InputState::Intact);
     state.phase.send_replace(StartPhase::Allowed);
 
+    // A lost client is answered at once, which frees its session.
+    let mut result = Some(result);
+    let mut report = |outcome| {
+        if let Some(result) = result.take() {
+            result.send(outcome).ok();
+        }
+    };
     let deliver = async {
         let is_delivered = tokio::select! {
             biased;
             () = pass_controls(client.controls, control) => false,
             is_delivered = pass_output(&mut outputs, client.output) => is_delivered,
         };
-        if is_delivered {
-            return Some(result);
+        if !is_delivered {
+            report(Err(failed("the client was lost")));
+            drop(presence);
+            while outputs.recv().await.is_some() {}
         }
-
-        result.send(Err(failed("the client was lost"))).ok();
-        drop(presence);
-        while outputs.recv().await.is_some() {}
-        None
     };
-    let (copied, result) = join(copy, deliver).await;
+    let (copied, ()) = join(copy, deliver).await;
 
-    // A broken connection to the task also ends its input.
-    if copied.is_err() {
-        state.input.set(InputState::Unknown);
+    if let Err(error) = &copied {
+        handle_broken_copy(state, error).await;
     }
-    if let Some(result) = result {
-        result.send(copied).ok();
+    report(copied);
+}
+
+/// Records that the input has ended with the connection, and keeps a repeated start from running without streams.
+async fn handle_broken_copy(state: &RunState, error: &ExecutorError) {
+    state.input.set(InputState::Unknown);
+
+    if *state.phase.borrow() == StartPhase::Allowed {
+        state.phase.send_replace(phase_after(error));
+        // A start that fails ends the relay instead, and has the better explanation.
+        state.await_phase(|phase| *phase == StartPhase::Started).await;
     }
 }
 

@@ -115,6 +115,20 @@ async fn finish(
     result
 }
 
+/// Drops a client, or a part of it, after the start of its run.
+async fn lose_later<T>(client: T) {
+    tokio::time::sleep(CLIENT_TIMEOUT).await;
+    drop(client);
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_with_input_does_not_start_for_a_client_that_has_left() {
+    let (run, relay) = echo(PIPED);
+    drop(attach(&run, false));
+
+    assert!(finish(&run, relay).await.unwrap_err().to_string().contains("did not connect"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn slow_client_gets_all_output() {
     let (run, relay) = echo(PIPED);
@@ -130,18 +144,17 @@ async fn slow_client_gets_all_output() {
 async fn unread_output_of_a_lost_client_does_not_block_the_run() {
     let (run, relay) = echo(PIPED);
     let client = attach(&run, true);
-    drop(client.controls);
 
-    assert_eq!(finish(&run, relay).await, Ok(()));
+    assert_eq!(join(finish(&run, relay), lose_later(client.controls)).await.0, Ok(()));
     assert!(client.result.await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
 async fn input_that_is_cut_off_fails_the_task() {
     let (run, relay) = echo(PIPED);
-    drop(attach(&run, false));
+    let (result, ()) = join(finish(&run, relay), lose_later(attach(&run, false))).await;
 
-    assert!(finish(&run, relay).await.unwrap_err().to_string().contains("was cut off"));
+    assert!(result.unwrap_err().to_string().contains("was cut off"));
 }
 
 #[tokio::test(start_paused = true)]
