@@ -3,6 +3,7 @@
 
 mod names;
 mod printer;
+mod summary;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use swarm_client::{
 };
 use tokio::time::sleep;
 
+pub(crate) use self::summary::LogSummary;
 use self::{names::OriginNames, printer::LinePrinter};
 use crate::{
     text,
@@ -95,7 +97,7 @@ pub(crate) async fn of_services(
     for name in services {
         service_ids.push(client.service(name).await?.id);
     }
-    print(client, LogSelector { service_ids, ..LogSelector::default() }, flags).await
+    print(client, LogSelector { service_ids, ..LogSelector::default() }, flags).await.map(drop)
 }
 
 /// Shows the logs of tasks, given their IDs.
@@ -108,11 +110,14 @@ pub(crate) async fn of_tasks(
     for task_id in &task_ids {
         client.control.get_task(GetTaskRequest { task_id: task_id.clone() }).await?;
     }
-    print(client, LogSelector { task_ids, ..LogSelector::default() }, flags).await
+    print(client, LogSelector { task_ids, ..LogSelector::default() }, flags).await.map(drop)
 }
 
 /// Copies all output of tasks until they end. Lines have no prefix, as if the tasks ran in this terminal.
-pub(crate) async fn follow_tasks(client: &mut Client, task_ids: Vec<String>) -> Result<(), Error> {
+pub(crate) async fn follow_tasks(
+    client: &mut Client,
+    task_ids: Vec<String>,
+) -> Result<LogSummary, Error> {
     let selector = LogSelector { task_ids, ..LogSelector::default() };
     let flags = LogFlags { follow: true, raw: true, ..LogFlags::default() };
     print(client, selector, &flags).await
@@ -120,12 +125,17 @@ pub(crate) async fn follow_tasks(client: &mut Client, task_ids: Vec<String>) -> 
 
 /// Copies logs to standard output and standard error until they end. With `--follow`, they end with
 /// the selected services or tasks.
-async fn print(client: &mut Client, selector: LogSelector, flags: &LogFlags) -> Result<(), Error> {
+async fn print(
+    client: &mut Client,
+    selector: LogSelector,
+    flags: &LogFlags,
+) -> Result<LogSummary, Error> {
     let mut follow = flags.follow && !subject::has_ended(client, &selector).await;
     let mut ended = Box::pin(subject::wait_for_end(client.clone(), selector.clone()));
     let mut reader = LogReader::new(selector, LogSubscriptionOptions { follow, ..flags.options() });
     let mut names = OriginNames::new(flags.no_trunc && !flags.no_task_ids);
     let mut printer = LinePrinter::new(flags.raw, flags.timestamps);
+    let mut summary = LogSummary::default();
     let mut has_ended = false;
     loop {
         let quiet_end = async {
@@ -144,15 +154,19 @@ async fn print(client: &mut Client, selector: LogSelector, flags: &LogFlags) -> 
                 continue;
             }
         };
-        text::warn(&reader.take_warnings());
-        let Some(lines) = lines else { return printer::write(printer.finish()).map(drop) };
+        let warnings = reader.take_warnings();
+        summary.has_gaps |= !warnings.is_empty();
+        text::warn(&warnings);
+
+        let Some(lines) = lines else { return printer::write(printer.finish()).map(|_| summary) };
         for line in lines {
+            summary.add(&line);
             let origin = match flags.raw {
                 true => String::new(),
                 false => names.origin(client, &line).await,
             };
             if !printer::write(printer.message(&line, &origin))? {
-                return Ok(());
+                return Ok(LogSummary { has_gaps: true, ..summary });
             }
         }
     }

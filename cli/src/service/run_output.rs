@@ -1,8 +1,13 @@
 //! Shows the output of a run: exactly, through a session with its task, or else from the log and with a warning.
 
+use std::{
+    io::{self, IsTerminal},
+    path::Path,
+};
+
 use protocol::wire::{ContainerSpec, Node, Task, TaskState};
 use swarm_client::{Client, Error, object::task::state};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{
     logs,
@@ -37,12 +42,12 @@ fn expects_client(task: &Task) -> bool {
     task.container().and_then(ContainerSpec::run_streams).is_some()
 }
 
-/// How much of a run's output was shown.
+/// How well the output of a run was shown.
 pub(super) enum ShownOutput {
-    /// All of it, or the log after a warning.
+    /// Exactly, or as a log without a sign of damage.
     Delivered,
-    /// Nothing, because the task was past its start when this process came to attach. Usually the start has failed.
-    Missed,
+    /// It may be damaged for this reason, so the run must not look like a success.
+    Unreliable(String),
 }
 
 /// Shows the output of the single task of a one-off job.
@@ -52,42 +57,45 @@ pub(super) async fn show_command(
     flags: StreamFlags,
 ) -> Result<ShownOutput, Error> {
     let node = client.until_answered(async |client| client.node(&task.node_id).await).await?;
-
-    let obstacle = if !expects_client(task) {
-        "the leader needs a newer swarmd"
-    } else if !node.can_attach_runs() {
-        "the node of the task needs a newer swarmd"
-    } else if state(task) > TaskState::Running {
-        return Ok(ShownOutput::Missed);
-    } else {
-        let attach =
-            async |client: &mut Client| exec::attach(client.channel.clone(), &task.id, flags).await;
-        match client.until_answered(attach).await {
-            Ok(()) => return Ok(ShownOutput::Delivered),
-            Err(error) if error.has_code(Code::PermissionDenied) => {
-                "your role may not enter the task"
-            }
-            Err(error) if error.has_code(Code::ResourceExhausted) => {
-                "too many exec sessions are open"
-            }
-            // The task no longer waits for a client.
-            Err(error) if error.has_code(Code::FailedPrecondition) => {
-                return Ok(ShownOutput::Missed);
-            }
-            Err(error) => {
-                return Err(Error::Failed(format!(
-                    "the output is incomplete, and the run may go on: {error}"
-                )));
-            }
-        }
-    };
-
-    if flags.interactive || flags.tty {
-        return Err(Error::Failed(format!("the command gets no input or terminal: {obstacle}")));
+    if expects_client(task) && node.can_attach_runs() {
+        return attach(client, task, flags).await;
     }
-    warn_of_log(obstacle);
-    show_logs(client, &[task]).await;
-    Ok(ShownOutput::Delivered)
+
+    let outdated = if expects_client(task) { "the node of the task" } else { "the leader" };
+    let cause = format!("{outdated} needs a newer swarmd; until then, use `swarmctl task exec`");
+    if flags.interactive || flags.tty {
+        return Err(Error::Failed(format!("the command runs without input or terminal: {cause}")));
+    }
+
+    warn_of_log(&cause);
+    let shown = show_logs(client, &[task]).await;
+    if Path::new("/dev/stdout").is_file() {
+        return Ok(ShownOutput::Unreliable("the file has only a copy of the log".to_owned()));
+    }
+    Ok(shown)
+}
+
+/// Shows the exact output of a task that waits for this client.
+async fn attach(
+    client: &mut Client,
+    task: &Task,
+    flags: StreamFlags,
+) -> Result<ShownOutput, Error> {
+    // Usually the start has failed, which the status of the task explains.
+    if state(task) > TaskState::Running {
+        return Ok(ShownOutput::Unreliable("the task ended before swarmctl connected".to_owned()));
+    }
+
+    let attach =
+        async |client: &mut Client| exec::attach(client.channel.clone(), &task.id, flags).await;
+    match client.until_answered(attach).await {
+        Ok(()) => Ok(ShownOutput::Delivered),
+        Err(error) => Err(Error::Failed(format!(
+            "the output is incomplete: {error}; the run may go on, with its output in \
+             `swarmctl service logs {}`",
+            task.service_id
+        ))),
+    }
 }
 
 /// Says why the output is not exact.
@@ -98,9 +106,11 @@ pub(super) fn warn_of_log(cause: &str) {
 }
 
 /// Follows the logs of tasks until they have ended.
-pub(super) async fn show_logs(client: &mut Client, tasks: &[&Task]) {
+pub(super) async fn show_logs(client: &mut Client, tasks: &[&Task]) -> ShownOutput {
     let ids = tasks.iter().map(|task| task.id.clone()).collect();
-    if let Err(error) = logs::follow_tasks(client, ids).await {
-        text::warn_line(format!("output may be missing: {error}"));
-    }
+    let defect = match logs::follow_tasks(client, ids).await {
+        Ok(summary) => summary.defect(io::stdout().is_terminal()).map(str::to_owned),
+        Err(error) => Some(error.to_string()),
+    };
+    defect.map_or(ShownOutput::Delivered, ShownOutput::Unreliable)
 }

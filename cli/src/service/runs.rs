@@ -201,7 +201,7 @@ async fn handle_signals(mut client: Client, signals: &mut Signals, run: &Started
 /// run is read before its tasks, so that no task is missed when the run has ended.
 async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> Result<i32, Error> {
     let mut followed_tasks = BTreeSet::new();
-    let mut shown = ShownOutput::Delivered;
+    let mut output_defect = None;
     let mut shown_reasons = BTreeSet::new();
     loop {
         let run = read_run(client, started).await?;
@@ -212,21 +212,23 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
 
         let new_tasks = newly_started(&tasks, &mut followed_tasks);
         if let Some(task) = new_tasks.first() {
-            if flags.command.is_empty() {
-                run_output::show_logs(client, &new_tasks).await;
+            let shown = if flags.command.is_empty() {
+                run_output::show_logs(client, &new_tasks).await
             } else {
-                shown = run_output::show_command(client, task, flags.streams).await?;
+                run_output::show_command(client, task, flags.streams).await?
+            };
+            if let ShownOutput::Unreliable(defect) = shown {
+                output_defect = Some(defect);
             }
             continue;
         }
 
         if run.has_ended() {
-            let code = exit_code_of_run(&run, &tasks)?;
-            return match shown {
-                ShownOutput::Delivered => Ok(code),
-                ShownOutput::Missed => Err(Error::Failed(format!(
-                    "the command has exited with {code}, but its output is only in the log"
+            return match (exit_code_of_run(&run, &tasks)?, output_defect) {
+                (0, Some(defect)) => Err(Error::Failed(format!(
+                    "the command has succeeded, but its output may be damaged: {defect}"
                 ))),
+                (code, _) => Ok(code),
             };
         }
         sleep(POLL_INTERVAL).await;
