@@ -186,10 +186,18 @@ impl MoveClient<'_> {
 
 /// Cancels a move, and returns the leader's description of the result.
 async fn cancel(client: &mut Client, request: CancelMoveRequest) -> Result<String, Error> {
-    let call = async |client: &Client| {
-        let answer = client.volume_moves().cancel_move(request.clone()).await;
-        let change = answer.map_err(|status| Error::of_call("cancellations of moves", status))?;
-        Ok(change.into_inner().message)
+    let call = async |client: &Client| match client
+        .volume_moves()
+        .cancel_move(request.clone())
+        .await
+    {
+        Ok(change) => Ok(change.into_inner().message),
+        Err(status) if status.code() == Code::Unimplemented => {
+            let text =
+                "a manager is too old to cancel moves: interrupt the command that began the move";
+            Err(Error::Failed(text.to_owned()))
+        }
+        Err(status) => Err(Error::from(status)),
     };
     Box::pin(call_leader(client, &may_continue(&request.name), call)).await
 }

@@ -1,5 +1,6 @@
 //! What operators are told about a stored move.
 
+use actors_placement::bindings::remedies::node_argument;
 use actors_state::store::View;
 use protocol::swarm::{LocalVolume, MoveProgress, VolumeMove, volume_move::Phase};
 
@@ -22,8 +23,9 @@ pub(crate) fn summary(view: &View, stored: &VolumeMove) -> String {
         ),
         Phase::Moved => format!(
             "moved {0} to {target}; the old data stays on {source} until \
-             `swarmctl volume rm {0} --node {source}`",
-            stored.volumes.join(" ")
+             `swarmctl volume rm {0} --node {1}`",
+            stored.volumes.join(" "),
+            node_argument(view, &stored.from_node_id)
         ),
         Phase::Failed => format!("volume {name} stays on {source}: {}", stored.failure),
         Phase::Cancelled => format!("volume {name} stays on {source}: the move was cancelled"),

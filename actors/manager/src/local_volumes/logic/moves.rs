@@ -8,7 +8,7 @@
 //! A move is *open* in the first three phases. Each transaction reads the phase again, so of a cancellation and a
 //! commit only the first takes effect.
 
-use actors_placement::bindings::of_volume;
+use actors_placement::bindings::{VolumeHome, copies, of_volume, remedies};
 use actors_state::store::{self, Transaction, View};
 use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
 
@@ -95,6 +95,10 @@ pub(crate) fn create(
         return Err(refused(move_reports::summary(tx, other)));
     }
     group.check_free(tx)?;
+    // Until the nodes have reported after a restore, the source may be the old copy of a later move.
+    if let Some(reason) = homes(&group).find_map(|home| remedies::describe_restore(tx, &home)) {
+        return Err(refused(reason));
+    }
 
     for old in ended.iter().rev().skip(ENDED_MAX) {
         tx.remove_state::<VolumeMove>(&old.id)?;
@@ -110,6 +114,28 @@ pub(crate) fn create(
     };
     tx.put_state(id, &created)?;
     Ok(created)
+}
+
+fn homes(group: &VolumeGroup) -> impl Iterator<Item = VolumeHome> {
+    group
+        .volumes
+        .iter()
+        .map(|volume| VolumeHome { volume: volume.clone(), node_id: group.node.clone() })
+}
+
+/// Says why a move must not replace the copies on `target`, if one of them may have writes that the source lacks.
+pub(crate) fn newer_copy_on(view: &View, group: &VolumeGroup, target: &str) -> Option<String> {
+    let home = homes(group).find(|home| {
+        let on_source = copies::stored(view, &home.volume, &home.node_id);
+        copies::is_rival(&copies::stored(view, &home.volume, target), &on_source)
+    })?;
+
+    Some(format!(
+        "its copy of {} may be newer; keep that copy with {}, or give it up with {}",
+        home.volume,
+        remedies::use_command(view, &home, target),
+        remedies::use_command(view, &home, &home.node_id)
+    ))
 }
 
 /// Returns the group that a move takes. Fails if the group no longer has the volumes of the move.

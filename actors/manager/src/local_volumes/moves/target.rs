@@ -14,7 +14,8 @@ use crate::{
     local_volumes::{
         VolumeCalls,
         logic::{
-            generations::obstacle_to_move, group::VolumeGroup, refused, transfer::check_source,
+            generations::obstacle_to_move, group::VolumeGroup, moves::newer_copy_on, refused,
+            transfer::check_source,
         },
     },
 };
@@ -138,5 +139,8 @@ fn candidates<'v>(
 
 /// Says why a group cannot move to a node, as far as the store knows.
 fn obstacle(view: &View, group: &VolumeGroup, node: &Arc<Node>) -> Option<String> {
-    group.obstacle(view, node).or_else(|| group.rival(view, node.id.as_str()))
+    group
+        .obstacle(view, node)
+        .or_else(|| group.rival(view, node.id.as_str()))
+        .or_else(|| newer_copy_on(view, group, node.id.as_str()))
 }

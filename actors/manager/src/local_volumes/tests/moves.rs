@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
+use protocol::swarm::{
+    BindVolumeRequest, CancelMoveRequest, CopyRecord, CopyReport, VolumeMove, volume_move::Phase,
+};
 
 use super::*;
 use crate::{
@@ -122,4 +124,26 @@ fn move_does_not_commit_to_a_node_that_was_drained_meanwhile() {
     tx.update(target).unwrap();
 
     assert!(commit(&mut tx).unwrap_err().to_string().contains("not ready and active"));
+}
+
+#[test]
+fn restored_binding_is_not_moved_before_the_nodes_have_reported() {
+    let mut tx = cluster_bound_to("a");
+    tx.put_state(DATA, &VolumeRecord { is_restored: true, ..Default::default() }).unwrap();
+
+    let error = moves::create(&mut tx, ID, &move_to("b")).unwrap_err();
+
+    assert!(error.to_string().contains("since the backup"), "{error}");
+}
+
+#[test]
+fn copy_that_is_newer_than_the_backup_is_not_replaced() {
+    let mut tx = cluster_bound_to("a");
+    let report = Some(CopyReport { exists: true, ..Default::default() });
+    let newer = CopyRecord { report, is_newer_than_backup: true, ..Default::default() };
+    tx.put_state(&key(DATA, "b"), &newer).unwrap();
+
+    let reason = moves::newer_copy_on(&tx, &VolumeGroup::single(&tx, DATA, "a"), "b").unwrap();
+
+    assert!(reason.contains("keep that copy with `swarmctl volume use data --node b`"), "{reason}");
 }
