@@ -82,12 +82,12 @@ impl Scene<'_> {
     }
 
     fn restore_with_replace_sets_living_data_aside(&self) {
-        let report = said(self.node, &self.line("volume restore --replace", "whole"));
+        let report = said(self.node, &self.line("volume restore --replace", "whole data"));
 
         assert_eq!(self.row_in("data"), "saved");
         assert_eq!(self.row_in(set_aside(&report)), "newer");
-        // The restored `log` has the first start, and gets the present one.
-        self.await_starts(2);
+        // The volume `log` was not named, so it keeps the earlier starts.
+        self.await_starts(3);
     }
 
     fn import_with_replace_restarts_the_task(&self) {
@@ -98,7 +98,7 @@ impl Scene<'_> {
 
         assert_eq!(self.row_in("data"), "imported");
         assert_eq!(self.row_in(set_aside(&report)), "saved");
-        self.await_starts(3);
+        self.await_starts(4);
     }
 
     /// Completes a command with the passphrase and the path of a backup.

@@ -7,7 +7,8 @@ use tokio::sync::mpsc;
 use super::{
     calls::VolumeCalls,
     logic::{
-        group::VolumeGroup, image_warnings, refused, requests::node_or_main, transfer::check_source,
+        backup::catalog::describe_lost_data, group::VolumeGroup, image_warnings, refused,
+        requests::node_or_main, transfer::check_source,
     },
 };
 use crate::control::Error;
@@ -26,7 +27,18 @@ impl VolumeCalls {
         let mode = if request.stop { SendMode::Exact } else { SendMode::Live };
         check_source(&self.store.view(), &volume, mode)?;
 
-        let warnings = image_warnings::of_export(&self.store.view(), &volume.name, &volume.node_id);
+        let mut warnings =
+            image_warnings::of_export(&self.store.view(), &volume.name, &volume.node_id);
+        if let Some(lost) = describe_lost_data(&self.store.view(), &volume) {
+            // A nightly export must not replace good archives with those of an empty volume.
+            if request.node_id.is_empty() {
+                return Err(refused(format!(
+                    "the archive would lack {lost}; --node exports it all the same"
+                )));
+            }
+            warnings.push(format!("the archive lacks {lost}"));
+        }
+
         let work = async {
             for warning in warnings {
                 parts.send(ArchivePart { warning, ..Default::default() }).await.ok();

@@ -177,7 +177,8 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
     let is_removed = view.node(&home.node_id.as_str().into()).is_none();
     remedies.push(if is_removed { "join its machine again" } else { "start that node" }.to_owned());
     if let Some(spare) = spare {
-        remedies.push(format!("restore a backup with `{RESTORE} {}`", home.volume));
+        let flags = if is_removed { "" } else { REPLACE };
+        remedies.push(format!("restore a backup with `{RESTORE} {}{flags}`", home.volume));
         remedies.push(format!(
             "import an archive with `swarmctl volume import {} --node {} --input FILE --replace` and {}",
             home.volume,

@@ -3,7 +3,7 @@
 use std::{fmt::Display, fs::File, io::Seek, path::Path, thread};
 
 use backup::Passphrase;
-use protocol::swarm::{ArchivePart, SavedGroup, VolumeCatalog, volume_part::Content};
+use protocol::swarm::{ArchivePart, SavedGroup, SavedVolume, VolumeCatalog, volume_part::Content};
 use swarm_client::{Error, error::reason};
 use tokio::sync::mpsc;
 
@@ -13,6 +13,8 @@ const QUEUED_PARTS_MAX: usize = 4;
 /// The second pass over a verified backup.
 pub(super) struct Archives {
     parts: mpsc::Receiver<Result<Content, backup::Error>>,
+    /// The ID of the last archive that has begun.
+    current_id: String,
 }
 
 impl Archives {
@@ -50,36 +52,37 @@ impl Archives {
                 sender.blocking_send(Err(error)).ok();
             }
         });
-        Ok((catalog, Self { parts }))
+        Ok((catalog, Self { parts, current_id: String::new() }))
     }
 
-    /// Skips all that precedes the archives of a group. Groups must be read in the order of the catalog.
-    pub(super) async fn seek(&mut self, group: &SavedGroup) -> Result<(), Error> {
-        let Some(first) = group.volumes.first() else { return Ok(()) };
-        loop {
-            if let Content::Start(volume) = self.next().await?
-                && volume.archive_id == first.archive_id
-            {
-                return Ok(());
+    /// Skips all that precedes the archive of a volume. Volumes must be read in the order of the catalog.
+    pub(super) async fn seek(&mut self, wanted: &SavedVolume) -> Result<(), Error> {
+        while self.current_id != wanted.archive_id {
+            if let Content::Start(volume) = self.next().await? {
+                self.current_id = volume.archive_id;
             }
         }
+        Ok(())
     }
 
-    /// Sends the archives of the group that `seek` has found. A closed `output` is no error, because its call
-    /// reports the cause.
+    /// Sends the archives of a group. A closed `output` is no error, because its call reports the cause.
     pub(super) async fn send(
         &mut self,
         group: &SavedGroup,
         output: mpsc::Sender<ArchivePart>,
     ) -> Result<(), Error> {
-        let mut sent_count = 0;
-        while sent_count < group.volumes.len() {
-            let Content::Archive(part) = self.next().await? else { continue };
-            let ends_archive = part.checksum.is_some();
-            if output.send(part).await.is_err() {
-                break;
+        for volume in &group.volumes {
+            self.seek(volume).await?;
+
+            while let Content::Archive(part) = self.next().await? {
+                let is_last = part.checksum.is_some();
+                if output.send(part).await.is_err() {
+                    return Ok(());
+                }
+                if is_last {
+                    break;
+                }
             }
-            sent_count += usize::from(ends_archive);
         }
         Ok(())
     }

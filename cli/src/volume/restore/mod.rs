@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use backup::Passphrase;
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use protocol::swarm::{RestoreGroupRequest, SavedGroup, VolumeCatalog};
+use protocol::swarm::{CopyFault, RestoreGroupRequest, SavedGroup, VolumeCatalog};
 use swarm_client::{Client, Error};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -20,7 +20,7 @@ use crate::{connection::Connection, text};
 pub(crate) struct RestoreVolumes {
     /// Backup of `swarmctl cluster backup --volumes`
     file: PathBuf,
-    /// Restore only these volumes, and those that are mounted with them
+    /// Restore only these volumes, and lost ones that are mounted with them
     volumes: Vec<String>,
     /// File with the passphrase of the backup
     #[arg(long, value_name = "PATH")]
@@ -51,6 +51,7 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
     let mut used = Successors::new();
     let mut errors = Vec::new();
     for group in groups {
+        let group = &without_intact_others(&mut client, group, &flags.volumes).await?;
         let request = RestoreGroupRequest {
             node_id: named.get(&group.node_id).cloned().unwrap_or_default(),
             name: group.names().into_iter().next().unwrap_or_default(),
@@ -88,6 +89,37 @@ fn select<'c>(catalog: &'c VolumeCatalog, names: &[String]) -> Result<Vec<&'c Sa
 
     let is_named = |group: &SavedGroup| group.names().iter().any(|name| names.contains(name));
     Ok(catalog.groups.iter().filter(|group| names.is_empty() || is_named(group)).collect())
+}
+
+/// Returns a group without the volumes that are not named and still have their data, so that the loss of one volume
+/// does not set the others back.
+async fn without_intact_others(
+    client: &mut Client,
+    group: &SavedGroup,
+    named: &[String],
+) -> Result<SavedGroup, Error> {
+    let mut wanted = group.clone();
+    if named.is_empty() {
+        return Ok(wanted);
+    }
+
+    let listed = client.local_volumes(None).await?.volumes;
+    for volume in group.volumes.iter().filter(|volume| !named.contains(&volume.name)) {
+        let is_intact = listed.iter().any(|copy| {
+            let has_same_user = copy.users.iter().any(|user| volume.users.contains(user));
+            copy.name == volume.name
+                && has_same_user
+                && copy.standing == CopyFault::None.adjective()
+        });
+        if is_intact {
+            wanted.volumes.retain(|other| other.name != volume.name);
+            text::warn_line(format!(
+                "volume {} keeps its present data: if it must match the others, name it too, with --replace",
+                volume.name
+            ));
+        }
+    }
+    Ok(wanted)
 }
 
 /// Resolves the values of `--node`. `OLD=NODE` has precedence over a plain `NODE`.
@@ -129,14 +161,16 @@ async fn restore(
     let subject = format!("{} on {}", group.label(), placement.node_name);
     if placement.is_present {
         text::print_line(format!(
-            "kept {subject}: the data is that of the backup, or newer; --replace goes back to the backup"
+            "kept {subject}: it is the saved copy, or was restored from this backup"
         ))?;
         return Ok(placement.node_id);
     }
 
     text::report_line(format!("restoring {subject}"));
     // Skipping other archives can take long, so it comes before the call, which stops tasks.
-    archives.seek(group).await?;
+    if let Some(volume) = group.volumes.first() {
+        archives.seek(volume).await?;
+    }
 
     let (sender, mut parts) = mpsc::channel(1);
     let data = stream::poll_fn(move |context| parts.poll_recv(context))

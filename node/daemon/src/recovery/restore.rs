@@ -1,6 +1,7 @@
 //! Makes the state directory of a manager from a backup.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, Write},
     path::{Path, PathBuf},
@@ -17,7 +18,7 @@ use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::{
     restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT, mark_volumes},
     swarm::{BackupHeader, BlobPart},
-    wire::{NodeRole, StoreSnapshot, node_status::State},
+    wire::{NodeRole, StoreSnapshot, mount::Type, node_status::State},
 };
 use rand::{Rng, rngs::OsRng};
 use tonic::Status;
@@ -206,7 +207,7 @@ fn await_workers(objects: &mut StoreSnapshot) {
 fn step_for_volumes(contents: &Contents, file: &Path, passphrase_file: &Path) -> Option<String> {
     if contents.catalog.as_ref().is_some_and(|catalog| !catalog.groups.is_empty()) {
         return Some(format!(
-            "The volumes are not restored yet. Remove lost nodes with `swarmctl node rm --force`, \
+            "If machines with volumes are lost, remove their nodes with `swarmctl node rm --force`, \
              let new ones join, and run `swarmctl volume restore --passphrase-file {} {}`.",
             passphrase_file.display(),
             file.display()
@@ -220,6 +221,19 @@ fn step_for_volumes(contents: &Contents, file: &Path, passphrase_file: &Path) ->
              lost machines back with `swarmctl volume import`."
         )
     })
+}
+
+/// Returns the paths that the tasks of the restored node mount, and that this machine lacks. No backup has them.
+fn missing_bind_sources(view: &View, node_id: &str) -> BTreeSet<String> {
+    let mut missing = BTreeSet::new();
+    for task in view.tasks_on_node(&node_id.into()) {
+        for mount in task.spec.container().into_iter().flat_map(|container| &container.mounts) {
+            if mount.r#type() == Type::Bind && !Path::new(&mount.source).exists() {
+                missing.insert(mount.source.clone());
+            }
+        }
+    }
+    missing
 }
 
 /// Returns the result and the warnings.
@@ -242,6 +256,12 @@ fn report(header: &BackupHeader, view: &View, node_id: &str, state_dir: &Path) -
         Warning: tasks that are newer than the backup stop, and nodes that joined after it must join again; after a root rotation since, all must.\n\
         Warning: operators and nodes that were removed after the backup return, and so do its join tokens."
         .to_owned();
+    let missing = missing_bind_sources(view, node_id);
+    if !missing.is_empty() {
+        warnings += "\nWarning: before you start swarmd, copy these bind mounts to this machine, or \
+                     their tasks may start with empty folders: ";
+        warnings.extend(Vec::from_iter(missing).join(", ").escape_debug());
+    }
     if header.missing_blob_count > 0 {
         warnings += "\nWarning: the backup lacks images of the cluster: run `swarmctl up` or \
                      `image push` for them again.";

@@ -196,6 +196,9 @@ impl VolumeCalls {
                 Ok(note) => notes.extend(note),
                 Err(error) => {
                     notes.insert(0, error.to_string());
+                    notes.push(
+                        "repeat the command, because some volumes may be filled already".to_owned(),
+                    );
                     return Err(refused(notes.join("; ")));
                 }
             }

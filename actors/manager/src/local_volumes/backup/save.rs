@@ -1,5 +1,7 @@
 //! Sends the archives of a group to the client that writes a backup.
 
+use std::time::Duration;
+
 use actors_sessions::{
     exec::HoldLease,
     node_calls::{SendMode, SendVolume},
@@ -7,9 +9,16 @@ use actors_sessions::{
 use futures_util::TryStreamExt;
 use protocol::{
     id::NodeId,
-    swarm::{LocalVolume, SaveGroupRequest, VolumeCatalog, VolumePart, volume_part::Content},
+    objects::TaskState,
+    swarm::{
+        BackupOmission, LocalVolume, SaveGroupRequest, VolumeCatalog, VolumePart,
+        volume_part::Content,
+    },
 };
-use tokio::sync::mpsc;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 
 use crate::{
     control::Error,
@@ -18,6 +27,11 @@ use crate::{
         logic::{backup::catalog, group::VolumeGroup, refused, transfer::check_source},
     },
 };
+
+/// How long a backup waits for the tasks that it has stopped to run again.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+
+const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl VolumeCalls {
     /// Returns the groups that a backup should get, and the mounts that it cannot get.
@@ -41,12 +55,25 @@ impl VolumeCalls {
         }
 
         let group = VolumeGroup::around(&self.store.view(), &request.name, &request.node_id)?;
+        let running_before = self.running_count(&group);
         let work = async {
             self.stop_tasks(&group, &lease).await?;
             self.send_archives(copies, mode, &lease, &parts).await
         };
         self.while_leased(&lease, work).await?;
-        self.resume_tasks(group, &lease).await
+        self.resume_tasks(group.clone(), &lease).await?;
+
+        // The next group may be that of another replica, and the replicas must not all be down at once.
+        let began = Instant::now();
+        while self.running_count(&group) < running_before && began.elapsed() < RESTART_TIMEOUT {
+            sleep(RESTART_POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn running_count(&self, group: &VolumeGroup) -> usize {
+        let tasks = group.live_tasks(&self.store.view());
+        tasks.iter().filter(|task| task.status.state == TaskState::RUNNING).count()
     }
 
     /// Asks the node for the volumes of a request, and tells the client which of them are left out.
@@ -71,7 +98,13 @@ impl VolumeCalls {
             }
         }
 
-        copies.iter().try_for_each(|copy| check_source(&view, copy, mode))?;
+        for copy in &copies {
+            check_source(&view, copy, mode)?;
+            if let Some(message) = catalog::describe_lost_data(&view, copy) {
+                send(parts, Content::Omission(BackupOmission { message, is_failure: false }))
+                    .await?;
+            }
+        }
         Ok(copies)
     }
 

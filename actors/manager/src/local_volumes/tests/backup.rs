@@ -117,12 +117,43 @@ fn restore_prefers_the_namesake_of_a_lost_node() {
 }
 
 #[test]
-fn restore_waits_for_a_node_that_may_return() {
-    let mut tx = cluster_bound_to("silent");
-    tx.create(Node::from(wire::Node { id: "silent".into(), ..Default::default() })).unwrap();
+fn restore_waits_for_a_node_that_is_only_down() {
+    let tx = cluster_bound_to("down");
 
-    let error = candidates(&tx, &restore_of(&tx, "silent")).unwrap_err();
-    assert!(error.contains("node rm --force silent"), "{error}");
+    let error = restore_of(&tx, "down").check_no_newer_copy(&tx).unwrap_err().to_string();
+    assert!(error.contains("node rm --force down"), "{error}");
+}
+
+#[test]
+fn restore_waits_for_a_node_to_which_the_volume_may_have_moved() {
+    let mut tx = cluster_bound_to("a");
+    assert!(restore_of(&tx, "a").check_no_newer_copy(&tx).is_ok());
+
+    let silent_node_ids = vec!["down".into()];
+    tx.put_state(DATA, &VolumeRecord { silent_node_ids, ..Default::default() }).unwrap();
+    assert!(restore_of(&tx, "a").check_no_newer_copy(&tx).is_err());
+}
+
+fn superseded_copy(node: &str) -> LocalVolume {
+    let mut copy = marked_copy(node, 1);
+    copy.identity.as_mut().unwrap().is_superseded = true;
+    copy
+}
+
+#[test]
+fn bound_copy_with_a_successor_is_replaced_only_by_name() {
+    let tx = cluster_bound_to("a");
+
+    let error = restore_of(&tx, "a").check_replaceable(&tx, &[superseded_copy("a")]).unwrap_err();
+    assert!(error.to_string().contains("BACKUP data --replace"), "{error}");
+}
+
+#[test]
+fn outdated_copy_that_no_task_requires_is_saved_with_a_warning() {
+    let tx = cluster_bound_to("a");
+
+    assert!(catalog::describe_lost_data(&tx, &superseded_copy("a")).is_some());
+    assert!(catalog::describe_lost_data(&tx, &marked_copy("a", 1)).is_none());
 }
 
 #[test]

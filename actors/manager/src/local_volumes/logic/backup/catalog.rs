@@ -8,10 +8,10 @@ use protocol::{
     local_volume::is_system_path,
     objects::Service,
     swarm::{
-        BackupOmission, LocalVolume, SavedGroup, SavedVolume, VolumeBinding, VolumeCatalog,
-        copy_expectation::Phase,
+        BackupOmission, CopyFault, LocalVolume, SavedGroup, SavedVolume, VolumeBinding,
+        VolumeCatalog, copy_expectation::Phase,
     },
-    wire::{Mount, mount::Type, service_spec::Mode},
+    wire::{Mount, mount::Type, node_status::State, service_spec::Mode},
 };
 
 use crate::local_volumes::logic::{generations, group::VolumeGroup};
@@ -30,8 +30,9 @@ pub(crate) fn plan(view: &View) -> VolumeCatalog {
         let mut names = group.map_or_else(|_| vec![volume.to_owned()], |group| group.volumes);
         names.retain(|name| planned.insert((name.clone(), node.clone())));
 
-        if view.node(&node.as_str().into()).is_none() {
-            let lost = names.iter().map(|name| absent(view, name, &node, "the node was removed"));
+        if view.node(&node.as_str().into()).is_none_or(|node| node.status.state() == State::Down) {
+            let lost =
+                names.iter().map(|name| absent(view, name, &node, "the node is down or removed"));
             catalog.omissions.extend(lost);
             continue;
         }
@@ -132,6 +133,20 @@ pub(crate) fn select_copies(
     Ok(selected)
 }
 
+/// Names the data that the archive of a listed copy lacks, if the copy is bound and not the expected one.
+pub(crate) fn describe_lost_data(view: &View, copy: &LocalVolume) -> Option<String> {
+    let LocalVolume { name, node_id, .. } = copy;
+    let is_bound =
+        copies::is_bound(view, name, node_id) && copy.is_of(&copies::executor(view, name, node_id));
+    let fault = generations::present_fault(view, copy);
+    if !is_bound || fault == CopyFault::None {
+        return None;
+    }
+
+    let node = view.node_name(node_id);
+    Some(format!("some data of volume {name}: its copy on {node} is {}", fault.adjective()))
+}
+
 /// Returns the entry of the catalog for a copy.
 pub(crate) fn entry(view: &View, copy: &LocalVolume, archive_id: String) -> SavedVolume {
     let bound = of_volume(view, &copy.name).filter(|(_, binding)| binding.node_id == copy.node_id);
@@ -144,7 +159,7 @@ pub(crate) fn entry(view: &View, copy: &LocalVolume, archive_id: String) -> Save
     }
 }
 
-/// Reports a bound copy that does not exist. That fails the backup only if a service expects data in the copy, so that
+/// Reports a bound copy that is out of reach. That fails the backup only if a service expects data in the copy, so that
 /// the binding of a forgotten service cannot fail every backup.
 fn absent(view: &View, volume: &str, node: &str, cause: &str) -> BackupOmission {
     let is_mounted = users_on(view, volume, node).next().is_some();

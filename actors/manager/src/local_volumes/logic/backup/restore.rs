@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use actors_placement::bindings::{binding, copies, key};
+use actors_placement::bindings::{binding, copies, key, record, remedies::node_argument};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -28,8 +28,6 @@ use crate::{
         transfer::{begin_hold, end_unbroken_hold},
     },
 };
-
-const REPLACE_ADVICE: &str = "--replace restores the backup all the same, and deletes nothing";
 
 /// The restore of one group.
 #[derive(Clone)]
@@ -97,34 +95,52 @@ impl GroupRestore {
             let is_of_interrupted_restore = self.has_made(view, copy) && !is_valid(view, copy);
             let is_superseded =
                 copy.identity.as_ref().is_some_and(|identity| identity.is_superseded);
-            let is_dispensable = is_of_interrupted_restore || is_superseded;
+            // On a bound copy, that mark shows that another node has newer data.
+            let is_given_up = is_superseded && !copies::is_bound(view, &copy.name, &copy.node_id);
+            let is_dispensable = is_of_interrupted_restore || is_given_up;
 
             if copy.is_open || !is_dispensable {
                 return Err(refused(format!(
-                    "{} has other data in volume {}, which may be newer: {REPLACE_ADVICE}",
+                    "{} has data in volume {}, and it or another copy may be newer: {}",
                     view.node_name(&copy.node_id),
-                    copy.name
+                    copy.name,
+                    replace_advice(&copy.name)
                 )));
             }
         }
         Ok(())
     }
 
-    /// Fails if a node has reported a copy without users that may be newer than the backup.
+    /// Fails if a copy without users, or a node that is only away, may have newer data than the backup.
     pub(crate) fn check_no_newer_copy(&self, view: &View) -> Result<(), Error> {
         for home in &self.homes {
             let name = &home.volumes[0];
+            let advice = replace_advice(name);
             let bound = copies::stored(view, name, &home.node);
+            let rivals: Vec<_> = copies::all(view, name)
+                .filter(|(node, other)| {
+                    !copies::is_bound(view, name, node) && copies::is_rival(other, &bound)
+                })
+                .map(|(node, _)| node.to_owned())
+                .collect();
 
-            for (node, other) in copies::all(view, name) {
-                let is_usable = is_ready(view, node) && !copies::is_bound(view, name, node);
-                if is_usable && copies::is_rival(&other, &bound) {
-                    let node = view.node_name(node);
-                    return Err(refused(format!(
-                        "{node} has a copy that may be newer: `swarmctl volume use {name} --node \
-                         {node}` continues with it; {REPLACE_ADVICE}"
-                    )));
-                }
+            if let Some(node) = rivals.iter().find(|node| is_ready(view, node)) {
+                let node = node_argument(view, node);
+                return Err(refused(format!(
+                    "{node} has a copy that may be newer: `swarmctl volume use {name} --node \
+                     {node}` continues with it; {advice}"
+                )));
+            }
+
+            // After `swarmd restore`, the volume may have moved to any node that has not reported its copies.
+            let silent = record(view, name).silent_node_ids;
+            let mut holders = [&home.node].into_iter().chain(&rivals).chain(&silent);
+            if let Some(node) = holders.find(|node| may_return(view, node)) {
+                let node = node_argument(view, node);
+                return Err(refused(format!(
+                    "node {node} may return with newer data: reconnect it, or if it is lost, run \
+                     `swarmctl node rm --force {node}` and try again; {advice}"
+                )));
             }
         }
         Ok(())
@@ -139,35 +155,18 @@ impl GroupRestore {
         if !request.node_id.is_empty() {
             return Ok(vec![node::get(view, &request.node_id)?]);
         }
+        if is_ready(view, self.home()) {
+            return Ok(vec![node::get(view, self.home())?]);
+        }
 
         let is_namesake = |node: &Node| view.node_name(node.id.as_str()) == self.saved.node_name;
         let mut nodes: Vec<_> =
             view.nodes().filter(|node| node.status.state() == State::Ready).collect();
-        match view.node(&self.home().into()) {
-            Some(home) if home.status.state() == State::Ready => return Ok(vec![home]),
-            // Only a node that has taken its name shows that the home will not return.
-            Some(home) if home.status.state() != State::Down => {
-                nodes.retain(|node| is_namesake(node));
-                if nodes.is_empty() {
-                    return Err(self.home_may_return(view));
-                }
-            }
-            Some(_) | None => {}
-        }
-
         nodes.sort_by_cached_key(|node| {
             let is_preferred = node.id.as_str() == request.preferred_node_id;
             (!is_namesake(node), !is_preferred, view.tasks_on_node(&node.id).count())
         });
         Ok(nodes)
-    }
-
-    fn home_may_return(&self, view: &View) -> Error {
-        let home = view.node_name(self.home());
-        refused(format!(
-            "node {home} may return with newer data: reconnect it, or if it is lost, run \
-             `swarmctl node rm --force {home}` and try again"
-        ))
     }
 
     /// Returns how pins change if the group goes to `target`. A pin to a node that still works stays.
@@ -248,6 +247,22 @@ pub(crate) fn record_origin(
     let stored = copies::stored(tx, &volume.name, node);
     let record = CopyRecord { restored_archive_id: volume.archive_id.clone(), ..stored };
     Ok(tx.put_state(&key(&volume.name, node), &record)?)
+}
+
+/// Names the command that overrides a refusal. It has the volume, because it would otherwise replace all volumes.
+fn replace_advice(volume: &str) -> String {
+    format!(
+        "`swarmctl volume restore --passphrase-file PATH BACKUP {volume} --replace` goes back to \
+         the backup, and deletes nothing"
+    )
+}
+
+/// Whether a node is away, and neither its removal nor a successor with its name shows that it is lost.
+fn may_return(view: &View, node: &str) -> bool {
+    let has_its_name = |other: &str| view.node_name(other) == view.node_name(node);
+    let mut ready = view.nodes().filter(|other| other.status.state() == State::Ready);
+
+    view.node(&node.into()).is_some() && !ready.any(|other| has_its_name(other.id.as_str()))
 }
 
 /// Whether a node is in the cluster and connected.
