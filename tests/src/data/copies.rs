@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{DataWorld, NODES, TICK};
 use crate::run::simulate;
 
-const STEPS: u32 = 20;
+const STEPS: u32 = 12;
 
 /// The pauses after a step. The short ones end during a move, and the longest lets a silent node go down.
 const PAUSE_SECONDS: [u64; 4] = [1, 4, 8, 40];

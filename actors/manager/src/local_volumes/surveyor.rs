@@ -58,6 +58,8 @@ pub struct VolumeSurveyor {
     nodes: NodeCalls,
     /// The volumes for the next survey.
     wanted: BTreeSet<String>,
+    /// The volumes that remain of the present round. It ends before `wanted` gets a turn, so that no volume starves.
+    round: BTreeSet<String>,
     is_surveying: bool,
     /// The outcomes that are not written yet, by volume.
     outcomes: BTreeMap<String, SurveyOutcome>,
@@ -70,6 +72,7 @@ impl VolumeSurveyor {
         Self {
             nodes,
             wanted: BTreeSet::new(),
+            round: BTreeSet::new(),
             is_surveying: false,
             outcomes: BTreeMap::new(),
             retries: BTreeMap::new(),
@@ -92,6 +95,14 @@ impl VolumeSurveyor {
             retry.attempts = retry.attempts.saturating_add(1);
             retry.at = Some(Instant::now() + RETRY_BACKOFF.delay(retry.attempts));
 
+            for (from, to) in &outcome.successors {
+                tracing::info!(
+                    volume,
+                    from,
+                    to,
+                    "newest copy of local volume found on another node"
+                );
+            }
             if outcome.has_changes() {
                 queue.enqueue([SurveyKey::Write(volume.clone())]);
                 self.outcomes.insert(volume, outcome);
@@ -218,13 +229,15 @@ impl Reconciler for VolumeSurveyor {
 
     /// Starts the next survey. Only one runs at a time.
     fn start_calls(&mut self, view: &View) -> Vec<ExternalCall<Self>> {
-        if self.is_surveying || self.wanted.is_empty() {
+        if !self.is_surveying && self.round.is_empty() {
+            self.round.append(&mut self.wanted);
+        }
+        if self.is_surveying || self.round.is_empty() {
             return Vec::new();
         }
 
         self.is_surveying = true;
-        let volumes: Vec<_> =
-            iter::from_fn(|| self.wanted.pop_first()).take(SURVEYED_MAX).collect();
+        let volumes: Vec<_> = iter::from_fn(|| self.round.pop_first()).take(SURVEYED_MAX).collect();
         let nodes = self.nodes.clone();
         let view = view.clone();
 

@@ -76,7 +76,11 @@ impl BindingChange {
         if self.binding.node_id.is_empty() {
             tx.remove_state::<VolumeBinding>(&key)
         } else {
-            copies::allow_creation(tx, &self.volume, &self.binding.node_id)?;
+            // A task that is bound only after it has run has created its copy already.
+            let task = tx.task(&self.binding.task_id.as_str().into());
+            if task.is_some_and(|task| task.running_since == 0) {
+                copies::allow_creation(tx, &self.volume, &self.binding.node_id)?;
+            }
             tx.put_state(&key, &self.binding)
         }
     }

@@ -7,7 +7,7 @@ use protocol::{
     swarm::{CopyCheck, CopyExpectation, CopyFault, CopyRecord, copy_expectation::Phase},
 };
 
-use super::{UsedVolume, VolumeUser, key, of_volume, users_on};
+use super::{UsedVolume, VolumeUser, key, of_volume, record, users_on};
 
 /// Returns the record of the copy on a node. Without one, as for the bindings of 0.3, the copy only has to exist.
 pub fn stored(view: &View, volume: &str, node: &str) -> CopyRecord {
@@ -107,7 +107,10 @@ pub fn checks(view: &View, task: &Task) -> Vec<CopyCheck> {
 
     let mut checks = Vec::new();
     for volume in user.volumes.iter().filter(|volume| concerns(view, &user, volume, node)) {
-        let starts_with_warning = !user.is_required && fault(view, &user, volume, node).is_some();
+        // After a restore, a node that has not answered yet may have the right copy.
+        let is_fault_final =
+            fault(view, &user, volume, node).is_some() && !record(view, &volume.name).is_restored;
+        let starts_with_warning = !user.is_required && is_fault_final;
         if !starts_with_warning {
             checks.push(CopyCheck {
                 volume: volume.name.clone(),

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use actors_state::store::View;
 use protocol::{
     objects::Node,
+    restore::RESTORED_NODE_MESSAGE,
     swarm::CopyFault,
     wire::{node_spec::Availability, node_status::State},
 };
@@ -15,7 +16,7 @@ use protocol::{
 use super::{
     MAIN, VolumeHome, binding,
     copies::{self, CopyAge},
-    record,
+    record, users_on,
 };
 
 /// How many other copies a message offers.
@@ -86,7 +87,9 @@ pub fn one_of(remedies: &[String]) -> String {
 struct OtherCopies {
     /// For the copies that may have all writes.
     current: Vec<String>,
-    /// For the copies that are older, or of unknown age.
+    /// For the copies on nodes that cannot mark them, which may be the target of a move.
+    unmarkable: Vec<String>,
+    /// For the other copies, which are older or of unknown age.
     outdated: Vec<String>,
 }
 
@@ -116,6 +119,10 @@ impl OtherCopies {
 
             if copies::is_rival(&other, &bound) {
                 offers.current.push(remedy);
+            } else if age == CopyAge::Unknown
+                && other.report.is_some_and(|report| !report.can_be_marked)
+            {
+                offers.unmarkable.push(remedy);
             } else {
                 offers.outdated.push(remedy);
             }
@@ -128,28 +135,39 @@ impl OtherCopies {
 pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> String {
     let volume = &home.volume;
     let node = node_argument(view, &home.node_id);
-    let OtherCopies { current: mut remedies, mut outdated } = OtherCopies::of(view, home);
+    let OtherCopies { current: mut remedies, mut unmarkable, mut outdated } =
+        OtherCopies::of(view, home);
     let accept = use_command(view, home, &home.node_id);
 
     let problem = match fault {
         CopyFault::Missing => {
+            remedies.push("mount its disk if that is absent".to_owned());
             remedies.push(restore(volume, node, ""));
+            remedies.append(&mut unmarkable);
             remedies.append(&mut outdated);
             remedies.push(release(view, home));
             format!("volume {volume} is missing on {node}")
         }
         CopyFault::Recreated => {
-            remedies.push(restore(volume, node, REPLACE));
+            remedies.push(format!(
+                "unless you have put the right files there, {}",
+                restore(volume, node, REPLACE)
+            ));
+            remedies.append(&mut unmarkable);
             remedies.append(&mut outdated);
-            remedies.push(format!("give the data up and accept the new content with {accept}"));
+            remedies.push(format!(
+                "give the earlier data up and accept the present files with {accept}"
+            ));
             format!("volume {volume} on {node} was deleted and recreated")
         }
         CopyFault::Superseded => {
             if remedies.is_empty() {
+                remedies.append(&mut unmarkable);
                 remedies.push("start or join the node that has the newer copy".to_owned());
                 remedies.push(restore(volume, node, REPLACE));
             }
             remedies.push(format!("accept this copy, which lacks the later writes, with {accept}"));
+            remedies.push(format!("delete it with `swarmctl volume rm {volume} --node {node}`"));
             format!("volume {volume} on {node} is superseded by a newer copy")
         }
         CopyFault::Conflicting | CopyFault::None => {
@@ -172,10 +190,29 @@ fn has_later_rival(view: &View, home: &VolumeHome) -> bool {
 
 /// Returns the remedies for data on a node that is down or removed. `spare` is a node that could run its tasks.
 pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> String {
-    let OtherCopies { current: mut remedies, mut outdated } = OtherCopies::of(view, home);
+    let OtherCopies { current: mut remedies, mut unmarkable, mut outdated } =
+        OtherCopies::of(view, home);
 
-    let is_removed = view.node(&home.node_id.as_str().into()).is_none();
-    remedies.push(if is_removed { "join its machine again" } else { "start that node" }.to_owned());
+    match view.node(&home.node_id.as_str().into()) {
+        None => {
+            remedies.append(&mut unmarkable);
+            remedies.push("join its machine again".to_owned());
+        }
+        Some(node) if node.status.message == RESTORED_NODE_MESSAGE => {
+            remedies.push("start that node and give it the address of this manager".to_owned());
+        }
+        Some(node) if node.status.state() != State::Down => return "wait for it".to_owned(),
+        // `volume use` would refuse the other node. After the removal, the constraint follows the data.
+        Some(node) if !remedies.is_empty() && is_pinned(view, home) => {
+            remedies = vec![format!(
+                "if its machine has joined again, run `swarmctl node rm {}`",
+                node.id
+            )];
+            remedies.push("start that node".to_owned());
+        }
+        Some(_) => remedies.push("start that node".to_owned()),
+    }
+
     if let Some(spare) = spare {
         let flags = if is_removed { "" } else { REPLACE };
         remedies.push(format!("restore a backup with `{RESTORE} {}{flags}`", home.volume));
@@ -187,9 +224,16 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
         ));
     }
 
+    remedies.append(&mut unmarkable);
     remedies.append(&mut outdated);
     remedies.push(release(view, home));
     one_of(&remedies)
+}
+
+/// Whether a constraint of a user of `home` has the ID of its node, as `swarmctl up` adds it for bind mounts.
+fn is_pinned(view: &View, home: &VolumeHome) -> bool {
+    users_on(view, &home.volume, &home.node_id)
+        .any(|user| user.constraints().iter().any(|constraint| constraint.contains(&home.node_id)))
 }
 
 /// Says why a restored manager does not trust the binding to `home` yet; `None` once all nodes have reported their copies.

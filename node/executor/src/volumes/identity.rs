@@ -137,20 +137,36 @@ fn fingerprint(directory: &Path) -> String {
     format!("{}-{}", metadata.ino(), birth.unwrap_or_default().as_nanos())
 }
 
-/// Adds its identity to a volume. If the file is out of reach, the volume counts as one that cannot be marked, so that
-/// its tasks still start.
-fn with_identity(volume: LocalVolume) -> LocalVolume {
-    match IdentityFile::of(&volume).map(|file| file.read()) {
-        Some(Ok(identity)) => LocalVolume { identity, can_be_marked: true, ..volume },
-        Some(Err(_)) | None => volume,
-    }
+/// Adds its identity to a volume. If this daemon may not read the file, the volume counts as one that cannot be marked,
+/// so that its tasks still start.
+fn add_identity(volume: &mut LocalVolume) -> io::Result<()> {
+    let Some(file) = IdentityFile::of(volume) else { return Ok(()) };
+
+    volume.identity = match file.read() {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(()),
+        identity => identity?,
+    };
+    volume.can_be_marked = true;
+    Ok(())
 }
 
 /// Adds the identities to listed volumes, on another thread, so that a slow disk does not delay the agent.
-pub(super) async fn with_identities(volumes: Vec<LocalVolume>) -> Vec<LocalVolume> {
-    let listed = volumes.clone();
-    let identified = spawn_blocking(|| listed.into_iter().map(with_identity).collect());
-    identified.await.unwrap_or(volumes)
+pub(super) async fn add_identities(volumes: &mut Vec<LocalVolume>) -> Result<(), StorageError> {
+    let mut listed = volumes.clone();
+    let identified = spawn_blocking(|| {
+        for volume in &mut listed {
+            add_identity(volume).map_err(|error| {
+                StorageError(format!(
+                    "cannot read the file {FILE} of volume {}: {error}",
+                    volume.name
+                ))
+            })?;
+        }
+        Ok(listed)
+    });
+
+    *volumes = identified.await.unwrap_or_else(|panic| Err(StorageError(panic.to_string())))?;
+    Ok(())
 }
 
 /// Deletes the identity of a removed volume of processes. A file that remains is harmless, because it fits no other
@@ -170,8 +186,9 @@ impl NodeVolumes {
         name: &str,
         executor: &str,
     ) -> Result<CopyReport, StorageError> {
-        let found = Vec::from_iter(self.locate(name, executor).await?);
-        Ok(with_identities(found).await.first().map(LocalVolume::report).unwrap_or_default())
+        let mut found = Vec::from_iter(self.locate(name, executor).await?);
+        add_identities(&mut found).await?;
+        Ok(found.first().map(LocalVolume::report).unwrap_or_default())
     }
 
     /// Marks an existing volume, and returns when the mark is on the disk.

@@ -199,7 +199,8 @@ impl NodeStorage for NodeVolumes {
             if request.with_usage {
                 volumes.meter.add_usage(&mut found).await;
             }
-            (identity::with_identities(found).await, result)
+            let identified = identity::add_identities(&mut found).await;
+            (found, result.and(identified))
         })
     }
 

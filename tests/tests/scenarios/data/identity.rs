@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 
 use super::{
     DEFAULTS, NOWHERE, REQUIRE, VOLUME, assert_complains, assert_no_complaints, bind_to,
-    complaints, crash_leader, deploy, seeds, settle, settled_host, volume_calls, with_world,
+    complaints, crash_leader, deploy, node_constraint, seeds, settle, settled_host, volume_calls,
+    with_world,
 };
 use crate::assert_refused;
 
@@ -201,8 +202,8 @@ fn copies_that_have_both_taken_writes_wait_for_the_operator() {
 }
 
 #[test]
-fn data_is_found_under_the_new_id_of_a_removed_node() {
-    with_database(REQUIRE, async |world| {
+fn pinned_task_follows_its_data_to_the_new_id_of_a_removed_node() {
+    with_database(&format!("{REQUIRE}, {}", node_constraint("== w1")), async |world| {
         world.kill("w1");
         world.crash_tasks("w1");
         world.write(|tx| Ok(tx.remove(Kind::Node, &"w1".into())?)).await.unwrap();
@@ -270,5 +271,49 @@ fn released_volume_starts_away_from_its_superseded_copy() {
         volume_calls(world).release(bind_to("w2")).await.unwrap();
 
         assert_eq!(settled_host(world).await, "w3");
+    });
+}
+
+#[test]
+fn task_starts_when_its_disk_is_mounted_again() {
+    with_database(REQUIRE, async |world| {
+        world.crash_tasks("w1");
+        let volumes = world.disk("w1").volumes.take();
+        assert_eq!(settled_host(world).await, NOWHERE);
+
+        world.disk("w1").volumes.replace(volumes);
+
+        assert_eq!(settled_host(world).await, "w1");
+    });
+}
+
+#[test]
+fn released_copy_is_superseded_when_its_node_returns() {
+    with_database(REQUIRE, async |world| {
+        world.kill("w1");
+        settle(world).await;
+        volume_calls(world).release(bind_to("w1")).await.unwrap();
+        settle(world).await;
+
+        world.start("w1");
+        settle(world).await;
+
+        assert!(world.disk("w1").identities.borrow()[VOLUME].is_superseded);
+    });
+}
+
+#[test]
+fn selection_of_one_recreated_volume_does_not_accept_another() {
+    with_database(REQUIRE, async |world| {
+        let db = format!("{{image: db, volumes: ['v:/v', 'w:/w'], {REQUIRE}}}");
+        world.apply(&format!("volumes: {{v: , w: }}\nservices: {{db: {db}}}")).await.unwrap();
+        settle(world).await;
+        world.crash_tasks("w1");
+        world.disk("w1").identities.take();
+
+        volume_calls(world).use_copy(bind_to("w1")).await.unwrap();
+
+        assert_eq!(settled_host(world).await, NOWHERE);
+        assert_complains(world, "volume a_w on w1 was deleted and recreated");
     });
 }

@@ -6,7 +6,9 @@ use actors_state::store::{Error, Transaction, View};
 use protocol::{
     objects::Task,
     reason::StatusReason,
-    swarm::{CopyExpectation, CopyFault, CopyIdentity, CopyRecord, LocalVolume},
+    swarm::{
+        CopyExpectation, CopyFault, CopyIdentity, CopyRecord, LocalVolume, copy_expectation::Phase,
+    },
 };
 
 use super::{survey::can_be_asked, user_mounting};
@@ -55,6 +57,42 @@ pub(crate) fn advance(
 
     tx.put_state(&key(volume, target), &to_be_marked(newest))?;
     resend_waiting_tasks(tx, volume, target)
+}
+
+/// Has a released copy marked as superseded when its node returns, so that it never passes for the present data. The copy
+/// of a ready node stays as it is, because that may be the only node for the next task.
+pub(super) fn supersede_lost_copy(
+    tx: &mut Transaction,
+    volume: &str,
+    node: &str,
+    released: CopyRecord,
+) -> Result<(), Error> {
+    let Some(identity) = released.expected.and_then(|expected| expected.identity) else {
+        return Ok(());
+    };
+    if tx.node(&node.into()).is_none_or(|node| can_be_asked(node)) {
+        return Ok(());
+    }
+
+    let expected = Some(CopyExpectation::chosen(CopyIdentity { is_superseded: true, ..identity }));
+    tx.put_state(
+        &key(volume, node),
+        &CopyRecord { expected, executor: released.executor, ..Default::default() },
+    )
+}
+
+/// Warns of a node that should have marked its copy of one of these volumes by now, for example if its disk is full.
+pub(crate) fn describe_missing_mark(view: &View, volumes: &[String]) -> Option<String> {
+    volumes.iter().find_map(|volume| {
+        let (node, _) = copies::all(view, volume).find(|(node, record)| {
+            let is_due = record.expected.as_ref().is_some_and(|expected| expected.phase() == Phase::Chosen);
+            let can_be_marked = record.report.as_ref().is_none_or(|report| report.can_be_marked);
+            is_due && can_be_marked && view.node(&(*node).into()).is_some()
+        })?;
+
+        let node = view.node_name(node);
+        Some(format!("{node} has not yet recorded which copy of {volume} is the newest, so take a new backup of the cluster"))
+    })
 }
 
 /// Returns the highest generation that any copy of a volume has or will get. A survey may be marking a first one.

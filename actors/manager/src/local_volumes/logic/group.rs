@@ -262,7 +262,7 @@ impl VolumeGroup {
             tx.put_state(&key, &binding)?;
         }
 
-        let given_up = self.given_up_copies(tx, volume, cause);
+        let given_up = self.given_up_copies(tx, volume, target, cause);
         generations::advance(tx, volume, &self.node, target, &given_up)?;
 
         former.push(self.node.clone());
@@ -278,13 +278,28 @@ impl VolumeGroup {
     }
 
     /// Returns the nodes whose copies of a volume the new bindings supersede. A choice settles all conflicts, so it also
-    /// supersedes every marked copy in which no user has data.
-    fn given_up_copies(&self, view: &View, volume: &str, cause: RebindCause) -> Vec<String> {
+    /// supersedes every marked copy that cannot be the data of another user.
+    fn given_up_copies(
+        &self,
+        view: &View,
+        volume: &str,
+        target: &str,
+        cause: RebindCause,
+    ) -> Vec<String> {
         let mut nodes = vec![self.node.clone()];
         if cause == RebindCause::Choice {
-            let unused = copies::all(view, volume).filter(|(node, copy)| {
-                copies::reported_generation(copy) > 0 && !has_data_on(view, volume, node)
-            });
+            let of_other_users: Vec<_> = copies::all(view, volume)
+                .filter(|(node, _)| *node != target && copies::is_bound(view, volume, node))
+                .map(|(_, bound)| bound)
+                .collect();
+
+            let unused = copies::all(view, volume)
+                .filter(|(node, copy)| {
+                    copies::reported_generation(copy) > 0 && !has_data_on(view, volume, node)
+                })
+                .filter(|(_, copy)| {
+                    !of_other_users.iter().any(|bound| copies::is_rival(copy, bound))
+                });
             nodes.extend(unused.take(FORMER_MAX).map(|(node, _)| node.to_owned()));
         }
         nodes

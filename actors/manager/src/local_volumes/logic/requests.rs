@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use actors_placement::bindings::{
-    MAIN, binding, describe_ambiguity, of_volume, record, remedies::node_argument,
+    MAIN, binding, copies, describe_ambiguity, of_volume, record, remedies::node_argument,
 };
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
@@ -17,7 +17,7 @@ use protocol::{
     objects::{Node, Task},
     reason::StatusReason,
     restore::RESTORED_NODE_MESSAGE,
-    swarm::{BindVolumeRequest, LocalVolume, VolumeRecord},
+    swarm::{BindVolumeRequest, CopyFault, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
 use rand::RngCore;
@@ -100,7 +100,11 @@ impl CopyChoice {
 
     /// Checks the copies that the chosen node has listed. Users that change their node need all their volumes there.
     /// Users that stay need only the named one, and keep waiting for any other.
-    pub(crate) fn verify(&mut self, view: &View, listed: Vec<LocalVolume>) -> Result<(), Error> {
+    pub(crate) fn verify(
+        &mut self,
+        view: &View,
+        mut listed: Vec<LocalVolume>,
+    ) -> Result<(), Error> {
         let node = view.node_name(self.target.id.as_str());
         let named = &self.group.volumes[0];
         let is_absent = |volume: &&String| listed.iter().all(|copy| copy.name != **volume);
@@ -115,17 +119,32 @@ impl CopyChoice {
                 node_argument(view, &self.group.node)
             ))),
             Some(_) | None => {
+                // Staying users accept only the fault that the admin has named.
+                listed.retain(|copy| {
+                    self.changes_node()
+                        || copy.name == *named
+                        || generations::present_fault(view, copy) == CopyFault::None
+                });
                 self.listed = Some(listed);
                 Ok(())
             }
         }
     }
 
+    /// Returns the group without the volumes for which its users keep waiting.
+    fn chosen_group(&self) -> VolumeGroup {
+        let mut chosen = self.group.clone();
+        if let Some(listed) = &self.listed {
+            chosen.volumes.retain(|volume| listed.iter().any(|copy| copy.name == *volume));
+        }
+        chosen
+    }
+
     /// Says which copies the tasks get, and which data they lose by that.
     pub(crate) fn describe(&self, view: &View) -> String {
         let node = view.node_name(self.target.id.as_str());
         let mut clauses =
-            vec![format!("tasks now use {} on {node}", self.group.volumes.join(", "))];
+            vec![format!("tasks now use {} on {node}", self.chosen_group().volumes.join(", "))];
 
         let listed = self.listed.iter().flatten();
         clauses.extend(listed.filter_map(|copy| describe_switch(view, &self.group.node, copy)));
@@ -147,14 +166,10 @@ impl CopyChoice {
             self.group.replace_tasks(tx, now, random)?;
         }
 
-        let mut chosen = self.group.clone();
-        if let Some(listed) = &self.listed {
-            chosen.volumes.retain(|volume| listed.iter().any(|copy| copy.name == *volume));
-            for copy in listed.iter().filter(|copy| copy.identity.is_some()) {
-                generations::record_report(tx, copy)?;
-            }
+        for copy in self.listed.iter().flatten().filter(|copy| copy.identity.is_some()) {
+            generations::record_report(tx, copy)?;
         }
-        chosen.rebind(tx, self.target.id.as_str(), RebindCause::Choice)
+        self.chosen_group().rebind(tx, self.target.id.as_str(), RebindCause::Choice)
     }
 }
 
@@ -207,7 +222,9 @@ pub(crate) fn release(
     if !only_ends_ambiguity {
         check_can_give_up(tx, &group, name)?;
         group.replace_tasks(tx, now, random)?;
+        let released = copies::stored(tx, name, &group.node);
         forget_copy(tx, name, &group.node)?;
+        generations::supersede_lost_copy(tx, name, &group.node, released)?;
     }
 
     // The answers of the nodes are dropped, which ends any ambiguity. `is_released` keeps a later search from binding the

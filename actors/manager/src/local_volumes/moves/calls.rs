@@ -11,7 +11,7 @@ use crate::{
     control::Error,
     local_volumes::{
         VolumeCalls,
-        logic::{move_reports, moves, refused},
+        logic::{generations::describe_missing_mark, move_reports, moves, refused},
     },
 };
 
@@ -132,6 +132,9 @@ impl VolumeCalls {
         }
 
         self.wait_for_marks(&reported.volumes).await;
+        if let Some(message) = describe_missing_mark(&self.store.view(), &reported.volumes) {
+            progress.send(MoveProgress { message, ..Default::default() }).await.ok();
+        }
         progress.send(MoveProgress { message, is_complete: true, ..Default::default() }).await.ok();
         Ok(FollowEnd::Moved)
     }

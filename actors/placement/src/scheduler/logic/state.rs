@@ -150,7 +150,7 @@ impl SchedulerState {
 
         // The cluster spec says whether tasks wait for their local volumes by default. A changed
         // record may end a wait: the nodes have reported their copies, or a move or export has
-        // finished.
+        // finished. `state_key` also matches the bindings and the records of copies.
         let mut resource_ids = changes.resources.keys();
         if has_cluster_changed || resource_ids.any(|id| state_key::<VolumeRecord>(id).is_some()) {
             self.queue.bound.all_due();

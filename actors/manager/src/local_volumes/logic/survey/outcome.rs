@@ -17,7 +17,9 @@ use protocol::{
 use rand::RngCore;
 
 use super::{KnownCopies, VolumeSurvey, due_mark};
-use crate::local_volumes::logic::{generations::resend_waiting_tasks, user_mounting};
+use crate::local_volumes::logic::{
+    backup::pins::PinChange, generations::resend_waiting_tasks, user_mounting,
+};
 
 /// How many records one outcome writes. The next survey writes the others.
 pub(crate) const WRITES_MAX: usize = CHANGES_PER_TRANSACTION;
@@ -35,7 +37,7 @@ pub(crate) struct SurveyOutcome {
     /// The changed records by node. `None` removes a record.
     records: Vec<(String, Option<CopyRecord>)>,
     /// For each node whose users go to another copy, the node of that copy.
-    successors: BTreeMap<String, String>,
+    pub(crate) successors: BTreeMap<String, String>,
     /// The bound nodes on which even running tasks must stop.
     outdated_nodes: BTreeSet<String>,
     /// The nodes for which a restored manager now waits, if they have changed. An empty list ends the wait.
@@ -101,6 +103,11 @@ impl VolumeSurvey<'_> {
             return is_new && self.has_running_task(node);
         }
 
+        // Tasks that have started with a warning wait for nothing.
+        if record.fault() != CopyFault::Missing && self.has_running_task(node) {
+            return false;
+        }
+
         // A new service that waits for the main copy has no binding yet.
         let mut services = self.view.services().filter_map(|service| service.task_spec());
         users_on(self.view, self.volume, node).next().is_some()
@@ -133,9 +140,10 @@ impl SurveyOutcome {
         self.write_records(tx)?;
 
         // A replacement waits without a node, where its status has the remedies and it keeps no command from the copy.
-        let mut replaced = Vec::new();
         for node in &self.basis.bound_nodes {
+            let mut replaced = Vec::new();
             if let Some(successor) = self.successors.get(node) {
+                follow_with_pins(tx, volume, node, successor, now, random)?;
                 replaced.extend(wanted_tasks(tx, volume, node));
                 move_bindings(tx, volume, node, successor)?;
             } else {
@@ -143,8 +151,9 @@ impl SurveyOutcome {
                 let tasks = tasks_on_faulty_copy(tx, volume, node).into_iter();
                 replaced.extend(tasks.filter(|task| is_outdated || has_not_mounted(task)));
             }
+            replaced.iter().try_for_each(|task| replace(tx, task, now, random))?;
         }
-        replaced.iter().try_for_each(|task| replace(tx, task, now, random))
+        Ok(())
     }
 
     fn write_records(&self, tx: &mut Transaction) -> Result<(), Error> {
@@ -192,6 +201,28 @@ fn tasks_on_faulty_copy(view: &View, volume: &str, node: &str) -> Vec<Task> {
 
 fn has_not_mounted(task: &Task) -> bool {
     task.status.state < TaskState::STARTING || task.reason() == Some(StatusReason::DataAwaited)
+}
+
+/// Pins the services that are pinned to the ID of a removed node to the node that now has their data. They could otherwise
+/// run nowhere.
+fn follow_with_pins(
+    tx: &mut Transaction,
+    volume: &str,
+    node: &str,
+    successor: &str,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<(), Error> {
+    if tx.node(&node.into()).is_some() {
+        return Ok(());
+    }
+
+    let change = PinChange { lost: node.to_owned(), target: successor.to_owned() };
+    let volumes = [volume.to_owned()];
+    let mut services = change.users(tx, &volumes);
+    services.extend(change.companions(tx, &volumes));
+
+    services.iter().try_for_each(|service| change.apply(tx, service, now, random))
 }
 
 /// Binds the users of the copy on `node` to the copy on `successor`.

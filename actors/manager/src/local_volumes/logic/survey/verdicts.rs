@@ -3,7 +3,10 @@
 //!
 //! A *rival* is a copy without users that may have writes which the bound copy lacks.
 
-use actors_placement::bindings::copies::{CopyAge, is_rival, reported_generation};
+use actors_placement::bindings::{
+    copies::{CopyAge, is_rival, reported_generation},
+    users_on,
+};
 use protocol::swarm::{CopyExpectation, CopyFault, CopyRecord};
 
 use super::VolumeSurvey;
@@ -38,9 +41,7 @@ impl VolumeSurvey<'_> {
         let known_identity =
             rival.expected.as_ref().and_then(|expected| expected.identity.as_ref());
         let was_left = known_identity == rival.report.as_ref()?.identity.as_ref();
-        let was_conflicting = self.fault_before(node) == CopyFault::Conflicting;
-        let is_in_use = self.copies_on(node).any(|copy| copy.is_open);
-        if was_left || was_conflicting || is_in_use {
+        if was_left || self.may_have_diverged(node) {
             return None;
         }
 
@@ -59,6 +60,23 @@ impl VolumeSurvey<'_> {
             CopyAge::Older => false,
         };
         is_successor.then(|| rival_node.clone())
+    }
+
+    /// Whether tasks may have written to the copy on a node although another copy had replaced it.
+    fn may_have_diverged(&self, node: &str) -> bool {
+        if self.copies_on(node).any(|copy| copy.is_open) {
+            return true;
+        }
+
+        match self.fault_before(node) {
+            CopyFault::None | CopyFault::Missing => false,
+            CopyFault::Conflicting => true,
+            // A task that only prefers its data has started in spite of the fault.
+            CopyFault::Recreated | CopyFault::Superseded => {
+                !self.before.is_restored
+                    && users_on(self.view, self.volume, node).any(|user| !user.is_required)
+            }
+        }
     }
 
     /// Sends the users of the copy on `node` to the copy on `successor`.
