@@ -214,6 +214,7 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
     }
 
     if let Some(spare) = spare {
+        let is_removed = view.node(&home.node_id.as_str().into()).is_none();
         let flags = if is_removed { "" } else { REPLACE };
         remedies.push(format!("restore a backup with `{RESTORE} {}{flags}`", home.volume));
         remedies.push(format!(
