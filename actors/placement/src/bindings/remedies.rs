@@ -9,7 +9,7 @@ use actors_state::store::View;
 use protocol::{
     objects::Node,
     restore::RESTORED_NODE_MESSAGE,
-    swarm::CopyFault,
+    swarm::{CopyFault, CopyRecord},
     wire::{node_spec::Availability, node_status::State},
 };
 
@@ -102,7 +102,7 @@ impl OtherCopies {
             .filter(|(node, _)| !copies::is_bound(view, &home.volume, node))
             .filter_map(|(node, other)| Some((CopyAge::of(&other, &bound)?, node, other)))
             .collect();
-        others.sort_by_key(|(age, _, other)| (*age, Reverse(copies::reported_generation(other))));
+        others.sort_by_key(|(age, _, other)| (*age, Reverse(generation(other))));
 
         let mut offers = Self::default();
         for (age, node, other) in others.into_iter().take(OFFERED_MAX) {
@@ -129,6 +129,12 @@ impl OtherCopies {
         }
         offers
     }
+}
+
+/// Returns the generation of a copy. If its node cannot mark it, only the store knows that.
+fn generation(copy: &CopyRecord) -> u64 {
+    let expected = copy.expected.as_ref().and_then(|expected| expected.identity.as_ref());
+    copies::reported_generation(copy).max(expected.map_or(0, |identity| identity.generation))
 }
 
 /// Says what is wrong with the copy to which a task is bound, and what an operator can do.

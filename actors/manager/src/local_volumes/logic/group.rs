@@ -22,7 +22,7 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::{Node, Task},
-    swarm::{VolumeBinding, VolumeMove, VolumeRecord},
+    swarm::{CopyRecord, VolumeBinding, VolumeMove, VolumeRecord},
     wire::{node_spec::Availability, node_status::State},
 };
 use rand::RngCore;
@@ -293,7 +293,12 @@ impl VolumeGroup {
                 .map(|(_, bound)| bound)
                 .collect();
 
+            // Copies that are superseded already keep their generations, which tell their order.
             let unused = copies::all(view, volume)
+                .filter(|(_, copy)| {
+                    copies::CopyAge::of(copy, &CopyRecord::default())
+                        != Some(copies::CopyAge::Older)
+                })
                 .filter(|(node, copy)| {
                     copies::reported_generation(copy) > 0 && !has_data_on(view, volume, node)
                 })
