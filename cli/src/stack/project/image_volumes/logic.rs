@@ -279,7 +279,9 @@ pub(super) fn copies_at(
     let prefix = format!("{}_", spec.label(NAMESPACE_LABEL).unwrap_or_default());
     let holds_path = |copy: &&LocalVolume| {
         VolumeOwner::of_volume(&copy.name).is_some_and(|owner| {
-            owner.service.starts_with(&prefix) && owner.volume_at(path) == copy.name
+            // Further replicas without a binding count as stateless.
+            let had_data = owner.slot == 1 || !copy.binding.is_empty();
+            had_data && owner.service.starts_with(&prefix) && owner.volume_at(path) == copy.name
         })
     };
 

@@ -151,6 +151,13 @@ fn earlier_data_is_that_of_the_same_stack_and_path() {
 }
 
 #[test]
+fn volume_of_an_unbound_replica_is_no_earlier_data() {
+    let name = VolumeOwner::new("shop_pg", 2, "old").volume_at(PATH);
+
+    assert!(copies_at(&[LocalVolume { name, ..Default::default() }], &spec(1), PATH).is_empty());
+}
+
+#[test]
 fn inspection_without_config_leaves_the_volumes_unknown() {
     let paths = |config| local_images::paths_in(&json!({ "Config": config }));
 
