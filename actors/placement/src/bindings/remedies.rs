@@ -9,7 +9,7 @@ use actors_state::store::View;
 use protocol::{
     objects::Node,
     restore::RESTORED_NODE_MESSAGE,
-    swarm::{CopyFault, CopyRecord},
+    swarm::{CopyFault, CopyRecord, copy_expectation::Phase},
     wire::{node_spec::Availability, node_status::State},
 };
 
@@ -145,7 +145,15 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         OtherCopies::of(view, home);
     let accept = use_command(view, home, &home.node_id);
 
+    let delete = format!("delete it with `swarmctl volume rm {volume} --node {node}`");
+
     let problem = match fault {
+        CopyFault::Superseded if is_of_further_user(view, home) => {
+            remedies = vec![delete, format!("begin with its old files with {accept}")];
+            format!(
+                "a task with separate data found a superseded copy of volume {volume} on {node}"
+            )
+        }
         CopyFault::Missing => {
             remedies.push("mount its disk if that is absent".to_owned());
             remedies.push(restore(volume, node, ""));
@@ -173,7 +181,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
                 remedies.push(restore(volume, node, REPLACE));
             }
             remedies.push(format!("accept this copy, which lacks the later writes, with {accept}"));
-            remedies.push(format!("delete it with `swarmctl volume rm {volume} --node {node}`"));
+            remedies.push(delete);
             format!("volume {volume} on {node} is superseded by a newer copy")
         }
         CopyFault::Conflicting | CopyFault::None => {
@@ -184,6 +192,12 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         }
     };
     format!("{problem}; {}", one_of(&remedies))
+}
+
+/// Whether `home` was meant to begin empty, while other users have the main copy on another node.
+fn is_of_further_user(view: &View, home: &VolumeHome) -> bool {
+    let is_new = copies::expectation(view, &home.volume, &home.node_id).phase() == Phase::New;
+    is_new && binding(view, &home.volume, MAIN).is_some_and(|main| main.node_id != home.node_id)
 }
 
 /// Whether a copy that conflicts with `home` was made after it.
@@ -258,7 +272,7 @@ pub fn describe_restore(view: &View, home: &VolumeHome) -> Option<String> {
 
     let awaited = Vec::from_iter(record.silent_node_ids.iter().map(|id| view.node_name(id)));
     Some(format!(
-        "{problem}, and {} could not be asked; connect all nodes to this manager, or if they are lost, \
+        "{problem}, and {} could not be asked; connect all nodes to this manager and fix what a listing of volumes warns of, or \
          accept the copy on {} with {}",
         awaited.join(", "),
         view.node_name(&home.node_id),

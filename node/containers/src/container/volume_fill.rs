@@ -78,7 +78,8 @@ impl<'a> VolumeFiller<'a> {
         if !is_copied {
             return Err(self.temporary(format!(
                 "a copy is in progress, or has failed: \
-                 if this stays, run `docker volume rm {volume}` on the node"
+                 if this stays, run `docker volume rm {volume}` on the node, \
+                 and `swarmctl volume release {volume}` if the task then waits for its data"
             )));
         }
 

@@ -317,3 +317,22 @@ fn selection_of_one_recreated_volume_does_not_accept_another() {
         assert_complains(world, "volume a_w on w1 was deleted and recreated");
     });
 }
+
+#[test]
+fn further_replica_starts_once_the_superseded_copy_on_its_node_is_removed() {
+    with_database(REQUIRE, async |world| {
+        move_to(world, "w2").await;
+        deploy(world, &[("db", &format!("{REQUIRE}, deploy: {{replicas: 3}}"))]).await;
+        assert_complains(world, "on w1; delete it with `swarmctl volume rm a_v --node w1`");
+
+        let request = RemoveLocalVolumeRequest {
+            name: VOLUME.into(),
+            node_id: "w1".into(),
+            ..Default::default()
+        };
+        volume_calls(world).remove(request).await.unwrap().unwrap();
+
+        assert_eq!(settled_host(world).await, "w2");
+        assert_no_complaints(world);
+    });
+}

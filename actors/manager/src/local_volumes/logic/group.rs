@@ -22,6 +22,7 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::{Node, Task},
+    reason::StatusReason,
     swarm::{CopyRecord, VolumeBinding, VolumeMove, VolumeRecord},
     wire::{node_spec::Availability, node_status::State},
 };
@@ -202,7 +203,10 @@ impl VolumeGroup {
     /// a job uses the data, because the transfer would interrupt the job.
     pub(crate) fn hold(&self, tx: &mut Transaction, id: &str) -> Result<(), Error> {
         self.check_free(tx)?;
-        if let Some(task) = self.live_tasks(tx).iter().find(|task| task.job_iteration.is_some()) {
+
+        // A job that waits for its data must not keep an import from bringing it.
+        let mut jobs = self.live_tasks(tx).into_iter().filter(|task| task.job_iteration.is_some());
+        if let Some(task) = jobs.find(|task| task.reason() != Some(StatusReason::DataAwaited)) {
             let job = &task.service_annotations.name;
             return Err(refused(format!("job {job} is using the data: wait for its end")));
         }

@@ -7,7 +7,7 @@
 
 use actors_loops::orchestrator::{instance::tasks_beside, task::is_wanted};
 use actors_placement::{
-    bindings::{MAIN, VolumeUser, binding, key, of_volume, record},
+    bindings::{MAIN, VolumeUser, binding, copies, key, of_volume, record},
     pull::needs_image,
     singleton::is_live,
 };
@@ -15,7 +15,7 @@ use actors_state::store::{Error, Transaction, View};
 use protocol::{
     id::TaskId,
     objects::{Kind, Task},
-    swarm::{CopyRecord, LocalVolume, VolumeBinding, VolumeRecord},
+    swarm::{CopyFault, CopyRecord, LocalVolume, VolumeBinding, VolumeRecord},
 };
 
 use super::user_mounting;
@@ -59,11 +59,12 @@ fn is_job_or_first_slot(user: &str) -> bool {
     }
 }
 
-/// Returns the ended tasks whose containers keep an engine from removing an unbound copy. Only
+/// Returns the ended tasks whose containers keep an engine from removing an unbound or superseded copy. Only
 /// tasks with a successor are included, so that deleting them loses nothing but history.
 pub(crate) fn superseded_tasks(view: &View, volume: &str, node: &str) -> Vec<TaskId> {
     let is_bound = of_volume(view, volume).any(|(_, binding)| binding.node_id == node);
-    if is_bound {
+    let is_superseded = copies::stored(view, volume, node).fault() == CopyFault::Superseded;
+    if is_bound && !is_superseded {
         return Vec::new();
     }
 

@@ -109,8 +109,11 @@ impl VolumeSurvey<'_> {
         record.executor = copies::executor(self.view, self.volume, node);
         let report = self.report_of(node, &record.executor);
 
-        let was_created =
-            report.as_ref().map_or_else(|| self.has_running_task(node), |report| report.exists);
+        // A superseded copy was there before the first task.
+        let was_created = match &report {
+            Some(report) => report.exists && expected.fault_of(report) == CopyFault::None,
+            None => self.has_running_task(node),
+        };
         if expected.phase() == Phase::New && was_created {
             expected.set_phase(Phase::Existing);
         }
