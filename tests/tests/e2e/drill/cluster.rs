@@ -27,7 +27,7 @@ pub(super) const ATTEMPTS_MAX: usize = 3;
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The time after which a command counts as hung, as an argument of `timeout`.
-const COMMAND_TIMEOUT: &str = "4m";
+const COMMAND_TIMEOUT: &str = "8m";
 
 /// The exit code of `timeout` for a hung command.
 pub(super) const TIMED_OUT: i32 = 124;

@@ -11,7 +11,8 @@ use tempfile::NamedTempFile;
 use super::{ledger::Rows, project::FILES};
 use crate::docker_engine::Engine;
 
-pub(super) const IMAGE: &str = "drill-postgres:1";
+/// Its registry is a closed port of each test host, so that no engine looks for a public one.
+pub(super) const IMAGE: &str = "127.0.0.1:1/drill-postgres:1";
 
 /// Returns the folder of the newest installed server.
 fn installation() -> PathBuf {

@@ -19,6 +19,7 @@ const COMMANDS: &[(&str, Effect)] = &[
     ("swarmctl task rm ", Effect::KeepsData),
     ("swarmctl node activate ", Effect::KeepsData),
     ("swarmctl volume move ", Effect::KeepsData),
+    ("docker stop ", Effect::KeepsData),
     ("swarmctl volume use ", Effect::SelectsCopy),
     ("swarmctl volume restore ", Effect::RestoresBackup),
     ("swarmctl volume release ", Effect::GivesDataUp),

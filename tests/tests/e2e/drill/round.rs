@@ -199,10 +199,10 @@ impl Round {
         Ok(())
     }
 
-    /// Whether the database is stopped although all nodes are ready. Every step repairs its own
+    /// Whether the database has no task although all nodes are ready. Every step repairs its own
     /// fault, so the advice for a node that is still reconnecting does not apply.
     fn needs_operator(&self) -> bool {
-        self.cluster.ready_nodes().is_ok() && self.cluster.servers().is_empty()
+        self.cluster.ready_nodes().is_ok() && self.cluster.settled_server().is_err()
     }
 
     pub(super) fn first_remedy(&self, text: &str) -> Option<Remedy> {

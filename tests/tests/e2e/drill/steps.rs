@@ -176,8 +176,10 @@ impl Sequence {
             return Err(format!("{step} needs an earlier Backup"));
         }
 
-        // As in Compose, the volume of an image belongs to one service.
-        if step == Step::Up(Edit::Rename) && self.storage == Storage::Image {
+        // As in Compose, the volume of an image belongs to one service, and a new one starts empty.
+        let makes_new_service =
+            matches!(step, Step::Up(Edit::Rename) | Step::DownAndUp | Step::Prune(Stop::Down, _));
+        if makes_new_service && self.storage == Storage::Image {
             return Err(format!("{step} needs a Named or External volume"));
         }
         Ok(())
