@@ -1,6 +1,6 @@
 //! Backups with volumes, and what replaces the data of a running service.
 //!
-//! The service `db` has the volumes `data` and `log`, and a bind mount. Each start of a task adds a line to `log/runs`.
+//! The service `db` has the volumes `data` and `log`. Each start of a task adds a line to `log/runs`.
 
 use std::{
     fs,
@@ -40,12 +40,14 @@ impl Scene<'_> {
     fn start_service(&self) {
         let top = self.folder.display();
         fs::write(self.folder.join("pass"), "secret").expect("a file");
-        fs::create_dir(self.folder.join("uploads")).expect("a folder");
+        self.node.swarmctl(
+            "service create --name web --replicas 0 \
+             --mount type=bind,source=/srv/uploads,target=/u host true",
+        );
 
         let flags = format!(
             "--name db --sticky require --mount source=data,target={top}/d \
-             --mount source=log,target={top}/l --workdir {top}/l \
-             --mount type=bind,source={top}/uploads,target={top}/u"
+             --mount source=log,target={top}/l --workdir {top}/l"
         );
         create(self.node, &flags, "echo run >>runs; exec sleep 7231");
         self.await_starts(1);

@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use super::{
     calls::VolumeCalls,
     logic::{
+        backup::restore::check_no_newer_copy,
         group::VolumeGroup,
         refused,
         transfer::{accept_import, aside_name},
@@ -40,7 +41,15 @@ impl VolumeCalls {
 
         let group = VolumeGroup::single(&self.store.view(), &name, &node_id);
         group.check_free(&self.store.view())?;
-        let stops_tasks = replace && copies::is_bound(&self.store.view(), &name, &node_id);
+        let is_bound = copies::is_bound(&self.store.view(), &name, &node_id);
+        if is_bound && !replace {
+            check_no_newer_copy(
+                &self.store.view(),
+                &group,
+                "--replace makes the archive the newest copy",
+            )?;
+        }
+        let stops_tasks = is_bound && replace;
 
         let mut archive = stream::iter(part).chain(parts).boxed();
         let receive =

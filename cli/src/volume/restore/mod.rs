@@ -28,6 +28,9 @@ pub(crate) struct RestoreVolumes {
     /// Node that gets the volumes of the node OLD, or all volumes [default: the same node, its namesake, or one that fits]
     #[arg(long, value_name = "[OLD=]NODE")]
     node: Vec<String>,
+    /// Restore only the volumes that this node had, if replicas have separate data
+    #[arg(long, value_name = "OLD")]
+    from: Option<String>,
     /// Stop the tasks of volumes that have data, and set that data aside
     #[arg(long)]
     replace: bool,
@@ -44,7 +47,7 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
     for omission in &catalog.omissions {
         text::warn_line(format!("the backup lacks {}", omission.message));
     }
-    let groups = select(&catalog, &flags.volumes)?;
+    let groups = select(&catalog, &flags)?;
 
     let mut client = connection.open().await?;
     let named = named_successors(&mut client, &catalog, &flags.node).await?;
@@ -68,7 +71,8 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
         }
     }
 
-    if flags.volumes.is_empty() && catalog.has_failures() {
+    let wants_all = flags.volumes.is_empty() && flags.from.is_none();
+    if wants_all && catalog.has_failures() {
         let advice = "the backup lacks bound volumes: restore those from another one";
         errors.push(Error::Failed(advice.to_owned()));
     } else if catalog.groups.is_empty() {
@@ -77,18 +81,49 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
     Error::combined(errors)
 }
 
-/// Returns the groups that have one of these volumes, or all groups if none is named.
-fn select<'c>(catalog: &'c VolumeCatalog, names: &[String]) -> Result<Vec<&'c SavedGroup>, Error> {
-    for name in names {
-        if !catalog.groups.iter().any(|group| group.names().contains(name)) {
+/// Returns the groups that the names of volumes and `--from` select.
+fn select<'c>(
+    catalog: &'c VolumeCatalog,
+    flags: &RestoreVolumes,
+) -> Result<Vec<&'c SavedGroup>, Error> {
+    let mut groups: Vec<_> = catalog.groups.iter().collect();
+    if let Some(old) = &flags.from {
+        groups.retain(|group| is_from(group, old));
+        if groups.is_empty() {
+            return Err(unknown_node(old));
+        }
+    }
+
+    for name in &flags.volumes {
+        let with_volume = groups.iter().filter(|group| group.names().contains(name));
+        let nodes: Vec<_> = with_volume.map(|group| group.node_name.as_str()).collect();
+        if nodes.is_empty() {
             return Err(Error::usage(format!(
                 "the backup has no volume {name}: `swarmd inspect` lists its volumes"
             )));
         }
+        // The repair of one replica must not set the others back.
+        if flags.replace && nodes.len() > 1 {
+            return Err(Error::usage(format!(
+                "the backup has volume {name} of {}: select one with --from",
+                nodes.join(", ")
+            )));
+        }
     }
 
-    let is_named = |group: &SavedGroup| group.names().iter().any(|name| names.contains(name));
-    Ok(catalog.groups.iter().filter(|group| names.is_empty() || is_named(group)).collect())
+    if !flags.volumes.is_empty() {
+        groups.retain(|group| group.names().iter().any(|name| flags.volumes.contains(name)));
+    }
+    Ok(groups)
+}
+
+/// Whether a group was saved from the node with this name or ID.
+fn is_from(group: &SavedGroup, node: &str) -> bool {
+    group.node_name == node || group.node_id == node
+}
+
+fn unknown_node(node: &str) -> Error {
+    Error::usage(format!("the backup has no volume of {node}: `swarmd inspect` lists its volumes"))
 }
 
 /// Returns a group without the volumes that are not named and still have their data, so that the loss of one volume
@@ -138,12 +173,8 @@ async fn named_successors(
             continue;
         };
 
-        let is_meant = |group: &&SavedGroup| group.node_name == old || group.node_id == old;
-        let group = catalog.groups.iter().find(is_meant).ok_or_else(|| {
-            Error::usage(format!(
-                "the backup has no volume of {old}: `swarmd inspect` lists its volumes"
-            ))
-        })?;
+        let is_meant = |group: &&SavedGroup| is_from(group, old);
+        let group = catalog.groups.iter().find(is_meant).ok_or_else(|| unknown_node(old))?;
         successors.insert(group.node_id.clone(), client.node(new).await?.id);
     }
     Ok(successors)
@@ -192,4 +223,34 @@ async fn restore(
 
 fn call_error(status: Status) -> Error {
     Error::of_call("backups of volumes", status)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::SavedVolume;
+
+    use super::*;
+
+    #[test]
+    fn volume_of_several_replicas_is_replaced_only_for_a_named_node() {
+        let group = |node: &str| SavedGroup {
+            node_name: node.into(),
+            volumes: vec![SavedVolume { name: "data".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        let catalog =
+            VolumeCatalog { groups: vec![group("w1"), group("w2")], ..Default::default() };
+        let mut flags = RestoreVolumes {
+            file: PathBuf::new(),
+            volumes: vec!["data".into()],
+            passphrase_file: PathBuf::new(),
+            node: Vec::new(),
+            from: None,
+            replace: true,
+        };
+        assert!(select(&catalog, &flags).is_err());
+
+        flags.from = Some("w2".into());
+        assert_eq!(select(&catalog, &flags).unwrap(), [&group("w2")]);
+    }
 }

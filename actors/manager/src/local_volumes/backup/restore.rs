@@ -26,6 +26,9 @@ use crate::{
 /// How many nodes are asked for their space, and how many unsuitable nodes an error names.
 const NODES_MAX: usize = 8;
 
+const UNFINISHED_ADVICE: &str = "some volumes may be filled already: repeat the command, or let \
+                                 waiting tasks start empty with `swarmctl volume release`";
+
 const MIB: u64 = 1 << 20;
 
 impl VolumeCalls {
@@ -196,9 +199,7 @@ impl VolumeCalls {
                 Ok(note) => notes.extend(note),
                 Err(error) => {
                     notes.insert(0, error.to_string());
-                    notes.push(
-                        "repeat the command, because some volumes may be filled already".to_owned(),
-                    );
+                    notes.push(UNFINISHED_ADVICE.to_owned());
                     return Err(refused(notes.join("; ")));
                 }
             }

@@ -9,6 +9,7 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::Node,
+    restore::RESTORED_NODE_MESSAGE,
     swarm::{
         CopyFault, CopyRecord, LocalVolume, RestoreGroupRequest, SavedGroup, SavedVolume,
         VolumeBinding,
@@ -114,34 +115,7 @@ impl GroupRestore {
     /// Fails if a copy without users, or a node that is only away, may have newer data than the backup.
     pub(crate) fn check_no_newer_copy(&self, view: &View) -> Result<(), Error> {
         for home in &self.homes {
-            let name = &home.volumes[0];
-            let advice = replace_advice(name);
-            let bound = copies::stored(view, name, &home.node);
-            let rivals: Vec<_> = copies::all(view, name)
-                .filter(|(node, other)| {
-                    !copies::is_bound(view, name, node) && copies::is_rival(other, &bound)
-                })
-                .map(|(node, _)| node.to_owned())
-                .collect();
-
-            if let Some(node) = rivals.iter().find(|node| is_ready(view, node)) {
-                let node = node_argument(view, node);
-                return Err(refused(format!(
-                    "{node} has a copy that may be newer: `swarmctl volume use {name} --node \
-                     {node}` continues with it; {advice}"
-                )));
-            }
-
-            // After `swarmd restore`, the volume may have moved to any node that has not reported its copies.
-            let silent = record(view, name).silent_node_ids;
-            let mut holders = [&home.node].into_iter().chain(&rivals).chain(&silent);
-            if let Some(node) = holders.find(|node| may_return(view, node)) {
-                let node = node_argument(view, node);
-                return Err(refused(format!(
-                    "node {node} may return with newer data: reconnect it, or if it is lost, run \
-                     `swarmctl node rm --force {node}` and try again; {advice}"
-                )));
-            }
+            check_no_newer_copy(view, home, &replace_advice(&home.volumes[0]))?;
         }
         Ok(())
     }
@@ -257,12 +231,57 @@ fn replace_advice(volume: &str) -> String {
     )
 }
 
-/// Whether a node is away, and neither its removal nor a successor with its name shows that it is lost.
-fn may_return(view: &View, node: &str) -> bool {
-    let has_its_name = |other: &str| view.node_name(other) == view.node_name(node);
-    let mut ready = view.nodes().filter(|other| other.status.state() == State::Ready);
+/// Fails if the first volume of a group may have newer data elsewhere, which an archive would supersede. `advice` says
+/// how to go on all the same.
+pub(crate) fn check_no_newer_copy(
+    view: &View,
+    home: &VolumeGroup,
+    advice: &str,
+) -> Result<(), Error> {
+    let name = &home.volumes[0];
+    let bound = copies::stored(view, name, &home.node);
+    let rivals: Vec<_> = copies::all(view, name)
+        .filter(|(node, other)| {
+            !copies::is_bound(view, name, node) && copies::is_rival(other, &bound)
+        })
+        .map(|(node, _)| node.to_owned())
+        .collect();
 
-    view.node(&node.into()).is_some() && !ready.any(|other| has_its_name(other.id.as_str()))
+    if let Some(node) = rivals.iter().find(|node| is_ready(view, node)) {
+        let node = node_argument(view, node);
+        return Err(refused(format!(
+            "{node} has a copy that may be newer: `swarmctl volume use {name} --node \
+                 {node}` continues with it; {advice}"
+        )));
+    }
+
+    // After `swarmd restore`, the volume may have moved to any node that has not reported its copies.
+    let silent = record(view, name).silent_node_ids;
+    let mut holders = [&home.node].into_iter().chain(&rivals).chain(&silent);
+    if let Some(node) = holders.find(|node| may_return(view, node)) {
+        let node = node_argument(view, node);
+        return Err(refused(format!(
+            "node {node} may return with newer data: reconnect it, or if it is lost, run \
+                 `swarmctl node rm --force {node}` and try again; {advice}"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether a node is away, and not known to be lost. A younger node with its name shows the loss only after
+/// `swarmd restore`, because running machines can share a name too.
+fn may_return(view: &View, id: &str) -> bool {
+    let Some(node) = view.node(&id.into()) else { return false };
+    let joined_at = |node: &Node| node.meta.created_at.unwrap_or_default().seconds;
+    let is_successor = |other: &Arc<Node>| {
+        other.status.state() == State::Ready
+            && other.hostname() == node.hostname()
+            && joined_at(other) > joined_at(node)
+    };
+
+    let is_replaced =
+        node.status.message == RESTORED_NODE_MESSAGE && view.nodes().any(is_successor);
+    !is_ready(view, id) && !is_replaced
 }
 
 /// Whether a node is in the cluster and connected.
