@@ -14,6 +14,7 @@ mod directory;
 mod entry;
 mod error;
 mod exec;
+mod frames;
 mod health;
 mod health_check;
 mod limited_log;
@@ -48,12 +49,13 @@ use nix::{
 };
 use node_os::error_chain::error_chain;
 
-pub use attached::{AttachedStreams, FrameKind};
+pub use attached::AttachedStreams;
 pub use cgroup::{Cgroup, CgroupSetting};
 pub use directory::{OutputSize, TaskDirectory};
 pub use error::Error;
 pub use error::RecordError;
 pub use exec::{main_process, spawn_exec};
+pub use frames::FrameKind;
 pub use health::HealthCheck;
 pub use mounts::VolumeMount;
 pub use output::{DamagedLine, ENCODED_LINE_BYTES_MAX, LINE_BYTES_MAX, OutputLine, Stream};

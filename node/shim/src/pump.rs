@@ -9,8 +9,8 @@ use std::{
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::{
-    attached::OutputCopy,
     clock,
+    frames::OutputCopy,
     output::{Splitter, Stream},
     rotation::OutputFiles,
 };

@@ -29,14 +29,14 @@ use rustix::{
 };
 
 use super::{
-    STOP_REQUEST,
-    attached::{self, OutputCopy},
+    STOP_REQUEST, attached,
     cgroup::Cgroup,
     checking::Checking,
     clock,
     directory::TaskDirectory,
     entry::{cannot_run, ended_silently},
     error::Error,
+    frames::OutputCopy,
     limited_log::LimitedLog,
     process::{ProcessIdentity, processes},
     pump::Pump,
