@@ -28,9 +28,12 @@ use super::{
     engine::{Engine, EngineError},
     gateway,
     network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
-    plan::ROUTER_LABEL,
+    plan::{NODE_LABEL, ROUTER_LABEL},
     read,
 };
+
+/// How many containers the status of a task names at once.
+const NAMED_CONTAINERS_MAX: usize = 5;
 
 /// How many steps may lead to one network before its task reports that it waits.
 const STEPS_MAX: usize = 5;
@@ -250,8 +253,28 @@ async fn create_if_missing(
             }
         }
     }
-    let text = format!("an earlier network named {name} is still in use on the engine");
-    Err(ExecutorError::Temporary(text))
+    Err(ExecutorError::Temporary(describe_wait(engine, node_id, name).await))
+}
+
+/// Says why a task waits for the removal of an earlier network. The agent stops its own containers, but only an
+/// operator can stop those of another node ID, which remain after a rejoin or a restore.
+async fn describe_wait(engine: &Engine, node_id: &str, network: &str) -> String {
+    let problem = format!("an earlier network named {network} is still in use on the engine");
+
+    let containers = containers_in(engine, network, None).await.unwrap_or_default();
+    let strays: Vec<_> = containers
+        .iter()
+        .filter(|container| container["State"] == "running")
+        .filter(|container| container["Labels"][NODE_LABEL] != node_id)
+        .filter_map(|container| container["Names"][0].as_str())
+        .map(|name| name.trim_start_matches('/'))
+        .take(NAMED_CONTAINERS_MAX)
+        .collect();
+    if strays.is_empty() {
+        return problem;
+    }
+
+    format!("{problem}: run `docker stop {}` on the node of this task", strays.join(" "))
 }
 
 /// Removes the first of the networks that the engine lets go, and returns whether there was one. The others stay,

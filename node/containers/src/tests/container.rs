@@ -282,6 +282,26 @@ fn new_network_waits_until_an_earlier_one_of_its_name_can_be_removed() {
 }
 
 #[test]
+fn wait_for_an_earlier_network_names_the_containers_from_before_a_rejoin() {
+    run_node(async |node: DockerNode| {
+        started(&node, &connected_task("old", &["backend"])).await;
+        let mut task = connected_task("t", &["backend"]);
+        task.networks[0].network.as_mut().unwrap().id = "new".to_owned();
+        let stray = serde_json::json!({
+            "Names": ["/db.1.old"],
+            "State": "running",
+            "Labels": { "com.docker.swarm.node.id": "removed" },
+        });
+        node.fake.set_answer("GET /containers/json", vec![stray].into());
+        node.fake.fail_next("DELETE /networks/", 403, "network has active endpoints");
+
+        let error = node.controller(&task).prepare().await.unwrap_err().to_string();
+
+        assert!(error.contains("`docker stop db.1.old`"), "{error}");
+    });
+}
+
+#[test]
 fn network_that_the_engine_refuses_fails_the_task() {
     run_node(async |node: DockerNode| {
         node.fake.fail_next("POST /networks/create", 403, "Pool overlaps");
