@@ -221,7 +221,7 @@ async fn call_leader<T>(
         sleep(RETRY_DELAY).await;
         if failure.is_cut {
             // If this fails, so does the next call.
-            within(POLL_TIMEOUT, client.reopen()).await.ok();
+            within(POLL_TIMEOUT, Box::pin(client.reopen())).await.ok();
         }
     }
 }

@@ -220,7 +220,7 @@ mod tests {
 
     /// Returns a store with the service `db`. Its two replicas mount `all`, and one volume each.
     fn store_with_database() -> Transaction {
-        let mount = |source: &str| wire::Mount {
+        let mount = |source: &str| Mount {
             r#type: Type::Volume.into(),
             source: source.into(),
             ..Default::default()
