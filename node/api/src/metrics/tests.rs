@@ -340,7 +340,7 @@ fn series_of_objects_are_bounded() {
     let manager = Some(ManagerMetrics { counts: Some(counts.into()), ..Default::default() });
     let page = exposition::text(&NodeMetrics { manager, ..moment() });
 
-    let series_per_service = 5;
+    let series_per_service = 6;
     assert_eq!(page.matches("\nswarm_service_").count(), series_per_service * OBJECTS_MAX);
     Read::of(&page).check(r#"swarm_metrics_omitted_objects{kind="service"}"#, 7.0);
 }

@@ -4,6 +4,7 @@ use protocol::swarm::Sticky;
 use serde_json::json;
 
 use super::*;
+use crate::plan::{NAME_LABEL, NODE_LABEL, OWNER, OWNER_LABEL};
 
 /// Starts `web.1`, which requires the volume `data`, while a container of another node mounts that volume.
 async fn start_beside(node: &DockerNode, name: &str, is_writable: bool) -> Result<(), String> {
@@ -17,11 +18,10 @@ async fn start_beside(node: &DockerNode, name: &str, is_writable: bool) -> Resul
     controller.prepare().await.unwrap();
 
     let other = json!({
-        "Names": [name],
-        "Labels": { "com.docker.swarm.node.id": "removed", "com.docker.swarm.task.name": name },
+        "Labels": { OWNER_LABEL: OWNER, NODE_LABEL: "removed", NAME_LABEL: name },
         "Mounts": [{ "Type": "volume", "Name": "data", "RW": is_writable }],
     });
-    node.fake.set_answer("GET /containers/json", json!([other]));
+    node.fake.add_container(name, other);
     controller.start().await.map_err(|error| error.to_string())
 }
 

@@ -190,6 +190,10 @@ fn backup_includes_a_bound_volume_and_names_unbound_ones() {
     for (replicas, saved, omitted) in [(1, 1, 0), (3, 0, 1)] {
         let mut tx = project(replicas);
         run_task(&mut tx, &[PATH]);
+        // A backup leaves out the volumes of a node that is down.
+        let mut node = Node::clone(tx.node(&"down".into()).unwrap());
+        node.status.set_state(State::Ready);
+        tx.update(node).unwrap();
 
         let catalog = catalog::plan(&tx);
 
