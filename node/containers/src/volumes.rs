@@ -91,7 +91,7 @@ impl EngineVolumes {
         Ok(volumes.into_values().collect())
     }
 
-    /// Returns one volume without its users, whoever has created it. The caller has checked the name.
+    /// Returns one volume without its users, even if no task has created it. The caller has checked the name.
     pub async fn locate(&self, name: &str) -> Result<Option<LocalVolume>, StorageError> {
         let target = format!("/volumes/{name}");
         match read(&self.node.engine, |docker| answers::get(docker, &target)).await {

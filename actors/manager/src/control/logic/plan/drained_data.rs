@@ -101,7 +101,7 @@ fn steps_to_leave(view: &View, service: &Arc<Service>) -> Vec<String> {
     steps.push("give it a constraint for the new node".to_owned());
     if Writer::of_service(&service.spec).is_some_and(Writer::is_of_project) {
         steps.push(
-            "deploy with --reset-mounts, which places all mounts of the project anew".to_owned(),
+            "deploy with --reset-mounts, which places all mounts of the project again".to_owned(),
         );
     }
     if let Some(user) = VolumeUser::in_slot(view, service, 1) {
