@@ -58,6 +58,9 @@ pub(super) async fn remove_unknown(
     remove_unknown_containers(node, is_known).await.and(files).and(sockets)
 }
 
+/// Removes the containers of unknown tasks, and those without a record. The latter were started from another
+/// state directory, for example before a restore, so their files and routers are not those of this daemon.
+///
 /// Without any records, it needs no engine.
 async fn remove_unknown_containers(
     node: &NodeEngine,
@@ -65,10 +68,18 @@ async fn remove_unknown_containers(
 ) -> Result<(), ExecutorError> {
     let NodeEngine { engine, networks, config, records, .. } = node;
     let recorded = records.tasks()?;
-    if recorded.is_empty() {
+    if recorded.is_empty() && !node.may_have_engine() {
         return Ok(());
     }
-    let unknown = containers(engine, own_labels(&config.node_id), |task| !is_known(task)).await?;
+
+    let is_unknown = |task: &str| !is_known(task) || !records.contains(task);
+    let listed = containers(engine, own_labels(&config.node_id), is_unknown).await;
+    let has_found_any = listed.as_ref().is_ok_and(|ids| !ids.is_empty());
+    if recorded.is_empty() && !has_found_any {
+        return Ok(());
+    }
+    let unknown = listed?;
+
     // Concurrently, because each container may use its whole grace period.
     let removals = join_all(unknown.iter().map(|id| remove_container(engine, id))).await;
     let unused = networks.remove_unused(engine, &config.node_id, &[]).await;

@@ -402,6 +402,11 @@ impl NodeEngine {
         }
     }
 
+    /// Whether an engine may answer. A node that runs only processes has never asked one for a description.
+    fn may_have_engine(&self) -> bool {
+        self.was_reachable.get().is_some() && self.has_socket()
+    }
+
     fn has_socket(&self) -> bool {
         match &self.config.engine {
             EngineAddress::Unix(path) => path.try_exists().unwrap_or(true),

@@ -55,7 +55,9 @@ pub(super) async fn check(node: &NodeEngine, task: &wire::Task) -> Result<(), Ex
 fn is_stray(node: &NodeEngine, task: &wire::Task, container: &Value) -> bool {
     let labels = &container["Labels"];
     if labels[NODE_LABEL] == node.config.node_id {
-        return !node.tasks.borrow().contains(text(&labels[TASK_LABEL]));
+        // A restored manager assigns its old tasks again, but has no records of their containers.
+        let task_id = text(&labels[TASK_LABEL]);
+        return !node.tasks.borrow().contains(task_id) || !node.records.contains(task_id);
     }
 
     // Where nodes share an engine, the other replicas of the service run in it too.

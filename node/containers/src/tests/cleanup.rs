@@ -24,6 +24,7 @@ fn only_containers_of_this_node_and_unknown_tasks_are_removed() {
         ] {
             node.fake.add_container(name, body);
         }
+        node.executor.node.records.insert("known").unwrap();
         node.fake.set_state("running", json!({ "Status": "running", "Running": true }));
         let cleanup = node.executor.retain([TaskId::from("known")].into());
         // It begins after the list of known tasks was made.
@@ -33,6 +34,20 @@ fn only_containers_of_this_node_and_unknown_tasks_are_removed() {
         let left: Vec<_> = node.fake.containers().into_keys().collect();
         assert_eq!(left, ["known", "of-a-swarm", "of-a-user", "of-another-node", "web.1.new"]);
         assert_eq!(node.count("POST /containers/id-of-running/stop"), 1);
+    });
+}
+
+#[test]
+fn restored_node_removes_the_containers_of_its_lost_state_directory() {
+    run_node(async |node: DockerNode| {
+        for task in ["in-the-backup", "after-the-backup"] {
+            node.fake.add_container(task, labels(OWNER, "n", task));
+        }
+        node.executor.describe().await.unwrap();
+
+        assert_eq!(node.executor.retain([TaskId::from("in-the-backup")].into()).await, Ok(()));
+
+        assert_eq!(node.fake.containers().len(), 0);
     });
 }
 
@@ -71,6 +86,7 @@ fn node_without_containers_ends_without_its_engine() {
         // A socket of which no engine knows.
         let EngineAddress::Unix(socket) = &node.config.engine else { panic!("a socket") };
         fs::write(socket, "").unwrap();
+        node.executor.describe().await.unwrap();
         let controller = node.controller(&task("t"));
         let unreachable = controller.prepare().await.unwrap_err();
         assert!(matches!(&unreachable, ExecutorError::Temporary(_)), "{unreachable}");
