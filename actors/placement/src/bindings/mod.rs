@@ -12,11 +12,14 @@ pub mod image_volumes;
 pub mod remedies;
 mod user;
 
+use std::sync::Arc;
+
 use actors_state::store::View;
 use protocol::{
-    objects::{Task, TaskState},
+    objects::{Node, Task, TaskState},
     reason::StatusReason,
     swarm::{CopyExpectation, VolumeBinding, VolumeRecord},
+    wire::node_status::State,
 };
 
 pub use self::{
@@ -40,6 +43,13 @@ pub fn key(volume: &str, user: &str) -> String {
 /// is empty before that search.
 pub fn record(view: &View, volume: &str) -> VolumeRecord {
     view.state(volume).unwrap_or_default()
+}
+
+/// Returns the nodes that have not reported on a volume since a restore of the managers, and are neither down nor removed.
+pub fn awaited_nodes<'v>(view: &'v View, volume: &str) -> Vec<&'v Arc<Node>> {
+    let silent = record(view, volume).silent_node_ids;
+    let nodes = silent.iter().filter_map(|id| view.node(&id.as_str().into()));
+    nodes.filter(|node| node.status.state() != State::Down).collect()
 }
 
 /// Returns the binding that holds for a user of a volume.

@@ -14,7 +14,7 @@ use protocol::{
 };
 
 use super::{
-    MAIN, VolumeHome, binding,
+    MAIN, VolumeHome, awaited_nodes, binding,
     copies::{self, CopyAge},
     record, users_on,
 };
@@ -260,22 +260,31 @@ fn is_pinned(view: &View, home: &VolumeHome) -> bool {
 /// Says why a restored manager does not trust the binding to `home` yet; `None` once all nodes have reported their copies.
 pub fn describe_restore(view: &View, home: &VolumeHome) -> Option<String> {
     let volume = &home.volume;
-    let record = record(view, volume);
-    if !record.is_restored {
+    if !record(view, volume).is_restored {
         return None;
     }
 
     let problem = format!("volume {volume} may have moved since the backup");
-    if record.silent_node_ids.is_empty() {
+    let awaited = awaited_nodes(view, volume);
+    if awaited.is_empty() {
         return Some(format!("{problem}, so the nodes are asked for their copies"));
     }
 
-    let awaited = Vec::from_iter(record.silent_node_ids.iter().map(|id| view.node_name(id)));
+    let names = Vec::from_iter(awaited.iter().map(|node| view.node_name(node.id.as_str())));
+    let repair = match awaited.iter().find(|node| node.status.state() == State::Ready) {
+        Some(ready) => repair_listing(view, ready.id.as_str()),
+        None => "connect all nodes to this manager and remove the lost ones".to_owned(),
+    };
     Some(format!(
-        "{problem}, and {} could not be asked; connect all nodes to this manager and fix what a listing of volumes warns of, or \
-         accept the copy on {} with {}",
-        awaited.join(", "),
+        "{problem}, and {} could not be asked; {repair}, or accept the copy on {} with {}",
+        names.join(", "),
         view.node_name(&home.node_id),
         use_command(view, home, &home.node_id)
     ))
+}
+
+/// Returns the remedy for a node that is connected, but does not list its volumes.
+pub fn repair_listing(view: &View, node_id: &str) -> String {
+    let node = node_argument(view, node_id);
+    format!("fix what `swarmctl volume ls --node {node}` warns of, such as a stopped engine")
 }

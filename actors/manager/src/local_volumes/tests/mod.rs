@@ -60,6 +60,15 @@ fn cluster_with_data_left_behind() -> Transaction {
     tx
 }
 
+/// Returns a restored store in which [`DATA`] is bound to `a`, and these nodes have not reported their copies.
+fn restored_cluster(silent: &[&str]) -> Transaction {
+    let mut tx = cluster_bound_to("a");
+    let silent_node_ids = silent.iter().map(|&node| node.to_owned()).collect();
+    let restored = VolumeRecord { is_restored: true, silent_node_ids, ..Default::default() };
+    tx.put_state(DATA, &restored).unwrap();
+    tx
+}
+
 /// Adds a service with one container that mounts these volumes. Its name is also its ID.
 fn add_service(tx: &mut Transaction, name: &str, volumes: &[&str]) {
     let mounts = volumes.iter().map(|&volume| wire::Mount {

@@ -4,6 +4,7 @@
 //! down. In `cluster_with_data_left_behind()`, the slot is on `b`, and operators are warned that its data is on `a`.
 //! The binding `MAIN` names the *main copy*, to which new slots go.
 
+use actors_placement::bindings::{VolumeHome, remedies::describe_restore};
 use protocol::swarm::BindVolumeRequest;
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -133,4 +134,17 @@ fn removal_of_an_old_copy_deletes_its_ended_task_only_if_that_has_a_successor() 
     tx.create(running_task(&tx, "b")).unwrap();
 
     assert_eq!(removal::superseded_tasks(&tx, DATA, "a"), [old.id]);
+}
+
+#[test]
+fn wait_for_a_ready_node_that_lists_nothing_has_remedies_that_work() {
+    let mut tx = restored_cluster(&["b"]);
+    let home = VolumeHome { volume: DATA.into(), node_id: "a".into() };
+
+    let wait = describe_restore(&tx, &home).unwrap();
+    assert!(wait.contains("`swarmctl volume ls --node b`"), "{wait}");
+    assert!(wait.ends_with("`swarmctl volume use data --node a`"), "{wait}");
+
+    use_copy(&mut tx, "a").unwrap();
+    assert_eq!(describe_restore(&tx, &home), None);
 }
