@@ -26,6 +26,7 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::logic::{
+    backup::restore::describe_due_report,
     dropped, generations,
     group::VolumeGroup,
     image_warnings, listing, move_reports, refused, removal,
@@ -46,10 +47,10 @@ const WARNING_TIMEOUT: Duration = Duration::from_millis(1200);
 /// How often a node is asked whether it has removed the containers of deleted tasks.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a command waits for the nodes to mark their copies.
-const MARK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a command waits for the nodes to report or mark their copies.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
 
-const MARK_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const SURVEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What one call needs of the leader.
 pub struct VolumeCalls {
@@ -177,11 +178,23 @@ impl VolumeCalls {
     /// Waits briefly until the nodes have marked the copies of volumes that were just moved or chosen. Once a command
     /// has ended, its effect then survives the loss of all managers. The surveyor keeps trying after a timeout.
     pub(super) async fn wait_for_marks(&self, volumes: &[String]) {
-        let began = Instant::now();
-        let is_awaited = |volume: &String| generations::awaits_marks(&self.store.view(), volume);
+        self.wait_for_survey(volumes, generations::awaits_marks).await;
+    }
 
-        while began.elapsed() < MARK_TIMEOUT && volumes.iter().any(is_awaited) {
-            sleep(MARK_POLL_INTERVAL).await;
+    /// Waits briefly until the ready nodes have reported their copies to a restored manager, so that a command which
+    /// follows the start or the removal of a node is not refused for being early.
+    pub(super) async fn wait_for_reports(&self, volumes: &[String]) {
+        let is_due = |view: &View, volume: &str| describe_due_report(view, volume).is_some();
+        self.wait_for_survey(volumes, is_due).await;
+    }
+
+    /// Waits until `is_due` holds for none of the volumes, or the time is up.
+    async fn wait_for_survey(&self, volumes: &[String], is_due: fn(&View, &str) -> bool) {
+        let began = Instant::now();
+        let is_awaited = |volume: &String| is_due(&self.store.view(), volume);
+
+        while began.elapsed() < SURVEY_TIMEOUT && volumes.iter().any(is_awaited) {
+            sleep(SURVEY_POLL_INTERVAL).await;
         }
     }
 

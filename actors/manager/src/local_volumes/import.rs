@@ -38,6 +38,9 @@ impl VolumeCalls {
         let lease = self.lease(&request.name)?;
         let volume = self.imported_copy(&request).await?;
         let ImportVolumeRequest { name, node_id, replace, part, .. } = request;
+        if !replace {
+            self.wait_for_reports(slice::from_ref(&name)).await;
+        }
 
         let group = VolumeGroup::single(&self.store.view(), &name, &node_id);
         group.check_free(&self.store.view())?;

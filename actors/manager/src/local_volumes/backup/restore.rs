@@ -38,8 +38,12 @@ impl VolumeCalls {
         request: RestoreGroupRequest,
     ) -> Result<GroupPlacement, Error> {
         let lease = self.lease(&request.name)?;
-        let restore =
-            GroupRestore::new(&self.store.view(), request.group.clone().unwrap_or_default())?;
+        let saved = request.group.clone().unwrap_or_default();
+        if !request.replace {
+            self.wait_for_reports(&saved.names()).await;
+        }
+
+        let restore = GroupRestore::new(&self.store.view(), saved)?;
         self.while_leased(&lease, self.place(&restore, &request)).await
     }
 

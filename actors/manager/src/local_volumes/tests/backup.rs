@@ -134,6 +134,29 @@ fn restore_waits_for_a_node_to_which_the_volume_may_have_moved() {
     assert!(restore_of(&tx, "a").check_no_newer_copy(&tx).is_err());
 }
 
+#[test]
+fn restore_waits_for_a_ready_node_that_has_not_reported() {
+    let tx = restored_cluster(&["b"]);
+
+    let error = restore_of(&tx, "a").check_no_newer_copy(&tx).unwrap_err().to_string();
+    assert!(error.contains("volume ls --node b"), "{error}");
+}
+
+#[test]
+fn restore_waits_until_a_restored_manager_has_asked_the_nodes() {
+    let tx = restored_cluster(&[]);
+
+    assert!(restore_of(&tx, "a").check_no_newer_copy(&tx).is_err());
+}
+
+#[test]
+fn restore_awaits_no_report_on_a_volume_without_bindings() {
+    let mut tx = cluster();
+    tx.put_state(DATA, &VolumeRecord { is_restored: true, ..Default::default() }).unwrap();
+
+    assert!(restore_of(&tx, "a").check_no_newer_copy(&tx).is_ok());
+}
+
 fn superseded_copy(node: &str) -> LocalVolume {
     let mut copy = marked_copy(node, 1);
     copy.identity.as_mut().unwrap().is_superseded = true;

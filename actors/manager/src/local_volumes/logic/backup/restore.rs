@@ -4,7 +4,10 @@
 
 use std::sync::Arc;
 
-use actors_placement::bindings::{binding, copies, key, record, remedies::node_argument};
+use actors_placement::bindings::{
+    awaited_nodes, binding, copies, key, of_volume, record,
+    remedies::{node_argument, repair_listing},
+};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -112,7 +115,7 @@ impl GroupRestore {
         Ok(())
     }
 
-    /// Fails if a copy without users, or a node that is only away, may have newer data than the backup.
+    /// Fails if a copy without users, or a node that is away or silent, may have newer data than the backup.
     pub(crate) fn check_no_newer_copy(&self, view: &View) -> Result<(), Error> {
         for home in &self.homes {
             check_no_newer_copy(view, home, &replace_advice(&home.volumes[0]))?;
@@ -265,7 +268,29 @@ pub(crate) fn check_no_newer_copy(
                  `swarmctl node rm --force {node}` and try again; {advice}"
         )));
     }
-    Ok(())
+
+    match describe_due_report(view, name) {
+        Some(reason) => Err(refused(format!("{reason}; {advice}"))),
+        None => Ok(()),
+    }
+}
+
+/// Says which ready node has yet to report its copy of a volume after `swarmd restore`, and what an operator can do.
+pub(crate) fn describe_due_report(view: &View, volume: &str) -> Option<String> {
+    // The nodes are never asked for a volume without bindings.
+    of_volume(view, volume).next()?;
+
+    let awaited = awaited_nodes(view, volume);
+    if awaited.is_empty() && record(view, volume).is_restored {
+        return Some("the nodes have not yet reported their copies: try again".to_owned());
+    }
+
+    let ready = awaited.iter().find(|node| node.status.state() == State::Ready)?;
+    Some(format!(
+        "node {} has not reported its copies, and may have newer data: {}, and try again",
+        view.node_name(ready.id.as_str()),
+        repair_listing(view, ready.id.as_str())
+    ))
 }
 
 /// Whether a node is away, and not known to be lost. A younger node with its name shows the loss only after
