@@ -6,7 +6,7 @@
 use actors::{control::logic::volume_warnings, store::View};
 use protocol::{
     objects::Kind,
-    swarm::{CopyRecord, ListLocalVolumesRequest, RemoveLocalVolumeRequest},
+    swarm::{CopyIdentity, CopyRecord, ListLocalVolumesRequest, RemoveLocalVolumeRequest},
 };
 use tests::{data::DataWorld, stories::Story};
 use tokio::sync::mpsc;
@@ -198,6 +198,25 @@ fn copies_that_have_both_taken_writes_wait_for_the_operator() {
         assert_eq!(settled_host(world).await, NOWHERE);
         select(world, "w2").await;
         assert_eq!(standings(world).await, ["superseded", "newest"]);
+    });
+}
+
+#[test]
+fn unrelated_copy_on_a_node_that_returns_long_after_a_restore_is_a_conflict() {
+    with_database(REQUIRE, async |world| {
+        let backup = world.view();
+        world.kill("w2");
+        let unrelated = CopyIdentity { id: "other".into(), generation: 1, is_superseded: false };
+        world.disk("w2").replace(VOLUME, vec![2]);
+        world.disk("w2").identities.borrow_mut().insert(VOLUME.into(), unrelated);
+        settle(world).await;
+        world.restore_volume_state(&backup).await;
+        assert_eq!(settled_host(world).await, "w1");
+
+        world.start("w2");
+        settle(world).await;
+
+        assert_eq!(standings(world).await, ["conflicting", "conflicting"]);
     });
 }
 

@@ -274,9 +274,12 @@ impl VolumeGroup {
         let latest_former = former.split_off(former.len().saturating_sub(FORMER_MAX));
 
         // A choice also settles which copy is right, so the results of the search for copies are dropped.
+        // It says nothing about the copies that silent nodes have yet to report.
         let kept = match cause {
             RebindCause::Move => stored,
-            RebindCause::Choice => VolumeRecord::default(),
+            RebindCause::Choice => {
+                VolumeRecord { silent_node_ids: stored.silent_node_ids, ..Default::default() }
+            }
         };
         Ok(tx.put_state(volume, &VolumeRecord { former_node_ids: latest_former, ..kept })?)
     }

@@ -148,3 +148,12 @@ fn wait_for_a_ready_node_that_lists_nothing_has_remedies_that_work() {
     use_copy(&mut tx, "a").unwrap();
     assert_eq!(describe_restore(&tx, &home), None);
 }
+
+#[test]
+fn choice_does_not_forget_the_nodes_that_have_yet_to_report() {
+    let mut tx = restored_cluster(&["b"]);
+
+    use_copy(&mut tx, "a").unwrap();
+
+    assert_eq!(record(&tx, DATA).silent_node_ids, ["b"]);
+}

@@ -16,7 +16,7 @@ use protocol::{
     features,
     local_volume::FEATURE,
     objects::Node,
-    swarm::{CopyRecord, LocalVolume},
+    swarm::{CopyRecord, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
 
@@ -29,26 +29,45 @@ use super::is_held;
 /// The copies on each node that has answered, by its ID.
 pub(crate) type Answers = BTreeMap<String, Vec<LocalVolume>>;
 
+/// How many nodes the record of a volume names as silent.
+const SILENT_MAX: usize = 16;
+
+/// How far the nodes have reported on a volume since a restore of the managers.
+#[derive(Clone, PartialEq)]
+struct RestoreProgress {
+    /// Whether required tasks wait for reports. They do not wait for nodes that are down.
+    is_waiting: bool,
+    /// The nodes that have not reported. They are remembered after the wait, because each may still bring a newer copy.
+    silent_node_ids: Vec<String>,
+}
+
+impl RestoreProgress {
+    /// Whether a node may have a copy that was begun after the backup, and that the store does not know.
+    fn lacks_report_of(&self, node: &str) -> bool {
+        self.is_waiting || self.silent_node_ids.iter().any(|silent| silent == node)
+    }
+}
+
 /// What the store has about the copies of one volume.
 #[derive(Clone, PartialEq)]
 struct KnownCopies {
     /// By the ID of the node.
     records: BTreeMap<String, CopyRecord>,
     bound_nodes: BTreeSet<String>,
-    /// Whether the bindings come from a backup, and not all nodes have answered since.
-    is_restored: bool,
+    restore: RestoreProgress,
     /// Whether a transfer may be changing the copies.
     is_held: bool,
 }
 
 impl KnownCopies {
     fn read(view: &View, volume: &str) -> Self {
+        let VolumeRecord { is_restored, silent_node_ids, .. } = record(view, volume);
         Self {
             records: copies::all(view, volume)
                 .map(|(node, copy)| (node.to_owned(), copy))
                 .collect(),
             bound_nodes: of_volume(view, volume).map(|(_, binding)| binding.node_id).collect(),
-            is_restored: record(view, volume).is_restored,
+            restore: RestoreProgress { is_waiting: is_restored, silent_node_ids },
             is_held: is_held(view, volume),
         }
     }
@@ -98,20 +117,39 @@ pub(crate) fn evaluate(view: &View, volume: &str, answers: &Answers) -> SurveyOu
     if !survey.before.is_held && !survey.before.bound_nodes.is_empty() {
         survey.record_reports();
         survey.judge_bound_copies();
-        survey.after.is_restored &= !survey.silent_nodes().is_empty();
+        survey.after.restore = survey.restore_progress();
     }
     survey.into_outcome()
 }
 
 impl VolumeSurvey<'_> {
-    /// Returns the nodes that have not answered, and are not known to be down.
-    fn silent_nodes(&self) -> Vec<String> {
-        self.view
+    /// Whether a node has not answered, although its release lists copies.
+    fn is_silent(&self, node: &Node) -> bool {
+        lists_copies(node) && !self.answers.contains_key(node.id.as_str())
+    }
+
+    /// Whether each node has answered, or is known to be down.
+    fn has_all_answers(&self) -> bool {
+        self.view.nodes().all(|node| node.status.state() == State::Down || !self.is_silent(node))
+    }
+
+    /// Returns which reports a restored manager lacks after this survey.
+    fn restore_progress(&self) -> RestoreProgress {
+        let before = &self.before.restore;
+        let mut silent: Vec<_> = self
+            .view
             .nodes()
-            .filter(|node| node.status.state() != State::Down && lists_copies(node))
-            .map(|node| node.id.to_string())
-            .filter(|node| !self.answers.contains_key(node))
-            .collect()
+            .filter(|node| before.lacks_report_of(node.id.as_str()) && self.is_silent(node))
+            .collect();
+
+        // The nodes for which tasks wait come first, so that their status can name them.
+        silent.sort_by_key(|node| node.status.state() == State::Down);
+        silent.truncate(SILENT_MAX);
+
+        RestoreProgress {
+            is_waiting: before.is_waiting && !self.has_all_answers(),
+            silent_node_ids: silent.iter().map(|node| node.id.to_string()).collect(),
+        }
     }
 
     fn is_removed(&self, node: &str) -> bool {

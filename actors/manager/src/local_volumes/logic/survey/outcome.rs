@@ -16,16 +16,13 @@ use protocol::{
 };
 use rand::RngCore;
 
-use super::{KnownCopies, VolumeSurvey, due_mark};
+use super::{KnownCopies, RestoreProgress, VolumeSurvey, due_mark};
 use crate::local_volumes::logic::{
     backup::pins::PinChange, generations::resend_waiting_tasks, user_mounting,
 };
 
 /// How many records one outcome writes. The next survey writes the others.
 pub(crate) const WRITES_MAX: usize = CHANGES_PER_TRANSACTION;
-
-/// How many nodes a message names as not asked.
-const AWAITED_MAX: usize = 16;
 
 /// The changes that follow from the survey of one volume.
 pub(crate) struct SurveyOutcome {
@@ -40,8 +37,8 @@ pub(crate) struct SurveyOutcome {
     pub(crate) successors: BTreeMap<String, String>,
     /// The bound nodes on which even running tasks must stop.
     outdated_nodes: BTreeSet<String>,
-    /// The nodes for which a restored manager now waits, if they have changed. An empty list ends the wait.
-    silent_nodes: Option<Vec<String>>,
+    /// The reports that a restored manager lacks, if they have changed.
+    restore: Option<RestoreProgress>,
     /// Whether a task is assigned to a copy whose fault was already known.
     has_refused_task: bool,
 }
@@ -58,12 +55,8 @@ impl VolumeSurvey<'_> {
         let is_complete = records.len() <= WRITES_MAX;
         records.truncate(WRITES_MAX);
 
-        let mut awaited = self.silent_nodes();
-        awaited.truncate(AWAITED_MAX);
-        let has_wait_ended = self.before.is_restored && !self.after.is_restored && is_complete;
-        let has_wait_changed = self.after.is_restored
-            && !awaited.is_empty()
-            && awaited != record(self.view, self.volume).silent_node_ids;
+        // A node has reported only once the record of its copy is written.
+        let has_restore_advanced = is_complete && self.after.restore != self.before.restore;
 
         let has_refused_task = self.before.bound_nodes.iter().any(|node| {
             tasks_on_faulty_copy(self.view, self.volume, node).iter().any(has_not_mounted)
@@ -73,7 +66,7 @@ impl VolumeSurvey<'_> {
             volume: self.volume.to_owned(),
             is_settled: self.is_settled(),
             records,
-            silent_nodes: (has_wait_ended || has_wait_changed).then_some(awaited),
+            restore: has_restore_advanced.then_some(self.after.restore),
             has_refused_task,
             successors: self.successors,
             outdated_nodes: self.outdated_nodes,
@@ -91,7 +84,7 @@ impl VolumeSurvey<'_> {
         let is_mark_due = copies.any(|copy| due_mark(self.view, copy).is_some());
         let is_copy_awaited = self.after.bound_nodes.iter().any(|node| self.is_copy_awaited(node));
 
-        !self.before.is_held && !is_mark_due && !is_copy_awaited && self.silent_nodes().is_empty()
+        !self.before.is_held && !is_mark_due && !is_copy_awaited && self.has_all_answers()
     }
 
     /// Whether tasks need the copy on a node to appear or to be repaired, which no change of the store announces.
@@ -117,7 +110,7 @@ impl VolumeSurvey<'_> {
 
 impl SurveyOutcome {
     pub(crate) fn has_changes(&self) -> bool {
-        !self.records.is_empty() || self.silent_nodes.is_some() || self.has_refused_task
+        !self.records.is_empty() || self.restore.is_some() || self.has_refused_task
     }
 
     /// Estimates how many objects the outcome writes.
@@ -166,8 +159,8 @@ impl SurveyOutcome {
             resend_waiting_tasks(tx, volume, node)?;
         }
 
-        let Some(silent_node_ids) = self.silent_nodes.clone() else { return Ok(()) };
-        let is_restored = !silent_node_ids.is_empty();
+        let Some(progress) = self.restore.clone() else { return Ok(()) };
+        let RestoreProgress { is_waiting: is_restored, silent_node_ids } = progress;
         tx.put_state(volume, &VolumeRecord { is_restored, silent_node_ids, ..record(tx, volume) })
     }
 }

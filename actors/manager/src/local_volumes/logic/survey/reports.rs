@@ -157,7 +157,13 @@ impl VolumeSurvey<'_> {
         let known_identity = record.report.take().and_then(|known| known.identity);
         let is_unknown = report.identity.is_some() && report.identity != known_identity;
         let has_one_home = self.before.bound_nodes.len() == 1;
-        record.is_newer_than_backup |= self.before.is_restored && is_unknown && has_one_home;
+        record.is_newer_than_backup |=
+            self.before.restore.lacks_report_of(node) && is_unknown && has_one_home;
+
+        // Files that later take the place of a superseded copy, as in a failed move, must not count as newer.
+        if report.identity.as_ref().is_some_and(|identity| identity.is_superseded) {
+            record.is_newer_than_backup = false;
+        }
 
         Some(CopyRecord { report: Some(report), ..record })
     }

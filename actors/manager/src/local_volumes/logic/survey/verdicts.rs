@@ -45,8 +45,9 @@ impl VolumeSurvey<'_> {
             return None;
         }
 
-        let has_no_later_writes =
-            self.before.is_restored || bound.fault() != CopyFault::None || self.is_removed(node);
+        let has_no_later_writes = self.before.restore.is_waiting
+            || bound.fault() != CopyFault::None
+            || self.is_removed(node);
         let is_successor = match CopyAge::of(rival, bound)? {
             CopyAge::Newer => has_no_later_writes,
             // The machine has joined again under another ID.
@@ -73,7 +74,7 @@ impl VolumeSurvey<'_> {
             CopyFault::Conflicting => true,
             // A task that only prefers its data has started in spite of the fault.
             CopyFault::Recreated | CopyFault::Superseded => {
-                !self.before.is_restored
+                !self.before.restore.is_waiting
                     && users_on(self.view, self.volume, node).any(|user| !user.is_required)
             }
         }
