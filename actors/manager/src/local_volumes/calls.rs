@@ -199,6 +199,7 @@ impl VolumeCalls {
     }
 
     /// Says which of these volumes no node has. A bound volume is not among them, because its tasks explain its absence.
+    /// Warns of the copies that exist, but that tasks would ignore.
     pub async fn search(
         self,
         mut names: Vec<String>,
@@ -214,7 +215,11 @@ impl VolumeCalls {
             only_names: true,
             ..Default::default()
         };
-        let listed = self.nodes().list_volumes(&view, request).await?;
+        let mut listed = self.nodes().list_volumes(&view, request).await?;
+
+        let released =
+            listed.volumes.iter().filter_map(|copy| standing::describe_ignored_copy(&view, copy));
+        listed.warnings.extend(released);
 
         names.retain(|name| listed.volumes.iter().all(|copy| copy.name != *name));
         Ok(ListLocalVolumesResponse { absent_names: names, volumes: Vec::new(), ..listed })

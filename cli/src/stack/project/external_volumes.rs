@@ -1,7 +1,13 @@
-//! Refuses a project whose external volumes do not exist, as Compose does. An engine would create them empty.
+//! Checks that external volumes exist, because an engine would create them empty. An absent one stops a project, as in
+//! Compose. A stack is deployed all the same, as in Docker, but with a warning.
 
 use compose::Stack;
-use swarm_client::{Client, Error};
+use swarm_client::{
+    Client, Error,
+    convergence::{POLL_TIMEOUT, within},
+};
+
+use crate::text;
 
 /// Fails if no node has one of the external volumes that the services of a project mount.
 pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
@@ -24,5 +30,29 @@ pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
             return Err(place.diagnostic(clauses.join("; ")).into());
         }
     }
+
+    text::warn(&answer.warnings);
     Ok(())
+}
+
+/// Warns of the external volumes of a stack that may start empty. A search that fails or hangs stops no deployment.
+pub(super) async fn warn(client: &Client, stack: &Stack) {
+    if stack.external_volumes.is_empty() {
+        return;
+    }
+    let names = stack.external_volumes.keys().cloned().collect();
+
+    match within(POLL_TIMEOUT, client.search_local_volumes(names)).await {
+        Ok(answer) => {
+            for name in &answer.absent_names {
+                text::warn_line(format!(
+                    "the external volume {name} was not found, so its tasks may start with an \
+                     empty one: if it should have data, correct its name, or fill it with \
+                     `swarmctl volume import {name} --node NODE --input FILE --replace`"
+                ));
+            }
+            text::warn(&answer.warnings);
+        }
+        Err(error) => text::warn_line(format!("cannot check the external volumes: {error}")),
+    }
 }

@@ -85,6 +85,7 @@ pub(super) async fn prepare(
             return Err(Error::usage("--send-files and --reset-mounts need --compose"));
         }
         Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
+        Box::pin(external_volumes::warn(client, stack)).await;
         return Ok(None);
     }
 

@@ -355,3 +355,17 @@ fn further_replica_starts_once_the_superseded_copy_on_its_node_is_removed() {
         assert_no_complaints(world);
     });
 }
+
+#[test]
+fn search_for_an_external_volume_warns_that_it_was_released() {
+    with_database(REQUIRE, async |world| {
+        world.remove_all().await.unwrap();
+        settle(world).await;
+        volume_calls(world).release(bind_to("w1")).await.unwrap();
+
+        let answer = volume_calls(world).search(vec![VOLUME.into()]).await.unwrap();
+
+        let warnings = answer.warnings.concat();
+        assert!(warnings.contains("`swarmctl volume use a_v --node w1`"), "{warnings}");
+    });
+}

@@ -3,6 +3,7 @@
 use actors_placement::bindings::{
     VolumeHome,
     copies::{self, CopyAge},
+    record,
     remedies::{node_argument, use_command},
 };
 use actors_state::store::View;
@@ -102,6 +103,20 @@ pub(crate) fn describe_release(view: &View, volume: &str, node_id: &str) -> Stri
         return consequence;
     }
     format!("{consequence}; `swarmctl volume use {volume} --node {node}` returns to it")
+}
+
+/// Warns that tasks do not look for a listed copy of an unbound volume, if the volume was released.
+pub(crate) fn describe_ignored_copy(view: &View, copy: &LocalVolume) -> Option<String> {
+    let name = &copy.name;
+    if !record(view, name).is_released {
+        return None;
+    }
+
+    let node = node_argument(view, &copy.node_id);
+    Some(format!(
+        "volume {name} was released, so its tasks may start with an empty one on any node: \
+         `swarmctl volume use {name} --node {node}` gives them the copy on {node}"
+    ))
 }
 
 /// Says what the removal of a copy means for the next tasks; `None` if no user is bound to the copy.
