@@ -30,6 +30,11 @@ pub fn is_bound(view: &View, volume: &str, node: &str) -> bool {
     of_volume(view, volume).any(|(_, binding)| binding.node_id == node)
 }
 
+/// Whether a move or an admin has replaced the copy on a node by another one.
+pub fn is_superseded(view: &View, volume: &str, node: &str) -> bool {
+    stored(view, volume, node).expected.as_ref().is_some_and(CopyExpectation::is_superseded)
+}
+
 /// Returns what the users that are bound to a node expect there.
 pub fn expectation(view: &View, volume: &str, node: &str) -> CopyExpectation {
     // A leader of 0.3 changes bindings without these records, so a bound copy may have none, or an outdated one.

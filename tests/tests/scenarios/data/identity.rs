@@ -338,6 +338,22 @@ fn selection_of_one_recreated_volume_does_not_accept_another() {
 }
 
 #[test]
+fn further_replica_avoids_the_source_of_a_move() {
+    // Whichever of the two idle workers the scheduler ranks first, one of the cases has the old copy there.
+    for (source, unused) in [("w1", "w3"), ("w3", "w1")] {
+        with_world(1, async |world| {
+            world.disk(source).replace(VOLUME, vec![1]);
+            deploy(world, &[("db", REQUIRE)]).await;
+            move_to(world, "w2").await;
+
+            deploy(world, &[("db", &format!("{REQUIRE}, deploy: {{replicas: 2}}"))]).await;
+
+            assert_eq!(world.hosts("a_db.2"), unused);
+        });
+    }
+}
+
+#[test]
 fn further_replica_starts_once_the_superseded_copy_on_its_node_is_removed() {
     with_database(REQUIRE, async |world| {
         move_to(world, "w2").await;

@@ -17,14 +17,14 @@ use super::{
     candidates::{Candidates, EvaluationContext},
     equivalence_class::EquivalenceClass,
     filter::{Filter, first_failure, first_static_failure},
-    node_set::{NodeIndex, counts, is_active},
+    node_set::{NodeIndex, NodeInfo, counts, is_active},
     reason::Reason,
     state::SchedulerState,
     stranded::remedies_for_node,
     strategy::is_packed,
 };
 use crate::{
-    bindings::{Claim, VolumeHome, VolumeUser, claim, shared_constraints},
+    bindings::{Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, shared_constraints},
     singleton, succession,
 };
 
@@ -233,8 +233,7 @@ impl SchedulerState {
         let used_steps = self.evaluate_all(candidates, kind, now);
         *steps = steps.saturating_sub(used_steps);
 
-        let suits_all_users = self.best_node(candidates, kind, &self.constraints_of_sharers(task));
-        let placement = match suits_all_users.or_else(|| self.best_node(candidates, kind, &[])) {
+        let placement = match self.node_for_new_data(task, candidates, kind) {
             Some(chosen) => BoundPlacement::Assign(chosen),
             None => {
                 let reason = Reason::new(&candidates.failed(), &kind.requirements.image);
@@ -251,6 +250,42 @@ impl SchedulerState {
         let is_due = false;
         self.queue.put_back(kind.clone(), class_queue, is_due);
         placement
+    }
+
+    /// Returns the best candidate on which a task can create its volumes.
+    ///
+    /// On a superseded copy, the task would wait or get old files. It avoids that node only for an unused one, because
+    /// it would otherwise write to the files of another task.
+    fn node_for_new_data(
+        &self,
+        task: &Task,
+        candidates: &Candidates,
+        kind: &EquivalenceClass,
+    ) -> Option<ChosenNode> {
+        let constraints = self.constraints_of_sharers(task);
+        let suits_sharers =
+            |info: &NodeInfo| constraints.iter().all(|constraint| constraint.matches(&info.node));
+        let best = self
+            .best_node(candidates, kind, suits_sharers)
+            .or_else(|| self.best_node(candidates, kind, |_| true))?;
+
+        let volumes = VolumeUser::of(&self.view, task).map(|user| user.volumes).unwrap_or_default();
+        let names = || volumes.iter().map(|volume| volume.name.as_str());
+        let has_old_copy = |info: &NodeInfo| {
+            names().any(|name| copies::is_superseded(&self.view, name, info.node.id.as_str()))
+        };
+        if !self.nodes.at(best.index).is_some_and(has_old_copy) {
+            return Some(best);
+        }
+
+        let is_unused = |info: &NodeInfo| {
+            // A replica that was placed in this pass has no binding yet.
+            let has_replica = info.staying(&task.service_id).of_service > 0;
+            let has_data = names().any(|name| has_data_on(&self.view, name, info.node.id.as_str()));
+            !has_replica && !has_data && !has_old_copy(info)
+        };
+        self.best_node(candidates, kind, |info| suits_sharers(info) && is_unused(info))
+            .or(Some(best))
     }
 
     /// Brings the candidate nodes of a class up to date, and returns the number of steps that this
@@ -281,19 +316,19 @@ impl SchedulerState {
     }
 
     /// Returns the best candidate that can get the cluster volumes of the class, and that satisfies
-    /// further constraints.
+    /// a further condition.
     fn best_node(
         &self,
         candidates: &Candidates,
         kind: &EquivalenceClass,
-        constraints: &[Constraint],
+        suits: impl Fn(&NodeInfo) -> bool,
     ) -> Option<ChosenNode> {
         let (index, volumes) = candidates.best(|index| {
-            let node = &self.nodes.at(index)?.node;
-            if !constraints.iter().all(|constraint| constraint.matches(node)) {
+            let info = self.nodes.at(index)?;
+            if !suits(info) {
                 return None;
             }
-            self.volumes.choose(&kind.requirements.mounts, node).ok()
+            self.volumes.choose(&kind.requirements.mounts, &info.node).ok()
         })?;
         Some(ChosenNode { index, volumes: volumes.into() })
     }
