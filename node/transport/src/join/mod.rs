@@ -97,10 +97,8 @@ pub async fn join(
     let issued = loop {
         tries += 1;
         // Repeats the same request. Managers of this version create only one node for it.
-        let asked = async {
-            let connection = connected(address, &roots).await?;
-            remote_authority::request_certificate(address, connection.channel, &mut wanted).await
-        };
+        let connect = || connected(address, &roots);
+        let asked = remote_authority::request_certificate(address, connect, &mut wanted);
         match asked.await {
             Ok(issued) => break issued,
             Err(error) if error.is_retryable() && tries < ISSUE_TRIES => {

@@ -1,6 +1,6 @@
 //! Certificate requests to the CA over the network.
 
-use std::{sync::Arc, time::Duration};
+use std::{error::Error as _, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use tonic::{Status, transport::Channel};
 use super::{Error, clock_skew::ClockSkew};
 use crate::{
     identity::Issuer,
-    remote::{ExpectedPeer, dial},
+    remote::{ExpectedPeer, ManagerConnection, dial},
 };
 
 /// How long a manager may take to accept a request. SwarmKit's managers wait up to 20 seconds for a
@@ -31,6 +31,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the whole request may take, and the interval between status calls.
 const ISSUANCE_TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The delay before a closed connection is replaced. It is far shorter than the second after which
+/// a leader closes the connections of a demoted manager, which leaves time for a call.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// A certificate request and its progress.
 pub(super) struct CertificateRequest {
@@ -49,13 +53,18 @@ pub(super) struct CertificateRequest {
 
 /// Requests a certificate and waits until it is issued. After a failure the same `wanted` can be
 /// used again, with any manager.
-pub(super) async fn request_certificate(
+///
+/// `connect` opens a connection to the manager at `address`, and another one if that ends during
+/// the wait. A demoted manager depends on this: until it has its worker certificate, the leader
+/// keeps closing its connections.
+pub(super) async fn request_certificate<F: Future<Output = Result<ManagerConnection, Error>>>(
     address: &str,
-    channel: Channel,
+    connect: impl Fn() -> F,
     wanted: &mut CertificateRequest,
 ) -> Result<Bytes, Error> {
     let mut delay = None;
-    let waiting = wait_for_certificate(address, channel, wanted, &mut delay);
+    // Its future is large, because it includes a TLS handshake.
+    let waiting = Box::pin(wait_for_certificate(address, connect, wanted, &mut delay));
     timeout(ISSUANCE_TIMEOUT, waiting).await.unwrap_or_else(|_| {
         let late = Error::Timeout { address: address.to_owned() };
         Err(delay.map_or(late, |reason| Error::Delayed { reason }))
@@ -63,13 +72,13 @@ pub(super) async fn request_certificate(
 }
 
 /// `delay` gets the reason why the leader cannot sign.
-async fn wait_for_certificate(
+async fn wait_for_certificate<F: Future<Output = Result<ManagerConnection, Error>>>(
     address: &str,
-    channel: Channel,
+    connect: impl Fn() -> F,
     wanted: &mut CertificateRequest,
     delay: &mut Option<String>,
 ) -> Result<Bytes, Error> {
-    let mut authority = NodeCaClient::new(channel);
+    let mut authority = NodeCaClient::new(connect().await?.channel);
     let node_id = match wanted.node_id.clone() {
         Some(node_id) => node_id,
         None => accepted(address, &mut authority, wanted).await?,
@@ -77,8 +86,8 @@ async fn wait_for_certificate(
     wanted.node_id = Some(node_id.clone());
     loop {
         let request = NodeCertificateStatusRequest { node_id: node_id.clone() };
-        let answer = authority.node_certificate_status(request);
-        match timeout(RESPONSE_TIMEOUT, answer).await {
+        let answer = timeout(RESPONSE_TIMEOUT, authority.node_certificate_status(request)).await;
+        match answer {
             Ok(Ok(answer)) => {
                 let skew = ClockSkew::of(answer.metadata(), &wanted.now);
                 let answer = answer.into_inner();
@@ -104,6 +113,11 @@ async fn wait_for_certificate(
                     | (State::Unknown | State::Renew | State::Pending, _) => {}
                 }
             }
+            Ok(Err(status)) if is_connection_error(&status) => {
+                sleep(RECONNECT_DELAY).await;
+                authority = NodeCaClient::new(connect().await?.channel);
+                continue;
+            }
             Ok(Err(status)) => {
                 let error = refused(address, &status, wanted);
                 if !error.is_retryable() {
@@ -114,6 +128,12 @@ async fn wait_for_certificate(
         }
         sleep(REQUEST_INTERVAL).await;
     }
+}
+
+/// Whether a status comes from this end of the connection. The code does not tell: a closed
+/// connection is `Unavailable`, and so is a manager without a leader.
+fn is_connection_error(status: &Status) -> bool {
+    status.source().is_some()
 }
 
 /// Sends the request. Returns the ID of the node that the certificate is for.
@@ -167,18 +187,17 @@ impl RemoteAuthority {
         (self.managers)()
     }
 
+    async fn connect(&self, address: &str) -> Result<ManagerConnection, Error> {
+        Ok(dial(address, ExpectedPeer::Authority, self.tls.clone()).await?)
+    }
+
     async fn ask(&self, csr: String) -> Result<Bytes, Error> {
         let now = self.clock.now();
         let mut wanted =
             CertificateRequest { csr, token: String::new(), availability: 0, now, node_id: None };
         let mut last = Error::NoManager;
         for address in (self.managers)() {
-            let asked = match dial(&address, ExpectedPeer::Authority, self.tls.clone()).await {
-                Ok(connection) => {
-                    request_certificate(&address, connection.channel, &mut wanted).await
-                }
-                Err(error) => Err(error.into()),
-            };
+            let asked = request_certificate(&address, || self.connect(&address), &mut wanted).await;
             match asked {
                 Ok(certificate) => return Ok(certificate),
                 // The next manager may succeed. An error that a manager returned is kept if others
@@ -202,21 +221,23 @@ impl Issuer for RemoteAuthority {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+    use http::Uri;
     use protocol::wire::{
         Certificate, IssuanceStatus, IssueNodeCertificateResponse, NodeCertificateStatusResponse,
         node_ca_server::{NodeCa, NodeCaServer},
     };
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use tokio_stream::wrappers::TcpListenerStream;
-    use tonic::{
-        Code, Request, Response,
-        transport::{Endpoint, Server},
-    };
+    use tonic::{Code, Request, Response, transport::Server};
 
     use super::*;
+    use crate::remote::start_http2;
     use node_os::clock::SystemClock;
 
     const CSR: &str = "csr";
+
+    /// How many status calls fail before [`Managers`] have their quorum again.
+    const FAILED_CALLS: usize = 2;
 
     /// SwarmKit's managers while they lose their quorum. They create a node for each accepted request.
     #[derive(Clone, Default)]
@@ -258,38 +279,84 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn accepted_request_is_not_repeated() {
+    /// Serves `managers` while `test` runs, which gets their address.
+    async fn while_serving(managers: &Managers, test: impl AsyncFnOnce(&str)) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
-        let managers = Managers::default();
         let serving = Server::builder()
             .add_service(NodeCaServer::new(managers.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
-        let asked = async {
-            let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
-            let channel = endpoint.connect().await.expect("it listens");
-            let (token, now) = (String::new(), SystemClock.now());
-            let mut wanted = CertificateRequest {
-                csr: CSR.to_owned(),
-                token,
-                availability: 0,
-                now,
-                node_id: None,
-            };
-            let error = request_certificate(&address, channel.clone(), &mut wanted)
-                .await
-                .expect_err("refused");
-            assert!(error.to_string().contains("anything else"), "{error}");
-            let certificate =
-                request_certificate(&address, channel, &mut wanted).await.expect("issued");
-            assert_eq!(certificate, "it");
-            assert_eq!(managers.nodes.load(Relaxed), 1, "nodes were made of one request");
-        };
+
         tokio::select! {
             biased;
-            () = asked => {}
+            () = test(&address) => {}
             _ = serving => panic!("it serves"),
         }
+    }
+
+    async fn open_connection(address: &str) -> Result<ManagerConnection, Error> {
+        let stream = TcpStream::connect(address).await.expect("it listens");
+        Ok(start_http2(address, Uri::from_static("http://manager"), stream).await?)
+    }
+
+    /// Returns a connection that the other end has closed.
+    async fn closed_connection(address: &str) -> Result<ManagerConnection, Error> {
+        let (stream, other_end) = tokio::io::duplex(1 << 16);
+        let mut connection =
+            start_http2(address, Uri::from_static("http://manager"), stream).await?;
+
+        drop(other_end);
+        (&mut connection.ended).await.ok();
+        Ok(connection)
+    }
+
+    fn renewal() -> CertificateRequest {
+        CertificateRequest {
+            csr: CSR.to_owned(),
+            token: String::new(),
+            availability: 0,
+            now: SystemClock.now(),
+            node_id: None,
+        }
+    }
+
+    #[tokio::test]
+    async fn accepted_request_is_not_repeated() {
+        let managers = Managers::default();
+        let mut wanted = renewal();
+
+        let test = async |address: &str| {
+            let first =
+                request_certificate(address, || open_connection(address), &mut wanted).await;
+            let error = first.expect_err("refused");
+            assert!(error.to_string().contains("anything else"), "{error}");
+
+            let second =
+                request_certificate(address, || open_connection(address), &mut wanted).await;
+            assert_eq!(second.expect("issued"), "it");
+        };
+        while_serving(&managers, test).await;
+
+        assert_eq!(managers.nodes.load(Relaxed), 1, "nodes were made of one request");
+    }
+
+    #[tokio::test]
+    async fn accepted_request_continues_on_a_new_connection_after_its_own_is_closed() {
+        let managers = Managers::default();
+        managers.asked.store(FAILED_CALLS, Relaxed);
+        let mut wanted = CertificateRequest { node_id: Some("node0".to_owned()), ..renewal() };
+        let connections = AtomicUsize::new(0);
+
+        let test = async |address: &str| {
+            let connect = || match connections.fetch_add(1, Relaxed) {
+                0 => closed_connection(address).boxed_local(),
+                _ => open_connection(address).boxed_local(),
+            };
+            let certificate = request_certificate(address, connect, &mut wanted).await;
+            assert_eq!(certificate.expect("issued"), "it");
+        };
+        while_serving(&managers, test).await;
+
+        assert_eq!(connections.load(Relaxed), 2);
     }
 }
