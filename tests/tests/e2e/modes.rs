@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::{
     daemon::{Daemon, Place, eventually, processes_with},
     fleet::{self, attentive, await_nodes, cut_power, processes_on},
+    swarm::Swarm,
 };
 
 /// Waits until each node runs this number of processes.
@@ -35,7 +36,7 @@ fn await_completed(manager: &Daemon, job: &str, expected: &[u64]) {
 #[test]
 fn global_services_run_on_every_node_that_may_run_them() {
     let (argument, create) = (100_801, "service create --image host --command");
-    let swarm = attentive();
+    let swarm = Swarm::of(1);
     let first = swarm.worker(Place::here("w1"));
     let manager = &swarm.managers[0];
     manager.swarmctl(&format!("{create} sleep --args {argument} --name each --mode global"));

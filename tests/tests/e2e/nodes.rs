@@ -270,7 +270,7 @@ fn rebalance(manager: &Daemon, worker: &Daemon, argument: u32) {
 #[test]
 fn start_first_service_spreads_to_a_new_node_and_never_drops_to_zero_in_a_drain() {
     let argument = 100_625;
-    let swarm = attentive();
+    let swarm = Swarm::of(1);
     let manager = &swarm.managers[0];
     manager.swarmctl(&format!(
         "service create --name web --image host --command sleep --args {argument} --replicas 4 \
