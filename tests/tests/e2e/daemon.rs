@@ -21,6 +21,7 @@ use tempfile::TempDir;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::failure_summary;
 pub(crate) use crate::programs::binary;
 
 /// The timeout of a wait, long enough for a slow, busy machine.
@@ -135,6 +136,7 @@ impl Daemon {
     /// The same on a given machine.
     pub(crate) fn at(place: Place) -> Self {
         let folder = tempfile::Builder::new().prefix("sw").tempdir().expect("a temporary folder");
+        failure_summary::include_log(&place.hostname, folder.path().join("swarmd.log"));
         Self { folder, child: None, place }
     }
 
@@ -303,14 +305,17 @@ impl Daemon {
         self.run_words(&line.split_whitespace().collect::<Vec<_>>())
     }
 
+    /// Returns the output of `swarmctl`, or its error followed by the log of the daemon.
     pub(crate) fn try_swarmctl(&self, line: &str) -> Result<String, String> {
+        self.output_or_error(line).map_err(|error| error + &self.log())
+    }
+
+    /// Returns the output of `swarmctl`, or its error alone. Decisions on the text of an error need this,
+    /// because the log of the daemon may contain the same words.
+    pub(crate) fn output_or_error(&self, line: &str) -> Result<String, String> {
         let output = self.run(line);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() {
-            Ok(text(&output.stdout))
-        } else {
-            Err(text(&output.stderr) + &self.log())
-        }
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
     /// Runs `swarmctl` and returns its output. A busy machine may have no leader for a while at any time, so

@@ -26,6 +26,7 @@ mod drill;
 mod engine;
 mod exec;
 mod external_ca;
+mod failure_summary;
 mod flags;
 mod fleet;
 mod force_new_cluster;

@@ -103,7 +103,7 @@ pub(crate) fn nodes(manager: &Daemon) -> Result<Vec<Value>, String> {
 #[track_caller]
 pub(crate) fn persist(manager: &Daemon, line: &str) {
     const DONE: [&str; 2] = ["not found", "is already a worker"];
-    eventually(line, || match manager.try_swarmctl(line) {
+    eventually(line, || match manager.output_or_error(line) {
         Err(said) if !DONE.iter().any(|done| said.contains(done)) => Err(said),
         Ok(_) | Err(_) => Ok(()),
     });
