@@ -223,12 +223,16 @@ async fn write(
         return Err(Error::usage("no changes detected"));
     }
 
-    // A rollback restores the previous spec as it was.
-    if change.rollback() == Rollback::None
-        && let Some(notice) = client.enforce_stop_first(Some(&before), &mut spec).await
-    {
+    let notice = client.enforce_stop_first(Some(&before), &mut spec).await;
+    if let Some(notice) = &notice {
         text::warn_line(format!("service {}: {notice}", spec.name()));
     }
+
+    // A leader of 0.3 would restore the previous spec with its old order, so it is sent as an update.
+    let is_adapted_rollback = notice.is_some() && change.rollback() == Rollback::Previous;
+    let as_update = is_adapted_rollback.then(|| SpecChange::Earlier(Box::new(spec.clone())));
+    let change = as_update.as_ref().unwrap_or(change);
+
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
 

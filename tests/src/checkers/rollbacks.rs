@@ -36,9 +36,8 @@ impl Rollbacks {
 
             let is_rolled_back = old.previous_spec.is_some() && new.previous_spec.is_none();
             if is_rolled_back {
-                let scaled =
-                    |spec: &ServiceSpec| ServiceSpec { mode: old.spec.mode, ..spec.clone() };
-                let is_stable = stable.iter().any(|spec| scaled(spec) == *new.spec);
+                let is_stable =
+                    stable.iter().any(|spec| as_restored(before, old, spec) == *new.spec);
                 assert!(is_stable, "rollbacks: {id} does not return to its stable spec");
                 counts.count("check: rollbacks restore the stable spec");
                 *stable = vec![new.spec.clone()];
@@ -52,6 +51,16 @@ impl Rollbacks {
             }
         }
     }
+}
+
+/// Returns a stable spec as a rollback writes it: with the present replicas, and without a second writer.
+fn as_restored(view: &View, service: &Service, stable: &ServiceSpec) -> ServiceSpec {
+    let is_required_by_default =
+        view.default_cluster().is_some_and(|cluster| cluster.spec.require_volumes == Some(true));
+
+    let mut spec = ServiceSpec { mode: service.spec.mode, ..stable.clone() };
+    protocol::writers::enforce_stop_first(Some(&*service.spec), &mut spec, is_required_by_default);
+    spec
 }
 
 /// Whether the last update or rollback of a service has completed.

@@ -10,7 +10,7 @@ use actors_loops::orchestrator::{
         rollback_target, with_proven_spec,
     },
 };
-use actors_placement::spec::history_up_to;
+use actors_placement::{spec::history_up_to, succession::is_required_by_default};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -22,6 +22,7 @@ use protocol::{
         service_spec::Mode, update_status::UpdateState,
     },
     workload::RolloutPhase,
+    writers::enforce_stop_first,
 };
 
 use super::{features::check_settings, http, readonly_devices, updates, workloads};
@@ -226,6 +227,9 @@ fn with_earlier_spec(
     }
 
     service.spec = workloads::with_kept_replicas(&stored.spec, &service.spec);
+    let restored = Arc::make_mut(&mut service.spec);
+    enforce_stop_first(Some(&*stored.spec), restored, is_required_by_default(view));
+
     // What the previous spec refers to may have been removed since.
     check_references(view, &service.spec)?;
     Ok(service)

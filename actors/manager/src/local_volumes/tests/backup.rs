@@ -244,6 +244,22 @@ fn pinned_service_follows_its_volume_and_creates_no_empty_folder() {
 }
 
 #[test]
+fn earlier_specs_of_a_pinned_service_follow_its_volume() {
+    let mut tx = cluster_bound_to("down");
+    pin(&mut tx, "db");
+    let mut db = Service::clone(tx.service_named("db").unwrap());
+    let earlier =
+        protocol::objects::EarlierSpec { spec: db.spec.clone(), version: 1, replaced_at: None };
+    db.history = [earlier].into();
+    tx.update(db).unwrap();
+
+    let change = restore_of(&tx, "down").pin_change(&tx, "a").unwrap();
+    change.apply(&mut tx, &"db".into(), NOW, &mut random()).unwrap();
+
+    assert_eq!(tx.service_named("db").unwrap().history[0].spec.constraints(), ["node.id==a"]);
+}
+
+#[test]
 fn pinned_service_of_the_project_comes_along_unless_it_has_other_volumes() {
     let mut tx = cluster_bound_to("down");
     add_service(&mut tx, "web", &[]);

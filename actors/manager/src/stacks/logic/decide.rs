@@ -24,7 +24,7 @@ use super::{
     advance::lacks_port,
     content,
     ending::{RolloutEnd, interference},
-    observe, revisions,
+    observe, restored_specs, revisions,
     write::StackWrite,
 };
 
@@ -134,8 +134,12 @@ impl FollowedRollout {
             return Err(RolloutEnd::Superseded(message.to_owned()));
         }
 
-        let content = content::load(view, &stack.name, revision)
+        let mut content = content::load(view, &stack.name, revision)
             .map_err(|error| RolloutEnd::Failed(error.to_string()))?;
+        if revisions::is_rollback(revision) {
+            restored_specs::adapt(view, &mut content);
+        }
+
         Ok(Self {
             revision_number: revision.number,
             revision_id: revision.id.clone(),

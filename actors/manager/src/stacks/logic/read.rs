@@ -22,7 +22,7 @@ use protocol::{
 use rand::RngCore;
 use rollout::{NAMESPACE_LABEL, compare, planner::Running};
 
-use super::{content, observe, revisions};
+use super::{content, observe, restored_specs, revisions};
 use crate::control::Error;
 
 /// The number by which a request asks for the newest revision.
@@ -67,9 +67,13 @@ pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, E
     };
     let content = content::load(view, name, revision)?;
 
+    // The differences are also the plan of a rollback.
+    let mut restorable = content.clone();
+    restored_specs::adapt(view, &mut restorable);
+
     Ok(GetStackResponse {
         stack: Some(stack),
-        differences: differences(&content, observe::running(view, name)),
+        differences: differences(&restorable, observe::running(view, name)),
         services: content.services,
         ..Default::default()
     })

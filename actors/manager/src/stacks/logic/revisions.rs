@@ -18,7 +18,7 @@ use rollout::{
     planner::{Planner, goal},
 };
 
-use super::{content, observe};
+use super::{content, observe, restored_specs};
 use crate::control::Error;
 
 /// How many revisions a stack keeps.
@@ -134,6 +134,7 @@ pub(super) fn restoration(
     may_change: impl Fn(&str) -> bool,
 ) -> Result<Restoration, Error> {
     let mut content = content::load(view, &stack.name, target)?;
+    restored_specs::adapt(view, &mut content);
 
     let present_names = stack.steps.iter().map(|step| step.name.clone());
     let mut added_since: BTreeSet<_> = present_names.filter(|name| may_change(name)).collect();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use actors_placement::{
     pull::{PULLING, needs_image, only_pulls},
     spec::history,
+    succession::is_required_by_default,
 };
 use actors_state::{
     reconciler::TransactionCapacity,
@@ -16,6 +17,7 @@ use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
     wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
+    writers::enforce_stop_first,
 };
 use rand::RngCore;
 
@@ -297,7 +299,9 @@ pub(super) fn rolled_back(
     message: &str,
     now: Timestamp,
 ) -> Service {
-    let Some((version, spec)) = rollback_target(service) else { return paused(service, message) };
+    let Some((version, mut spec)) = rollback_target(service) else {
+        return paused(service, message);
+    };
     if let Some(removed) = removed_reference(view, &spec) {
         let reason = format!("no rollback, because its spec needs the removed {removed}");
         return paused(service, &format!("{message}; {reason}"));
@@ -305,6 +309,8 @@ pub(super) fn rolled_back(
     if let Some(taken) = taken_host(view, service, &spec) {
         return paused(service, &format!("{message}; no rollback, because {taken}"));
     }
+
+    enforce_stop_first(Some(&*service.spec), &mut spec, is_required_by_default(view));
 
     let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec.into() };
     let mut restored = Service {
@@ -334,4 +340,44 @@ fn with_stopped_first(service: &Service, count: usize) -> Option<Service> {
         count => format!("{count} tasks stop first: no room beside the old ones"),
     };
     Some(with_status(service, update_state(service), &format!("{message}; {clause}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{swarm::Sticky, wire::task_spec::Runtime};
+
+    use super::*;
+
+    /// Returns the spec of the only writer of a volume.
+    fn database(rollback_order: UpdateOrder) -> wire::ServiceSpec {
+        let mut mount = wire::Mount { source: "data".into(), ..Default::default() };
+        mount.set_type(wire::mount::Type::Volume);
+        let container = wire::ContainerSpec { mounts: vec![mount], ..Default::default() };
+        let runtime = Some(Runtime::Container(container));
+        let mut task = wire::TaskSpec { runtime, ..Default::default() };
+        task.placement.get_or_insert_default().set_sticky(Sticky::Require);
+
+        wire::ServiceSpec {
+            annotations: Some(wire::Annotations::default()),
+            task: Some(task),
+            rollback: Some(wire::UpdateConfig {
+                order: rollback_order.into(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn automatic_rollback_keeps_a_single_writer_stop_first() {
+        let spec = Some(database(UpdateOrder::StopFirst));
+        let mut service = Service::from(wire::Service { spec, ..Default::default() });
+        service.spec_version = Some(2);
+        service.set_stable(1, Some(database(UpdateOrder::StartFirst)));
+
+        let restored = rolled_back(&View::default(), &service, "failed", Timestamp::default());
+
+        assert_eq!(restored.spec_version, Some(1));
+        assert!(!restored.spec.has_start_first_order());
+    }
 }

@@ -12,10 +12,12 @@ use protocol::{
     local_volume::is_system_path,
     objects::{Service, TaskState},
     swarm::StackPlaces,
-    wire::{ServiceSpec, mount::Type, service_spec::Mode},
+    wire::{mount::Type, service_spec::Mode},
 };
 use rand::RngCore;
 use rollout::NAMESPACE_LABEL;
+
+use crate::stacks::logic::pins::{move_pin, pinned_node};
 
 /// The replacement of a lost node in pins.
 #[derive(Clone)]
@@ -49,12 +51,7 @@ impl PinChange {
     }
 
     fn is_pinned(&self, service: &Service) -> bool {
-        service.spec.constraints().iter().any(|constraint| self.is_pin(constraint))
-    }
-
-    fn is_pin(&self, constraint: &str) -> bool {
-        let Some((key, value)) = constraint.split_once("==") else { return false };
-        key.trim() == "node.id" && value.trim() == self.lost
+        pinned_node(&service.spec) == Some(self.lost.as_str())
     }
 
     /// Pins a service to the target, and replaces its tasks. This is no update of the service, which would run a job
@@ -69,10 +66,7 @@ impl PinChange {
         let Some(mut service) = tx.service(id).map(|stored| Service::clone(stored)) else {
             return Ok(());
         };
-        self.change_spec(Arc::make_mut(&mut service.spec));
-        if let Some(previous) = &mut service.previous_spec {
-            self.change_spec(Arc::make_mut(previous));
-        }
+        self.change_specs(&mut service);
         // The scheduler assumes that the tasks of one version have the same constraints.
         service.spec_version = Some(service.meta.version);
         service.mark_current_stable();
@@ -93,21 +87,15 @@ impl PinChange {
         Ok(())
     }
 
-    fn change_spec(&self, spec: &mut ServiceSpec) {
-        let Some(task) = &mut spec.task else { return };
-        for constraint in task.placement.iter_mut().flat_map(|placement| &mut placement.constraints)
-        {
-            if self.is_pin(constraint) {
-                *constraint = format!("node.id=={}", self.target);
-            }
-        }
+    /// Changes the pin in the present spec of a service, and in all to which it can be rolled back.
+    fn change_specs(&self, service: &mut Service) {
+        let mut history = service.history.to_vec();
 
-        // The backup lacks bind mounts, so a task must fail rather than start with a new, empty folder.
-        for mount in task.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
-            if let Some(options) = &mut mount.bind_options {
-                options.createmountpoint = false;
-            }
+        let earlier = history.iter_mut().map(|entry| &mut entry.spec);
+        for spec in earlier.chain(&mut service.previous_spec).chain([&mut service.spec]) {
+            move_pin(Arc::make_mut(spec), &self.lost, &self.target);
         }
+        service.history = history.into();
     }
 
     /// Makes the next `swarmctl up` choose the target too.

@@ -5,6 +5,8 @@
 //! stored in *parts* that each fit a transaction. A client gets a *ticket* when it begins a deployment; the ticket
 //! identifies the deployment and records its start.
 
+mod rollbacks;
+
 use actors_runtime::environment::PlanTime;
 use actors_state::{
     api::Caller,

@@ -1,0 +1,45 @@
+//! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, and sends no service
+//! back to a lost node. The stored revision stays as it is. Adapting it again halfway through the rollback, as a new
+//! leader does, gives the same specs.
+
+use actors_placement::succession::is_required_by_default;
+use actors_state::store::View;
+use protocol::{
+    objects::Service,
+    swarm::StackContent,
+    wire::{ServiceSpec, node_status::State},
+    writers::enforce_stop_first,
+};
+
+use super::pins::{move_pin, pinned_node};
+
+/// Changes the specs of a revision into those that a rollback to it writes.
+pub(super) fn adapt(view: &View, content: &mut StackContent) {
+    for spec in content.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        let running = view.service_named(spec.name());
+        let deployed = running.map(|service| &*service.spec);
+        enforce_stop_first(deployed, spec, is_required_by_default(view));
+
+        if let Some(running) = running {
+            keep_moved_pin(view, running, spec);
+        }
+    }
+}
+
+/// Gives an earlier spec the pin of the running service, if `volume restore` has moved that pin off a lost node.
+fn keep_moved_pin(view: &View, running: &Service, earlier: &mut ServiceSpec) {
+    let Some(old_node) = pinned_node(earlier).map(str::to_owned) else { return };
+    let Some(present_node) = pinned_node(&running.spec) else { return };
+
+    // A restore changes all specs that a service keeps. If one still has the old pin, an operator has changed the
+    // pin, and a rollback undoes that.
+    let history = running.history.iter().map(|entry| &entry.spec);
+    let mut kept_specs = history.chain(&running.previous_spec).chain([&running.spec]);
+    let has_old_pin = kept_specs.any(|spec| pinned_node(spec) == Some(old_node.as_str()));
+
+    let node = view.node(&old_node.as_str().into());
+    let is_lost = node.is_none_or(|node| node.status.state() != State::Ready);
+    if is_lost && !has_old_pin {
+        move_pin(earlier, &old_node, present_node);
+    }
+}

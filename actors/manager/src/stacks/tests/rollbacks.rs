@@ -1,0 +1,131 @@
+//! What a rollback does not bring back: the order start-first for the only writer of a volume, and a pin to a lost node.
+
+use std::sync::Arc;
+
+use protocol::{
+    objects::Service,
+    swarm::Sticky,
+    wire::{ServiceSpec, update_config::UpdateOrder},
+};
+
+use super::*;
+use crate::{
+    control::{
+        logic::service::{self, UpdateKind},
+        validate::ValidService,
+    },
+    stacks::logic::pins::move_pin,
+};
+
+/// Returns a spec of `a_web` that requires the data of a volume.
+fn writer(image: &str, order: UpdateOrder) -> ServiceSpec {
+    let mut spec = web_spec(image);
+    spec.update.get_or_insert_default().set_order(order);
+    spec.task.as_mut().unwrap().placement.get_or_insert_default().set_sticky(Sticky::Require);
+    spec.container_mut().unwrap().mounts.push(wire::Mount {
+        r#type: wire::mount::Type::Volume.into(),
+        source: "data".into(),
+        target: "/data".into(),
+        ..Default::default()
+    });
+    spec
+}
+
+fn pinned(image: &str, node: &str) -> ServiceSpec {
+    let mut spec = web_spec(image);
+    let placement = spec.task.as_mut().unwrap().placement.get_or_insert_default();
+    placement.constraints.push(format!("node.id=={node}"));
+    spec
+}
+
+impl StackRig {
+    /// Returns a rig whose service has the image `old` and overlaps in updates, as release 0.3 allowed.
+    fn with_start_first_writer() -> Self {
+        let mut rig = Self::new();
+        let valid = ValidService::checked_before(writer("old", UpdateOrder::StartFirst));
+        rig.write(|tx, _| service::create(tx, "web".into(), &valid, NOW)).unwrap();
+        rig
+    }
+
+    fn web(&self) -> Service {
+        Service::clone(self.view.service_named("a_web").unwrap())
+    }
+
+    fn roll_out(&mut self, spec: ServiceSpec) {
+        let mut request = self.request(CONTAINER);
+        request.services[0].spec = Some(spec);
+        self.submit(request, &admin()).unwrap();
+        self.settle();
+    }
+
+    /// Rolls the stack back to its first revision, which has the image `old`.
+    fn roll_back(&mut self) {
+        let ticket = Some(self.ticket());
+        let request =
+            RollbackStackRequest { name: STACK.into(), ticket, revision: 1, ..Default::default() };
+        let rollback = Submission::rollback(&self.view, request, admin(), NOW).unwrap();
+        self.write(|tx, _| rollback.commit(tx)).unwrap();
+        self.settle();
+
+        assert_eq!(self.web().spec.container().unwrap().image, "old");
+    }
+}
+
+#[test]
+fn stack_rollback_keeps_a_single_writer_stop_first() {
+    let mut rig = StackRig::with_start_first_writer();
+    rig.roll_out(writer("new", UpdateOrder::StopFirst));
+
+    rig.roll_back();
+
+    assert!(!rig.web().spec.has_start_first_order());
+}
+
+#[test]
+fn stack_rollback_leaves_start_first_to_a_service_that_still_has_it() {
+    let mut rig = StackRig::with_start_first_writer();
+    rig.roll_out(writer("new", UpdateOrder::StartFirst));
+
+    rig.roll_back();
+
+    assert!(rig.web().spec.has_start_first_order());
+}
+
+#[test]
+fn service_rollback_keeps_a_single_writer_stop_first() {
+    let mut rig = StackRig::with_start_first_writer();
+    let valid = ValidService::checked_before(writer("new", UpdateOrder::StopFirst));
+
+    for kind in [UpdateKind::Update, UpdateKind::Rollback] {
+        let version = rig.web().meta.version;
+        rig.write(|tx, _| service::update(tx, "web", version, &valid, kind, NOW)).unwrap();
+    }
+
+    assert_eq!(*rig.web().spec, writer("old", UpdateOrder::StopFirst));
+}
+
+#[test]
+fn stack_rollback_keeps_a_pin_that_a_restore_has_moved() {
+    let mut rig = StackRig::new();
+    rig.roll_out(pinned("old", "lost"));
+
+    let mut restored = rig.web();
+    move_pin(Arc::make_mut(&mut restored.spec), "lost", "spare");
+    rig.write(|tx, _| tx.update(restored)).unwrap();
+    rig.roll_out(pinned("new", "spare"));
+
+    rig.roll_back();
+
+    assert_eq!(rig.web().spec.constraints(), ["node.id==spare"]);
+}
+
+#[test]
+fn stack_rollback_undoes_a_pin_that_an_operator_has_changed() {
+    let mut rig = StackRig::new();
+    rig.roll_out(pinned("old", "first"));
+    rig.roll_out(pinned("new", "second"));
+
+    rig.roll_back();
+
+    assert_eq!(rig.web().spec.constraints(), ["node.id==first"]);
+}
