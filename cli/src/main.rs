@@ -14,6 +14,7 @@ mod explain;
 mod extension;
 mod image;
 mod input;
+mod left_volumes;
 mod logs;
 mod network;
 mod node;

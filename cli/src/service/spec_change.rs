@@ -24,7 +24,7 @@ use super::{
     pinning, updates,
     warnings::warnings,
 };
-use crate::{explain, text, value::Invalid};
+use crate::{explain, left_volumes, text, value::Invalid};
 
 /// A service and its new number of replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -238,6 +238,7 @@ async fn write(
 
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
+        warnings.extend(left_volumes::warnings(&before, &spec));
         let settings = change.settings(&service, &spec);
         let request = PlanRequest { spec: Some(spec), service_id: service.id, service_version };
         Box::pin(explain::plan(client, &before, request, settings, manner.format)).await?;

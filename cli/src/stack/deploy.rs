@@ -1,13 +1,14 @@
 //! `stack deploy`: its flags, and the steps from the files to a deployment.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::Stack;
 use protocol::{
     swarm::{GetStackRequest, GetStackResponse},
-    wire::container_spec::PullOptions,
+    wire::{Service, ServiceSpec, container_spec::PullOptions},
 };
+use rollout::compare::named_image;
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, within},
@@ -18,7 +19,7 @@ use tonic::Code;
 use super::{
     deployment::Deployment, files::ComposeFiles, images::ImageResolution, objects, project,
 };
-use crate::{connection::Connection, service::ApplyOptions, text, value};
+use crate::{connection::Connection, left_volumes, service::ApplyOptions, text, value};
 
 /// How long the report about the volumes of images may take. The leader waits 20 s for a node that hangs.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -92,6 +93,7 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&spec_warnings::of_stack(client, &specs).await);
+    warn_of_left_volumes(&stack, &running);
 
     let name = stack.name.clone();
     let manner = flags.manner;
@@ -113,6 +115,26 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
         }
     }
     outcome.and(reading_check)
+}
+
+/// Warns of the volumes that the files take from their services. A new service counts as renamed if a service with
+/// its image has left the files.
+fn warn_of_left_volumes(stack: &Stack, running: &[Service]) {
+    let specs = running.iter().filter_map(|service| service.spec.as_ref());
+    let deployed: BTreeMap<&str, &ServiceSpec> = specs.map(|spec| (spec.name(), spec)).collect();
+
+    let mut orphans = deployed.clone();
+    let active = stack.services.iter().map(|service| service.spec.name());
+    for name in active.chain(stack.inactive_services.iter().map(String::as_str)) {
+        orphans.remove(name);
+    }
+
+    for new in stack.services.iter().map(|service| &service.spec) {
+        let renamed = || orphans.values().find(|old| named_image(old) == named_image(new));
+        if let Some(old) = deployed.get(new.name()).or_else(renamed) {
+            text::warn(&left_volumes::warnings(old, new));
+        }
+    }
 }
 
 /// Returns what the leader has stored about a stack, and a ticket, which identifies the deployment that begins now.

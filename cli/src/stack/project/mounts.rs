@@ -123,6 +123,8 @@ impl<'p> MountPlan<'p> {
                 plan.running.get(spec.name()).into_iter().flat_map(|it| it.same_targets(spec));
             plan.warnings.extend(
                 pairs
+                    // Every deployment warns of the local volumes that it leaves.
+                    .filter(|(old, _)| !old.binds())
                     .filter(|(old, new)| old.source != new.source && !new.source.contains("{{"))
                     .map(|(old, new)| {
                         format!(

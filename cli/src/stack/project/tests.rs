@@ -90,7 +90,7 @@ fn writable_path_keeps_the_place_that_its_first_deployment_gave_it() {
             [("n2", "node.id!=n2 node.id==n1 BIND"); 2],
         ),
         ("volumes: [./dir:/had-bind]", [("n1", "node.id==n2 BIND warning"); 2]),
-        ("volumes: [/had-volume, ./dir:/a:ro]", [("n1", "VOLUME SECRET warning"); 2]),
+        ("volumes: [/had-volume, ./dir:/a:ro]", [("n1", "VOLUME SECRET"); 2]),
         ("ports: ['127.0.0.1:1:1']}, b: {image: b, network_mode: host", [("", "node.id==n1"); 2]),
         (
             "volumes: [/srv/a:/a:ro]}, b: {image: b, volumes: [/srv:/a]",

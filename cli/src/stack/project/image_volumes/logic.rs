@@ -152,13 +152,14 @@ impl DeployedService {
         )))
     }
 
-    /// Warns of each bound volume that a later service with the same name does not get.
+    /// Warns of each bound volume that a later service does not get, even with the same name.
     pub(super) fn left_by_removal(&self) -> Vec<String> {
         let name = self.spec.name();
-        let describe = |(path, volume)| {
+        let describe = |(path, volume): (&String, String)| {
             format!(
-                "{name}: the data of {path} stays in volume {volume}, but the next `up` starts \
-                 without it, because only the image declares that volume"
+                "{name}: the data of {path} stays in volume {volume}, but a service that `up` \
+                 creates starts without it, because only the image declares that volume; {}",
+                later_copy_advice(&volume)
             )
         };
 
@@ -171,6 +172,14 @@ fn copy_command(source: &str, target: &str, node_id: &str) -> String {
     format!(
         "`swarmctl volume export {source} --stop | swarmctl volume import {target} --node \
          {node_id} --replace`"
+    )
+}
+
+/// Says how the data of `source` gets to a service that does not exist yet, and whose volume has no name so far.
+fn later_copy_advice(source: &str) -> String {
+    format!(
+        "after `up`, find the new volume in `swarmctl volume ls`, and fill it with {}",
+        copy_command(source, "NEW_VOLUME", "NEW_NODE")
     )
 }
 
@@ -312,8 +321,9 @@ pub(super) fn earlier_data(
 
     let mut remarks = vec![Remark::Warning(format!(
         "{name}: {path} starts empty, and the data of an earlier service stays behind in volume \
-         {}: only a volume in the compose file passes to a new service",
-        listed(earlier.iter().map(|copy| copy.name.as_str()).collect())
+         {}: only a volume in the compose file passes to a new service; {}",
+        listed(earlier.iter().map(|copy| copy.name.as_str()).collect()),
+        later_copy_advice(&source)
     ))];
 
     if let Some(DeployedService { id, report: Some(report), .. }) = created {

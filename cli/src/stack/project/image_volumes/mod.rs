@@ -81,13 +81,30 @@ impl ImageVolumes {
             }
         }
 
+        let creates_unknown = unknown.iter().any(|name| !self.before.contains_key(*name));
         if !unknown.is_empty() {
             text::report_line(format!(
                 "{}: if the image declares volumes, they bind the service to its node",
                 objects::listed(unknown)
             ));
         }
+
+        // A service may have got a new name and a new image at once.
+        if creates_unknown {
+            text::warn(&self.left_by_orphans(stack));
+        }
         Ok(())
+    }
+
+    /// Warns of the volumes of the services that are no longer in the files.
+    fn left_by_orphans(&self, stack: &Stack) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, service) in &self.before {
+            if !self.wanted.contains(name) && !stack.inactive_services.contains(name) {
+                warnings.extend(service.left_by_removal());
+            }
+        }
+        warnings
     }
 
     /// Plans one service. `paths` are those that its image declares, if they are known.

@@ -119,6 +119,18 @@ fn removal_warns_only_of_bound_volumes() {
 }
 
 #[test]
+fn removal_says_how_to_get_the_data_back() {
+    assert!(running(spec(1)).left_by_removal().concat().contains("volume export shop_db.1."));
+}
+
+#[test]
+fn plan_of_a_new_service_says_how_to_get_the_earlier_data() {
+    let earlier = LocalVolume { name: "old".into(), node_id: "n".into(), ..Default::default() };
+
+    assert_says(&earlier_data(&spec(1), PATH, &[earlier], None), "volume export old --node n");
+}
+
+#[test]
 fn start_first_does_not_take_the_volumes_from_a_single_replica() {
     let mut wanted = start_first(1);
     assert!(may_become_stop_first(&wanted, Some(&running(spec(1)))));
