@@ -66,11 +66,13 @@ impl VolumeCalls {
         let earlier_files = self.while_leased(&lease, work).await?;
 
         let hold_id = stops_tasks.then(|| lease.id.clone());
-        self.write(move |tx| accept_import(tx, &group, hold_id.as_deref())).await?;
+        let superseded =
+            self.write(move |tx| accept_import(tx, &group, hold_id.as_deref())).await?;
         self.wait_for_marks(slice::from_ref(&name)).await;
 
         let mut clauses = vec![describe_import(&self.store.view(), &name, &node_id)];
         clauses.extend(earlier_files);
+        clauses.extend(superseded);
         Ok(clauses.join("; "))
     }
 

@@ -73,6 +73,11 @@ impl VolumeGroup {
         }
     }
 
+    /// Whether an existing service mounts any of these copies.
+    pub(crate) fn has_users(&self) -> bool {
+        !self.users.is_empty()
+    }
+
     /// Returns the group of a volume, extended by all other volumes that its users mount on the node, by the users of
     /// these volumes, and so on. They must move together, because a task needs all its volumes on one node.
     pub(crate) fn around(view: &View, volume: &str, node: &str) -> Result<Self, Error> {

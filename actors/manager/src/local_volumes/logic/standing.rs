@@ -9,7 +9,7 @@ use actors_placement::bindings::{
 use actors_state::store::View;
 use protocol::swarm::{CopyFault, CopyRecord, CopyReport, ListLocalVolumesResponse, LocalVolume};
 
-use super::{generations::present_fault, listing::NOT_LISTED};
+use super::{generations::present_fault, group::VolumeGroup, listing::NOT_LISTED};
 
 /// Fills in the standing of each copy in a listing.
 pub(crate) fn fill(view: &View, listing: &mut ListLocalVolumesResponse) {
@@ -128,7 +128,9 @@ pub(crate) fn describe_removal(view: &View, volume: &str, node_id: &str) -> Opti
 
     let mut others = copies::all(view, volume).map(|(node, _)| node);
     let Some(other) = others.find(|node| !copies::is_bound(view, volume, node)) else {
-        return Some(format!("{removed}, and now start with an empty volume"));
+        // Bindings outlive their services, so there may be no task to warn about.
+        let has_users = VolumeGroup::single(view, volume, node_id).has_users();
+        return has_users.then(|| format!("{removed}, and now start with an empty volume"));
     };
 
     let home = VolumeHome { volume: volume.to_owned(), node_id: node_id.to_owned() };

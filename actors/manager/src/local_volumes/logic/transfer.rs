@@ -1,15 +1,15 @@
 //! The decisions that moves, exports and imports share. A *hold* keeps the tasks of a volume from starting meanwhile.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use actors_placement::bindings::{VolumeUser, copies, record};
+use actors_placement::bindings::{VolumeHome, VolumeUser, copies, record, remedies::use_command};
 use actors_sessions::node_calls::SendMode;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     local_volume::FEATURE,
     objects::Task,
-    swarm::{LocalVolume, VolumeRecord},
+    swarm::{CopyExpectation, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
 use rand::RngCore;
@@ -117,11 +117,12 @@ pub(crate) fn end_unbroken_hold(
 }
 
 /// Records that an archive has filled the only volume of a group, and ends the hold of the import, if it has one.
+/// Returns a clause for the operator about each copy that the import supersedes.
 pub(crate) fn accept_import(
     tx: &mut Transaction,
     group: &VolumeGroup,
     hold_id: Option<&str>,
-) -> Result<(), Error> {
+) -> Result<Vec<String>, Error> {
     if let Some(id) = hold_id {
         end_unbroken_hold(tx, group, id)?;
     }
@@ -129,7 +130,15 @@ pub(crate) fn accept_import(
     // A bound copy becomes the newest, as with `volume use`. It would otherwise count as recreated.
     let name = &group.volumes[0];
     if copies::is_bound(tx, name, &group.node) {
-        return group.rebind(tx, &group.node, RebindCause::Choice);
+        let before = superseded_nodes(tx, name);
+        group.rebind(tx, &group.node, RebindCause::Choice)?;
+
+        let after = superseded_nodes(tx, name);
+        let home = VolumeHome { volume: name.clone(), node_id: group.node.clone() };
+        return Ok(after
+            .difference(&before)
+            .map(|node| describe_superseded(tx, &home, node))
+            .collect());
     }
 
     // A released volume has data again, so it may no longer start empty.
@@ -137,7 +146,24 @@ pub(crate) fn accept_import(
     if stored.is_released {
         tx.put_state(name, &VolumeRecord { is_released: false, ..stored })?;
     }
-    Ok(())
+    Ok(Vec::new())
+}
+
+/// Returns the nodes whose copies of a volume the cluster has given up.
+fn superseded_nodes(view: &View, volume: &str) -> BTreeSet<String> {
+    copies::all(view, volume)
+        .filter(|(_, copy)| copy.expected.as_ref().is_some_and(CopyExpectation::is_superseded))
+        .map(|(node, _)| node.to_owned())
+        .collect()
+}
+
+/// Names a copy that an import has superseded, and the way back to it while its node exists.
+fn describe_superseded(view: &View, home: &VolumeHome, node_id: &str) -> String {
+    let clause = format!("the copy on {} is now superseded", view.node_name(node_id));
+    if view.node(&node_id.into()).is_none() {
+        return clause;
+    }
+    format!("{clause}, but not deleted: return to it with {}", use_command(view, home, node_id))
 }
 
 /// Returns the name of the volume that takes the content which the transfer `id` replaces.

@@ -6,6 +6,7 @@
 
 mod backup;
 mod binder;
+mod consequences;
 mod drain;
 mod dropped;
 mod group;
