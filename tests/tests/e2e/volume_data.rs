@@ -129,6 +129,7 @@ fn move_to_a_small_disk_is_refused(m2: &Daemon) {
     // This mounts a file system of only 40 MiB on the folder of the volumes.
     let _small_disk = Mounted::new(&m2.state().join("volumes/"));
     assert_has(&m2.refused("volume move data --to m2"), "MiB are free");
+    await_line(m2, &json!({"call": "VolumeData/MoveVolume", "outcome": "FailedPrecondition"}));
 }
 
 fn move_takes_the_task_and_all_its_volumes(manager: &Daemon, m1: &Daemon, original: &str) {

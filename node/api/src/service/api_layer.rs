@@ -88,11 +88,11 @@ impl ApiState {
         let line = self.begin_line(&arrival, &mut request);
 
         let timer = latency::time_call(arrival.rpc);
-        let response = self.answer(services, &arrival, request).await?;
+        let mut response = self.answer(services, &arrival, request).await?;
         drop(timer);
 
         if let Some(line) = line {
-            self.finish_line(line, &arrival, &response);
+            self.finish_line(line, &arrival, &mut response);
         }
         Ok(response)
     }
@@ -123,7 +123,12 @@ impl ApiState {
     /// Writes the audit line of a call that has been answered. A deferred line is written in two
     /// cases: for a watch of the cluster object, which has the join tokens, and for an anonymous
     /// call that has succeeded, which means that a node has joined.
-    fn finish_line(&self, line: PendingLine, arrival: &IncomingCall, response: &Response<Body>) {
+    fn finish_line(
+        &self,
+        line: PendingLine,
+        arrival: &IncomingCall,
+        response: &mut Response<Body>,
+    ) {
         let client = match line {
             PendingLine::Begun(record) => return record.finish(response),
             PendingLine::Deferred(client) => client,

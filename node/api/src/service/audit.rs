@@ -258,6 +258,8 @@ pub(super) struct CallRecord {
     target: oneshot::Receiver<AuditTarget>,
     /// The target that only the response names.
     created: Option<AuditTarget>,
+    /// Whether the call can be refused after its first message. A move sends its ID before its checks.
+    awaits_end_of_stream: bool,
 }
 
 impl Drop for CallRecord {
@@ -294,13 +296,36 @@ impl CallRecord {
             frame
         });
         *request.body_mut() = Body::new(body);
-        Self { line: log.begin(client, call_name(rpc)), target: receiver, created: None }
+        Self {
+            line: log.begin(client, call_name(rpc)),
+            target: receiver,
+            created: None,
+            awaits_end_of_stream: call_name(rpc) == "VolumeData/MoveVolume",
+        }
     }
 
-    /// A stream counts as successful once it has begun.
-    pub(super) fn finish(mut self, response: &Response<Body>) {
+    /// Records the outcome. Most streams count as successful once they have begun.
+    pub(super) fn finish(mut self, response: &mut Response<Body>) {
         self.created = response.extensions().get().cloned();
-        let code = code_of(response);
+        self.set_code(code_of(response));
+
+        if self.awaits_end_of_stream {
+            self.finish_with_stream(response.body_mut());
+        }
+    }
+
+    /// Delays the line until a stream is dropped, and records the status at its end.
+    fn finish_with_stream(mut self, stream: &mut Body) {
+        let observed = std::mem::take(stream).map_frame(move |frame| {
+            if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {
+                self.set_code(status.code());
+            }
+            frame
+        });
+        *stream = Body::new(observed);
+    }
+
+    fn set_code(&mut self, code: Code) {
         if code == Code::PermissionDenied {
             self.line.set_denied();
         }
@@ -321,8 +346,8 @@ pub fn audited(calls: GrpcCalls, log: AuditLog) -> GrpcCalls {
             rpc.map(|rpc| CallRecord::begin(&log, client, rpc, View::default(), &mut request));
         let answer = calls.clone().oneshot(request);
         async move {
-            let response = answer.await?;
-            record.into_iter().for_each(|record| record.finish(&response));
+            let mut response = answer.await?;
+            record.into_iter().for_each(|record| record.finish(&mut response));
             Ok(response)
         }
     }))

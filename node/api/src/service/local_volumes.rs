@@ -64,7 +64,7 @@ impl LocalVolumeService {
         let mut responses = until_shutdown(responses, self.exec.end.clone()).into_inner().fuse();
 
         // The first item is awaited here, so that an immediate error becomes the status of the
-        // call. The audit log records only that status, and no error within the stream.
+        // call. Except for moves, the audit log records no error within the stream.
         let first = responses.next().await.transpose()?;
         Ok(Response::new(stream::iter(first.map(Ok)).chain(responses).boxed()))
     }
