@@ -208,7 +208,7 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
         let tasks = client
             .until_answered(async |client| tasks_of(client, &started.job_id, run.number).await)
             .await?;
-        warn_of_waiting_tasks(&tasks, &mut shown_reasons);
+        warn_of_waiting_tasks(&tasks, flags.streams, &mut shown_reasons);
 
         let new_tasks = newly_started(&tasks, &mut followed_tasks);
         if let Some(task) = new_tasks.first() {
@@ -245,13 +245,29 @@ async fn read_run(client: &mut Client, started: &StartedRun) -> Result<JobRun, E
 }
 
 /// Says why tasks do not start, so that the command does not hang in silence. Each reason is shown once.
-fn warn_of_waiting_tasks(tasks: &[Task], shown_reasons: &mut BTreeSet<String>) {
+fn warn_of_waiting_tasks(
+    tasks: &[Task],
+    streams: StreamFlags,
+    shown_reasons: &mut BTreeSet<String>,
+) {
     let waiting = tasks.iter().filter(|task| state(task) < TaskState::Running);
     for status in waiting.filter_map(|task| task.status.as_ref()) {
         if !status.err.is_empty() && shown_reasons.insert(status.err.clone()) {
-            text::warn_line(format!("the task waits: {}", status.err));
+            text::warn_line(describe_wait(&status.err, streams));
         }
     }
+}
+
+/// Says why a task waits. The scheduler reports a node that is too old for `-i` and `-t` as one without a plugin.
+fn describe_wait(reason: &str, streams: StreamFlags) -> String {
+    let needs_new_node = streams.interactive || streams.tty;
+    if needs_new_node && reason.contains("missing plugin") {
+        return format!(
+            "-i and -t need a swarmd newer than 0.3 on the node of the task: if it is older, upgrade \
+             it, or press Ctrl-C and use `swarmctl task exec`; the task waits: {reason}"
+        );
+    }
+    format!("the task waits: {reason}")
 }
 
 /// Returns the tasks that can have output and are not in `followed` yet, and adds their IDs there.
@@ -343,4 +359,20 @@ pub(super) async fn stop(client: &mut Client, name: &str) -> Result<(), Error> {
     let request = StopRunRequest { service_id: service_id.clone(), ..Default::default() };
     client.updates.stop_run(request).await.map_err(|status| Error::of_call("runs", status))?;
     text::print_line(service_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_plugin_suggests_an_upgrade_only_for_a_run_that_needs_one() {
+        for interactive in [true, false] {
+            let streams = StreamFlags { interactive, tty: false };
+
+            let said = describe_wait("no suitable node (missing plugin on 1 node)", streams);
+
+            assert_eq!(said.contains("upgrade"), interactive, "{said}");
+        }
+    }
 }

@@ -37,7 +37,10 @@ pub use self::logic::{
     stranded::remedies_for_node,
 };
 pub use self::logic::{
-    filter::is_engine, rebalance::PlannedMove, side::encrypts_networks, strategy::is_packed,
+    filter::{FEATURE as FEATURE_PLUGIN_TYPE, is_engine},
+    rebalance::PlannedMove,
+    side::encrypts_networks,
+    strategy::is_packed,
     volumes::lacks_csi_plugin,
 };
 

@@ -29,7 +29,7 @@ const NETWORK: &str = "Network";
 const LOG: &str = "Log";
 
 /// The type under which a missing feature is reported among the plugins.
-const FEATURE: &str = "Feature";
+pub const FEATURE: &str = "Feature";
 
 /// The driver of networks that span nodes.
 const OVERLAY: &str = "overlay";

@@ -14,7 +14,7 @@ use actors_loops::orchestrator::{
 };
 use actors_placement::{
     bindings::{Claim, claim},
-    scheduler::{ClosestNode, Filter, MissingRequirement, explain},
+    scheduler::{ClosestNode, FEATURE_PLUGIN_TYPE, Filter, MissingRequirement, explain},
     singleton,
 };
 use actors_state::store::View;
@@ -190,10 +190,7 @@ fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::
         MissingRequirement::Device { name } => {
             (format!("it has no device {name}"), "attach it there, or do without it".to_owned())
         }
-        MissingRequirement::Plugin { of, name } => (
-            format!("it has no {of} plugin {name}"),
-            format!("install {name} there, or do without it"),
-        ),
+        MissingRequirement::Plugin { of, name } => missing_plugin(of, name),
         MissingRequirement::Side(side) => networks::lack(view, node, side),
         MissingRequirement::Constraint { expression } => {
             (format!("the constraint {expression} does not hold"), constraint_remedy(expression))
@@ -219,6 +216,15 @@ fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::
         ),
     };
     swarm::Lack { filter: name(lack.filter()).to_owned(), text, remedy }
+}
+
+/// Describes a missing plugin and its remedy. The scheduler counts the features of swarmd as plugins too.
+fn missing_plugin(kind: &str, name: &str) -> (String, String) {
+    if kind == FEATURE_PLUGIN_TYPE {
+        let remedy = "run the newest swarmd there, or do without the feature";
+        return (format!("it lacks the feature {name}"), remedy.to_owned());
+    }
+    (format!("it has no {kind} plugin {name}"), format!("install {name} there, or do without it"))
 }
 
 /// Returns the remedy for a constraint that does not match. If no node can satisfy the constraint, this is
