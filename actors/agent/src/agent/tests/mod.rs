@@ -10,3 +10,4 @@ mod payloads;
 mod refusals;
 mod reports;
 mod task_table;
+mod unknown_writers;
