@@ -61,7 +61,7 @@ pub(super) async fn remove_unknown(
 /// Removes the containers of unknown tasks, and those without a record. The latter were started from another
 /// state directory, for example before a restore, so their files and routers are not those of this daemon.
 ///
-/// Without any records, it needs no engine.
+/// Without any records, it succeeds if the engine is absent or known to be unreachable.
 async fn remove_unknown_containers(
     node: &NodeEngine,
     is_known: impl Fn(&str) -> bool,
@@ -74,8 +74,12 @@ async fn remove_unknown_containers(
 
     let is_unknown = |task: &str| !is_known(task) || !records.contains(task);
     let listed = containers(engine, own_labels(&config.node_id), is_unknown).await;
-    let has_found_any = listed.as_ref().is_ok_and(|ids| !ids.is_empty());
-    if recorded.is_empty() && !has_found_any {
+    let may_have_unknown = match &listed {
+        Ok(ids) => !ids.is_empty(),
+        // The agent repeats only a cleanup that fails, and a busy engine may answer the next one.
+        Err(_) => node.was_reachable.get() == Some(true),
+    };
+    if recorded.is_empty() && !may_have_unknown {
         return Ok(());
     }
     let unknown = listed?;

@@ -52,6 +52,16 @@ fn restored_node_removes_the_containers_of_its_lost_state_directory() {
 }
 
 #[test]
+fn cleanup_without_records_fails_if_a_reachable_engine_refuses_the_listing() {
+    run_node(async |node: DockerNode| {
+        node.executor.describe().await.unwrap();
+        node.fake.fail_next("GET /containers/json", 500, "busy");
+
+        assert!(node.executor.retain(BTreeSet::new()).await.is_err());
+    });
+}
+
+#[test]
 fn cleanup_removes_what_a_removal_has_left() {
     run_node(async |node: DockerNode| {
         let controller = node.controller(&task("t"));
