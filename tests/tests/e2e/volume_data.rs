@@ -140,7 +140,7 @@ fn move_takes_the_task_and_all_its_volumes(manager: &Daemon, m1: &Daemon, origin
     assert_eq!(fingerprint(&volume_path(m1, "data")), original);
     await_output(manager, "volume ls --node w1", "data process local - created w1 left behind");
     // The move is in the audit log.
-    await_line(manager, &json!({"call": "VolumeData/MoveVolume", "name": "data"}));
+    await_line(manager, &json!({"call": "VolumeData/MoveVolume", "name": "data", "outcome": "OK"}));
 }
 
 fn drain_moves_volumes_back_and_sets_older_copies_aside(manager: &Daemon, worker: &Daemon) {
