@@ -20,7 +20,10 @@ use tokio::{
     try_join,
 };
 
-use super::foreign::{self, ArchiveOrigin};
+use super::{
+    end_mark::{self, Completeness},
+    foreign::{self, ArchiveOrigin},
+};
 
 /// The options for both packing and unpacking. The extended attributes include access control
 /// lists, but not the labels of `SELinux`, which belong to their machine.
@@ -40,8 +43,9 @@ const PACK_OPTIONS: [&str; 4] =
 const LIVE_OPTIONS: [&str; 3] =
     ["--warning=no-file-changed", "--warning=no-file-removed", "--warning=no-file-shrank"];
 
-const UNPACK_OPTIONS: [&str; 7] = [
+const UNPACK_OPTIONS: [&str; 8] = [
     "--extract",
+    "--block-number",
     "--read-full-records",
     "--ignore-zeros",
     "--same-owner",
@@ -53,10 +57,6 @@ const UNPACK_OPTIONS: [&str; 7] = [
 /// The exit codes of tar after a success, and after files have changed while it read them.
 const EXIT_SUCCESS: i32 = 0;
 const EXIT_FILES_CHANGED: i32 = 1;
-
-/// A complete archive ends with this many zeros. Without them, tar accepts one that was cut between
-/// two files.
-const END_BYTES: usize = 1024;
 
 /// How much of a message of tar becomes the error.
 const ERROR_BYTES_MAX: u64 = 2000;
@@ -134,7 +134,7 @@ async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<ArchiveOrigin
             Some(ArchiveOrigin::Other) => {}
             None => {
                 tar.kill().await.ok();
-                return Err(StorageError(message.trim().to_owned()));
+                return Err(explain(message.trim()));
             }
         }
     }
@@ -144,6 +144,15 @@ async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<ArchiveOrigin
         Some(code) if accepted_codes.contains(&code) => Ok(origin),
         Some(_) | None => Err(StorageError(format!("tar has failed: {status}"))),
     }
+}
+
+/// Makes an error of a message of tar. The one about paths is replaced, because it reads as if tar had gone on.
+fn explain(message: &str) -> StorageError {
+    if message.starts_with("tar: Removing leading") {
+        let reason = "the archive has absolute paths, or paths with `..`";
+        return StorageError(format!("{reason}: pack the files with `tar cf FILE -C FOLDER .`"));
+    }
+    StorageError(message.to_owned())
 }
 
 /// Sends the archive of a directory, without the sockets in the directory. The last part, whose checksum
@@ -196,14 +205,23 @@ pub(super) async fn unpack(
 ) -> Result<(), StorageError> {
     let mut tar = command("tar");
     tar.args(UNPACK_OPTIONS).args(OPTIONS).arg("--directory").arg(directory);
-    let mut tar = tar.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().map_err(failed)?;
+    let mut tar = tar.stdin(Stdio::piped()).spawn().map_err(failed)?;
     let pipe = tar.stdin.take().expect("it is piped");
     widen(&pipe);
 
-    let (origin, is_complete) =
-        try_join!(finish(&mut tar, &[EXIT_SUCCESS]), write_parts(parts, pipe))?;
-    if !is_complete {
-        return Err(StorageError("the input is not a complete tar archive".to_owned()));
+    let listing = tar.stdout.take().expect("it is piped");
+    let end_check = async { end_mark::check(listing).await.map_err(failed) };
+    let (origin, has_all_parts, completeness) =
+        try_join!(finish(&mut tar, &[EXIT_SUCCESS]), write_parts(parts, pipe), end_check)?;
+    match completeness {
+        Completeness::Whole if has_all_parts => {}
+        Completeness::Whole | Completeness::CutOff => {
+            return Err(StorageError("the input is not a complete tar archive".to_owned()));
+        }
+        Completeness::NoFirstEntry => {
+            let reason = "the tar archive is empty, or its start is damaged: use another copy";
+            return Err(StorageError(reason.to_owned()));
+        }
     }
 
     // In an archive from Linux, such files are the user's data, as on a file server for Macs.
@@ -217,35 +235,24 @@ pub(super) async fn unpack(
     Ok(())
 }
 
-/// Verifies the parts of an archive and passes them to tar. Returns whether tar has got a complete
-/// archive, which ends with a run of zeros. An incomplete archive is no error here, so that tar's
-/// own message takes precedence.
+/// Verifies the parts of an archive and passes them to tar. Returns whether tar has got all of them.
+/// A missing part is no error here, so that tar's own message takes precedence.
 async fn write_parts(
     mut parts: mpsc::Receiver<ArchivePart>,
     mut pipe: ChildStdin,
 ) -> Result<bool, StorageError> {
     let mut checksum = ArchiveChecksum::default();
-    let mut zeros_at_end = 0;
     while let Some(part) = parts.recv().await {
         let is_last = checksum.verify(&part).map_err(|why| StorageError(why.to_owned()))?;
-        zeros_at_end = trailing_zeros(zeros_at_end, &part.data);
 
         if pipe.write_all(&part.data).await.is_err() {
             return Ok(false);
         }
         if is_last {
-            return Ok(zeros_at_end >= END_BYTES);
+            return Ok(true);
         }
     }
     Ok(false)
-}
-
-/// Returns how many zeros end an archive once `data` is appended, because its end mark can span
-/// several parts. The count is exact only up to [`END_BYTES`].
-fn trailing_zeros(zeros_before: usize, data: &[u8]) -> usize {
-    let zeros = data.iter().rev().take(END_BYTES).take_while(|byte| **byte == 0).count();
-    let has_only_zeros = zeros == data.len();
-    if has_only_zeros { zeros_before + zeros } else { zeros }
 }
 
 #[cfg(test)]
@@ -326,6 +333,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn symbolic_link_of_macos_is_accepted() {
+        let script = "ln -s ../file link
+            tar c --format=pax --pax-option=SCHILY.xattr.com.apple.provenance:=1 link";
+        assert_eq!(Delivery::of(script).await.unpack().await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn absolute_path_is_refused_with_advice() {
+        let StorageError(error) =
+            Delivery::of("tar cP $PWD/file").await.unpack().await.unwrap_err();
+        assert!(error.contains("-C FOLDER"), "{error}");
+    }
+
+    #[tokio::test]
     async fn archive_of_linux_keeps_apple_double_files() {
         assert_eq!(names_after_unpacking("").await, ["._file", "._notes", "file", "notes"]);
     }
@@ -347,6 +368,12 @@ mod tests {
             // A tar archive ends with zeros. The header and the data of `file` take 512 bytes each.
             ("text with an end mark", "seq 5000; head -c 9000 /dev/zero"),
             ("cut after a file", "tar c file | head -c 1024"),
+            (
+                "cut after zeros in a file",
+                "head -c 8192 /dev/zero >page; tar c page | head -c 8704",
+            ),
+            ("cut in an appended archive", "tar c file; tar c file | head -c 1024"),
+            ("only zeros", "head -c 10240 /dev/zero"),
             ("compressed", "tar cz file"),
         ] {
             assert!(Delivery::of(script).await.unpack().await.is_err(), "{case}");

@@ -15,6 +15,9 @@ use std::{
 /// How the names of the extended attributes of Linux begin.
 const LINUX_NAMESPACES: [&str; 4] = ["security.", "system.", "trusted.", "user."];
 
+/// How the messages of tar name the calls that set an attribute of a file or of a symbolic link.
+const ATTRIBUTE_CALLS: [&str; 3] = ["setxattrat", "lsetxattr", "lsetxattrat"];
+
 const APPLE_DOUBLE_MAGIC: [u8; 4] = [0x00, 0x05, 0x16, 0x07];
 
 /// The system that has written an archive, as far as its extended attributes show.
@@ -27,9 +30,10 @@ pub(super) enum ArchiveOrigin {
 /// If a message of tar only says that it has skipped an attribute of another system, returns that
 /// system. The loss of an attribute of Linux remains an error.
 pub(super) fn origin_of_skipped_attribute(message: &str) -> Option<ArchiveOrigin> {
-    let attribute = message
-        .strip_prefix("tar: setxattrat: Cannot set '")
-        .or_else(|| message.strip_prefix("tar: lsetxattrat: Cannot set '"))?;
+    let (call, attribute) = message.strip_prefix("tar: ")?.split_once(": Cannot set '")?;
+    if !ATTRIBUTE_CALLS.contains(&call) {
+        return None;
+    }
 
     if LINUX_NAMESPACES.iter().any(|namespace| attribute.starts_with(namespace)) {
         return None;

@@ -1,6 +1,7 @@
 //! The volumes of this node: those of the cluster, and the local ones of both executors.
 
 mod archive;
+mod end_mark;
 mod foreign;
 mod identity;
 mod receive;
