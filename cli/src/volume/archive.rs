@@ -23,6 +23,7 @@ use tokio::{
 use super::{
     binding::{call_error, node_id, print_change},
     compression,
+    layout::ArchiveLayout,
 };
 use crate::text;
 
@@ -211,11 +212,17 @@ fn open_input(flag: Option<PathBuf>) -> Result<Box<dyn Read + Send>, Error> {
 fn read_parts(input: impl Read, parts: &mpsc::Sender<ArchivePart>) -> io::Result<()> {
     let mut input = compression::plain(input)?;
     let mut checksum = ArchiveChecksum::default();
+    let mut layout = ArchiveLayout::default();
     loop {
         let mut data = Vec::with_capacity(PART_BYTES_MAX);
         input.by_ref().take(PART_BYTES_MAX as u64).read_to_end(&mut data)?;
 
+        layout.observe(&data);
         let is_last = data.is_empty();
+        if is_last && let Some(warning) = layout.warning() {
+            text::warn_line(warning);
+        }
+
         let has_call_ended = parts.blocking_send(checksum.part(data.into())).is_err();
         if is_last || has_call_ended {
             return Ok(());

@@ -7,8 +7,12 @@ use flate2::bufread::GzDecoder;
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
 /// How the files of other compressors begin, and the programs that read them.
-const OTHER_FORMATS: [(&[u8], &str); 3] =
-    [(b"\x28\xb5\x2f\xfd", "zstdcat"), (b"\xfd7zXZ", "xzcat"), (b"BZh91AY", "bzcat")];
+const OTHER_FORMATS: [(&[u8], &str); 4] = [
+    (b"\x28\xb5\x2f\xfd", "zstdcat"),
+    (b"\xfd7zXZ", "xzcat"),
+    (b"BZh91AY", "bzcat"),
+    (b"\x04\x22\x4d\x18", "lz4cat"),
+];
 
 const MAGIC_BYTES_MAX: u64 = 8;
 
@@ -93,5 +97,6 @@ mod tests {
     #[test]
     fn other_compression_names_its_program() {
         assert!(read(b"\xfd7zXZ\0").unwrap_err().to_string().contains("xzcat"));
+        assert!(read(b"\x04\x22\x4d\x18").unwrap_err().to_string().contains("lz4cat"));
     }
 }

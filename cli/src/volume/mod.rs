@@ -4,6 +4,7 @@ mod archive;
 pub(crate) mod binding;
 mod compression;
 mod create;
+mod layout;
 pub(crate) mod moves;
 mod page;
 mod restore;
