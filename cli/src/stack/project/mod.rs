@@ -5,6 +5,7 @@ mod external_volumes;
 mod image_volumes;
 mod mounts;
 mod pack;
+mod renamed;
 mod running;
 #[cfg(test)]
 mod tests;
@@ -101,6 +102,10 @@ pub(super) async fn prepare(
 
     // The mounts are final now, and no image has been pushed yet.
     Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
+
+    if running.is_empty() {
+        Box::pin(renamed::warn(client, stack)).await;
+    }
 
     let mut images = ProjectImages { client, pusher: &pusher, is_dry: manner.dry_run };
     Box::pin(images.build(stack, image_volumes)).await?;

@@ -1,0 +1,98 @@
+//! Warns if a new project looks like a removed one under another name. The names of volumes begin with that of their
+//! project, so renaming its folder is enough to start with empty ones.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use compose::Stack;
+use protocol::swarm::LocalVolume;
+use rollout::NAMESPACE_LABEL;
+use swarm_client::{Client, Error};
+use tokio::time::timeout;
+
+use crate::text;
+
+/// How long a node that hangs can delay the deployment.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Names the unused volumes that a new project would have under another name. A failed search stops no deployment.
+pub(super) async fn warn(client: &mut Client, stack: &Stack) {
+    if let Ok(Ok(warnings)) = timeout(SEARCH_TIMEOUT, search(client, stack)).await {
+        text::warn(&warnings);
+    }
+}
+
+/// Returns a warning for each volume that no node has, but that a removed project has left under its own name.
+async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error> {
+    let containers = stack.services.iter().filter_map(|service| service.spec.container());
+    let mounts = containers.flat_map(|container| &container.mounts);
+    let wanted: BTreeSet<&str> =
+        mounts.filter(|mount| mount.binds()).map(|mount| mount.source.as_str()).collect();
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let copies = client.local_volumes(None).await?.volumes;
+    let mut warnings = BTreeMap::new();
+    for volume in wanted {
+        if let Some(warning) = copies.iter().find_map(|copy| describe(&stack.name, volume, copy)) {
+            warnings.insert(volume.to_owned(), warning);
+        }
+    }
+    if warnings.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // Unlike the list, a search also finds the volumes that Compose has created.
+    let answer = client.search_local_volumes(warnings.keys().cloned().collect()).await?;
+    Ok(answer.absent_names.iter().filter_map(|volume| warnings.remove(volume)).collect())
+}
+
+/// Returns a warning if `copy` has lost its users, and its name differs from `volume` only in the project.
+fn describe(project: &str, volume: &str, copy: &LocalVolume) -> Option<String> {
+    let earlier = copy.labels.get(NAMESPACE_LABEL)?.as_str();
+    let is_namesake = volume.strip_prefix(project)? == copy.name.strip_prefix(earlier)?;
+    let is_abandoned = copy.binding == "bound" && copy.users.is_empty();
+    if earlier == project || !is_namesake || !is_abandoned {
+        return None;
+    }
+
+    Some(format!(
+        "volume {volume} starts empty, and {old} of the project {earlier} is unused: if you have \
+         renamed that project, give the volume `name: {old}` in the compose file to keep its data",
+        old = copy.name
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn left_by_shop() -> LocalVolume {
+        LocalVolume {
+            name: "shop_data".to_owned(),
+            binding: "bound".to_owned(),
+            labels: [(NAMESPACE_LABEL.to_owned(), "shop".to_owned())].into(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn volume_of_a_removed_project_is_offered() {
+        let warning = describe("store", "store_data", &left_by_shop()).unwrap();
+        assert!(warning.contains("`name: shop_data`"), "{warning}");
+    }
+
+    #[test]
+    fn volume_of_a_deployed_project_is_not_offered() {
+        let used = LocalVolume { users: vec!["shop_db.1".to_owned()], ..left_by_shop() };
+        assert_eq!(describe("store", "store_data", &used), None);
+    }
+
+    #[test]
+    fn volume_with_another_name_is_not_offered() {
+        assert_eq!(describe("store", "store_cache", &left_by_shop()), None);
+    }
+}
