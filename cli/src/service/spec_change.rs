@@ -228,11 +228,6 @@ async fn write(
         text::warn_line(format!("service {}: {notice}", spec.name()));
     }
 
-    // A leader of 0.3 would restore the previous spec with its old order, so it is sent as an update.
-    let is_adapted_rollback = notice.is_some() && change.rollback() == Rollback::Previous;
-    let as_update = is_adapted_rollback.then(|| SpecChange::Earlier(Box::new(spec.clone())));
-    let change = as_update.as_ref().unwrap_or(change);
-
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
 
@@ -256,6 +251,11 @@ async fn write(
         rollback: change.rollback().into(),
     };
     let after = client.control.update_service(request).await?.into_inner().service;
+    // In a rollback, the leader selects the spec, and one of 0.3 does not change its order.
+    let written = after.as_ref().and_then(|after| after.spec.as_ref());
+    if notice.is_some() && written.is_some_and(ServiceSpec::has_start_first_order) {
+        text::warn_line("the leader has restored start-first all the same: upgrade the managers");
+    }
     text::warn(&warnings);
 
     // `rollback --to` is sent as an ordinary update, so the manager may have started canaries (a trial). A rollback
