@@ -53,6 +53,11 @@ impl ContainerRecords {
         lifetime.contains(&shutdown) && has_ended_soon_after
     }
 
+    /// Whether certainly no task has a container.
+    pub(super) fn is_empty(&self) -> bool {
+        self.tasks().is_ok_and(|tasks| tasks.is_empty())
+    }
+
     /// Whether the task may have a container.
     pub(super) fn contains(&self, task_id: &str) -> bool {
         self.path(task_id).try_exists().unwrap_or(true)

@@ -33,9 +33,10 @@ pub struct EngineVolumes {
 }
 
 impl EngineVolumes {
-    /// Whether this node has an engine and runs containers in it.
+    /// Whether this node has an engine and runs containers in it. A stopped engine with containers of this node
+    /// is an error, because its volumes still exist, and may have the newest data.
     pub async fn is_available(&self) -> Result<bool, StorageError> {
-        if !self.node.has_socket() {
+        if !self.node.has_socket() && self.node.records.is_empty() {
             return Ok(false);
         }
 

@@ -34,3 +34,15 @@ fn only_a_node_for_containers_lists_the_volumes_of_an_engine_in_swarm_mode() {
         }
     });
 }
+
+#[test]
+fn stopped_engine_with_containers_does_not_count_as_one_without_volumes() {
+    run_node(async |node| {
+        node.controller(&task("t")).prepare().await.unwrap();
+        node.fake.stop();
+
+        let listed = node.executor.volumes(ExecutorKind::Auto).list(&[].into()).await;
+
+        assert!(listed.is_err(), "{listed:?}");
+    });
+}
