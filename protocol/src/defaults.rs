@@ -28,3 +28,6 @@ pub const DATA_PATH_PORT: u32 = 4789;
 
 /// The label with the name that all versions of a secret or config share. The first version has none.
 pub const SHARED_NAME_LABEL: &str = "swarm.name";
+
+/// How many calls one request of `Permissions/Check` can have.
+pub const INTENDED_CALLS_MAX: usize = 100;

@@ -3,7 +3,7 @@
 use crate::wire::NodeDescription;
 
 /// The engine label with the error. Nodes whose disk works have none.
-const LABEL: &str = "swarm.disk";
+pub(crate) const LABEL: &str = "swarm.disk";
 
 /// The status message of a task that its node has rejected for that reason. The task has not run.
 pub const REJECTED: &str = "task rejected because its node cannot write to its disk";

@@ -15,7 +15,7 @@ use crate::{
 /// The metadata key with the features of a manager that joins. It may have no description yet.
 pub const METADATA_KEY: &str = "swarm-features";
 
-const VERSION_LABEL: &str = "swarm.version";
+pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.

@@ -4,6 +4,7 @@
 pub mod address;
 pub mod cluster_image;
 mod codec;
+pub mod condition;
 pub mod constraint;
 pub mod container_option;
 pub mod csi;
@@ -28,8 +29,10 @@ pub mod raftpb;
 pub mod reason;
 pub mod restore;
 pub mod rpc;
+mod service_status;
 pub mod settings;
 mod spec;
+pub mod stall;
 pub mod state;
 pub mod swarm;
 pub mod template;

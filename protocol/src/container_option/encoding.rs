@@ -4,7 +4,7 @@
 
 use super::{
     check::{SEPARATOR, read},
-    table::{ContainerOption, GPUS, OptionKind},
+    table::{CONFIDENTIAL, ContainerOption, GPUS, OptionKind},
 };
 use crate::wire::{ContainerSpec, TaskSpec};
 
@@ -43,6 +43,23 @@ pub(crate) fn parse_list(text: &str) -> Option<Vec<String>> {
 pub fn admin_option_in(text: &str) -> Option<&'static ContainerOption> {
     let valid = text.split(SEPARATOR).filter_map(|item| read(item).ok());
     valid.map(|(option, _value)| option).find(|option| option.needs_admin)
+}
+
+/// Returns one option, or the text of the setting, as a viewer may read it: `annotation=key=value` becomes
+/// `annotation=key=`.
+pub fn without_confidential_values(text: &str) -> String {
+    let items: Vec<_> = text.split(SEPARATOR).map(without_confidential_value).collect();
+    items.join(SEPARATOR)
+}
+
+fn without_confidential_value(item: &str) -> String {
+    if let Some((name, pair)) = item.split_once('=')
+        && CONFIDENTIAL.contains(&name)
+        && let Some((key, _value)) = pair.split_once('=')
+    {
+        return format!("{name}={key}=");
+    }
+    item.to_owned()
 }
 
 impl ContainerSpec {

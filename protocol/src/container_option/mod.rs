@@ -16,7 +16,7 @@ mod tests;
 pub(crate) use self::encoding::parse_list;
 pub use self::{
     check::{number, read},
-    encoding::admin_option_in,
+    encoding::{admin_option_in, without_confidential_values},
     engine_flags::{EngineFlags, GpuRequest, HostConfigField, HostConfigValue, RequestedDevice},
     instructions::{
         Instruction, Instructions, PortAddress, UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES,

@@ -26,6 +26,9 @@ pub const KEEP_IMAGE_VOLUMES: &str = "keep-image-volumes";
 /// name of a stack, beside whose volumes new ones begin.
 pub const SHARE_VOLUMES: &str = "share-volumes";
 
+/// The options whose `KEY=VALUE` goes to a runtime or a driver, and can contain a password.
+pub(super) const CONFIDENTIAL: [&str; 2] = ["annotation", "storage-opt"];
+
 /// The value of a switch that is on. A switch that is off is not stored.
 pub(super) const ON: &str = "true";
 /// The value of [`GPUS`] for all free GPUs of a node.

@@ -70,9 +70,15 @@ impl JobRun {
         self.ended_at != 0
     }
 
+    /// Whether the run waits for a task on a lost node. Only then has an open run a reason.
+    pub fn is_blocked(&self) -> bool {
+        !self.has_outcome() && !self.reason.is_empty()
+    }
+
     /// Names the state of the run in a word, for people.
     pub fn state(&self) -> &'static str {
         match self.outcome() {
+            Outcome::Open if self.is_blocked() => "blocked",
             Outcome::Open if self.has_started() => "running",
             Outcome::Open => "waiting",
             // The outcome is certain, but the run ends only when its tasks have stopped.

@@ -66,6 +66,10 @@ impl ServiceSnapshot {
 
     /// Whether a task has ended by itself although it should not have.
     pub(super) fn has_failed(&self, task: &Task) -> bool {
+        if task.is_abandoned() {
+            return false;
+        }
+
         let has_completed = state(task) == TaskState::Complete;
         matches!(state(task), TaskState::Failed | TaskState::Rejected)
             || has_completed && !is_job(&self.service)
@@ -331,8 +335,12 @@ fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) ->
 }
 
 /// Returns the delay before an ended task is replaced; none if the restart policy excludes it. Without a
-/// policy, ended tasks are replaced.
+/// policy, ended tasks are replaced. An abandoned task is replaced at once under every policy.
 fn restart_delay(service: &Service, task: &Task) -> Option<Duration> {
+    if task.is_abandoned() {
+        return Some(Duration::ZERO);
+    }
+
     let spec = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     let Some(restart) = spec.and_then(|spec| spec.restart) else {
         return Some(defaults::RESTART_DELAY);

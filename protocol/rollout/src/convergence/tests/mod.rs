@@ -1,5 +1,6 @@
 //! Tests of the evaluation of single snapshots.
 
+mod abandoned;
 mod group;
 mod modes;
 mod updates;

@@ -1,0 +1,272 @@
+//! The conditions of a node: faults that its heartbeats do not show (`docs/operate/node-health.md`).
+//!
+//! Conditions travel as engine labels of the description, because a leader of Docker or of an older
+//! release stores labels but would drop a new field. All other code sees the types of this module.
+
+use std::fmt;
+
+use crate::{
+    disk,
+    features::VERSION_LABEL,
+    objects,
+    swarm::NodeSummary,
+    wire::{self, NodeDescription, node_status::State},
+};
+
+/// The engine label with which nodes of every release tell why their engine gets no containers.
+const ENGINE_LABEL: &str = "swarm.engine";
+
+/// What is wrong with a node. The most serious kind comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ConditionKind {
+    /// Calls to the Docker engine fail. Its containers may still run, as with `live-restore`.
+    EngineStopped,
+    /// The Docker engine accepts calls but does not answer them.
+    EngineHung,
+    /// The node cannot write to its state directory.
+    StateDiskFailed,
+    /// The file system with the engine's images and containers is full.
+    EngineDiskFull,
+    /// A file system with local volumes is full.
+    VolumeDiskFull,
+    /// The file system with the engine's images and containers is nearly full.
+    EngineDiskLow,
+    /// A file system with local volumes is nearly full.
+    VolumeDiskLow,
+}
+
+impl ConditionKind {
+    /// All kinds, in order.
+    pub const ALL: &[Self] = &[
+        Self::EngineStopped,
+        Self::EngineHung,
+        Self::StateDiskFailed,
+        Self::EngineDiskFull,
+        Self::VolumeDiskFull,
+        Self::EngineDiskLow,
+        Self::VolumeDiskLow,
+    ];
+
+    /// Returns the name for programs, as in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::EngineStopped => "engine_stopped",
+            Self::EngineHung => "engine_hung",
+            Self::StateDiskFailed => "state_disk_failed",
+            Self::EngineDiskFull => "engine_disk_full",
+            Self::VolumeDiskFull => "volume_disk_full",
+            Self::EngineDiskLow => "engine_disk_low",
+            Self::VolumeDiskLow => "volume_disk_low",
+        }
+    }
+
+    /// Returns the words for people.
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Self::EngineStopped => "engine stopped",
+            Self::EngineHung => "engine not answering",
+            Self::StateDiskFailed => "disk full or not writable",
+            Self::EngineDiskFull => "engine disk full",
+            Self::VolumeDiskFull => "volume disk full",
+            Self::EngineDiskLow => "engine disk low",
+            Self::VolumeDiskLow => "volume disk low",
+        }
+    }
+
+    /// Returns what an operator does on the node to end the condition.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::EngineStopped => "start the Docker engine",
+            Self::EngineHung => "restart the Docker engine",
+            Self::StateDiskFailed => "free or repair the disk of the state directory",
+            Self::EngineDiskFull | Self::EngineDiskLow => "free space on the disk of the engine",
+            Self::VolumeDiskFull | Self::VolumeDiskLow => "free space on the disk of the volumes",
+        }
+    }
+
+    /// Whether the engine is stopped or hung, so that no container can be started or inspected.
+    pub fn is_engine_down(self) -> bool {
+        matches!(self, Self::EngineStopped | Self::EngineHung)
+    }
+
+    /// Whether new containers are expected to fail on the node, while processes are not affected.
+    pub fn blocks_containers(self) -> bool {
+        self.is_engine_down() || self == Self::EngineDiskFull
+    }
+
+    /// Whether everything still works, so that the condition only announces a fault.
+    pub fn is_warning(self) -> bool {
+        matches!(self, Self::EngineDiskLow | Self::VolumeDiskLow)
+    }
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::EngineStopped => "swarm.condition.engine_stopped",
+            Self::EngineHung => "swarm.condition.engine_hung",
+            Self::StateDiskFailed => disk::LABEL,
+            Self::EngineDiskFull => "swarm.condition.engine_disk_full",
+            Self::VolumeDiskFull => "swarm.condition.volume_disk_full",
+            Self::EngineDiskLow => "swarm.condition.engine_disk_low",
+            Self::VolumeDiskLow => "swarm.condition.volume_disk_low",
+        }
+    }
+}
+
+/// One fault of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeCondition {
+    /// What is wrong.
+    pub kind: ConditionKind,
+    /// The details. They contain no measured values, because every change of a description costs a
+    /// new session and a write.
+    pub message: String,
+}
+
+impl NodeCondition {
+    /// Creates a condition. The message must stay the same while the condition lasts.
+    pub fn new(kind: ConditionKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+}
+
+impl fmt::Display for NodeCondition {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {}", self.kind.phrase(), self.message)
+    }
+}
+
+impl NodeDescription {
+    /// Adds a condition, or replaces the one of its kind. Executors call this in `describe`.
+    pub fn set_condition(&mut self, condition: NodeCondition) {
+        let labels = &mut self.engine.get_or_insert_default().labels;
+        labels.insert(condition.kind.label().to_owned(), condition.message);
+    }
+
+    /// Returns the conditions, the most serious first.
+    pub fn conditions(&self) -> Vec<NodeCondition> {
+        let read = |kind: &ConditionKind| {
+            self.condition_message(*kind).map(|message| NodeCondition::new(*kind, message))
+        };
+        ConditionKind::ALL.iter().filter_map(read).collect()
+    }
+
+    /// Whether the description has a condition of this kind.
+    pub fn has_condition(&self, kind: ConditionKind) -> bool {
+        self.condition_message(kind).is_some()
+    }
+
+    fn condition_message(&self, kind: ConditionKind) -> Option<&str> {
+        let message = self.engine_label(kind.label());
+        if message.is_some() || !kind.is_engine_down() {
+            return message;
+        }
+
+        let (released_kind, message) = self.released_engine_fault()?;
+        (released_kind == kind).then_some(message)
+    }
+
+    /// Decodes how a node of release 0.3 reports a fault of its engine.
+    fn released_engine_fault(&self) -> Option<(ConditionKind, &str)> {
+        let message = self.engine_label(ENGINE_LABEL)?.strip_prefix("unreachable: ")?;
+
+        // A machine without an engine has the label too, and gives its own version as the engine's.
+        let had_engine =
+            self.engine.as_ref()?.engine_version != self.engine_label(VERSION_LABEL)?;
+        let kinds = [ConditionKind::EngineStopped, ConditionKind::EngineHung];
+        let names_kind = kinds.iter().any(|kind| self.engine_label(kind.label()).is_some());
+        if !had_engine || names_kind {
+            return None;
+        }
+
+        let is_hung = message.contains("no answer within");
+        let kind = if is_hung { ConditionKind::EngineHung } else { ConditionKind::EngineStopped };
+        Some((kind, message))
+    }
+}
+
+impl wire::Node {
+    /// Returns the conditions, the most serious first. A node that is down has none, because its
+    /// description is outdated.
+    pub fn conditions(&self) -> Vec<NodeCondition> {
+        let is_down = self.status.as_ref().is_some_and(|status| status.state() == State::Down);
+        let description = self.description.as_ref().filter(|_| !is_down);
+        description.map(NodeDescription::conditions).unwrap_or_default()
+    }
+}
+
+impl objects::Node {
+    /// Returns the conditions, the most serious first. A node that is down has none, because its
+    /// description is outdated.
+    pub fn conditions(&self) -> Vec<NodeCondition> {
+        self.current_description().map(NodeDescription::conditions).unwrap_or_default()
+    }
+
+    /// Whether [`Self::conditions`] has one of this kind.
+    pub fn has_condition(&self, kind: ConditionKind) -> bool {
+        self.current_description().is_some_and(|description| description.has_condition(kind))
+    }
+
+    /// Whether the node reports that its engine is stopped or hung.
+    pub fn is_engine_down(&self) -> bool {
+        self.has_condition(ConditionKind::EngineStopped)
+            || self.has_condition(ConditionKind::EngineHung)
+    }
+
+    fn current_description(&self) -> Option<&NodeDescription> {
+        self.description.as_deref().filter(|_| self.status.state() != State::Down)
+    }
+}
+
+impl NodeSummary {
+    /// Returns the conditions that this release knows, the most serious first.
+    pub fn conditions(&self) -> Vec<NodeCondition> {
+        let read = |kind: &ConditionKind| {
+            let message = self.condition_messages.get(kind.name())?;
+            Some(NodeCondition::new(*kind, message))
+        };
+        ConditionKind::ALL.iter().filter_map(read).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the description of a node of release 0.3 that cannot reach an engine.
+    fn released(engine_version: &str, reason: &str) -> NodeDescription {
+        let mut description = NodeDescription::default();
+        let engine = description.engine.get_or_insert_default();
+        engine_version.clone_into(&mut engine.engine_version);
+        engine.labels.insert(VERSION_LABEL.to_owned(), "0.3.0".to_owned());
+        engine.labels.insert(ENGINE_LABEL.to_owned(), format!("unreachable: {reason}"));
+        description
+    }
+
+    #[test]
+    fn every_condition_is_read_as_it_was_set() {
+        for kind in ConditionKind::ALL {
+            let condition = NodeCondition::new(*kind, "details");
+            let mut description = NodeDescription::default();
+            description.set_condition(condition.clone());
+
+            assert_eq!(description.conditions(), [condition]);
+        }
+    }
+
+    #[test]
+    fn released_label_is_a_condition() {
+        for (reason, kind) in [
+            ("no such socket", ConditionKind::EngineStopped),
+            ("no answer within 3s", ConditionKind::EngineHung),
+        ] {
+            assert_eq!(released("28.5.2", reason).conditions(), [NodeCondition::new(kind, reason)]);
+        }
+    }
+
+    #[test]
+    fn machine_that_never_had_an_engine_has_no_condition() {
+        assert!(released("0.3.0", "no such socket").conditions().is_empty());
+    }
+}
