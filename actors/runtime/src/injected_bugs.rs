@@ -129,6 +129,8 @@ mod bugs {
         ImageCopiesUnconfirmed,
         /// A task starts while a predecessor of another name still writes to its volume.
         StartsBesideEarlierWriter,
+        /// A node gives a singleton up although its engine may have started it.
+        StartedTaskAbandoned,
     }
 
     thread_local! {

@@ -10,6 +10,7 @@ mod claim;
 pub mod copies;
 pub mod image_volumes;
 pub mod remedies;
+mod unbound;
 mod user;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use protocol::{
     wire::node_status::State,
 };
 
+pub(crate) use self::unbound::has_image_volumes;
 pub use self::{
     changes::{BindingChange, changes, reversals},
     claim::{Claim, VolumeHome, claim, describe_ambiguity, describe_unfit_copy},

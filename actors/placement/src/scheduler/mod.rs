@@ -27,14 +27,18 @@ use actors_state::{
 use prost::Message as _;
 use protocol::{objects::Task, wire};
 
-use self::logic::decision::{results, unpublish, write};
 pub use self::logic::{
+    abandoned::avoided_nodes,
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
     explain::{ClosestNode, Explanation, MissingRequirement, explain},
     filter::Filter,
     side::NetworkSide,
     state::SchedulerState,
     stranded::remedies_for_node,
+};
+use self::logic::{
+    decision::{results, unpublish, write},
+    engine_waits::ENGINE_GRACE,
 };
 pub use self::logic::{
     filter::{FEATURE as FEATURE_PLUGIN_TYPE, is_engine},
@@ -257,6 +261,13 @@ impl PipelinedLoop for Scheduler {
         }
         let unused = self.state.take_unused(CHANGES_PER_TRANSACTION);
         self.release_volumes(ctx, unused);
+
+        if self.state.take_new_engine_wait() {
+            ctx.run_later(ENGINE_GRACE, |scheduler, ctx| {
+                scheduler.state.recheck_engine_waits();
+                schedule_pass(scheduler, ctx);
+            });
+        }
     }
 }
 

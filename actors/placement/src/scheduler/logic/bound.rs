@@ -24,7 +24,10 @@ use super::{
     strategy::is_packed,
 };
 use crate::{
-    bindings::{Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, shared_constraints},
+    bindings::{
+        Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, has_image_volumes,
+        shared_constraints,
+    },
     singleton, succession,
 };
 
@@ -99,14 +102,23 @@ impl SchedulerState {
             Claim::Prefer(homes) => homes,
         };
 
-        for node in preferred.iter().map(DataNode::of).chain(self.node_of_image_volumes(task)) {
-            match self.try_node(kind, &node.id) {
+        let last_node: Option<DataNode<'_>> = self.node_of_image_volumes(task);
+        for node in preferred.iter().map(DataNode::of).chain(last_node) {
+            let failed = match self.try_node(kind, &node.id) {
                 Ok(chosen) => return BoundPlacement::Assign(chosen),
-                Err(failed) if self.fits_soon(task, &node.id, failed, steps) => {
-                    return BoundPlacement::Wait(self.describe_unfit(&node, failed).into());
-                }
-                // The node is only preferred, so the task does not wait for it indefinitely.
-                Err(_) => {}
+                Err(failed) => failed,
+            };
+
+            // The node is only preferred, so the task does not wait for it indefinitely.
+            let waits = if failed == Filter::Engine {
+                let has_data =
+                    node.volume.is_some() || has_image_volumes(&self.view, task, &node.id);
+                has_data && self.engine_waits.wait_for(&node.id, now)
+            } else {
+                self.fits_soon(task, &node.id, failed, steps)
+            };
+            if waits {
+                return BoundPlacement::Wait(self.describe_unfit(&node, failed).into());
             }
         }
         self.place_anywhere(task, kind, now, steps)
@@ -135,7 +147,7 @@ impl SchedulerState {
     /// Returns the node on which the task's slot last ran, if the task reuses the volumes that its
     /// image declares with `VOLUME`. This serves the slots that are not bound to such volumes: those of
     /// several replicas, and those on nodes that are too old to report them.
-    fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'_>> {
+    fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'static>> {
         if !task.spec.instructions().keeps_image_volumes() {
             return None;
         }
@@ -144,7 +156,7 @@ impl SchedulerState {
         let have_run = in_slot.filter(|earlier| earlier.running_since != 0);
         let last = have_run.max_by_key(|earlier| earlier.created_index)?;
         // The slot is being moved off that node on purpose.
-        if last.must_move {
+        if last.must_move || self.nodes_avoided_by(task).contains(&last.node_id) {
             return None;
         }
         Some(DataNode { id: last.node_id.clone(), volume: None })
@@ -233,7 +245,8 @@ impl SchedulerState {
         let used_steps = self.evaluate_all(candidates, kind, now);
         *steps = steps.saturating_sub(used_steps);
 
-        let placement = match self.node_for_new_data(task, candidates, kind) {
+        let untried = self.untried_node(task, candidates, kind);
+        let placement = match untried.or_else(|| self.node_for_new_data(task, candidates, kind)) {
             Some(chosen) => BoundPlacement::Assign(chosen),
             None => {
                 let reason = Reason::new(&candidates.failed(), &kind.requirements.image);
@@ -317,7 +330,7 @@ impl SchedulerState {
 
     /// Returns the best candidate that can get the cluster volumes of the class, and that satisfies
     /// a further condition.
-    fn best_node(
+    pub(super) fn best_node(
         &self,
         candidates: &Candidates,
         kind: &EquivalenceClass,

@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::{
     equivalence_class::EquivalenceClass,
     failures::{Failures, NodeFailures},
-    filter::{Filter, FilterCounts, first_failure, first_static_failure},
+    filter::{Filter, FilterCounts, first_failure, first_static_failure, is_last_resort},
     node_set::{NodeIndex, NodeInfo, NodeSet},
     side::NetworkSide,
     spread::{Draw, Path, Rank, Spread, TaskCounts, Value},
@@ -30,9 +30,10 @@ pub(crate) struct Candidates {
 /// The last evaluation of one index of the node set.
 #[derive(Debug, Default)]
 struct CandidateEntry {
-    /// The version of the node that `static_failure` and `path` belong to; 0 without a node.
+    /// The version of the node that the next three fields belong to; 0 without a node.
     generation: u64,
     static_failure: Option<Filter>,
+    is_last_resort: bool,
     path: Path,
     /// The tasks that are counted in the spread tree.
     counted: TaskCounts,
@@ -65,7 +66,7 @@ impl<'a> EvaluationContext<'a> {
         Self { kind, failures: failures.of(&kind.service, kind.version), is_packed, now }
     }
 
-    fn rank(&self, place: &NodeInfo, index: NodeIndex) -> Rank {
+    fn rank(&self, place: &NodeInfo, index: NodeIndex, is_last_resort: bool) -> Rank {
         let (node, tasks) = (&place.node.id, place.staying(&self.kind.service));
         // The lowest rank is the best. A packed task goes to the node with the most tasks.
         let (of_service, active) = match self.is_packed {
@@ -73,6 +74,7 @@ impl<'a> EvaluationContext<'a> {
             false => (tasks.of_service, tasks.all),
         };
         Rank {
+            is_last_resort,
             failures: self.failures.map_or(0, |failures| failures.recent_count(node, self.now)),
             of_service,
             active,
@@ -162,6 +164,7 @@ impl Candidates {
             entry.generation = generation;
             entry.static_failure =
                 place.and_then(|place| first_static_failure(kind, &place.node, side));
+            entry.is_last_resort = place.is_some_and(|place| is_last_resort(kind, &place.node));
             let labels = place.into_iter().flat_map(|place| {
                 let labels = kind.requirements.spread_over.iter();
                 labels.map(|label| Value::new(kind.draw, label.of(&place.node)))
@@ -183,7 +186,7 @@ impl Candidates {
                 FilterResult::Failed(filter)
             }
             None => {
-                let rank = against.rank(place, index);
+                let rank = against.rank(place, index, entry.is_last_resort);
                 self.spread.insert(&entry.path, rank);
                 FilterResult::Passed(rank)
             }
@@ -223,7 +226,16 @@ impl Candidates {
         &self,
         mut accept: impl FnMut(NodeIndex) -> Option<T>,
     ) -> Option<(NodeIndex, T)> {
-        self.spread.find(&mut |rank| Some((rank.index, accept(rank.index)?)))
+        // The rank alone would not do, because it orders only the nodes with equal spread labels.
+        let mut find = |last_resorts: bool| {
+            self.spread.find(&mut |rank| {
+                if rank.is_last_resort != last_resorts {
+                    return None;
+                }
+                Some((rank.index, accept(rank.index)?))
+            })
+        };
+        find(false).or_else(|| find(true))
     }
 
     /// The number of nodes that fail each filter. Nodes that pass all filters but were not accepted

@@ -262,6 +262,7 @@ impl SchedulerState {
         }
         line.candidates.reevaluate_failures(&against, &self.nodes, &mut slice.steps);
 
+        let has_abandoned_tasks = self.abandoned.has_service(&kind.service);
         while !line.is_empty() {
             if slice.is_over() {
                 return false;
@@ -276,9 +277,19 @@ impl SchedulerState {
                 Some(self.volumes.choose(&kind.requirements.mounts, node).ok()?.into())
             });
             slice.steps = slice.steps.saturating_sub(looked_at.max(1));
-            let Some((index, volumes)) = best else {
+            let Some((mut index, mut volumes)) = best else {
                 return self.explain_pending(kind, line, slice);
             };
+
+            if has_abandoned_tasks
+                && let Some(task) = line.peek()
+                && let Some(untried) = self.untried_node(task, &line.candidates, kind)
+            {
+                index = untried.index;
+                volumes = untried.volumes;
+                slice.steps = slice.steps.saturating_sub(line.candidates.len());
+            }
+
             let (id, waiting) = line.pop().expect("the line is not empty");
             self.queue.remove_substitute(&id);
             slice.push(self.assign(kind, index, id, waiting, volumes), line.weight);

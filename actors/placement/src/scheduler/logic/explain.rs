@@ -3,13 +3,13 @@
 use std::{cmp::Reverse, fmt};
 
 use actors_state::store::View;
-use protocol::{id::NodeId, objects::Task, wire};
+use protocol::{condition::NodeCondition, id::NodeId, objects::Task, wire};
 
 use super::{
     equivalence_class::EquivalenceClass,
     filter::{
-        Filter, FilterCounts, describe, first_failure, first_static_failure, fits_platform,
-        is_ready, missing_device, missing_plugin, runs,
+        Filter, FilterCounts, describe, engine_fault, first_failure, first_static_failure,
+        fits_platform, is_ready, missing_device, missing_plugin, runs,
     },
     node_set::NodeInfo,
     side::NetworkSide,
@@ -46,6 +46,8 @@ pub enum MissingRequirement {
     Ready { state: i32, availability: i32 },
     /// The node cannot write to its disk.
     Disk { error: String },
+    /// The engine of the node is stopped or hung.
+    Engine(NodeCondition),
     /// CPU time, in billionths of a CPU.
     NanoCpus { wanted: i64, free: i64 },
     /// Memory in bytes.
@@ -79,6 +81,7 @@ impl MissingRequirement {
         match self {
             Self::Ready { .. } => Filter::Ready,
             Self::Disk { .. } => Filter::Disk,
+            Self::Engine(_) => Filter::Engine,
             Self::NanoCpus { .. } | Self::MemoryBytes { .. } | Self::Generic { .. } => {
                 Filter::Resources
             }
@@ -108,6 +111,7 @@ impl MissingRequirement {
             Self::Generic { wanted: None, .. }
             | Self::Ready { .. }
             | Self::Disk { .. }
+            | Self::Engine(_)
             | Self::Runtime { .. }
             | Self::Plugin { .. }
             | Self::Device { .. }
@@ -128,7 +132,7 @@ impl fmt::Display for Explanation {
 }
 
 /// Compares all nodes of a view with the requirements of a task. The closest node is the one that
-/// fails the fewest filters, then one with a full disk, then the one whose first failed filter is the
+/// fails the fewest filters, then one whose disk or engine fails, then the one whose first failed filter is the
 /// latest, then the one that lacks the smallest part of the requirements, then the one with the lowest ID.
 pub fn explain(view: &View, task: &Task) -> Explanation {
     let (kind, places, volumes) =
@@ -149,7 +153,7 @@ pub fn explain(view: &View, task: &Task) -> Explanation {
         let mut filters: Vec<_> = lacks.iter().map(MissingRequirement::filter).collect();
         filters.dedup();
         let missing: u64 = lacks.iter().map(MissingRequirement::missing).sum();
-        let first = filters.first().filter(|first| **first != Filter::Disk);
+        let first = filters.first().filter(|first| !matches!(first, Filter::Disk | Filter::Engine));
         let distance = (filters.len(), first.map(|first| Reverse(*first)), missing);
         if nearest.as_ref().is_none_or(|(least, _)| distance < *least) {
             nearest = Some((distance, ClosestNode { node: place.node.id.clone(), lacks }));
@@ -177,11 +181,15 @@ fn missing_requirements(
         lacks.push(MissingRequirement::Ready { state, availability });
     }
     lacks.extend(node.disk_error().map(|error| MissingRequirement::Disk { error: error.into() }));
+    // A node lists no runtime and no plugins of an engine that is down.
+    let fault = engine_fault(kind, node);
+    let knows_plugins = fault.is_none();
+    lacks.extend(fault.map(MissingRequirement::Engine));
     lack_resources(kind, place, &mut lacks);
-    if !runs(&asks.image, node) {
+    if knows_plugins && !runs(&asks.image, node) {
         lacks.push(MissingRequirement::Runtime { image: asks.image.clone() });
     }
-    if let Some((of, name)) = missing_plugin(kind, node) {
+    if knows_plugins && let Some((of, name)) = missing_plugin(kind, node) {
         lacks.push(MissingRequirement::Plugin { of: of.to_owned(), name: name.to_owned() });
     }
     if let Some(name) = missing_device(kind, node) {

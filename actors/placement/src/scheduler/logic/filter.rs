@@ -2,6 +2,7 @@
 //! `docs/internals/compatibility/scheduling.md`.
 
 use protocol::{
+    condition::{ConditionKind, NodeCondition},
     docker_api::VIEWER_PLUGIN,
     features,
     image::is_host,
@@ -41,6 +42,8 @@ pub enum Filter {
     Ready,
     /// The node can write to its disk.
     Disk,
+    /// The engine of the node is neither stopped nor hung, or the task is a process.
+    Engine,
     /// The node has enough free CPU, memory and generic resources.
     Resources,
     /// The node can run the image.
@@ -68,9 +71,10 @@ pub enum Filter {
 
 impl Filter {
     /// All filters, in order.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Ready,
         Self::Disk,
+        Self::Engine,
         Self::Resources,
         Self::Runtime,
         Self::Plugin,
@@ -89,6 +93,7 @@ impl Filter {
         match self {
             Self::Ready => "not available for new tasks",
             Self::Disk => "disk full or not writable",
+            Self::Engine => "engine stopped or not answering",
             Self::Resources => "insufficient resources",
             Self::Runtime => "no node can run image",
             Self::Plugin => "missing plugin",
@@ -116,6 +121,8 @@ pub(crate) fn first_static_failure(
         Filter::Ready
     } else if node.disk_error().is_some() {
         Filter::Disk
+    } else if engine_fault(kind, node).is_some() {
+        Filter::Engine
     } else if !runs(&asks.image, node) {
         Filter::Runtime
     } else if missing_plugin(kind, node).is_some() {
@@ -162,7 +169,7 @@ pub(crate) fn first_failure(
     place: &NodeInfo,
     static_failure: Option<Filter>,
 ) -> Option<Filter> {
-    if matches!(static_failure, Some(Filter::Ready | Filter::Disk)) {
+    if matches!(static_failure, Some(Filter::Ready | Filter::Disk | Filter::Engine)) {
         return static_failure;
     }
     if kind.requirements.reserves() && !place.load.taken.fits(place.offered(), &kind.requirements) {
@@ -178,6 +185,20 @@ pub(crate) fn first_failure(
     let replicas_max = kind.requirements.replicas_max;
     let is_below = replicas_max == 0 || place.load.active_of(&kind.service) < replicas_max;
     (!is_below).then_some(Filter::MaxReplicas)
+}
+
+/// Returns the condition that keeps the containers of a class off a node.
+pub(crate) fn engine_fault(kind: &EquivalenceClass, node: &Node) -> Option<NodeCondition> {
+    if is_host(&kind.requirements.image) || !node.is_engine_down() {
+        return None;
+    }
+    node.conditions().into_iter().find(|condition| condition.kind.is_engine_down())
+}
+
+/// Whether a node gets the tasks of a class only if no other node can run them. A full engine disk
+/// is no filter, because a container whose image is present may still start.
+pub(crate) fn is_last_resort(kind: &EquivalenceClass, node: &Node) -> bool {
+    !is_host(&kind.requirements.image) && node.has_condition(ConditionKind::EngineDiskFull)
 }
 
 /// Whether a node accepts new tasks.
@@ -321,6 +342,7 @@ fn describe_one(filter: Filter, count: usize, image: &str) -> String {
         Filter::Runtime => format!("{phrase} {image}"),
         Filter::MaxReplicas => phrase.to_owned(),
         Filter::Disk
+        | Filter::Engine
         | Filter::Resources
         | Filter::Plugin
         | Filter::Device

@@ -69,12 +69,14 @@ impl SchedulerState {
         self.queue = SchedulingQueue::default();
         self.unwanted.clear();
         self.vacated.clear();
+        self.abandoned = Default::default();
         self.predecessors = Default::default();
         self.released = self.volumes.all().map(|volume| volume.id.clone()).collect();
         self.in_flight.retain(|id, assignment| {
             view.task(id).is_some_and(|task| task.meta.version == assignment.version)
         });
         self.load = LoadProgress::Nodes(None);
+        self.engine_waits.forget_ended(&view);
         self.view = view;
     }
 
@@ -126,6 +128,7 @@ impl SchedulerState {
         let counted: Vec<_> = tasks.iter().map(|task| counts(task)).collect();
         for (task, is_counted) in tasks.iter().zip(counted) {
             self.predecessors.note(task);
+            self.abandoned.follow(None, Some(Arc::as_ref(task)));
             if is_counted {
                 self.nodes.add(&task.node_id, &TaskUsage::of(task));
                 self.volumes.reserve_for(task);

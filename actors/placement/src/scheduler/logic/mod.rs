@@ -1,11 +1,13 @@
 //! The decisions of the scheduler: the free resources of nodes, which nodes can run a task, and
 //! which one does.
 
+pub(super) mod abandoned;
 mod bound;
 mod bound_queue;
 mod candidates;
 mod decide;
 pub(super) mod decision;
+pub(super) mod engine_waits;
 mod equivalence_class;
 pub(super) mod explain;
 mod failures;

@@ -115,6 +115,13 @@ impl ClassQueue {
         line.pop_first()
     }
 
+    /// Returns the task that [`Self::pop`] removes next.
+    pub(crate) fn peek(&self) -> Option<&Task> {
+        let firsts = [self.unexplained.first_key_value(), self.explained.first_key_value()];
+        let (_, waiting) = firsts.into_iter().flatten().min_by_key(|(id, _)| *id)?;
+        Some(&*waiting.task)
+    }
+
     /// Any task of the queue; all have the same requirements.
     pub(crate) fn task(&self) -> Option<&Task> {
         let waiting = self.unexplained.values().chain(self.explained.values()).next();

@@ -14,6 +14,7 @@ use actors_runtime::environment::stable_hash;
 /// compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
+    pub(crate) is_last_resort: bool,
     pub(crate) failures: usize,
     pub(crate) of_service: u64,
     pub(crate) active: u64,

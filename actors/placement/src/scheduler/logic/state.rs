@@ -16,7 +16,9 @@ use protocol::{
 };
 
 use super::{
+    abandoned::AbandonedTasks,
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
+    engine_waits::EngineWaits,
     equivalence_class::EquivalenceClass,
     failures::Failures,
     load::LoadProgress,
@@ -43,6 +45,8 @@ pub struct SchedulerState {
     /// Tasks with local volumes that have just ended. Their room is kept for their successors.
     pub(super) vacated: Vec<Arc<Task>>,
     pub(super) predecessors: Predecessors,
+    pub(super) abandoned: AbandonedTasks,
+    pub(super) engine_waits: EngineWaits,
     /// Volumes that may be published on nodes where no task uses them.
     pub(super) released: BTreeSet<VolumeId>,
     /// Whether a node, a volume or the spec of a service has changed, or a volume was released. All
@@ -126,6 +130,7 @@ impl SchedulerState {
             self.released.insert(id.clone());
         }
 
+        self.engine_waits.forget_ended(&view);
         self.view = view;
         self.follow_vacated(changes);
         self.join_predecessors();
@@ -170,6 +175,7 @@ impl SchedulerState {
         if let (Some(before), Some(after)) = (before, after) {
             self.failures.record(before, after, now);
         }
+        self.abandoned.follow(before, touched.after.as_deref());
         self.predecessors.split(&mut self.nodes, id);
         after.into_iter().for_each(|task| self.predecessors.note(task));
         if let Some(assignment) = self.in_flight.remove(id) {

@@ -110,8 +110,14 @@ fn every_failed_filter_has_a_missing_requirement() {
     let miss = explain(&view, &task).closest.expect("a node");
     let mut filters: Vec<_> = miss.lacks.iter().map(MissingRequirement::filter).collect();
     filters.dedup();
-    let unused =
-        [Filter::Disk, Filter::Device, Filter::Plugin, Filter::Overlay, Filter::Encryption];
+    let unused = [
+        Filter::Disk,
+        Filter::Engine,
+        Filter::Device,
+        Filter::Plugin,
+        Filter::Overlay,
+        Filter::Encryption,
+    ];
     let expected = Filter::ALL.into_iter().filter(|filter| !unused.contains(filter));
     assert_eq!(filters, expected.collect::<Vec<_>>(), "log plugins are only checked if listed");
 }

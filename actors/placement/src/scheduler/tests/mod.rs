@@ -3,6 +3,7 @@
 mod actor;
 mod barrier;
 mod closest_node;
+mod conditions;
 mod filters;
 mod following;
 mod generic;
