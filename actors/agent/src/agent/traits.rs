@@ -18,7 +18,10 @@ use protocol::{
     },
     wire::{self, LogStream},
 };
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 
 use crate::published_ports::{callers::RelayCallers, table::RouteTable};
 
@@ -185,6 +188,11 @@ pub trait Executor: 'static {
     /// Returns the node description, without the parts that the agent adds (certificate, FIPS).
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>>;
 
+    /// Waits until the last description may be outdated, so that the leader learns of a condition at once.
+    fn description_changed(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// Removes what a node that has left its cluster keeps on the machine, after all its tasks.
     fn leave(&self) -> LocalBoxFuture<'static, ()> {
         Box::pin(ready(()))
@@ -248,6 +256,16 @@ pub trait Controller: 'static {
 
     /// Prepares everything that the task needs before it starts.
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// When the pull of the task's image last advanced, so that a slow pull does not count as stalled.
+    fn advanced_at(&self) -> Option<Instant> {
+        None
+    }
+
+    /// Whether a container may have been created for the task. The answer does not need the engine.
+    fn may_have_container(&self) -> bool {
+        false
+    }
 
     /// Starts the task. Returns when it runs and, where that can be determined, is healthy.
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;

@@ -14,7 +14,10 @@ use protocol::{
     swarm::{ExecStart, RunStreams},
     wire,
 };
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
 
 use self::relay::RunClient;
 use super::traits::{Controller, ExecStreams, ExecutorError, LogLine, LogOptions};
@@ -154,6 +157,10 @@ impl Controller for AttachedRun {
 
     fn remove(&self) -> RunOperation {
         self.state.inner.remove()
+    }
+
+    fn advanced_at(&self) -> Option<Instant> {
+        self.state.inner.advanced_at()
     }
 
     fn container_status(&self) -> Option<wire::ContainerStatus> {

@@ -2,6 +2,7 @@
 
 use actix::{Handler, Message};
 use actors_runtime::supervision::Address;
+use protocol::condition::ConditionKind;
 
 use super::{Session, logic::SessionEvent};
 use crate::agent::{Agent, AwaitRestored};
@@ -17,6 +18,11 @@ impl AgentHandle {
     /// Whether a leader has registered the current session.
     pub async fn has_session(&self) -> bool {
         self.session.send(HasSession).await.unwrap_or(false)
+    }
+
+    /// Returns the most serious condition that the node has reported, unless that is only a warning.
+    pub async fn fault(&self) -> Option<ConditionKind> {
+        self.session.send(GetFault).await.ok().flatten()
     }
 
     /// Ends the session and removes all tasks, as after the removal of the node. The manager selector
@@ -49,5 +55,18 @@ impl Handler<HasSession> for Session {
 
     fn handle(&mut self, _: HasSession, _: &mut Self::Context) -> bool {
         self.sessions.is_registered()
+    }
+}
+
+#[derive(Debug, Message)]
+#[rtype(result = "Option<ConditionKind>")]
+struct GetFault;
+
+impl Handler<GetFault> for Session {
+    type Result = Option<ConditionKind>;
+
+    fn handle(&mut self, _: GetFault, _: &mut Self::Context) -> Self::Result {
+        let conditions = self.sessions.conditions();
+        conditions.iter().map(|condition| condition.kind).find(|kind| !kind.is_warning())
     }
 }

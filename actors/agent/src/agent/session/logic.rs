@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use protocol::wire::{self, assignments_message::Type};
+use protocol::{
+    condition::NodeCondition,
+    wire::{self, assignments_message::Type},
+};
 
 use crate::agent::backoff::session_delay_limit;
 
@@ -38,7 +41,7 @@ pub(super) enum Command {
     /// Requests the node description. `SessionEvent::Described` follows.
     Describe,
     /// Requests the node description after the polling interval, or as soon as the node has another
-    /// certificate or its disk fails or recovers.
+    /// certificate or other conditions.
     DescribeLater,
     /// Selects a manager and registers the node there.
     Open(Box<wire::SessionRequest>),
@@ -161,6 +164,11 @@ impl SessionMachine {
 
     pub(super) fn is_registered(&self) -> bool {
         self.phase == SessionPhase::Registered
+    }
+
+    /// Returns the conditions that the node has last reported.
+    pub(super) fn conditions(&self) -> Vec<NodeCondition> {
+        self.description.as_deref().map(wire::NodeDescription::conditions).unwrap_or_default()
     }
 
     fn open(&mut self, description: Option<Box<wire::NodeDescription>>) -> Vec<Command> {

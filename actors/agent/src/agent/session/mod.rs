@@ -185,23 +185,7 @@ impl Session {
                 let described = self.describe();
                 self.preparing = Some(AbortOnDrop::spawn(ctx, described, Self::described));
             }
-            Command::DescribeLater => {
-                let (mut tls_info, mut disk) = (self.tls_info.clone(), self.disk_error.clone());
-                let later = async move {
-                    tokio::select! {
-                        biased;
-                        Ok(()) = tls_info.changed() => {}
-                        Ok(()) = disk.changed() => {}
-                        () = sleep(DESCRIBE_INTERVAL) => {}
-                    }
-                };
-                let work = AbortOnDrop::spawn(ctx, later, |session: &mut Self, (), ctx| {
-                    let described = session.describe();
-                    let work = AbortOnDrop::spawn(ctx, described, Self::described);
-                    session.active().describing = Some(work);
-                });
-                self.active().describing = Some(work);
-            }
+            Command::DescribeLater => self.describe_later(ctx),
             Command::Open(request) => self.begin_open(*request, ctx),
             Command::Register(id) => self.register(id, ctx),
             Command::SendHeartbeats(id) => self.start_heartbeats(id, ctx),
@@ -256,6 +240,26 @@ impl Session {
 
     fn active(&mut self) -> &mut ActiveSession {
         self.open.as_mut().expect("only an open session asks for this")
+    }
+
+    fn describe_later(&mut self, ctx: &mut Context<Self>) {
+        let (mut tls_info, mut disk) = (self.tls_info.clone(), self.disk_error.clone());
+        let outdated = self.shared.dependencies.executor.description_changed();
+        let later = async move {
+            tokio::select! {
+                biased;
+                Ok(()) = tls_info.changed() => {}
+                Ok(()) = disk.changed() => {}
+                () = outdated => {}
+                () = sleep(DESCRIBE_INTERVAL) => {}
+            }
+        };
+        let work = AbortOnDrop::spawn(ctx, later, |session: &mut Self, (), ctx| {
+            let described = session.describe();
+            let work = AbortOnDrop::spawn(ctx, described, Self::described);
+            session.active().describing = Some(work);
+        });
+        self.active().describing = Some(work);
     }
 
     fn describe(&mut self) -> impl Future<Output = Option<Box<wire::NodeDescription>>> + use<> {

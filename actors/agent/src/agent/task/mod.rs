@@ -3,6 +3,8 @@
 
 mod logic;
 #[cfg(test)]
+mod stall_tests;
+#[cfg(test)]
 mod tests;
 
 use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
@@ -15,7 +17,7 @@ use actors_runtime::{
 };
 use futures_util::{FutureExt, TryFutureExt, future::LocalBoxFuture};
 use protocol::{id::TaskId, wire::ContainerSpec};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     Agent, AgentContext, GetAssignment, TaskRemoved, TaskStatusChanged,
@@ -31,6 +33,7 @@ use super::{
 use logic::{
     Command, TaskEvent, TaskLifecycle,
     operations::{Operation, RuntimeStatus},
+    stall::StallClock,
 };
 
 /// The restart budget of a task's actor. When it is exhausted, the task fails.
@@ -52,6 +55,7 @@ pub(super) struct TaskRunner {
     clock: Arc<dyn Clock>,
     lifecycle: Option<TaskLifecycle>,
     controller: Option<Rc<dyn Controller>>,
+    stall: StallClock,
     /// Copies the streams of a run that has a client, across all operations.
     relay: Option<AbortOnDrop>,
     /// The running operation, or the delay before a retry.
@@ -78,6 +82,7 @@ impl TaskRunner {
             clock: shared.environment.clock.clone(),
             lifecycle: None,
             controller: None,
+            stall: StallClock::default(),
             relay: None,
             operation: None,
             fetching: None,
@@ -175,15 +180,27 @@ impl TaskRunner {
         tracing::debug!(task_id = %self.id, ?operation, "operation begins");
         let running = self.operate(operation, ctx);
         self.operation = Some(AbortOnDrop::spawn(ctx, running, |task, result, ctx| {
-            let runtime =
-                task.controller.as_ref().map_or_else(RuntimeStatus::default, |controller| {
-                    RuntimeStatus {
-                        container: controller.container_status(),
-                        ports: controller.port_status(),
-                    }
-                });
+            let runtime = task.runtime_status(&result);
             task.step(TaskEvent::Ended(result, runtime), ctx);
         }));
+    }
+
+    /// Reads what the controller knows after an operation with this result.
+    fn runtime_status(&mut self, result: &Result<(), ExecutorError>) -> RuntimeStatus {
+        let Some(controller) = &self.controller else { return RuntimeStatus::default() };
+        if result.is_err()
+            && let Some(at) = controller.advanced_at()
+        {
+            self.stall.advance(at.into_std());
+        }
+
+        let mut runtime = RuntimeStatus {
+            container: controller.container_status(),
+            ports: controller.port_status(),
+            is_stalled: false,
+        };
+        runtime.is_stalled = self.stall.is_stalled(result, &runtime, Instant::now().into_std());
+        runtime
     }
 
     fn operate(
@@ -192,8 +209,11 @@ impl TaskRunner {
         ctx: &mut Context<Self>,
     ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let task = self.lifecycle.as_ref().expect("operations follow the assignment").task();
+        self.stall.begin(task, operation, Instant::now().into_std());
+
         if operation == Operation::Resolve {
             let resolved = self.executor.controller(task, &self.payloads).map(|mut found| {
+                self.stall.is_adopted = found.may_have_container();
                 if let Some(streams) = task.container().and_then(ContainerSpec::run_streams) {
                     let (run, relay) = AttachedRun::wrap(found, streams);
                     self.relay =
@@ -207,7 +227,9 @@ impl TaskRunner {
         }
         let controller = self.controller.clone().expect("a task is resolved before anything else");
         match operation {
-            Operation::Resolve | Operation::Advance(_) => Box::pin(async { Ok(()) }),
+            Operation::Resolve | Operation::Advance(_) | Operation::Abandon => {
+                Box::pin(async { Ok(()) })
+            }
             Operation::Update => controller.update(task),
             Operation::Pull => controller.pull(),
             Operation::Prepare => {

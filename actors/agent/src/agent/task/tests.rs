@@ -237,7 +237,11 @@ fn exit_code_is_part_of_the_error() {
 fn runtime(pid: i32, exit_code: i32) -> RuntimeStatus {
     let container =
         ContainerStatus { container_id: "c".to_owned(), pid, exit_code, image_volumes: None };
-    RuntimeStatus { container: Some(container), ports: Some(wire::PortStatus::default()) }
+    RuntimeStatus {
+        container: Some(container),
+        ports: Some(wire::PortStatus::default()),
+        is_stalled: false,
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! changes interrupt them. Runs nothing itself; every event returns commands.
 
 pub(super) mod operations;
+pub(super) mod stall;
 
 use prost_types::Timestamp;
 use protocol::wire;
@@ -74,8 +75,8 @@ pub(super) struct TaskLifecycle {
     controller: ControllerState,
     /// Whether the controller has an outdated version of the task.
     stale: bool,
-    /// Whether the task had already ended when this lifecycle began, and may have left running
-    /// processes.
+    /// Whether the task had already ended when this lifecycle began, or was abandoned, and may have
+    /// left running processes.
     needs_cleanup: bool,
     phase: TaskPhase,
 }
@@ -180,8 +181,8 @@ impl TaskLifecycle {
                 false
             }
             (Operation::Remove, RetryDecision::Proceed) => true,
-            (Operation::End, RetryDecision::Proceed) => {
-                self.needs_cleanup = false;
+            (Operation::Abandon | Operation::End, RetryDecision::Proceed) => {
+                self.needs_cleanup = operation == Operation::Abandon;
                 false
             }
             (
@@ -237,6 +238,9 @@ impl TaskLifecycle {
             ControllerState::Unsupported => (!wanted).then_some(Operation::Resolve),
             ControllerState::Resolved if !wanted => Some(Operation::Remove),
             ControllerState::Resolved if self.needs_cleanup => Some(Operation::End),
+            ControllerState::Resolved if task.is_released() && status.is_stalled() => {
+                Some(Operation::Abandon)
+            }
             ControllerState::Resolved if self.stale => Some(Operation::Update),
             ControllerState::Resolved => next_operation(status, task.desired_state()),
         }

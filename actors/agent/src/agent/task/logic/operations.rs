@@ -5,7 +5,7 @@ use prost_types::Timestamp;
 use protocol::wire::{self, TaskState};
 
 use crate::agent::traits::ExecutorError;
-use protocol::image::PULLED;
+use protocol::{image::PULLED, stall::ABANDONED};
 
 /// The operations of a controller, and the steps that need no controller.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -26,6 +26,8 @@ pub(crate) enum Operation {
     Wait,
     /// Stops the task.
     Shutdown,
+    /// Only sets the state: rejects a stalled task, so that another node tries it.
+    Abandon,
     /// Stops processes that may remain of a task that has already ended.
     End,
     /// Removes everything that belongs to the task.
@@ -83,6 +85,8 @@ pub(crate) struct RuntimeStatus {
     pub(crate) container: Option<wire::ContainerStatus>,
     /// The ports on the host.
     pub(crate) ports: Option<wire::PortStatus>,
+    /// Whether the operation has made no progress for too long.
+    pub(crate) is_stalled: bool,
 }
 
 /// What follows an operation.
@@ -105,6 +109,11 @@ pub(crate) fn apply_result(
     if operation == Operation::End {
         return if result.is_ok() { RetryDecision::Proceed } else { RetryDecision::Retry };
     }
+    if operation == Operation::Abandon {
+        abandon(status, now);
+        return RetryDecision::Proceed;
+    }
+
     let before = status.clone();
     let mut exit_code = 0;
     let decision = match result {
@@ -138,13 +147,28 @@ pub(crate) fn apply_result(
             RetryDecision::Proceed
         }
     };
+    if operation != Operation::Update {
+        status.set_stalled(runtime.is_stalled);
+    }
     add_runtime_status(status, runtime, exit_code);
+
     // The timestamp changes only with the status, so that a repeated status does not count as a
-    // change.
-    if *status != before {
+    // change. Retries keep it, so that it shows for how long a task has been waiting.
+    let is_still_waiting = status.state == before.state && status.state() < TaskState::Running;
+    if *status != before && !is_still_waiting {
         status.timestamp = Some(now);
     }
     decision
+}
+
+/// Rejects a stalled task. Its error keeps the cause of the stall.
+fn abandon(status: &mut wire::TaskStatus, now: Timestamp) {
+    let stalled_step = std::mem::replace(&mut status.message, ABANDONED.to_owned());
+    if status.err.is_empty() {
+        status.err = stalled_step;
+    }
+    status.set_state(TaskState::Rejected);
+    status.timestamp = Some(now);
 }
 
 /// The state after success, or `None` if the operation does not change the state.
@@ -157,6 +181,7 @@ fn next_state(operation: Operation, before: TaskState) -> Option<TaskState> {
         Operation::Start => Some(TaskState::Running),
         Operation::Wait => Some(TaskState::Complete),
         Operation::Shutdown => Some(TaskState::Shutdown),
+        Operation::Abandon => Some(TaskState::Rejected),
         Operation::Update | Operation::Remove | Operation::End => None,
     }
 }
@@ -210,7 +235,7 @@ fn add_runtime_status(status: &mut wire::TaskStatus, mut runtime: RuntimeStatus,
     if status.state() == TaskState::Rejected {
         runtime = RuntimeStatus {
             container: runtime.container.map(|_| wire::ContainerStatus::default()),
-            ports: None,
+            ..RuntimeStatus::default()
         };
     }
     if let Some(mut container) = runtime.container {

@@ -1,5 +1,7 @@
 //! A simulated machine and a task database in memory, for tests of everything that runs tasks.
 
+mod engine;
+
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
@@ -17,6 +19,7 @@ use tokio::{
     time::sleep,
 };
 
+pub use self::engine::EngineFault;
 use super::traits::{
     Controller, DatabaseChange, DatabaseError, Executor, ExecutorError, LogLine, LogOptions,
     Payloads, StoredTask, TaskDatabase,
@@ -39,6 +42,7 @@ struct State {
     description: RefCell<wire::NodeDescription>,
     /// Whether the machine fails to describe itself.
     is_mute: Cell<bool>,
+    engine_fault: Cell<Option<EngineFault>>,
     /// How often the description was requested.
     looks: Cell<u32>,
     /// The duration of every operation.
@@ -68,6 +72,8 @@ struct Process {
     prepared: bool,
     /// How often it was started.
     starts: u32,
+    /// Whether a hung engine hides the start from the node.
+    is_unobserved: bool,
     /// The exit code, if the process has ended.
     exit_code: Option<i32>,
     output: Vec<LogLine>,
@@ -206,6 +212,7 @@ impl State {
             duration += self.stop_time.get();
         }
         sleep(duration).await;
+        self.call_engine(&task, operation).await?;
 
         assert!(!self.cursed.borrow().contains_key(&task), "the task is cursed");
         let refused = self.refusals.borrow().get(&task).cloned();
@@ -243,7 +250,7 @@ impl Executor for SimulatedExecutor {
         self.0.looks.set(self.0.looks.get() + 1);
         let described = match self.0.is_mute.get() {
             true => Err(ExecutorError::Failed("it is mute".to_owned())),
-            false => Ok(self.0.description.borrow().clone()),
+            false => Ok(self.0.description_with_condition()),
         };
         Box::pin(async { described })
     }
@@ -356,7 +363,7 @@ impl Controller for SimulatedController {
 
     fn container_status(&self) -> Option<wire::ContainerStatus> {
         let process = self.state.process(&self.task);
-        (process.starts > 0).then(|| wire::ContainerStatus {
+        (process.starts > 0 && !process.is_unobserved).then(|| wire::ContainerStatus {
             image_volumes: None,
             container_id: self.task.to_string(),
             pid: if process.is_running() { 1 } else { 0 },
