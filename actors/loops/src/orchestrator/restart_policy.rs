@@ -10,7 +10,7 @@ use protocol::{
 
 use super::{
     attempts::{limited, restarts, window},
-    task::{is_rejected_for_disk, last_updated},
+    task::{is_rejected_by_unfit_node, last_updated},
     time,
 };
 
@@ -45,7 +45,7 @@ pub(super) fn should_restart_since<'t>(
     if task.job_iteration.is_some() && task.status.state == TaskState::COMPLETE {
         return false;
     }
-    if is_rejected_for_disk(task) {
+    if is_rejected_by_unfit_node(task) {
         return true;
     }
     let Some(restart) = &task.spec.restart else { return true };

@@ -225,10 +225,10 @@ pub(super) fn is_evicted(task: &Task) -> bool {
     status.state == TaskState::REJECTED && (task.running_since != 0 || had_process)
 }
 
-/// Whether a node has rejected a task before its start because of its own disk. That is no failure
-/// of the task, and no attempt.
-pub(super) fn is_rejected_for_disk(task: &Task) -> bool {
-    task.reason() == Some(StatusReason::DiskFailed)
+/// Whether a node has rejected a task before its start because of its own disk, or has abandoned it
+/// for lack of progress. That is no failure of the task, and no attempt.
+pub(super) fn is_rejected_by_unfit_node(task: &Task) -> bool {
+    task.reason() == Some(StatusReason::DiskFailed) || task.is_abandoned()
 }
 
 /// Whether a task should run, complete, or wait for its start.

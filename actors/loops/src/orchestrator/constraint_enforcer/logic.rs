@@ -1,18 +1,23 @@
-//! Which tasks their node can no longer run.
+//! Which tasks their node can no longer run, and which stalled tasks may leave it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use actors_placement::{pull::only_pulls, singleton::is_singleton, spec::satisfies_constraints};
+use actors_placement::{
+    pull::only_pulls,
+    singleton::is_singleton,
+    spec::satisfies_constraints,
+    stall::{awaits_release, plan_release},
+};
 use actors_state::{
     reconciler::TransactionCapacity,
     store::{Changes, Error, ObjectChange, Transaction, View},
 };
 use prost_types::Timestamp;
 use protocol::{
-    id::NodeId,
+    id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState, TaskStatus},
     reason::EVICTED,
     wire::{
@@ -20,7 +25,10 @@ use protocol::{
     },
 };
 
-use super::super::task::{is_other_node, is_wanted};
+use super::super::{
+    task::{is_other_node, is_wanted},
+    time,
+};
 
 const ERROR: &str = "assigned node no longer meets constraints";
 
@@ -67,7 +75,9 @@ pub(super) fn affected_nodes(view: &View, changes: &Changes) -> BTreeSet<NodeId>
     // to the spec of that task, the updater does not replace it.
     let services = changes.services.iter().filter(|(_, service)| has_other_placement(service));
     let of_services = services.flat_map(|(id, _)| view.tasks_of_service(id));
-    let tasks = assigned.map(|(_, after)| after).chain(of_services);
+    let changed = changes.tasks.values().filter_map(|task| task.after.as_ref());
+    let stalled = changed.filter(|task| task.is_stalled());
+    let tasks = assigned.map(|(_, after)| after).chain(of_services).chain(stalled);
     nodes.chain(tasks.map(|task| &task.node_id)).cloned().collect()
 }
 
@@ -179,6 +189,45 @@ pub(super) fn reject(
         } else {
             rejected(&task, now)
         };
+        if !capacity.reserve([&task]) {
+            return Ok(false);
+        }
+        tx.update(task)?;
+    }
+    Ok(true)
+}
+
+/// The stalled tasks of a node that another node can run, each with the nodes that its successor avoids.
+pub(super) type PlannedReleases = BTreeMap<TaskId, Vec<NodeId>>;
+
+/// Whether a node has a stalled task that would leave if another node could run it.
+pub(super) fn has_stalled_tasks(view: &View, node: &NodeId) -> bool {
+    view.tasks_on_node(node).any(|task| awaits_release(view, task))
+}
+
+/// Looks for other nodes for the stalled tasks of a node. This may read all nodes, so it is done outside transactions.
+pub(super) fn plan_releases(view: &View, node: &NodeId, now: Timestamp) -> PlannedReleases {
+    let mut releases = PlannedReleases::new();
+    for task in view.tasks_on_node(node).filter(|task| awaits_release(view, task)) {
+        let age = time::elapsed(&task.meta.created_at.unwrap_or(now), &now);
+        if let Some(tried_nodes) = plan_release(view, task, age) {
+            releases.insert(task.id.clone(), tried_nodes);
+        }
+    }
+    releases
+}
+
+/// Releases those of the tasks that are still stalled. Returns false if the transaction has no capacity for all.
+pub(super) fn release(
+    tx: &mut Transaction,
+    releases: &PlannedReleases,
+    capacity: &mut TransactionCapacity,
+) -> Result<bool, Error> {
+    for (id, tried_nodes) in releases {
+        let Some(task) = tx.task(id).filter(|task| awaits_release(tx, task)) else { continue };
+        let mut task = Task::clone(task);
+        task.release(tried_nodes);
+
         if !capacity.reserve([&task]) {
             return Ok(false);
         }

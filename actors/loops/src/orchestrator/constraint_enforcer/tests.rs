@@ -182,7 +182,7 @@ fn constraint_that_is_undone_within_one_event_is_examined() {
 /// Starts the actor.
 fn start(tree: &Tree, view: View) -> Store {
     let store = testing::start(tree, view);
-    ControlLoop::start(tree, &store, &environment(), |_| ConstraintEnforcer::default());
+    ControlLoop::start(tree, &store, &environment(), ConstraintEnforcer::new);
     store
 }
 

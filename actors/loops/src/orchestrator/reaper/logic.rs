@@ -138,8 +138,11 @@ fn reap_history(view: &View, id: &ServiceId, instance: &Instance) -> Vec<TaskId>
     // If the newest task has ended for good, the instance would be filled again without it.
     let newest = tasks.last().copied();
     let of_update = tasks.iter().copied().rfind(|task| is_counted(service, task));
+    // Until a successor runs, the last abandoned task tells which nodes the slot has tried.
+    let mut since_last_run = tasks.iter().copied().rev().take_while(|task| task.running_since == 0);
+    let abandoned = since_last_run.find(|task| task.is_abandoned());
     let is_needed = |task: &Task| {
-        let mut needed = [newest, of_update].into_iter().flatten();
+        let mut needed = [newest, of_update, abandoned].into_iter().flatten();
         has_completed(service, task) || !is_lost && needed.any(|needed| needed.id == task.id)
     };
     // An evicted task may still run. Without it, a task that waits would start beside it. It is

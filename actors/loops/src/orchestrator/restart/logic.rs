@@ -28,8 +28,8 @@ use super::super::{
     task::{
         TaskTemplate, accepts_global_tasks, awaits_its_node, creation_order, is_current, is_down,
         is_drained, is_evicted, is_global, is_job, is_leaving, is_node_invalid,
-        is_rejected_for_disk, is_stopping, is_wanted, last_updated, started_state, starts_first,
-        stops_in_turns, with_desired_state,
+        is_rejected_by_unfit_node, is_stopping, is_wanted, last_updated, started_state,
+        starts_first, stops_in_turns, with_desired_state,
     },
     time,
 };
@@ -139,7 +139,7 @@ pub(super) fn is_delayed(view: &View, task: &Task) -> bool {
 }
 
 /// The delay of a replacement, apart from the wait for the previous task to stop. Zero if the reason for the
-/// replacement is a new spec, a drained node or a move.
+/// replacement is a new spec, a drained node, a move or a stall.
 pub(super) fn delay(view: &View, task: &Task) -> Duration {
     // An update can start the new task before it stops the previous one.
     let before = others(view, task).max_by_key(|other| creation_order(other));
@@ -147,7 +147,11 @@ pub(super) fn delay(view: &View, task: &Task) -> Duration {
     let Some(before) = before else { return restart_delay(&task.spec) };
     // The mark has no effect on what follows the end of the task.
     let is_move = before.must_move && task.update_iteration != 0;
-    if was_on_drained_node(view, before) || is_move || is_update(before, task) {
+    if was_on_drained_node(view, before)
+        || is_move
+        || before.is_abandoned()
+        || is_update(before, task)
+    {
         Duration::ZERO
     } else {
         restart_delay(&before.spec)
@@ -161,7 +165,7 @@ fn was_on_drained_node(view: &View, task: &Task) -> bool {
 /// Whether the replacement of a task is a restart: the task has ended by itself or was lost.
 fn is_restart(view: &View, task: &Task) -> bool {
     if task.status.state > TaskState::RUNNING {
-        !is_evicted(task) && !is_rejected_for_disk(task)
+        !is_evicted(task) && !is_rejected_by_unfit_node(task)
     } else {
         !was_on_drained_node(view, task)
     }

@@ -13,8 +13,8 @@ use actors_state::{
     store::{Transaction, View},
 };
 use protocol::{
-    objects::{Service, Task, TaskState},
-    wire::{self, service_spec::Mode},
+    objects::{Node, Service, Task, TaskState},
+    wire::{self, node_status::State, service_spec::Mode},
     workload::SCHEDULE,
 };
 
@@ -348,4 +348,46 @@ fn run_with_a_timeout_owes_its_success_a_deadline_after_that_timeout() {
 
     // The first run is due at second 10, and may take the hour of its timeout.
     assert_eq!(job.success_due_at(), 10 + 3600 + DEADLINE_SECONDS);
+}
+
+#[test]
+fn run_is_blocked_while_the_node_of_its_singleton_is_down() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    let singleton = wire::Placement { singleton: true, ..Default::default() };
+    let mut task = Task {
+        id: "t".into(),
+        service_id: JOB_ID.into(),
+        node_id: "n".into(),
+        job_iteration: Some(job_iteration(job.stored()).into()),
+        desired_state: TaskState::SHUTDOWN,
+        spec: wire::TaskSpec { placement: Some(singleton), ..Default::default() }.into(),
+        ..Default::default()
+    };
+    task.status.state = TaskState::RUNNING;
+    job.tx.create(task).unwrap();
+    job.tx.create(Node::from(wire::Node { id: "n".into(), ..Default::default() })).unwrap();
+
+    for (state, expected) in [(State::Down, "10 blocked"), (State::Ready, "10 running")] {
+        let mut node = Node::clone(job.tx.node(&"n".into()).unwrap());
+        node.status.set_state(state);
+        job.tx.update(node).unwrap();
+        job.reconcile();
+
+        assert_eq!(job.listed_runs(), [expected]);
+    }
+}
+
+#[test]
+fn run_ends_although_the_stored_schedule_cannot_be_read() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    let mut unreadable = job.stored().clone();
+    Arc::make_mut(&mut unreadable.spec).schedule.insert("cron".into(), "nonsense".into());
+    job.tx.update(unreadable).unwrap();
+
+    job.set_clock(20);
+    job.end_task(TaskState::COMPLETE);
+
+    assert_eq!(job.listed_runs(), ["10 succeeded"]);
 }

@@ -178,6 +178,13 @@ impl NetworkCheck {
         let headers = TUNNEL_BYTES + if encrypted { ENCRYPTION_BYTES } else { 0 };
 
         match size {
+            // Only the tunnels in plain text bypass connection tracking.
+            0 if !encrypted => format!(
+                "no packet is answered: allow UDP port {port} in both directions, also for \
+                 untracked packets, which rules with `--state NEW` or `ct state new` miss: \
+                 `iptables -I INPUT -p udp --dport {port} -j ACCEPT`, likewise for OUTPUT, or \
+                 `udp dport {port} accept` in nftables; behind NAT, set --data-path-addr"
+            ),
             0 => format!(
                 "no packet is answered: allow UDP port {port} in both directions; behind NAT, \
                  set --data-path-addr"

@@ -17,7 +17,7 @@ use protocol::{
 };
 
 use super::{
-    progress::{RunVerdict, has_recent_eviction, is_quiet, verdict},
+    progress::{RunVerdict, blockage, has_recent_eviction, is_quiet, verdict},
     runs_mut,
 };
 use crate::orchestrator::task::job_iteration;
@@ -90,11 +90,19 @@ pub(super) fn judge_active(view: &View, job: &mut Service, now: i64) {
 
     match verdict(view, job, run, now) {
         Some(RunVerdict::Succeeded) => {
-            let succeeded = JobRun { outcome: Outcome::Succeeded.into(), ..run.clone() };
+            let succeeded =
+                JobRun { outcome: Outcome::Succeeded.into(), reason: String::new(), ..run.clone() };
             runs_mut(job).active = Some(succeeded);
         }
         Some(RunVerdict::Failed { reason }) => fail_active(job, &reason),
-        None => {}
+        // A blocked run stays open, because its node may return and report a success.
+        None => {
+            let reason = blockage(view, job).unwrap_or_default();
+            if reason != run.reason {
+                let open = JobRun { reason, ..run.clone() };
+                runs_mut(job).active = Some(open);
+            }
+        }
     }
 }
 

@@ -84,7 +84,7 @@ pub(super) fn decide(view: &View, stored: &Service, now: i64) -> Option<RunStep>
         return Some(RunStep::Remove);
     }
 
-    let job = with_advanced_runs(view, stored, now)?;
+    let job = with_advanced_runs(view, stored, now);
     if job.workload() != stored.workload() {
         return Some(RunStep::Write(job.into()));
     }
@@ -97,9 +97,9 @@ pub(super) fn decide(view: &View, stored: &Service, now: i64) -> Option<RunStep>
     if tasks.is_empty() { None } else { Some(RunStep::StopTasks(tasks)) }
 }
 
-/// Returns the job after all that can happen to its runs now; `None` if a time is due, but its
-/// schedule cannot be read.
-fn with_advanced_runs(view: &View, stored: &Service, now: i64) -> Option<Service> {
+/// Returns the job after all that can happen to its runs now. If its schedule cannot be read, the
+/// due time stays for a leader that can read it, and runs still end.
+fn with_advanced_runs(view: &View, stored: &Service, now: i64) -> Service {
     let mut job = stored.clone();
     lifecycle::judge_active(view, &mut job, now);
     lifecycle::end_active(view, &mut job, now);
@@ -107,11 +107,13 @@ fn with_advanced_runs(view: &View, stored: &Service, now: i64) -> Option<Service
 
     // A run that already waits starts first, which frees its place for a new due time.
     lifecycle::start_waiting(view, &mut job, now);
-    if schedule::is_due(&job, now) {
-        schedule::take_due_times(&mut job, &stored.spec.due_times()?, now);
+    if schedule::is_due(&job, now)
+        && let Some(times) = stored.spec.due_times()
+    {
+        schedule::take_due_times(&mut job, &times, now);
         lifecycle::start_waiting(view, &mut job, now);
     }
-    Some(job)
+    job
 }
 
 /// Decides the next step of a job on the state that `tx` sees, and writes the step. Returns true if

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use actors_placement::{lost::is_lost, singleton::waiting_for};
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
@@ -53,6 +54,13 @@ pub(super) fn open_tasks<'v>(
 pub(super) fn is_quiet(view: &View, job: &Service) -> bool {
     open_tasks(view, job).next().is_none()
         && !view.tasks_of_service(&job.id).any(|task| is_stopping(view, task))
+}
+
+/// Explains why a run cannot end, if it waits for a singleton on a lost node.
+pub(super) fn blockage(view: &View, job: &Service) -> Option<String> {
+    let mut tasks = view.tasks_of_service(&job.id);
+    let lost = tasks.find(|task| is_lost(view, task) && is_stopping(view, task))?;
+    Some(format!("its node is down; {}", waiting_for(view, lost)))
 }
 
 /// Whether a task that the constraint enforcer has rejected may still be stopping. The node does not

@@ -143,7 +143,8 @@ fn replace(
             let task = template.task(TaskId::random(random), change.instance, desired_state, now);
             // The restart policy limits the attempts beside the old task.
             let mut attempts = change.instance.tasks(tx, &service.id).into_iter();
-            let is_restart = attempts.any(|task| is_of_update(&service, task));
+            let is_restart =
+                attempts.any(|task| is_of_update(&service, task) && !task.is_abandoned());
             let first_attempt = task.first_attempt && !is_restart;
             let first_attempt = was_first_attempt.unwrap_or(first_attempt);
             Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })

@@ -333,9 +333,10 @@ fn has_ended_itself(task: &Task) -> bool {
 }
 
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
-/// whose disk is full. Tasks that a node rejects for their own sake have other messages.
+/// whose disk is full or that makes no progress. Tasks that a node rejects for their own sake have other messages.
 fn is_rejected_for_node(task: &Task) -> bool {
     matches!(task.reason(), Some(StatusReason::Evicted | StatusReason::DiskFailed))
+        || task.is_abandoned()
 }
 
 /// Whether a task has ended before it ran, or within `monitor` after that. Both times are those of

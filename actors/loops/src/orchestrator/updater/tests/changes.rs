@@ -239,9 +239,8 @@ fn no_decision_after_a_resync_ignores_what_has_changed_before() {
         let updater = cluster.lead(tree, cluster.environment.clone());
         let first_runs: Fate = |task| if task.slot == 1 { "running" } else { "preparing" };
         cluster.act(1, first_runs).await;
-        let another = ControlLoop::start(tree, &cluster.store, &cluster.environment, |_| {
-            ConstraintEnforcer::default()
-        });
+        let another =
+            ControlLoop::start(tree, &cluster.store, &cluster.environment, ConstraintEnforcer::new);
         // The store has one subscriber of each name.
         cluster.store.subscribe("updater", another.recipient());
         updater.send(StoreEvent::Resync { view: cluster.store.view() }).await.unwrap();

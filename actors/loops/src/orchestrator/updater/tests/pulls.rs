@@ -64,9 +64,7 @@ async fn start(tree: &Tree, service: &Service, tasks: &str) -> Cluster {
     let offers = |tx: &mut _| offers.for_each(|id| change_node(tx, id, |n| offer(n, cpus(2))));
     cluster.write(offers).await;
     cluster.schedule(tree);
-    ControlLoop::start(tree, &cluster.store, &cluster.environment, |_| {
-        ConstraintEnforcer::default()
-    });
+    ControlLoop::start(tree, &cluster.store, &cluster.environment, ConstraintEnforcer::new);
     cluster.lead(tree, cluster.environment.clone());
     cluster
 }
