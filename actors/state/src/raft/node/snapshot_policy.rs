@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
+use protocol::objects::Kind;
 
 use crate::{
     log::{self, Compact, SaveSnapshot, SnapshotMeta},
@@ -23,6 +24,12 @@ const RETAINED_INTERVALS: u64 = 10;
 /// The delay before a failed snapshot is retried. The disk may have free space again by then.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
+/// How many bytes of entries are worth a snapshot of even the smallest store.
+const LOG_BYTES_MIN: u64 = 32 << 20;
+
+/// How many bytes of entries are worth writing one object again. Most objects are far smaller.
+const LOG_BYTES_PER_OBJECT: u64 = 32 << 10;
+
 /// When a snapshot is written, and how many entries it leaves in the log.
 struct SnapshotPolicy {
     /// A snapshot is written after this many entries; if 0, only their size counts.
@@ -34,6 +41,14 @@ struct SnapshotPolicy {
 }
 
 impl SnapshotPolicy {
+    /// Returns after how many bytes of entries a snapshot is due. A small store is cheap to write, and often lives
+    /// on a machine that cannot spare the memory for a long log.
+    fn due_after_bytes(&self, view: &View) -> u64 {
+        let objects: u64 = Kind::ALL.into_iter().map(|kind| view.count(kind) as u64).sum();
+        let worthwhile = LOG_BYTES_MIN.max(objects * LOG_BYTES_PER_OBJECT);
+        worthwhile.min(self.bytes)
+    }
+
     /// Returns the index up to which the log can be compacted after a snapshot that covers
     /// `covered`. A few entries are kept, and a limited number more while a member is sent an
     /// earlier snapshot.
@@ -86,7 +101,7 @@ impl RaftNode {
         let (applied, newest) = (running.store_events.applied(), &mut running.saved_snapshot);
         let entries = applied.index.saturating_sub(newest.covered.index);
         let is_long = keeping.interval > 0 && entries >= keeping.interval;
-        let is_large = applied.bytes - newest.covered.bytes >= keeping.bytes;
+        let is_large = applied.bytes - newest.covered.bytes >= keeping.due_after_bytes(&view);
         if newest.is_saving || entries == 0 || !is_long && !is_large {
             return;
         }

@@ -67,6 +67,29 @@ fn large_entries_trigger_a_snapshot_early() {
     });
 }
 
+#[test]
+fn store_with_few_objects_gets_a_snapshot_after_32_mib() {
+    run(async || {
+        let mut machine = Machine::alone(12);
+        machine.start();
+        machine.until_leading().await;
+
+        let store = machine.store();
+        for number in 0..33 {
+            let id = format!("c{number}");
+            let annotations = Some(wire::Annotations { name: id.clone(), ..Default::default() });
+            let data = vec![0_u8; 1 << 20].into();
+            let spec = Some(wire::ConfigSpec { annotations, data, ..Default::default() });
+            let config =
+                protocol::objects::Config::from(wire::Config { id, spec, ..Default::default() });
+            store.transact(move |tx| tx.create(config)).await.expect("written");
+        }
+
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(snapshots(&machine), 1);
+    });
+}
+
 /// After a restart the log is applied in batches, and the last one counts as well.
 #[test]
 fn snapshot_after_a_restart_covers_all_applied_entries() {
