@@ -321,7 +321,7 @@ fn spec_with_label(key: &str, value: &str) -> ServiceSpec {
 }
 
 /// Whether a deployer may send a request to the method whose path ends with `method`.
-fn is_allowed(method: &str, request: &impl Message, view: &View) -> bool {
+pub(super) fn is_allowed(method: &str, request: &impl Message, view: &View) -> bool {
     let rpc = RPCS.iter().find(|rpc| rpc.path.ends_with(method)).expect("a method");
     check(rpc, &request.encode_to_vec(), view).is_ok()
 }

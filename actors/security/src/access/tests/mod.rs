@@ -2,6 +2,7 @@
 //! and does not use `protocol::rpc`.
 
 mod deployer;
+mod inputs;
 mod operators;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
 //! The requests that a deployer may make. Its role allows a method; this decides about the message, so that a
 //! deployer does not become root on a node.
 
+mod inputs;
 mod spec;
 
 use actors_state::{
@@ -16,7 +17,10 @@ use protocol::{
     wire::{self, update_service_request::Rollback, update_status::UpdateState},
 };
 
-use self::spec::{SharedVolumes, check_service, check_task};
+use self::{
+    inputs::VersionedKind::{Config, Secret},
+    spec::{SharedVolumes, check_service, check_task},
+};
 
 /// The driver options of a network that a deployer may set.
 const NETWORK_OPTIONS: [&str; 2] = [MTU_OPTION, "encrypted"];
@@ -76,31 +80,49 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
             Some(Input::Start(start)) => task(&start.task_id, view),
             _ => Err(Error::incomplete()),
         },
+        _ => check_input_call(rpc, message, view),
+    }
+}
+
+/// Checks a call that writes a network, a secret or a config, and refuses any other call.
+fn check_input_call(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
+    match rpc.path {
         "/docker.swarmkit.v1.Control/CreateNetwork" => {
             check_network(&decode::<wire::CreateNetworkRequest>(message)?.spec.unwrap_or_default())
         }
         "/docker.swarmkit.v1.Control/RemoveNetwork" => {
             let id = decode::<wire::RemoveNetworkRequest>(message)?.network_id;
             let network = view.network(&id.as_str().into());
-            let network = &network.ok_or_else(|| Error::not_found("network", &id))?.body;
-            let is_allowed = spec::is_overlay(network) && !network.is_ingress();
-            refuse_unless(is_allowed, "remove the ingress network, or one that is no overlay")
+            let network = network.ok_or_else(|| Error::not_found("network", &id))?;
+            let is_allowed = spec::is_overlay(&network.body) && !network.body.is_ingress();
+            refuse_unless(is_allowed, "remove the ingress network, or one that is no overlay")?;
+            inputs::check_network_removal(&id, network.name(), view)
         }
         "/docker.swarmkit.v1.Control/CreateSecret" => {
             let spec = decode::<wire::CreateSecretRequest>(message)?.spec.unwrap_or_default();
-            check_secret(&spec.annotations.unwrap_or_default().name, view)?;
+            Secret.check_write(spec.annotations.as_ref(), view)?;
             refuse_unless(spec.driver.is_none(), "use a secret driver")
         }
+        "/docker.swarmkit.v1.Control/CreateConfig" => {
+            let spec = decode::<wire::CreateConfigRequest>(message)?.spec.unwrap_or_default();
+            Config.check_write(spec.annotations.as_ref(), view)
+        }
         "/docker.swarmkit.v1.Control/UpdateSecret" => {
-            check_stored_secret(&decode::<wire::UpdateSecretRequest>(message)?.secret_id, view)
+            let request: wire::UpdateSecretRequest = decode(message)?;
+            let new = request.spec.unwrap_or_default().annotations;
+            Secret.check_update(&request.secret_id, request.secret_version, new.as_ref(), view)
+        }
+        "/docker.swarmkit.v1.Control/UpdateConfig" => {
+            let request: wire::UpdateConfigRequest = decode(message)?;
+            let new = request.spec.unwrap_or_default().annotations;
+            Config.check_update(&request.config_id, request.config_version, new.as_ref(), view)
         }
         "/docker.swarmkit.v1.Control/RemoveSecret" => {
-            check_stored_secret(&decode::<wire::RemoveSecretRequest>(message)?.secret_id, view)
+            Secret.check_removal(&decode::<wire::RemoveSecretRequest>(message)?.secret_id, view)
         }
-        // Updates change only labels, and what a service uses cannot be removed.
-        "/docker.swarmkit.v1.Control/CreateConfig"
-        | "/docker.swarmkit.v1.Control/UpdateConfig"
-        | "/docker.swarmkit.v1.Control/RemoveConfig" => Ok(()),
+        "/docker.swarmkit.v1.Control/RemoveConfig" => {
+            Config.check_removal(&decode::<wire::RemoveConfigRequest>(message)?.config_id, view)
+        }
         _ => Err(denied("make this call")),
     }
 }
@@ -133,6 +155,14 @@ impl<'v> DeployerLimits<'v> {
         self.check_spec(&spec)
     }
 
+    /// Returns a service that only admins may change, among those that `is_wanted` accepts.
+    pub fn find_admin_service(&self, is_wanted: impl Fn(&Service) -> bool) -> Option<&'v Service> {
+        let mut services = self.view.services().map(|service| &**service);
+        services.find(|service| {
+            is_wanted(service) && self.changeable_service(service.id.as_str()).is_err()
+        })
+    }
+
     /// Checks that a deployer may use all fields and HTTP routes of a spec.
     fn check_spec(&self, spec: &wire::ServiceSpec) -> Result<(), Error> {
         let refuse = |forbidden| denied(&format!("use {forbidden}"));
@@ -157,7 +187,8 @@ impl<'v> DeployerLimits<'v> {
     }
 }
 
-fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Error> {
+/// Decodes the first message of a call.
+pub fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Error> {
     M::decode(message).map_err(|error| Error::invalid(error.to_string()))
 }
 
@@ -167,23 +198,6 @@ fn denied(what: &str) -> Error {
 
 fn refuse_unless(is_allowed: bool, what: &str) -> Result<(), Error> {
     if is_allowed { Ok(()) } else { Err(denied(what)) }
-}
-
-/// Checks that a deployer may write a secret with this name. An HTTP route takes its certificate
-/// from the newest version of a secret, so creating, relabelling or removing a version could
-/// replace the certificate of an admin's service.
-fn check_secret(name: &str, view: &View) -> Result<(), Error> {
-    refuse_unless(
-        !spec::is_certificate_of_admin(name, view),
-        "replace the certificate of a service that only admins may change",
-    )
-}
-
-/// Checks that a deployer may change or remove the secret with this ID.
-fn check_stored_secret(id: &str, view: &View) -> Result<(), Error> {
-    let name = view.secret(&id.into()).map(|secret| secret.name());
-    // An unknown ID has no name to protect. The call itself reports that the secret is missing.
-    check_secret(name.unwrap_or_default(), view)
 }
 
 /// Checks that a deployer may create a service with this spec.
