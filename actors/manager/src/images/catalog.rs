@@ -3,6 +3,7 @@
 //! Each *version* of an image is stored under the key `NAME@DIGEST`. A *blob* is a layer or the configuration of an
 //! image. A *holder* is a manager that has all blobs of an image.
 
+use actors_security::access::logic::deployer::DeployerLimits;
 use actors_state::{
     api::Caller,
     store::{Transaction, View},
@@ -11,8 +12,9 @@ use protocol::{
     cluster_image::{FEATURE, LAYERS_MAX, hex, is_name, is_tag, reference},
     operator::OperatorRole,
     swarm::StoredImage,
-    wire::{ContainerSpec, NodeRole},
+    wire::{ContainerSpec, NodeRole, ServiceSpec},
 };
+use rollout::compare::named_image;
 
 use crate::control::{Error, logic::features::manager_without};
 
@@ -94,6 +96,7 @@ pub fn check_push(view: &View, pushed: &StoredImage) -> Result<(), Error> {
     let versions = Vec::from_iter(named(view, &pushed.name));
     if !pushed.is_from_admin {
         check_admin_tags_stay(&versions, pushed)?;
+        check_used_tags_stay(view, &versions, pushed)?;
     }
 
     let is_new = !versions.iter().any(|version| has_same_blobs(version, pushed));
@@ -152,6 +155,42 @@ fn check_admin_tags_stay(versions: &[StoredImage], pushed: &StoredImage) -> Resu
          which an admin has pushed: use another tag",
         pushed.name
     )))
+}
+
+/// Refuses a deployer's push that would move a tag which a service of admins names, even if a deployer has set the tag.
+/// The admin's next deployment would resolve the tag again.
+fn check_used_tags_stay(
+    view: &View,
+    versions: &[StoredImage],
+    pushed: &StoredImage,
+) -> Result<(), Error> {
+    let Some(tag) = pushed.tags.first() else { return Ok(()) };
+    let tagged = versions.iter().find(|version| version.tags.contains(tag));
+    if tagged.is_some_and(|version| has_same_blobs(version, pushed)) {
+        return Ok(());
+    }
+
+    let limits = DeployerLimits::new(view);
+    let user = limits.find_admin_service(|service| names_tag(&service.spec, &pushed.name, tag));
+    let Some(user) = user else { return Ok(()) };
+
+    Err(Error::PermissionDenied(format!(
+        "Permission denied: a deployer cannot move the tag {}:{tag}, \
+         because service {} needs it and is only for admins: use another tag",
+        pushed.name,
+        user.name()
+    )))
+}
+
+/// Whether a spec, or the compose file from which it was deployed, names a cluster image by this tag.
+fn names_tag(spec: &ServiceSpec, name: &str, tag: &str) -> bool {
+    let in_spec = spec.container().into_iter().flat_map(ContainerSpec::cluster_images);
+    let in_file = named_image(spec).map(String::as_str);
+
+    in_spec.chain(in_file).filter_map(reference).any(|image| {
+        let default_tag = image.digest.is_none().then_some("latest");
+        image.name == name && image.tag.or(default_tag) == Some(tag)
+    })
 }
 
 /// Whether two images consist of the same blobs. Their image digests cannot be compared instead, because a pushed image

@@ -152,7 +152,7 @@ impl LeaderLoops {
         let updater =
             control_loop!(move |environment| Updater::new(environment).with_meter(meter.clone()));
         let restart = control_loop!(RestartSupervisor::new);
-        let constraint_enforcer = control_loop!(|_| ConstraintEnforcer::default());
+        let constraint_enforcer = control_loop!(ConstraintEnforcer::new);
         let reaper = control_loop!(|_| TaskReaper::default());
         let rebalancer = control_loop!(Rebalancer::new);
 

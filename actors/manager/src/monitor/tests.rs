@@ -6,11 +6,12 @@ use actors_state::store::{StoreEvent, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::{Node, Object, Service, Task, TaskState, TaskStatus},
-    swarm::ListTaskSummariesRequest,
+    swarm::{ExplainRequest, ExplainResponse, ListTaskSummariesRequest},
     wire::{self, node_status::State, service_spec::Mode},
 };
 
 use super::logic::{outages::OutageDetector, restarts::RestartCounts, summary::summarize, tasks};
+use crate::control::logic::{explain, service_status};
 
 #[derive(Default)]
 struct Observed {
@@ -28,6 +29,17 @@ impl Observed {
         observed.task("a", 1, TaskState::RUNNING);
         observed.task("b", 2, TaskState::RUNNING);
         observed
+    }
+
+    fn with_node(state: State) -> Self {
+        let mut observed = Self::new();
+        observed.node(state);
+        observed
+    }
+
+    fn explanation(&self) -> ExplainResponse {
+        let request = ExplainRequest { service_id: "s".into(), ..Default::default() };
+        explain::answer(&self.view, &request).unwrap()
     }
 
     fn write(&mut self, object: Object) {
@@ -110,6 +122,41 @@ fn tasks_of_a_lost_node_do_not_count_as_running() {
         ),
         (0, 1, 1)
     );
+}
+
+#[test]
+fn lost_node_is_an_outage_although_no_task_changes() {
+    assert_eq!(Observed::with_node(State::Down).outages, 1);
+}
+
+#[test]
+fn lost_tasks_are_left_out_of_the_status_of_their_service() {
+    let status = service_status::count(&Observed::with_node(State::Down).view, "s");
+
+    assert_eq!(status.running_tasks, 2, "released clients subtract the lost tasks");
+    assert_eq!(status.without_lost().running_tasks, 0);
+}
+
+#[test]
+fn lost_tasks_are_marked_in_listings() {
+    let cluster = Observed::with_node(State::Down);
+    let request = ListTaskSummariesRequest { limit: 1, ..Default::default() };
+
+    assert!(tasks::list(&cluster.view, &cluster.restarts, &request).tasks[0].is_lost);
+}
+
+#[test]
+fn lost_tasks_are_explained() {
+    let explanation = Observed::with_node(State::Down).explanation();
+
+    assert!(explanation.tasks[0].reason.starts_with("lost: node n is down"), "{explanation:?}");
+}
+
+#[test]
+fn silent_node_with_tasks_is_explained() {
+    let explanation = Observed::with_node(State::Unknown).explanation();
+
+    assert!(explanation.absent_nodes[0].starts_with("node n does not respond"), "{explanation:?}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use actors_loops::orchestrator::task::{awaits_its_node, is_current, is_job, is_wanted};
+use actors_placement::lost;
 use actors_state::store::View;
 use protocol::{
     id::ServiceId,
@@ -17,7 +18,10 @@ pub fn count(view: &View, id: &str) -> ServiceStatus {
     let mut status = ServiceStatus { service_id: id.to_owned(), ..ServiceStatus::default() };
     let Some(service) = view.service(&ServiceId::from(id)) else { return status };
     let tasks = || view.tasks_of_service(&service.id).filter(|task| is_current(service, task));
+    status.has_reachable_count = true;
     for task in tasks() {
+        status.reachable_tasks += u64::from(lost::is_running(view, task));
+
         // A task that stays with its volumes on a node that is down keeps its last reported state.
         let is_running = task.status.state == TaskState::RUNNING && !awaits_its_node(view, task);
         status.running_tasks += u64::from(is_running);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use prost::bytes::Bytes;
+use protocol::container_option::{self, without_confidential_values};
 use protocol::operator::OperatorRole;
 use protocol::wire::{self, object::Object, task_spec::Runtime, volume_access_mode::AccessType};
 
@@ -55,8 +56,8 @@ redact_fields! {
     Secret: spec;
     SecretSpec: data, driver;
     Service: spec, previous_spec;
-    ServiceSpec: task, networks;
-    Task: spec, log_driver, status, networks;
+    ServiceSpec: annotations, task, networks;
+    Task: spec, service_annotations, log_driver, status, networks;
     TaskDefaults: log_driver;
     Volume: spec, publish_status, volume_info;
     VolumeInfo: volume_context;
@@ -92,6 +93,16 @@ impl Redact for BTreeMap<String, String> {
 impl Redact for wire::mount::VolumeOptions {
     fn redact(&mut self) {
         self.driver_config.redact();
+    }
+}
+
+/// A label of a service can repeat the options of its containers.
+impl Redact for wire::Annotations {
+    fn redact(&mut self) {
+        let label = format!("swarm.{}", container_option::SETTING);
+        if let Some(options) = self.labels.get_mut(&label) {
+            *options = without_confidential_values(options);
+        }
     }
 }
 
@@ -133,6 +144,20 @@ impl Redact for protocol::swarm::GetStackResponse {
     }
 }
 
+impl Redact for protocol::swarm::ExplainResponse {
+    /// Cuts the errors that nodes have reported. The reasons of the scheduler stay, because they quote no values.
+    fn redact(&mut self) {
+        for task in &mut self.tasks {
+            if task.state() > wire::TaskState::Pending {
+                redact_error(&mut task.reason);
+            }
+            if let Some(end) = &mut task.last_end {
+                redact_error(&mut end.error);
+            }
+        }
+    }
+}
+
 impl Redact for wire::TaskStatus {
     fn redact(&mut self) {
         redact_error(&mut self.err);
@@ -164,6 +189,9 @@ impl Redact for wire::TaskSpec {
                 container.pull_options = None;
                 container.mounts.redact();
                 clear_values(&mut container.env);
+                for option in &mut container.options {
+                    *option = without_confidential_values(option);
+                }
             }
             Some(Runtime::Generic(generic)) => generic.payload = None,
             Some(Runtime::Attachment(_)) | None => {}
@@ -230,6 +258,7 @@ pub fn redact_changes(message: &mut wire::WatchMessage, role: OperatorRole) {
 #[cfg(test)]
 mod tests {
     use prost::Message;
+    use protocol::swarm::{ExplainResponse, TaskEnd, TaskExplanation};
     use protocol::wire::{container_spec::PullOptions, mount::VolumeOptions, watch_message::Event};
 
     use super::*;
@@ -245,6 +274,7 @@ mod tests {
             Some(VolumeOptions { driver_config: Some(driver()), ..Default::default() });
         let container = wire::ContainerSpec {
             env: vec![format!("PASSWORD={SECRET}=="), "PLAIN".into()],
+            options: vec![format!("annotation=a={SECRET}"), format!("storage-opt=a={SECRET}")],
             pull_options: Some(PullOptions { registry_auth: SECRET.into() }),
             mounts: vec![wire::Mount { volume_options, ..Default::default() }],
             ..Default::default()
@@ -325,6 +355,34 @@ mod tests {
                 |it: &Event| String::from_utf8_lossy(&it.encode_to_vec()).contains(SECRET);
             assert_eq!(Vec::from_iter(changes.events.iter().map(has_secret)), expected, "{role}");
         }
+    }
+
+    #[test]
+    fn annotations_have_no_values_in_the_label_with_the_options() {
+        let options = format!("annotation=key={SECRET};shm-size=1");
+        let labels = [("swarm.container-options".into(), options)].into();
+        let annotations = Some(wire::Annotations { labels, ..Default::default() });
+        let task = wire::Task { service_annotations: annotations.clone(), ..Default::default() };
+        let spec = wire::ServiceSpec { annotations, ..Default::default() };
+
+        for shown in [redacted(task), redacted(spec)] {
+            assert!(shown.contains("annotation=key=;shm-size=1"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn explanation_has_no_cause_of_an_error() {
+        let error = format!("cannot mount: password={SECRET}");
+        let task = TaskExplanation {
+            state: wire::TaskState::Rejected.into(),
+            reason: error.clone(),
+            last_end: Some(TaskEnd { error, ..Default::default() }),
+            ..Default::default()
+        };
+
+        let shown = redacted(ExplainResponse { tasks: vec![task], ..Default::default() });
+
+        assert!(shown.contains("cannot mount"), "{shown}");
     }
 
     /// Returns an attachment to a network in which every map of options has a confidential value. Each map has the

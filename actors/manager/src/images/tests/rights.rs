@@ -2,7 +2,7 @@
 
 use actors_state::{api::Caller, store::Transaction};
 use protocol::{
-    objects::{Node, Task},
+    objects::{Node, Service, Task},
     wire::{self, NodeRole},
 };
 
@@ -36,6 +36,21 @@ fn deployer_cannot_move_the_tag_of_an_admin() {
 
     assert!(refusal.to_string().contains("cannot move"));
     assert_eq!(find(&tx, "swarm.invalid/a").unwrap().digest, admin_image(2).digest);
+}
+
+#[test]
+fn deployer_cannot_move_its_own_tag_once_a_service_of_admins_names_it() {
+    for (option, may_move) in [("shm-size=1", true), ("privileged=true", false)] {
+        let mut tx = with_images(1);
+        let mut spec = spec(0);
+        let container = spec.container_mut().unwrap();
+        container.image = format!("swarm.invalid/a:latest@{}", image(0).digest);
+        container.options = vec![option.into()];
+        let service = wire::Service { id: "s".into(), spec: Some(spec), ..Default::default() };
+        tx.create(Service::from(service)).unwrap();
+
+        assert_eq!(commit(&mut tx, image(1)).is_ok(), may_move, "{option}");
+    }
 }
 
 #[test]

@@ -8,25 +8,12 @@ pub mod summary;
 pub mod tasks;
 
 use actors_loops::orchestrator::task::is_wanted;
-use actors_state::store::View;
-use protocol::{
-    objects::{Task, TaskState},
-    wire::node_status::State,
-};
+use actors_placement::lost::{is_lost, is_running};
+use protocol::objects::{Task, TaskState};
 
 /// Whether a task should run and has not ended.
 fn is_active(task: &Task) -> bool {
     is_wanted(task) && task.status.state <= TaskState::RUNNING
-}
-
-/// Whether the node of a task is down or removed. The task then keeps its last state.
-fn is_lost(view: &View, task: &Task) -> bool {
-    task.status.state >= TaskState::ASSIGNED
-        && view.node(&task.node_id).is_none_or(|node| node.status.state() == State::Down)
-}
-
-fn is_running(view: &View, task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING && !is_lost(view, task)
 }
 
 /// Cuts an error, so that many fit into one response.

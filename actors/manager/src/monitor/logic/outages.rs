@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use actors_state::store::{StoreEvent, View};
 use protocol::{
     id::ServiceId,
-    objects::{Service, TaskState},
-    wire::service_spec::Mode,
+    objects::{Node, Service, TaskState},
+    wire::{node_status::State, service_spec::Mode},
 };
 
 use super::is_running;
@@ -28,6 +28,15 @@ impl OutageDetector {
             }
             StoreEvent::Committed { changes, .. } => {
                 affected.extend(changes.services.keys().cloned());
+
+                // A task that waits for its lost node does not change, so only the node shows the outage.
+                for (node_id, change) in &changes.nodes {
+                    if is_down(change.before.as_deref()) != is_down(change.after.as_deref()) {
+                        let tasks = view.tasks_on_node(node_id);
+                        affected.extend(tasks.map(|task| task.service_id.clone()));
+                    }
+                }
+
                 for change in changes.tasks.values() {
                     // Only a change of a running task can begin an outage, and only a running task ends one.
                     let before =
@@ -51,6 +60,10 @@ impl OutageDetector {
         }
         was_up.then_some(service)
     }
+}
+
+fn is_down(node: Option<&Node>) -> bool {
+    node.is_none_or(|node| node.status.state() == State::Down)
 }
 
 fn needs_task(service: &Service) -> bool {

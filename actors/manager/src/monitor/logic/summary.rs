@@ -15,7 +15,7 @@ use protocol::{
     workload::RolloutPhase,
 };
 
-use super::{is_active, is_running, networks, shortened};
+use super::{is_active, is_lost, is_running, networks, shortened};
 use crate::control::logic::{
     network, service_status,
     volume_warnings::{first_awaited, first_left_behind},
@@ -38,8 +38,9 @@ pub fn summarize(view: &View) -> ClusterSummary {
     let mut services =
         BTreeMap::from_iter(view.services().map(|it| (&it.id, (it, TaskTally::default()))));
     for task in view.tasks() {
+        let is_present = is_active(task) && !is_lost(view, task);
         if let Some(node) = nodes.get_mut(&task.node_id) {
-            node.tasks += u64::from(is_active(task));
+            node.tasks += u64::from(is_present);
             let holds_resources =
                 (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state);
             if let Some(reserved) = task
@@ -60,7 +61,7 @@ pub fn summarize(view: &View) -> ClusterSummary {
             continue;
         };
         tally.running += u64::from(is_running(view, task));
-        tally.waiting += u64::from(is_active(task) && task.status.state < TaskState::RUNNING);
+        tally.waiting += u64::from(is_present && task.status.state < TaskState::RUNNING);
         tally.unplaced += u64::from(is_active(task) && task.node_id.is_empty());
         tally.completed += u64::from(is_job(service) && task.status.state == TaskState::COMPLETE);
         if !task.status.err.is_empty()
@@ -96,6 +97,11 @@ pub(super) fn node_name(node: &Node) -> &str {
 
 fn of_node(node: &Node) -> NodeSummary {
     let resources = node.description.as_ref().and_then(|it| it.resources.as_ref());
+    let conditions = node.conditions();
+    let messages = conditions
+        .iter()
+        .map(|condition| (condition.kind.name().to_owned(), shortened(&condition.message)));
+
     NodeSummary {
         id: node.id.to_string(),
         name: shortened(node_name(node)),
@@ -106,6 +112,7 @@ fn of_node(node: &Node) -> NodeSummary {
         nano_cpus: resources.map_or(0, |it| it.nano_cpus),
         memory_bytes: resources.map_or(0, |it| it.memory_bytes),
         disk_error: shortened(node.disk_error().unwrap_or_default()),
+        condition_messages: messages.collect(),
         ..NodeSummary::default()
     }
 }

@@ -13,7 +13,9 @@ use protocol::{
     },
 };
 
-use super::{is_active, page::sorted_page, restarts::RestartCounts, shortened, summary::node_name};
+use super::{
+    is_active, is_lost, page::sorted_page, restarts::RestartCounts, shortened, summary::node_name,
+};
 
 /// From this number of tasks, reading all of the cluster in order is faster than looking each one
 /// up.
@@ -153,6 +155,7 @@ fn summarize(view: &View, restarts: &RestartCounts, task: &Task) -> TaskSummary 
         error: shortened(&task.status.err),
         since: task.status.timestamp,
         restarts: restarts.of_task(view, task),
+        is_lost: is_lost(view, task),
         follows_failure: is_starting_after_failure(view, task),
     }
 }

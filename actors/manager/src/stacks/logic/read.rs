@@ -12,7 +12,7 @@ use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     id::Id,
-    objects::{Meta, Service, unix_nanos},
+    objects::{Meta, Service, TaskState, unix_nanos},
     swarm::{
         DeploymentTicket, GetStackRequest, GetStackResponse, ListUnusedResponse, ServiceDifference,
         Stack, StackContent,
@@ -140,7 +140,8 @@ fn payloads_of_revisions(view: &View) -> BTreeSet<String> {
     ids
 }
 
-/// Returns the IDs of the secrets and configs that services, their routes or wanted tasks refer to.
+/// Returns the IDs of the secrets and configs that services, their routes or tasks refer to. A task that has
+/// ended for good needs none.
 fn payloads_of_services_and_tasks(view: &View) -> BTreeSet<String> {
     let specs = view.services().flat_map(|service| kept_specs(service));
     let mut ids: BTreeSet<_> =
@@ -152,8 +153,9 @@ fn payloads_of_services_and_tasks(view: &View) -> BTreeSet<String> {
     let tls_secrets = routes.filter_map(|route| newest.get(route.secret()?));
     ids.extend(tls_secrets.map(|secret| secret.id.to_string()));
 
-    let wanted_tasks = view.tasks().filter(|task| is_wanted(task));
-    ids.extend(wanted_tasks.filter_map(|task| task.spec.container()).flat_map(payload_ids));
+    let tasks =
+        view.tasks().filter(|task| is_wanted(task) || task.status.state <= TaskState::RUNNING);
+    ids.extend(tasks.filter_map(|task| task.spec.container()).flat_map(payload_ids));
     ids
 }
 

@@ -21,7 +21,7 @@ use rollout::{
 use super::{content, observe, restored_specs};
 use crate::control::Error;
 
-/// How many revisions a stack keeps.
+/// How many revisions a stack keeps of admins, and how many of deployers.
 const REVISIONS_MAX: usize = 10;
 
 /// How long the tasks of a revision in progress must have run until it counts as good.
@@ -88,7 +88,8 @@ fn is_running_well(view: &View, step: &RolloutStep, period_nanos: i64, now: Time
 }
 
 /// Adds a revision with the next number, which supersedes the one in progress. A full history loses
-/// its oldest revision, but never the last good one, which a rollback needs.
+/// its oldest revision, but never the last good one, which a rollback needs. The revisions of deployers count
+/// separately, so that they cannot displace those of admins.
 pub(super) fn push(stack: &mut Stack, revision: StackRevision) {
     if let Some(newest) = stack.revisions.first_mut()
         && newest.state() == State::RollingOut
@@ -99,12 +100,21 @@ pub(super) fn push(stack: &mut Stack, revision: StackRevision) {
     let number = stack.revisions.first().map_or(1, |newest| newest.number + 1);
     stack.revisions.insert(0, StackRevision { number, ..revision });
 
-    if stack.revisions.len() > REVISIONS_MAX {
-        let oldest = REVISIONS_MAX;
-        let last_good = stack.revisions.iter().position(is_good);
-        let dropped = if last_good == Some(oldest) { oldest - 1 } else { oldest };
-        stack.revisions.remove(dropped);
+    let revisions = &mut stack.revisions;
+    let has_same_role =
+        |index: &usize| is_of_deployer(&revisions[*index]) == is_of_deployer(&revisions[0]);
+    let of_same_role: Vec<usize> = (0..revisions.len()).filter(has_same_role).collect();
+
+    if let Some(&oldest) = of_same_role.get(REVISIONS_MAX) {
+        let last_good = of_same_role.iter().find(|index| is_good(&revisions[**index]));
+        let dropped =
+            if last_good == Some(&oldest) { of_same_role[REVISIONS_MAX - 1] } else { oldest };
+        revisions.remove(dropped);
     }
+}
+
+pub(super) fn is_of_deployer(revision: &StackRevision) -> bool {
+    revision.author.as_ref().is_some_and(|author| author.is_deployer)
 }
 
 /// Returns the revision that an operator has named by its number.

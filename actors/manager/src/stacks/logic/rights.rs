@@ -14,7 +14,7 @@ use protocol::{
 };
 use rollout::planner::{Planner, is_change};
 
-use super::{content, revisions};
+use super::{content, pins::pinned_node, revisions};
 use crate::control::Error;
 
 /// The largest encoded size of the places of one stack.
@@ -144,12 +144,56 @@ pub(crate) fn check_places(
     }
 
     let stored = stored.unwrap_or_default();
-    if author.is_deployer && places_on_nodes(&stored).ne(places_on_nodes(new)) {
+    let changes_bind_mounts = places_on_nodes(&stored).ne(places_on_nodes(new));
+    if author.is_deployer && (changes_bind_mounts || forgets_admin_volume(view, &stored, new)) {
         let text = "Permission denied: a deployer cannot use bind mounts, or replace them: ask an \
                     admin";
         return Err(Error::PermissionDenied(text.to_owned()));
     }
+
+    if author.is_deployer
+        && let Some(name) = moved_admin_service(view, &stored, new)
+    {
+        return Err(Error::PermissionDenied(format!(
+            "Permission denied: a deployer cannot choose the node of service {name}: ask an admin"
+        )));
+    }
     Ok(())
+}
+
+/// Whether `new` lacks a path that a service of admins may mount. The next deployment could then replace the volume
+/// that stands for the path with a bind mount.
+fn forgets_admin_volume(view: &View, stored: &StackPlaces, new: &StackPlaces) -> bool {
+    if stored.paths.keys().all(|path| new.paths.contains_key(path)) {
+        return false;
+    }
+
+    let limits = DeployerLimits::new(view);
+    limits.find_admin_service(|service| stored.services.contains_key(service.name())).is_some()
+}
+
+/// Returns the name of a service of admins that the next deployment would put on another node because of `new`.
+fn moved_admin_service<'a>(
+    view: &'a View,
+    stored: &'a StackPlaces,
+    new: &StackPlaces,
+) -> Option<&'a str> {
+    let node_in_new = |name: &str| new.services.get(name).map(String::as_str);
+    let is_changed =
+        |name: &str| stored.services.get(name).map(String::as_str) != node_in_new(name);
+
+    let running = DeployerLimits::new(view).find_admin_service(|service| {
+        let present_node = pinned_node(&service.spec).unwrap_or_default();
+        is_changed(service.name()) && node_in_new(service.name()) != Some(present_node)
+    });
+    if let Some(service) = running {
+        return Some(service.name());
+    }
+
+    // Places outlast their services. In a stack with bind mounts, any removed service may be an admin's.
+    let has_bind_mounts = places_on_nodes(stored).next().is_some();
+    let mut names = stored.services.keys().map(String::as_str);
+    names.find(|name| has_bind_mounts && is_changed(name) && view.service_named(name).is_none())
 }
 
 /// Returns the places that name a node or a path on a node. An empty place means that a volume is mounted instead.

@@ -6,6 +6,7 @@
 //! identifies the deployment and records its start.
 
 mod rollbacks;
+mod unused;
 
 use actors_runtime::environment::PlanTime;
 use actors_state::{
@@ -266,6 +267,50 @@ fn deployer_cannot_choose_the_paths_that_an_admin_mounts_later() {
 
     assert!(check("/etc").is_err());
     assert!(check("").is_ok(), "a place without a path is a volume");
+}
+
+#[test]
+fn deployer_cannot_choose_the_node_of_a_service_of_admins() {
+    let places =
+        StackPlaces { services: [("a_web".into(), "other".into())].into(), ..Default::default() };
+
+    for (image, is_allowed) in [(CONTAINER, true), (HOST_PROCESS, false)] {
+        let mut rig = StackRig::with_revision(image);
+        let deployer = rig.add_deployer();
+        rig.settle();
+
+        let verdict = rights::check_places(&rig.view, &deployer, STACK, &places);
+        assert_eq!(verdict.is_ok(), is_allowed, "{image}");
+    }
+}
+
+#[test]
+fn deployer_cannot_forget_the_volume_that_stands_for_a_path_of_an_admin() {
+    let mut rig = StackRig::with_revision(HOST_PROCESS);
+    let deployer = rig.add_deployer();
+    rig.settle();
+    let mut places = StackPlaces::default();
+    places.services.insert("a_web".into(), String::new());
+    places.paths.entry("./data".into()).or_default();
+    rig.write(|tx, _| tx.put_state(STACK, &places)).unwrap();
+
+    places.paths.clear();
+
+    assert!(rights::check_places(&rig.view, &deployer, STACK, &places).is_err());
+}
+
+#[test]
+fn revisions_of_a_deployer_displace_none_of_an_admin() {
+    let mut rig = StackRig::with_revision(CONTAINER);
+    let deployer = rig.add_deployer();
+
+    for number in 2..=13 {
+        rig.settle();
+        rig.deploy(&format!("nginx:{number}"), &deployer).unwrap();
+    }
+
+    let kept: Vec<_> = rig.settle().iter().map(|revision| revision.number).collect();
+    assert_eq!(kept, [13, 12, 11, 10, 9, 8, 7, 6, 5, 4, 1]);
 }
 
 #[test]

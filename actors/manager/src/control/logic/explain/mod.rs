@@ -1,5 +1,7 @@
 //! Explains why tasks do not run, as data and as sentences. Reads a view and changes nothing.
 
+mod absent_nodes;
+mod conditions;
 mod networks;
 mod nodes;
 mod restarts;
@@ -50,10 +52,13 @@ pub fn answer(view: &View, request: &ExplainRequest) -> Result<ExplainResponse, 
 fn of_service(view: &View, id: &str) -> Result<ExplainResponse, Error> {
     let service = super::service::get(view, id)?;
     let tasks = view.tasks_of_service(&ServiceId::from(id));
+    let is_missing = |task: &Task| is_current(service, task) && needs_explanation(view, task);
     let mut missing: Vec<_> =
-        tasks.filter(|task| is_current(service, task) && is_not_running(task)).collect();
+        tasks.filter(|task| is_missing(task) || absent_nodes::is_missed(view, task)).collect();
     missing.extend(given_up(view, service));
     missing.sort_by_key(|task| (Instance::of(service, task), task.id.clone()));
+    missing.dedup_by_key(|task| task.id.clone());
+
     let tasks = missing.iter().take(EXPLAINED_MAX).map(|task| explained(view, task));
     let excluded = nodes::excluded(view, service);
     let left_out = |count: usize| count.saturating_sub(EXPLAINED_MAX) as u64;
@@ -66,12 +71,19 @@ fn of_service(view: &View, id: &str) -> Result<ExplainResponse, Error> {
             .take(EXPLAINED_MAX)
             .map(|node| nearest(view, node))
             .collect(),
+        absent_nodes: absent_nodes::warnings(view, service),
         update: update::clauses(view, service),
         decisions: service
             .workload()
             .map(|workload| workload.decisions.clone())
             .unwrap_or_default(),
     })
+}
+
+/// Whether a task should run, and either does not or is affected by a fault of its node.
+fn needs_explanation(view: &View, task: &Task) -> bool {
+    let is_affected = is_wanted(task) && conditions::affecting(view, task).is_some();
+    is_affected || is_not_running(task)
 }
 
 /// Whether a task should run or complete, and neither runs nor has completed.
@@ -91,7 +103,8 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         state: status.state.number(),
         desired_state: task.desired_state.number(),
         node_id: task.node_id.as_str().to_owned(),
-        reason: reason(view, task),
+        reason: absent_nodes::lost_reason(view, task)
+            .unwrap_or_else(|| conditions::add_to_reason(view, task, reason(view, task))),
         since: status.timestamp,
         ..TaskExplanation::default()
     };
@@ -142,6 +155,7 @@ fn name(filter: Filter) -> &'static str {
     match filter {
         Filter::Ready => "ready",
         Filter::Disk => "disk",
+        Filter::Engine => "engine",
         Filter::Resources => "resources",
         Filter::Runtime => "runtime",
         Filter::Plugin => "plugin",
@@ -164,6 +178,7 @@ fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::
             format!("its disk is full or not writable: {error}"),
             "free space on that disk, or repair it".to_owned(),
         ),
+        MissingRequirement::Engine(fault) => (fault.to_string(), fault.kind.remedy().to_owned()),
         MissingRequirement::NanoCpus { wanted, free } => {
             let cpus = |nanos: i64| nanos as f64 / 1e9;
             let text = format!("requires {} CPUs, {} available", cpus(*wanted), cpus(*free));

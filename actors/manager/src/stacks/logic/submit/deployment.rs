@@ -121,7 +121,11 @@ impl Submission {
     fn adopt(&mut self, running: &Running, random: &mut impl RngCore) -> Result<(), Error> {
         let services = running.values().map(as_deployed).collect();
         let content = StackContent { services, ..Default::default() };
+
+        // A deployer can cause any number of adoptions, which must not displace the revisions of admins.
+        let is_deployer = revisions::is_of_deployer(&self.revision);
         let revision = StackRevision {
+            author: is_deployer.then(|| RevisionAuthor { is_deployer, ..Default::default() }),
             state: State::Adopted.into(),
             is_written: true,
             created_at: self.revision.created_at,

@@ -124,6 +124,9 @@ impl Submission {
         check_not_overtaken(tx, &stack, &self.ticket)?;
         if stack.ticket != self.previous_ticket {
             rights::check_takeover(tx, &self.author(), &stack)?;
+            if let Some(places) = &self.places {
+                rights::check_places(tx, &self.author(), &self.name, places)?;
+            }
         }
 
         self.store_places(tx)?;
