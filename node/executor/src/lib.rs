@@ -3,12 +3,13 @@
 
 mod cluster_volumes;
 mod description;
+mod disks;
 #[cfg(test)]
 mod tests;
 mod usage;
 mod volumes;
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
 use actors_agent::agent::traits::{
     Controller, Executor, ExecutorError, MeteredTask, Payloads, UsageFuture,
@@ -16,14 +17,17 @@ use actors_agent::agent::traits::{
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use network::NodeNetwork;
 use protocol::{
+    condition::NodeCondition,
     id::TaskId,
     image::is_host,
     wire::{self, task_spec::Runtime},
 };
+use tokio::sync::watch;
 
 use self::docker::EngineObstacle;
 
 pub use cluster_volumes::ClusterVolumes;
+pub use disks::watch_disks;
 pub use node_containers::{self as docker, ExecutorKind};
 pub use node_processes as process;
 pub use process::{Config, ProcessExecutor, raise_open_files};
@@ -37,6 +41,8 @@ pub struct NodeExecutor {
     volumes: Option<Rc<NodeVolumes>>,
     /// The container network, and the check that tells why the engine's containers cannot join that network.
     network: Option<(NodeNetwork, EngineObstacle)>,
+    /// The conditions of the disks. Those in the last description are marked as seen.
+    disks: RefCell<watch::Receiver<Vec<NodeCondition>>>,
 }
 
 impl NodeExecutor {
@@ -48,12 +54,18 @@ impl NodeExecutor {
             containers: Box::new(containers),
             volumes: None,
             network: None,
+            disks: RefCell::new(watch::Sender::new(Vec::new()).subscribe()),
         }
     }
 
     /// Adds the volumes of the node.
     pub fn with_volumes(self, volumes: Rc<NodeVolumes>) -> Self {
         Self { volumes: Some(volumes), ..self }
+    }
+
+    /// Adds the conditions that [`watch_disks`] finds.
+    pub fn with_disks(self, conditions: watch::Receiver<Vec<NodeCondition>>) -> Self {
+        Self { disks: RefCell::new(conditions), ..self }
     }
 
     /// Adds the container network of the node. It forwards published ports even without an engine.
@@ -101,13 +113,34 @@ impl Executor for NodeExecutor {
         let machine = self.describe_machine_and_network();
         // Only tests build an executor without volumes.
         let Some(volumes) = self.volumes.clone() else { return machine };
+        let disk_conditions = self.disks.borrow_mut().borrow_and_update().clone();
         Box::pin(async move {
             let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
 
             let mut node = wire::NodeDescription { csi_info, ..machine? };
             node.set_own_version();
             docker::describe_devices(&mut node);
+            for condition in disk_conditions {
+                node.set_condition(condition);
+            }
             Ok(node)
+        })
+    }
+
+    /// Every node watches its disks, but only one that may run containers watches its engine.
+    fn description_changed(&self) -> LocalBoxFuture<'static, ()> {
+        let executor_changed = match self.kind {
+            ExecutorKind::Process => self.processes.description_changed(),
+            ExecutorKind::Auto | ExecutorKind::Docker => self.containers.description_changed(),
+        };
+
+        let mut disks = self.disks.borrow().clone();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                Ok(()) = disks.changed() => {}
+                () = executor_changed => {}
+            }
         })
     }
 

@@ -5,6 +5,7 @@ pub mod audit;
 pub mod background;
 pub mod clock;
 pub mod companion;
+pub mod disk_space;
 pub mod error_chain;
 pub mod free_space;
 pub mod interfaces;

@@ -4,6 +4,7 @@
 //! A candidate is a new companion that has not answered its first call yet. The last words of a
 //! companion are the end of the file that has its standard error.
 
+mod hung;
 mod last_words;
 pub mod process;
 mod started;
@@ -26,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use self::{last_words::StderrFile, started::StartedCompanion};
+use self::{hung::SilentCompanion, last_words::StderrFile, started::StartedCompanion};
 use crate::atomic_file::MODE_PRIVATE;
 
 /// The program of this process. The path stays valid after an upgrade has replaced the file.
@@ -94,13 +95,20 @@ impl Companion {
         program: Command,
         ask: impl FnOnce(UnixStream) -> io::Result<T>,
     ) -> io::Result<T> {
-        if let ReplacementReason::NoAnswer(error) = reason {
-            self.report_failed_probe(&error);
-        }
+        let silent = match reason {
+            ReplacementReason::OtherProgram => None,
+            ReplacementReason::NoAnswer(error) => {
+                self.report_failed_probe(&error);
+                SilentCompanion::find(self.names.process, &self.current_paths().socket)
+            }
+        };
 
         let started = self.start_candidate(program)?;
         match self.make_candidate_current(ask) {
             Ok(answer) => {
+                if let Some(silent) = silent {
+                    silent.watch_in_background();
+                }
                 started.log_end_in_background(self.names.process)?;
                 Ok(answer)
             }

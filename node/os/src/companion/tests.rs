@@ -280,6 +280,18 @@ fn hung_companion_is_replaced_and_ends_when_it_continues() {
 }
 
 #[test]
+fn replaced_companion_that_stays_hung_is_killed() {
+    let daemon = TestDaemon::new("stuck");
+    daemon.start();
+    let reason = ReplacementReason::NoAnswer(daemon.ask("hang").unwrap_err());
+
+    let new = daemon.companion.replace(reason, fake_program(), call("answer")).unwrap();
+
+    daemon.await_log_line("status=signal: 9 (SIGKILL)");
+    assert_eq!(daemon.ask("answer").unwrap(), new);
+}
+
+#[test]
 fn panic_is_logged_in_one_line_with_its_place() {
     let daemon = TestDaemon::new("panic");
     daemon.start();
