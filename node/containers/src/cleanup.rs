@@ -1,12 +1,14 @@
 //! Finds containers by their labels, and removes those that no task needs.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, future::pending, rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::query_parameters::ListContainersOptions;
 use futures_util::future::join_all;
+use node_os::background::OnDemandTask;
 use node_task_inputs::payload_files;
 use protocol::id::TaskId;
+use tokio::time::sleep;
 
 use super::{
     NodeEngine,
@@ -16,6 +18,9 @@ use super::{
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read,
 };
+
+/// How often a cleanup that has found no engine checks whether one has appeared.
+const LATE_CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns the labels that mark the containers and networks of a node.
 pub(super) fn own_labels(node_id: &str) -> Vec<String> {
@@ -44,12 +49,46 @@ pub(super) async fn remove_container(engine: &Engine, id: &str) -> Result<(), En
     }
 }
 
+/// Removes what belongs to no known task. A node without records of containers succeeds without its
+/// engine. That engine may have containers of a lost state directory, so `late_cleanup` waits for it.
+pub(super) async fn retain(
+    node: Rc<NodeEngine>,
+    known: BTreeSet<TaskId>,
+    late_cleanup: Rc<OnDemandTask>,
+) -> Result<(), ExecutorError> {
+    late_cleanup.stop();
+    remove_unknown(&node, &known).await?;
+
+    if is_engine_missing(&node) {
+        late_cleanup.start(move || remove_unknown_later(node.clone(), known.clone()));
+    }
+    Ok(())
+}
+
+/// Whether the node would use an engine, and has none that answers.
+fn is_engine_missing(node: &NodeEngine) -> bool {
+    node.was_reachable.get().is_some_and(|was_reachable| !was_reachable || !node.may_have_engine())
+}
+
+/// Cleans up once the engine answers. Never returns, because its supervisor would start it again.
+async fn remove_unknown_later(node: Rc<NodeEngine>, known: BTreeSet<TaskId>) {
+    loop {
+        sleep(LATE_CLEANUP_INTERVAL).await;
+        if is_engine_missing(&node) {
+            continue;
+        }
+
+        match remove_unknown(&node, &known).await {
+            Ok(()) if is_engine_missing(&node) => {}
+            Ok(()) => return pending().await,
+            Err(error) => tracing::warn!(%error, "cleanup of unknown tasks failed, retrying"),
+        }
+    }
+}
+
 /// Removes everything of this node that belongs neither to a known task nor to one that runs now.
 /// Tries every step and returns the first error.
-pub(super) async fn remove_unknown(
-    node: &NodeEngine,
-    known: &BTreeSet<TaskId>,
-) -> Result<(), ExecutorError> {
+async fn remove_unknown(node: &NodeEngine, known: &BTreeSet<TaskId>) -> Result<(), ExecutorError> {
     let is_known =
         |task: &str| known.contains(&TaskId::from(task)) || node.tasks.borrow().contains(task);
     let files = payload_files::remove_unknown(&node.config.payload_folder, is_known);

@@ -21,12 +21,14 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Gets an image of the cluster into the engine, under its local name. The engine does a `pull`
 /// from a temporary registry on loopback, so it fetches only the layers that it lacks, and verifies
-/// every digest.
+/// every digest. An engine that gets an archive instead reports no progress, so `on_progress` is
+/// called for each part of the archive.
 pub(super) async fn hand_over(
     engine: &Engine,
     sources: &ImageSources,
     name: &str,
     pull: impl AsyncFnOnce(&str, DockerCredentials) -> Result<(), EngineError>,
+    on_progress: impl Fn() + Send + 'static,
 ) -> Result<(), ExecutorError> {
     let temporary = |why: &str| ExecutorError::Temporary(format!("cannot get image {name}: {why}"));
     let image = match sources.get(name).await {
@@ -58,7 +60,9 @@ pub(super) async fn hand_over(
         Ok(()) => rename(engine, &name_in_registry, &local_name(name)).await,
         // The pull has never reached the registry, because a rootless or remote engine has another
         // loopback. Such an engine gets the image through its API.
-        Err(_) if !registry.is_reached.get() => load_archive(engine, sources, name, &image).await,
+        Err(_) if !registry.is_reached.get() => {
+            load_archive(engine, sources, name, &image, on_progress).await
+        }
         Err(error) => Err(error),
     };
     outcome.map_err(|error| temporary(&error.to_string()))
@@ -81,9 +85,10 @@ async fn load_archive(
     sources: &ImageSources,
     name: &str,
     image: &StoredImage,
+    on_progress: impl Fn() + Send + 'static,
 ) -> Result<(), EngineError> {
     let local = local_name(name);
-    let archive = docker_archive(sources, name, image, &local);
+    let archive = docker_archive(sources, name, image, &local).inspect_ok(move |_| on_progress());
     let options = ImportImageOptions { quiet: true, ..Default::default() };
 
     let load = async |docker: Docker| {

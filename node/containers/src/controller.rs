@@ -10,6 +10,7 @@ use protocol::{
     swarm::{ExecStart, TerminalSize},
     wire,
 };
+use tokio::time::Instant;
 
 use super::container::TaskContainer;
 
@@ -30,6 +31,14 @@ impl Controller for DockerController {
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
         Box::pin(async move { container.after_preparation(container.prepare().await) })
+    }
+
+    fn advanced_at(&self) -> Option<Instant> {
+        self.0.advanced_at()
+    }
+
+    fn may_have_container(&self) -> bool {
+        self.0.may_exist()
     }
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

@@ -21,23 +21,16 @@ use tokio::{
 /// How long a credential helper may take. It can be a program that asks a server.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the credentials for the registry of an image. Most images need none. Fails if a helper
-/// does not answer.
-pub(super) async fn find_credentials(
-    image: &str,
-    registry_auth: &str,
-) -> Result<Option<DockerCredentials>, Elapsed> {
-    match (decode_auth(registry_auth), login_file()) {
-        (None, Some(file)) => {
-            timeout(HELPER_TIMEOUT, stored_credentials(&file, registry_of(image))).await
-        }
-        (credentials, _) => Ok(credentials),
-    }
+/// Returns this machine's credentials for the registry of an image. Most images need none. Fails if
+/// a helper does not answer.
+pub(super) async fn node_credentials(image: &str) -> Result<Option<DockerCredentials>, Elapsed> {
+    let Some(file) = login_file() else { return Ok(None) };
+    timeout(HELPER_TIMEOUT, stored_credentials(&file, registry_of(image))).await
 }
 
 /// Decodes the credentials of a task: JSON in one of the forms of base64. A client that knows none
 /// sends an empty object.
-fn decode_auth(registry_auth: &str) -> Option<DockerCredentials> {
+pub(super) fn decode_auth(registry_auth: &str) -> Option<DockerCredentials> {
     let text = registry_auth.trim_end_matches('=').replace('+', "-").replace('/', "_");
     let json = URL_SAFE_NO_PAD.decode(text).ok()?;
     let found: DockerCredentials = serde_json::from_slice(&json).ok()?;

@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use protocol::wire;
 use serde_json::Value;
 
-use super::{
-    answers::{text, texts},
-    engine::EngineError,
-};
+use super::answers::{text, texts};
 use crate::kind::ENGINE;
 
 /// The plugin of nodes that run containers for this daemon.
@@ -51,13 +48,10 @@ pub(super) fn is_node(description: &wire::NodeDescription) -> bool {
 
 /// Returns the description of a node whose engine does not answer. It keeps the last labels of the
 /// engine, because running tasks may have constraints on them.
-pub(super) fn unreachable(
-    mut last: wire::NodeDescription,
-    error: &EngineError,
-) -> wire::NodeDescription {
+pub(super) fn unreachable(mut last: wire::NodeDescription, reason: &str) -> wire::NodeDescription {
     let engine = last.engine.get_or_insert_default();
     engine.plugins.clear();
-    engine.labels.insert(ENGINE.to_owned(), format!("unreachable: {error}"));
+    engine.labels.insert(ENGINE.to_owned(), format!("unreachable: {reason}"));
     last
 }
 

@@ -26,6 +26,9 @@ const BEGINNING: Duration = Duration::from_secs(10);
 /// How long the engine may take to tell its version.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How the reason of a call that has timed out begins.
+pub(super) const NO_ANSWER: &str = "no answer within";
+
 /// bollard's own limit in seconds. `Engine::call` has a limit for each call.
 const NO_TIMEOUT: u64 = u64::MAX;
 
@@ -236,7 +239,7 @@ impl Engine {
     }
 
     fn late(&self, limit: Duration) -> EngineError {
-        self.unreachable(format!("no answer within {limit:?}"))
+        self.unreachable(format!("{NO_ANSWER} {limit:?}"))
     }
 
     fn unreachable(&self, reason: impl Into<String>) -> EngineError {

@@ -74,7 +74,7 @@ impl EngineSettings {
 }
 
 /// Finds the process of the engine by its socket, or else by its PID file.
-async fn engine_pid(address: &EngineAddress) -> Option<i32> {
+pub(super) async fn engine_pid(address: &EngineAddress) -> Option<i32> {
     match socket_creator(address).await {
         Some(pid) if pid > INIT_PID => Some(pid),
         // The socket does not reveal the engine, as when systemd (PID 1) has created it on the

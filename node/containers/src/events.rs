@@ -23,15 +23,18 @@ use tokio::{
 use super::{
     answers,
     engine::{Engine, EngineError},
+    event_history::EventHistory,
 };
 
-/// The events after which a container has another state. Health checks alone cause many others.
-const ACTIONS: [&str; 12] = [
+/// The events after which a container has another state, and signals. Health checks alone cause
+/// many others.
+const ACTIONS: [&str; 13] = [
     "connect",
     "destroy",
     "die",
     "disconnect",
     "health_status",
+    "kill",
     "oom",
     "pause",
     "rename",
@@ -51,9 +54,9 @@ const RECONNECT_BACKOFF: ExponentialBackoff =
 #[derive(Debug)]
 pub(super) struct ContainerEvents {
     engine: Rc<Engine>,
-    /// The subscribed containers, by ID. A change without a value is enough, because subscribers
-    /// look at the container themselves.
-    subscribed: RefCell<BTreeMap<String, watch::Sender<()>>>,
+    /// The subscribed containers, by ID. Subscribers look at the container themselves, so the value
+    /// has only what an inspection does not show.
+    subscribed: RefCell<BTreeMap<String, watch::Sender<EventHistory>>>,
     is_open: Cell<bool>,
     /// The task that reads the stream, while there are subscriptions.
     pub(super) reader: OnDemandTask,
@@ -64,7 +67,7 @@ pub(super) struct ContainerEvents {
 pub(super) struct EventSubscription {
     events: Rc<ContainerEvents>,
     container: String,
-    changes: watch::Receiver<()>,
+    changes: watch::Receiver<EventHistory>,
 }
 
 impl ContainerEvents {
@@ -87,7 +90,7 @@ impl ContainerEvents {
             self.reader.start(move || events.clone().read());
         }
         let sender = subscribed.entry(container.to_owned());
-        let mut changes = sender.or_insert_with(|| watch::Sender::new(())).subscribe();
+        let mut changes = sender.or_default().subscribe();
         if self.is_open.get() {
             changes.mark_changed();
         }
@@ -105,6 +108,9 @@ impl ContainerEvents {
                 self.is_open.set(true);
                 self.wake_all();
                 let end = self.forward().await;
+                for sender in self.subscribed.borrow().values() {
+                    record_quietly(sender, EventHistory::record_gap);
+                }
                 self.is_open.set(false);
                 tracing::warn!(reason = %end, "Docker event stream interrupted, reconnecting");
                 if begun.elapsed() > RECONNECT_BACKOFF.max {
@@ -142,7 +148,11 @@ impl ContainerEvents {
         match container.as_str() {
             Some(id) => {
                 if let Some(sender) = self.subscribed.borrow().get(id) {
-                    sender.send_replace(());
+                    match answers::text(&event["Action"]) {
+                        "kill" => record_quietly(sender, EventHistory::record_signal),
+                        "die" => sender.send_modify(EventHistory::record_exit),
+                        _ => sender.send_modify(|_| {}),
+                    }
                 }
             }
             None if event["Type"] == "network" => {}
@@ -153,12 +163,32 @@ impl ContainerEvents {
 
     fn wake_all(&self) {
         for sender in self.subscribed.borrow().values() {
-            sender.send_replace(());
+            sender.send_modify(|_| {});
         }
     }
 }
 
+/// Changes the history of a container without waking its subscribers.
+fn record_quietly(sender: &watch::Sender<EventHistory>, record: fn(&mut EventHistory)) {
+    sender.send_if_modified(|history| {
+        record(history);
+        false
+    });
+}
+
 impl EventSubscription {
+    /// Returns what the events have shown since the container got its first subscriber.
+    pub(super) fn history(&self) -> EventHistory {
+        *self.changes.borrow()
+    }
+
+    /// Records that an inspection has found the container running.
+    pub(super) fn record_running(&self) {
+        if let Some(sender) = self.events.subscribed.borrow().get(&self.container) {
+            record_quietly(sender, EventHistory::record_running);
+        }
+    }
+
     /// Waits until the container may have changed since the last call: an event named it, or the
     /// stream was interrupted and is back. The first call returns when the engine is reachable, and
     /// the caller then misses no later change. Can be cancelled.

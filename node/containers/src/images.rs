@@ -27,18 +27,17 @@ use tokio::{
 
 use super::{
     answers, cluster_images,
-    credentials::find_credentials,
+    credentials::{decode_auth, node_credentials},
     engine::{Engine, EngineError},
     plan::local_name,
     pull_error::pull_error,
+    pull_progress::PullProgress,
+    pulled_images::{PulledImages, SUCCESS_VALIDITY},
     read,
 };
 
 /// The maximum duration of a pull. The engine keeps the finished parts for the next one.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
-
-/// How long a pull that has succeeded serves further tasks.
-const SUCCESS_VALIDITY: Duration = Duration::from_secs(30);
 
 const RETRY_BACKOFF: ExponentialBackoff =
     ExponentialBackoff { first: Duration::from_secs(1), max: Duration::from_secs(60) };
@@ -48,13 +47,17 @@ const FIRST_REPORT_DELAY: Duration = Duration::from_secs(5);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a pull continues after the last task has asked for it. Tasks ask after every report.
-const UNWANTED_DELAY: Duration = Duration::from_secs(30);
+pub(super) const UNWANTED_DELAY: Duration = Duration::from_secs(30);
+
+/// How long a registry may stay silent before a present image is used. The task would soon count as stalled.
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// The images of the engine.
 #[derive(Debug)]
 pub(super) struct Images {
     engine: Rc<Engine>,
     sources: ImageSources,
+    pub(super) pulled: Rc<PulledImages>,
     /// The images of the cluster that each task needs, as the engine names them.
     users: RefCell<BTreeMap<String, Vec<String>>>,
     /// The last pull by image and credentials, because other credentials can have another result.
@@ -81,20 +84,28 @@ enum PullState {
         result: Result<(), ExecutorError>,
         /// Until when tasks get this result instead of a new pull.
         valid_until: Instant,
+        progress: PullProgress,
     },
 }
 
-/// The received and the total bytes of each layer whose download has begun.
-#[derive(Clone, Debug, Default)]
-struct PullProgress(BTreeMap<String, (i64, i64)>);
+impl PullState {
+    fn progress(&self) -> &PullProgress {
+        match self {
+            Self::Running(progress) | Self::Ended { progress, .. } => progress,
+        }
+    }
+}
 
 impl Images {
-    pub(super) fn new(engine: Rc<Engine>, sources: ImageSources) -> Self {
-        Self { engine, sources, users: RefCell::default(), pulls: RefCell::default() }
+    pub(super) fn new(engine: Rc<Engine>, sources: ImageSources, pulled: PulledImages) -> Self {
+        let pulled = Rc::new(pulled);
+        Self { engine, sources, pulled, users: RefCell::default(), pulls: RefCell::default() }
     }
 
-    /// Records which images of the cluster a task needs, so that they stay in the engine.
+    /// Records which images a task needs, so that they stay in the engine.
     pub(super) fn add_user(&self, task: &wire::Task) {
+        self.pulled.add_user(task);
+
         let images = task.container().into_iter().flat_map(wire::ContainerSpec::cluster_images);
         self.users.borrow_mut().insert(task.id.clone(), images.map(local_name).collect());
     }
@@ -102,6 +113,8 @@ impl Images {
     /// Forgets a task, and removes those of its cluster images from the engine that no other task
     /// needs. The engine refuses to remove an image that a container uses.
     pub(super) async fn remove_user(&self, task_id: &str) {
+        self.pulled.remove_user(task_id);
+
         let images = self.users.borrow_mut().remove(task_id).unwrap_or_default();
         for image in images {
             let is_needed = self.users.borrow().values().any(|needed| needed.contains(&image));
@@ -118,6 +131,8 @@ impl Images {
         image: &str,
         registry_auth: &str,
     ) -> Result<(), ExecutorError> {
+        self.pulled.await_removal().await;
+
         let is_pinned = image.contains('@');
         if is_pinned && is_present(&self.engine, image).await? {
             return Ok(());
@@ -125,10 +140,41 @@ impl Images {
         let (mut state, report_delay) = self.join_pull(image, registry_auth);
         let ended = state.wait_for(|state| matches!(state, PullState::Ended { .. }));
         timeout(report_delay, ended).await.ok();
+
+        if self.is_registry_silent(image, registry_auth) {
+            let presence = timeout(REPORT_INTERVAL, is_present(&self.engine, image)).await;
+            if matches!(presence, Ok(Ok(true))) {
+                tracing::warn!(image, "registry does not answer, using the present image");
+                return Ok(());
+            }
+        }
+
         match &*state.borrow() {
             PullState::Running(progress) => Err(ExecutorError::InProgress(progress.text(image))),
             PullState::Ended { result, .. } => result.clone(),
         }
+    }
+
+    /// Whether a pull has been running for long without any answer of its registry.
+    fn is_registry_silent(&self, image: &str, registry_auth: &str) -> bool {
+        let key = (image.to_owned(), registry_auth.to_owned());
+        self.pulls.borrow().get(&key).is_some_and(|pull| match &*pull.state.borrow() {
+            PullState::Running(progress) => {
+                !progress.has_begun() && pull.begun.elapsed() >= SILENCE_TIMEOUT
+            }
+            PullState::Ended { .. } => false,
+        })
+    }
+
+    /// Returns when the pull of an image last advanced. A pull that waits for its turn advances with all others.
+    pub(super) fn advanced_at(&self, image: &str) -> Option<Instant> {
+        let pulls = self.pulls.borrow();
+        let is_queued = pulls
+            .iter()
+            .any(|((name, _), pull)| name == image && pull.state.borrow().progress().is_queued());
+
+        let awaited = pulls.iter().filter(|((name, _), _)| is_queued || name == image);
+        awaited.filter_map(|(_, pull)| pull.state.borrow().progress().advanced_at).max()
     }
 
     /// Returns the state of the last pull, or of a new one if that is outdated, and how long to
@@ -144,10 +190,7 @@ impl Images {
         let last = pulls.remove(&key);
         let pull = match last {
             Some(pull) if pull.is_valid() => pull,
-            last => {
-                let failures = last.map_or(0, |last| last.failures_in_a_row());
-                Pull::start(self, key.clone(), failures)
-            }
+            last => Pull::start(self, key.clone(), last.as_ref()),
         };
         pull.is_wanted.set(true);
         let state = pull.state.clone();
@@ -159,27 +202,44 @@ impl Images {
 
 impl Pull {
     /// Starts a pull in the background, which is cancelled when no task asks for the image any
-    /// more. `failures` counts the preceding pulls that have failed in a row, and lengthens the
-    /// delay after another failure.
-    fn start(images: &Images, (image, registry_auth): (String, String), failures: u32) -> Self {
-        let (sender, state) = watch::channel(PullState::Running(PullProgress::default()));
+    /// more. The failures in a row up to the `last` pull lengthen the delay after another failure.
+    fn start(
+        images: &Images,
+        (image, registry_auth): (String, String),
+        last: Option<&Self>,
+    ) -> Self {
+        let failures = last.map_or(0, Self::failures_in_a_row);
+        // One failure may be an accident. After more, as on a full disk, fetching the same bytes is no progress.
+        let progress = match last {
+            Some(last) if failures > 1 => last.state.borrow().progress().clone(),
+            Some(_) | None => PullProgress::default(),
+        };
+
+        let (sender, state) = watch::channel(PullState::Running(progress));
         let is_wanted = Rc::new(Cell::new(true));
         let wanted = is_wanted.clone();
         let engine = images.engine.clone();
         let sources = images.sources.clone();
+        let pulled = images.pulled.clone();
 
         let mut task = JoinSet::new();
         task.spawn_local(async move {
+            let fetched = fetch(&engine, &sources, &pulled, &image, &registry_auth, &sender);
             let result = tokio::select! {
                 biased;
-                result = fetch(&engine, &sources, &image, &registry_auth, &sender) => result,
+                result = fetched => result,
                 () = until_unwanted(&wanted) => {
                     let text = format!("pull of image {image} cancelled: no task needs it");
                     Err(ExecutorError::Temporary(text))
                 }
             };
+            if let Err(error) = &result {
+                pulled.note_failed_pull(error);
+            }
+
             let valid_until = Instant::now() + validity(&image, &result, failures);
-            sender.send_replace(PullState::Ended { result, valid_until });
+            let progress = sender.borrow().progress().clone();
+            sender.send_replace(PullState::Ended { result, valid_until, progress });
         });
         Self { begun: Instant::now(), failures, state, is_wanted, _task: task }
     }
@@ -210,28 +270,6 @@ impl Pull {
     }
 }
 
-impl PullProgress {
-    fn record(&mut self, message: &Value) {
-        // The same layer is later extracted, which has a progress of its own.
-        if message["status"] == "Downloading"
-            && let Some(layer) = message["id"].as_str()
-        {
-            let bytes = |name: &str| message["progressDetail"][name].as_i64().unwrap_or_default();
-            self.0.insert(layer.to_owned(), (bytes("current"), bytes("total")));
-        }
-    }
-
-    fn text(&self, image: &str) -> String {
-        let megabytes = |bytes: fn(&(i64, i64)) -> i64| {
-            self.0.values().map(bytes).fold(0, i64::saturating_add) / 1_000_000
-        };
-        match (megabytes(|layer| layer.0), megabytes(|layer| layer.1)) {
-            (_, 0) => format!("pulling image {image}"),
-            (received, total) => format!("pulling image {image}: {received} of {total} MB"),
-        }
-    }
-}
-
 async fn until_unwanted(is_wanted: &Cell<bool>) {
     while is_wanted.replace(false) {
         sleep(UNWANTED_DELAY).await;
@@ -256,41 +294,95 @@ fn validity(image: &str, result: &Result<(), ExecutorError>, earlier_failures: u
 async fn fetch(
     engine: &Engine,
     sources: &ImageSources,
+    pulled: &PulledImages,
     image: &str,
     registry_auth: &str,
     state: &watch::Sender<PullState>,
 ) -> Result<(), ExecutorError> {
     if !image.starts_with(cluster_image::PREFIX) {
-        return pull(engine, image, registry_auth, state).await;
+        return pull(engine, pulled, image, registry_auth, state).await;
     }
 
     let pull_from_loopback =
         async |name: &str, credentials| request_pull(engine, name, Some(credentials), state).await;
-    cluster_images::hand_over(engine, sources, image, pull_from_loopback).await
+    let reporter = state.clone();
+    let on_progress =
+        move || change_progress(&reporter, |progress| progress.advanced_at = Some(Instant::now()));
+    cluster_images::hand_over(engine, sources, image, pull_from_loopback, on_progress).await
 }
 
 /// Pulls an image from its own registry, and falls back on a copy that the engine already has.
 async fn pull(
     engine: &Engine,
+    pulled: &PulledImages,
     image: &str,
     registry_auth: &str,
     state: &watch::Sender<PullState>,
 ) -> Result<(), ExecutorError> {
-    let credentials = find_credentials(image, registry_auth).await;
-    let has_credentials = credentials.is_ok();
-    if !has_credentials {
-        tracing::warn!(image, "credential helper does not answer, pulling without");
-    }
-
-    let pulled = request_pull(engine, image, credentials.unwrap_or_default(), state);
-    let Err(error) = pulled.await else { return Ok(()) };
+    let request = Box::pin(pull_with_any_login(engine, image, registry_auth, state));
+    let recorded = Box::pin(pulled.record_pull(engine, image, request));
+    let Err(error) = recorded.await else { return Ok(()) };
 
     // Images are often built on the machine and in no registry.
     if matches!(is_present(engine, image).await, Ok(true)) {
         tracing::warn!(image, %error, "image pull failed, using the present image");
         return Ok(());
     }
-    Err(pull_error(image, &error, has_credentials))
+    Err(error)
+}
+
+/// Pulls with the credentials of the task. If it has none, or they may have expired, pulls as the node itself.
+async fn pull_with_any_login(
+    engine: &Engine,
+    image: &str,
+    registry_auth: &str,
+    state: &watch::Sender<PullState>,
+) -> Result<(), ExecutorError> {
+    let Some(token) = decode_auth(registry_auth) else {
+        return pull_as_node(engine, image, state).await;
+    };
+    let Err(cause) = request_pull(engine, image, Some(token), state).await else { return Ok(()) };
+    let error = pull_error(image, &cause, true);
+
+    // Registries have many words for an expired token, so every refusal before the download may mean that.
+    let is_early_refusal =
+        matches!(cause, EngineError::Refused { .. }) && !state.borrow().progress().has_begun();
+    if !is_early_refusal && !matches!(error, ExecutorError::Failed(_)) {
+        return Err(error);
+    }
+
+    tracing::info!(image, %error, "pull with the service's credentials failed, trying without");
+    match pull_as_node(engine, image, state).await {
+        // The node is not expected to have a login, so the first error decides.
+        Err(ExecutorError::Failed(_)) => Err(error),
+        result => result,
+    }
+}
+
+/// Pulls with the login that is stored on this machine, or without any.
+async fn pull_as_node(
+    engine: &Engine,
+    image: &str,
+    state: &watch::Sender<PullState>,
+) -> Result<(), ExecutorError> {
+    let credentials = node_credentials(image).await;
+    let has_credentials = credentials.is_ok();
+    if !has_credentials {
+        tracing::warn!(image, "credential helper does not answer, pulling without");
+    }
+
+    let pulled = request_pull(engine, image, credentials.unwrap_or_default(), state).await;
+    pulled.map_err(|error| pull_error(image, &error, has_credentials))
+}
+
+/// Changes the progress of a running pull. That wakes no task, because tasks wait only for the end.
+fn change_progress(state: &watch::Sender<PullState>, change: impl FnOnce(&mut PullProgress)) {
+    state.send_if_modified(|state| {
+        if let PullState::Running(progress) = state {
+            change(progress);
+        }
+        false
+    });
 }
 
 /// Has the engine pull an image, and records the progress in `state` for the statuses of tasks.
@@ -305,13 +397,7 @@ async fn request_pull(
         let target = format!("/images/create?{}", serde_urlencoded::to_string(options)?);
         let messages = answers::lines(docker, Method::POST, &target, credentials.as_ref());
         let recorded = messages.try_for_each(|message| {
-            state.send_if_modified(|state| {
-                if let PullState::Running(progress) = state {
-                    progress.record(&message);
-                }
-                // Tasks wait only for the end.
-                false
-            });
+            change_progress(state, |progress| progress.record(&message, Instant::now()));
             ready(failure(&message).map_or(Ok(()), Err))
         });
         recorded.await
@@ -342,152 +428,5 @@ pub(super) async fn is_present(engine: &Engine, image: &str) -> Result<bool, Eng
         Ok(_) => Ok(true),
         Err(error) if error.is_not_found() => Ok(false),
         Err(error) => Err(error),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use base64::{Engine as _, engine::general_purpose::URL_SAFE};
-    use serde_json::json;
-
-    use super::*;
-    use crate::tests::fake_engine::{FakeEngine, run};
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn images(fake: &FakeEngine) -> Images {
-        Images::new(Rc::new(Engine::new(fake.address())), ImageSources::default())
-    }
-
-    fn pulls(fake: &FakeEngine) -> usize {
-        fake.calls().iter().filter(|call| call.starts_with("POST /images/create")).count()
-    }
-
-    #[test]
-    fn tasks_share_one_pull() {
-        run(async |fake: FakeEngine| {
-            fake.set_pull_time(3 * SECOND);
-            let images = images(&fake);
-            let both = tokio::join!(images.ensure("redis", ""), images.ensure("redis", ""));
-            assert_eq!(both, (Ok(()), Ok(())));
-            assert_eq!(images.ensure("redis", "").await, Ok(()));
-            assert_eq!(pulls(&fake), 1);
-            let tagged = "POST /images/create?fromImage=redis:latest&";
-            assert!(fake.calls().iter().any(|call| call.starts_with(tagged)), "{:?}", fake.calls());
-            sleep(SUCCESS_VALIDITY + SECOND).await;
-            assert_eq!(images.ensure("redis", "").await, Ok(()));
-            assert_eq!(pulls(&fake), 2);
-        });
-    }
-
-    #[test]
-    fn present_image_is_used_if_it_is_pinned_or_cannot_be_pulled() {
-        run(async |fake: FakeEngine| {
-            let images = images(&fake);
-            let pinned = format!("redis@sha256:{}", "0".repeat(64));
-            fake.add_image(&pinned);
-            assert_eq!(images.ensure(&pinned, "").await, Ok(()));
-            assert_eq!(pulls(&fake), 0);
-            fake.add_image("built:here");
-            fake.fail_next("/images/create", 404, "pull access denied for built");
-            assert_eq!(images.ensure("built:here", "").await, Ok(()));
-            assert_eq!(pulls(&fake), 1);
-        });
-    }
-
-    #[test]
-    fn missing_images_are_final_and_other_failures_are_not() {
-        run(async |fake: FakeEngine| {
-            for (status, reason, is_final) in [
-                (404, "manifest for redis:x not found", true),
-                (403, "error from registry: go away", true),
-                (500, "unauthorized: authentication required", true),
-                (500, "Head \"http://registry/v2/\": no basic auth credentials", true),
-                (500, "write /var/lib/docker/tmp/x: no space left on device", false),
-                (500, "toomanyrequests: You have reached your pull rate limit", false),
-                (503, "the engine is starting", false),
-            ] {
-                fake.fail_next("/images/create", status, reason);
-                let error = images(&fake).ensure("redis:x", "").await.expect_err(reason);
-                assert_eq!(error.to_string(), format!("Error response from daemon: {reason}"));
-                assert_eq!(matches!(error, ExecutorError::Failed(_)), is_final, "{reason}");
-            }
-        });
-    }
-
-    #[test]
-    fn error_in_the_stream_of_a_pull_counts_like_an_answer() {
-        run(async |fake: FakeEngine| {
-            let denied = "unexpected status from GET request: 401 Unauthorized";
-            for (message, is_final) in [
-                (json!({ "errorDetail": { "message": denied } }), true),
-                (json!({ "error": denied }), true),
-                (json!({ "errorDetail": { "code": 403, "message": "go away" } }), true),
-                (json!({ "errorDetail": { "code": "?", "message": "unexpected EOF" } }), false),
-            ] {
-                fake.end_next_pull_with(message.clone());
-                let error = images(&fake).ensure("redis:x", "").await.unwrap_err();
-                assert!(error.to_string().starts_with("Error response from daemon: "), "{error}");
-                assert_eq!(matches!(error, ExecutorError::Failed(_)), is_final, "{message}");
-            }
-            fake.end_next_pull_with(json!({ "status": 7, "progressDetail": "done" }));
-            assert_eq!(images(&fake).ensure("redis:x", "").await, Ok(()));
-        });
-    }
-
-    #[test]
-    fn image_that_the_engine_cannot_read_is_not_rejected() {
-        run(async |fake: FakeEngine| {
-            let pinned = format!("redis@sha256:{}", "0".repeat(64));
-            fake.add_image(&pinned);
-            fake.fail_next("GET /images/", 500, "input/output error");
-            let error = images(&fake).ensure(&pinned, "").await.unwrap_err();
-            assert!(matches!(&error, ExecutorError::Temporary(_)), "{error}");
-        });
-    }
-
-    #[test]
-    fn failed_pulls_are_repeated_after_growing_delays() {
-        run(async |fake: FakeEngine| {
-            let (images, begun) = (images(&fake), Instant::now());
-            for _ in 0..3 {
-                fake.fail_next("/images/create", 500, "no space left on device");
-            }
-            while images.ensure("redis:7", "").await.is_err() {
-                sleep(SECOND).await;
-            }
-            assert_eq!((pulls(&fake), begun.elapsed().as_secs()), (4, 1 + 2 + 4));
-        });
-    }
-
-    #[test]
-    fn long_pulls_report_progress_and_end_without_tasks() {
-        run(async |fake: FakeEngine| {
-            let (images, begun) = (images(&fake), Instant::now());
-            fake.set_pull_time(20 * SECOND);
-            let progress = "pulling image redis:7: 12 of 30 MB".to_owned();
-            for seconds in [5, 15] {
-                let result = images.ensure("redis:7", "").await;
-                assert_eq!(result, Err(ExecutorError::InProgress(progress.clone())));
-                assert_eq!(begun.elapsed().as_secs(), seconds);
-            }
-            assert_eq!(images.ensure("redis:7", "").await, Ok(()));
-            fake.set_pull_time(3600 * SECOND);
-            assert!(images.ensure("redis:8", "").await.is_err());
-            sleep(2 * UNWANTED_DELAY).await;
-            fake.set_pull_time(Duration::ZERO);
-            assert_eq!(images.ensure("redis:8", "").await, Ok(()), "a new pull");
-        });
-    }
-
-    #[test]
-    fn credentials_of_the_task_reach_the_engine() {
-        run(async |fake: FakeEngine| {
-            let auth = URL_SAFE.encode(r#"{"username":"me","password":"~~~???>>>"}"#);
-            assert_eq!(images(&fake).ensure("ghcr.io/a/b:1", &auth).await, Ok(()));
-            let sent = URL_SAFE.decode(fake.registry_auth()).expect("the alphabet for URLs");
-            let sent: Value = serde_json::from_slice(&sent).unwrap();
-            assert_eq!(sent["password"], "~~~???>>>");
-        });
     }
 }

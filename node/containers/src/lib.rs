@@ -9,20 +9,27 @@ mod cleanup;
 mod cluster_images;
 mod confinement;
 mod container;
+mod container_process;
 mod controller;
 mod credentials;
 mod description;
 mod devices;
 mod engine;
+mod engine_folders;
+mod engine_probe;
+mod engine_report;
 mod engine_settings;
+mod event_history;
 mod events;
 mod exact_output;
 mod exec;
 mod gateway;
 mod images;
 mod kind;
+mod log_rotation;
 mod logs;
 mod manual_changes;
+mod mount_check;
 mod network_step;
 mod networks;
 mod node_devices;
@@ -31,6 +38,8 @@ mod overlay;
 mod packed_files;
 mod plan;
 mod pull_error;
+mod pull_progress;
+mod pulled_images;
 mod records;
 pub mod socket_keeper;
 mod stop_guard;
@@ -51,18 +60,16 @@ use std::{
 
 use actors_agent::agent::traits::{Controller, Executor, ExecutorError, Payloads};
 use bollard::{Docker, errors::Error};
-use futures_util::{
-    FutureExt,
-    future::{LocalBoxFuture, Shared},
-};
+use futures_util::future::LocalBoxFuture;
 use network::NodeNetwork;
+use node_os::background::OnDemandTask;
 use protocol::{
     id::TaskId,
     wire::{self, task_spec::Runtime},
 };
 use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout},
+    sync::{Semaphore, watch},
+    time::sleep,
 };
 
 use self::{
@@ -70,9 +77,12 @@ use self::{
     container::TaskContainer,
     controller::DockerController,
     engine::{Engine, EngineError},
+    engine_report::{EngineReport, ask_description},
     events::ContainerEvents,
     images::Images,
+    log_rotation::LogRotation,
     networks::EngineNetworks,
+    pulled_images::PulledImages,
     records::ContainerRecords,
 };
 
@@ -80,22 +90,18 @@ pub use self::{
     api_socket::{SocketMount, TaskSocket},
     attachment::{AttachedNetwork, AttachmentState, REQUEST_OPTION},
     engine::{EngineAddress, InvalidEngineAddress},
+    engine_folders::EngineFolders,
     engine_settings::SETTINGS_FOLDER,
     kind::{ENGINE, ExecutorKind},
     plan::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, tmpfs_flags},
 };
+pub use mount_check::{MountCheckError, check_mounts};
 pub use node_devices::describe_devices;
 pub use records::mark_shutdown;
 pub use volumes::EngineVolumes;
 
-/// How long the engine may take to describe the machine. The agent waits for five seconds.
-const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// How long the engine may take for a call that does not wait for a container.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How long the last description stays valid while the engine needs too long for another one.
-const DESCRIPTION_VALIDITY: Duration = Duration::from_secs(60);
 
 /// The delay before an operation is repeated on an engine that did not answer.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -122,6 +128,8 @@ pub struct Config {
     pub api: ApiChannels,
     /// Where the images of the cluster come from.
     pub images: node_images::ImageSources,
+    /// Whether pulled images stay even if the disk of the engine is short of space.
+    pub keeps_images: bool,
 }
 
 /// What the executor shares with the Docker API of its node, by the ID of a task.
@@ -147,32 +155,34 @@ impl ApiChannels {
     }
 }
 
-/// The engine's answer, for which several operations can wait.
-type SharedDescription =
-    Shared<LocalBoxFuture<'static, Result<wire::NodeDescription, EngineError>>>;
-
 /// What the containers of this node share.
 struct NodeEngine {
     config: Config,
     engine: Rc<Engine>,
     events: Rc<ContainerEvents>,
     images: Images,
+    log_rotation: LogRotation,
+    /// Where the engine stores its data, once it has said so.
+    folders: watch::Sender<Option<EngineFolders>>,
     networks: EngineNetworks,
     network: Option<NodeNetwork>,
     records: ContainerRecords,
+    /// Lets one search of `/proc` run at a time, since all containers die at once with their engine.
+    process_searches: Semaphore,
     attached: AttachedContainers,
     /// The tasks that have a controller and are not being removed.
     tasks: RefCell<BTreeSet<String>>,
-    /// The question for a description that the engine has yet to answer.
-    asked: RefCell<Option<SharedDescription>>,
-    /// The last description of the machine, and when the engine sent it.
-    described: RefCell<Option<(Instant, wire::NodeDescription)>>,
+    report: EngineReport,
+    /// The last description of the machine by the engine.
+    described: RefCell<Option<wire::NodeDescription>>,
     /// Whether the engine was reachable when it was last asked for a description.
     was_reachable: Cell<Option<bool>>,
 }
 
 /// Runs tasks as containers. Requires a tokio `LocalSet` with I/O and time enabled.
 pub struct DockerExecutor {
+    /// Repeats a cleanup that has found no engine.
+    late_cleanup: Rc<OnDemandTask>,
     node: Rc<NodeEngine>,
 }
 
@@ -186,26 +196,44 @@ impl DockerExecutor {
     pub fn with_network(config: Config, network: Option<NodeNetwork>) -> Self {
         let engine = Rc::new(Engine::new(config.engine.clone()));
         config.api.node_network.send_replace(network.clone());
+        let worker_folder = config.record_folder.parent().expect("the records are in a subfolder");
+        let pulled = PulledImages::open(worker_folder.to_owned());
+
         let node = NodeEngine {
             events: Rc::new(ContainerEvents::new(engine.clone())),
-            images: Images::new(engine.clone(), config.images.clone()),
+            images: Images::new(engine.clone(), config.images.clone(), pulled),
+            log_rotation: LogRotation::new(engine.clone(), &config.node_id),
+            folders: watch::Sender::default(),
             engine,
             networks: EngineNetworks::new(network.clone(), config.gateway_subnet),
             network,
+            process_searches: Semaphore::new(1),
             records: ContainerRecords(config.record_folder.clone()),
             config,
             attached: AttachedContainers::default(),
             tasks: RefCell::default(),
-            asked: RefCell::default(),
+            report: EngineReport::default(),
             described: RefCell::default(),
             was_reachable: Cell::default(),
         };
-        Self { node: Rc::new(node) }
+        Self { late_cleanup: Rc::default(), node: Rc::new(node) }
     }
 
-    /// Makes the reader of the engine's events a child of `tree`.
+    /// Makes the reader of the engine's events, its probe, the late cleanup and the image collector children of `tree`.
     pub fn supervise(&self, tree: &actors_runtime::supervision::Tree) {
         self.node.events.reader.attach(tree, "docker-events");
+        self.late_cleanup.attach(tree, "docker-cleanup");
+        self.node.report.probe.task.attach(tree, "docker-probe");
+
+        let node = self.node.clone();
+        node_os::background::supervise(tree, "image-collector", move || {
+            pulled_images::keep_collecting(node.clone())
+        });
+    }
+
+    /// Returns where the engine stores its data. That stays known while the engine does not answer.
+    pub fn folders(&self) -> watch::Receiver<Option<EngineFolders>> {
+        self.node.folders.subscribe()
     }
 
     /// Returns what tells whether the engine can use the routers of this daemon.
@@ -223,6 +251,11 @@ impl Executor for DockerExecutor {
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
         let node = self.node.clone();
         Box::pin(async move { Ok(node.describe().await) })
+    }
+
+    fn description_changed(&self) -> LocalBoxFuture<'static, ()> {
+        let node = self.node.clone();
+        Box::pin(async move { node.await_description_change().await })
     }
 
     /// Accepts every task, because an earlier daemon may have started a container for one that this
@@ -254,8 +287,7 @@ impl Executor for DockerExecutor {
         &self,
         known: BTreeSet<TaskId>,
     ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let node = self.node.clone();
-        Box::pin(async move { cleanup::remove_unknown(&node, &known).await })
+        Box::pin(cleanup::retain(self.node.clone(), known, self.late_cleanup.clone()))
     }
 }
 
@@ -267,8 +299,7 @@ impl EngineObstacle {
     /// Returns why the engine's containers cannot have overlay networks, or `None` if they can. The engine's
     /// last description is used, so the result stays the same while the engine does not answer.
     pub async fn get(&self) -> Option<String> {
-        let is_node =
-            self.0.described.borrow().as_ref().is_some_and(|(_, it)| description::is_node(it));
+        let is_node = self.0.described.borrow().as_ref().is_some_and(description::is_node);
         obstacle(is_node, &self.0.config.engine).await
     }
 }
@@ -309,17 +340,6 @@ fn unread(engine: &Engine, error: EngineError) -> EngineError {
     }
 }
 
-/// Asks the engine for a description of the machine, however busy it is with containers.
-async fn ask_description(engine: Rc<Engine>) -> Result<wire::NodeDescription, EngineError> {
-    let ask = |docker: Docker| answers::get(docker, "/info");
-    let info = engine.call_at_once(CALL_TIMEOUT, ask).await;
-    let info = info.map_err(|error| unread(&engine, error))?;
-    let ask = |docker: Docker| answers::list(docker, "/plugins");
-    // Not every engine has plugins, and containers run without them.
-    let plugins = engine.call_at_once(CALL_TIMEOUT, ask).await.unwrap_or_default();
-    Ok(description::description(&info, &plugins))
-}
-
 impl NodeEngine {
     /// Records a task of this node, and tells the Docker API its networks. On a worker, that API learns of the
     /// cluster's networks only from tasks.
@@ -338,68 +358,6 @@ impl NodeEngine {
         self.tasks.borrow_mut().remove(task_id);
         self.networks.release(task_id);
         self.config.api.networks.send_modify(|by_task| drop(by_task.remove(task_id)));
-    }
-
-    /// Describes the machine as the engine sees it, or at least with the labels that it had.
-    async fn describe(&self) -> wire::NodeDescription {
-        let answer = timeout(DESCRIBE_TIMEOUT, self.new_description()).await;
-        let described = answer.unwrap_or_else(|_| self.last_description());
-        self.log_change(described.as_ref().err());
-        described.unwrap_or_else(|error| {
-            let last = self.described.borrow().as_ref().map(|(_, last)| last.clone());
-            description::unreachable(last.unwrap_or_default(), &error)
-        })
-    }
-
-    /// Returns a description of the machine for the templates of a task.
-    async fn description(&self) -> Result<wire::NodeDescription, EngineError> {
-        let last = self.described.borrow().as_ref().map(|(_, description)| description.clone());
-        match last {
-            Some(description) => Ok(description),
-            None => self.new_description().await,
-        }
-    }
-
-    /// Waits for a description by the engine. If this is cancelled, the next call gets the answer.
-    async fn new_description(&self) -> Result<wire::NodeDescription, EngineError> {
-        let ask = || ask_description(self.engine.clone()).boxed_local().shared();
-        let answer = self.asked.borrow_mut().get_or_insert_with(ask).clone();
-        let answer = answer.await;
-        self.asked.take();
-        let mut description = answer?;
-        if let Some(hostname) = &self.config.hostname {
-            description.hostname.clone_from(hostname);
-        }
-        description.engine.get_or_insert_default().plugins.extend(api_socket::plugin(&self.config));
-        *self.described.borrow_mut() = Some((Instant::now(), description.clone()));
-        Ok(description)
-    }
-
-    fn last_description(&self) -> Result<wire::NodeDescription, EngineError> {
-        match &*self.described.borrow() {
-            Some((time, description)) if time.elapsed() < DESCRIPTION_VALIDITY => {
-                Ok(description.clone())
-            }
-            Some(_) | None => Err(EngineError::Unreachable {
-                address: self.engine.address().to_string(),
-                reason: format!("no answer within {DESCRIBE_TIMEOUT:?}"),
-            }),
-        }
-    }
-
-    /// Logs that the engine has become unreachable or is back. The calls of tasks do not log that.
-    fn log_change(&self, error: Option<&EngineError>) {
-        let before = self.was_reachable.replace(Some(error.is_none()));
-        match (before, error) {
-            (None, Some(_)) if !self.has_socket() => {
-                tracing::info!("no Docker engine on this machine, containers cannot run");
-            }
-            (None | Some(true), Some(error)) => {
-                tracing::warn!(%error, "Docker engine unreachable");
-            }
-            (Some(false), None) => tracing::info!("Docker engine reachable"),
-            (Some(false), Some(_)) | (None | Some(true), None) => {}
-        }
     }
 
     /// Whether an engine may answer. A node that runs only processes has never asked one for a description.

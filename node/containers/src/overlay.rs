@@ -149,6 +149,15 @@ impl TaskOverlays<'_> {
         )
     }
 
+    /// Takes a container that has ended out of the pools of its service, and waits for nothing.
+    pub(super) fn stop_traffic(&self) {
+        if let Some(network) = &self.node.network
+            && !self.task.networks.is_empty()
+        {
+            network.stop_traffic(&self.task.id);
+        }
+    }
+
     /// Takes a container that has failed out of the pools of its service.
     pub(super) async fn withdraw(&self, container: &ObservedContainer) {
         if let Some((network, ..)) = self.running(container) {

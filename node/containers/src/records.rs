@@ -16,6 +16,9 @@ use actors_agent::agent::traits::ExecutorError;
 /// What follows the ID of a task in the name of its container's `hosts`.
 const HOSTS_SUFFIX: &str = ".hosts";
 
+/// What follows the ID of a task in the name of the file that identifies its container's process.
+const PROCESS_SUFFIX: &str = ".process";
+
 /// The extension of the file beside the folder that has the time of the last shutdown.
 const SHUTDOWN: &str = "shutdown";
 
@@ -41,6 +44,11 @@ impl ContainerRecords {
     /// Returns the file that the container of a task mounts as its `hosts`.
     pub(super) fn hosts_path(&self, task_id: &str) -> PathBuf {
         self.0.join(format!("{task_id}{HOSTS_SUFFIX}"))
+    }
+
+    /// Returns the file that identifies the main process of a task's container.
+    pub(super) fn process_path(&self, task_id: &str) -> PathBuf {
+        self.0.join(format!("{task_id}{PROCESS_SUFFIX}"))
     }
 
     /// Whether a shutdown of the machine has stopped a container: the container ran when the last
@@ -76,6 +84,7 @@ impl ContainerRecords {
     /// Forgets a task when nothing of it is left on the engine.
     pub(super) fn remove(&self, task_id: &str) -> Result<(), ExecutorError> {
         fs::remove_file(self.hosts_path(task_id)).ok();
+        fs::remove_file(self.process_path(task_id)).ok();
         match fs::remove_file(self.path(task_id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
             Ok(()) | Err(_) => Ok(()),
@@ -89,9 +98,10 @@ impl ContainerRecords {
             entries => entries.map_err(|error| self.failed(&error))?,
         };
 
-        // A `hosts` also counts as a record of its task, so that it is removed with the task.
+        // The other files of a task also count as its record, so that they are removed with the task.
         let names = entries.map(|entry| {
-            Ok(entry?.file_name().to_string_lossy().trim_end_matches(HOSTS_SUFFIX).to_owned())
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            Ok(name.trim_end_matches(HOSTS_SUFFIX).trim_end_matches(PROCESS_SUFFIX).to_owned())
         });
         names.collect::<io::Result<_>>().map_err(|error| self.failed(&error))
     }

@@ -4,6 +4,7 @@ use actors_agent::agent::traits::ExecutorError;
 use bollard::{
     Docker, models::NetworkConnectRequest, query_parameters::CreateContainerOptionsBuilder,
 };
+use tokio::time::Instant;
 
 use super::TaskContainer;
 use crate::{
@@ -12,6 +13,16 @@ use crate::{
 };
 
 impl TaskContainer {
+    /// Returns when the pull of the container's image last advanced.
+    pub(crate) fn advanced_at(&self) -> Option<Instant> {
+        self.node.images.advanced_at(&self.task.container()?.image)
+    }
+
+    /// Whether this daemon or an earlier one may have asked the engine to create the container.
+    pub(crate) fn may_exist(&self) -> bool {
+        self.node.records.contains(&self.task.id)
+    }
+
     /// Connects a container that has yet to start to the networks after its first one. It has not
     /// used any before, so they may have been removed or replaced. Repetitions change nothing.
     pub(super) async fn join_networks(
@@ -36,7 +47,9 @@ impl TaskContainer {
         plan: &ContainerPlan,
         networks: Option<NetworkGuard>,
     ) -> Result<(), EngineError> {
-        let body = Box::new(plan.body.clone());
+        let mut body = Box::new(plan.body.clone());
+        Box::pin(self.node.log_rotation.apply(&mut body)).await?;
+
         let options = CreateContainerOptionsBuilder::new().name(&plan.name).build();
         let create = move |docker: Docker| async move {
             let created = docker.create_container(Some(options), *body).await;

@@ -2,7 +2,9 @@
 //! exists, so it can be repeated after any interruption.
 
 mod creation;
+mod follow;
 mod image_volumes;
+mod liveness;
 mod mount_sources;
 mod name_files;
 mod stray_writers;
@@ -11,25 +13,16 @@ mod volume_fill;
 
 use std::{
     cell::{Cell, RefCell},
-    pin::pin,
     rc::Rc,
-    time::Duration,
 };
 
 use actors_agent::agent::traits::{ExecutorError, LogLine, LogOptions, Payloads};
 use bollard::Docker;
-use futures_util::{
-    FutureExt,
-    future::{Either, select},
-    stream::LocalBoxStream,
-};
+use futures_util::stream::LocalBoxStream;
 use network::GATEWAY;
-use node_task_inputs::{
-    payload_files::{self, FolderAccess, TaskPayloads},
-    values::INTERRUPTED,
-};
+use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
 use protocol::{cluster_image, wire};
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
 
 use super::{
     NodeEngine,
@@ -38,11 +31,12 @@ use super::{
     cdi,
     cleanup::{containers_of_task, remove_container},
     confinement::Confinement,
+    container_process::ContainerProcess,
     devices::pass_block_volumes,
     engine::EngineError,
+    events::EventSubscription,
     images::is_present,
     logs::read_logs,
-    manual_changes::PAUSED,
     observed_container::{ContainerPhase, ObservedContainer},
     overlay::TaskOverlays,
     packed_files,
@@ -50,9 +44,6 @@ use super::{
     stop_guard::StopGuard,
     unfinished_request::{CHANGE_TIMEOUT, UnfinishedRequest},
 };
-
-/// How often to look at a container without an event, so that a lost one is not missed for ever.
-const LOOK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The container of one task.
 pub(super) struct TaskContainer {
@@ -75,13 +66,20 @@ pub(super) struct TaskContainer {
     /// Keeps the container stopped before the start of the task and after its end.
     guard: RefCell<Option<StopGuard>>,
     api_socket: SocketMount,
+    /// The main process of the container, if this daemon can see it.
+    process: watch::Sender<Option<ContainerProcess>>,
+    /// Collects the events of the running container across all steps, also those that fail.
+    history: RefCell<Option<EventSubscription>>,
 }
 
 impl TaskContainer {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
         let (observed, has_started, unfinished, is_drained, is_pulled, confinement, shown, guard) =
             Default::default();
+        let process = ContainerProcess::load(&node.records.process_path(&task.id));
         Self {
+            process: watch::Sender::new(process),
+            history: RefCell::default(),
             api_socket: SocketMount::new(&node.config, &task),
             node,
             task,
@@ -173,7 +171,7 @@ impl TaskContainer {
     }
 
     /// Starts the container, and waits until it is healthy if it has a health check.
-    pub(super) async fn start(&self) -> Result<(), ExecutorError> {
+    async fn start_on_engine(&self) -> Result<(), ExecutorError> {
         if self.guard.take().is_some_and(|guard| guard.has_killed()) {
             return Err(ExecutorError::Failed(
                 "the container was started outside of swarmd".into(),
@@ -216,7 +214,7 @@ impl TaskContainer {
 
     /// Waits for the end of the container, or for a manual change that the task's status must show.
     /// While the engine is unreachable, the container may run.
-    pub(super) async fn wait(&self) -> Result<(), ExecutorError> {
+    async fn wait_on_engine(&self) -> Result<(), ExecutorError> {
         loop {
             match self.follow(false).await {
                 Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
@@ -234,7 +232,7 @@ impl TaskContainer {
     }
 
     /// Stops the container after its connections have ended.
-    pub(super) async fn shutdown(&self) -> Result<(), ExecutorError> {
+    async fn shutdown_on_engine(&self) -> Result<(), ExecutorError> {
         self.unfinished.finish().await;
         if !self.task.networks.is_empty()
             && let Ok(Some(container)) = self.look().await
@@ -285,6 +283,7 @@ impl TaskContainer {
     /// Removes the container and what only it has used. Named volumes stay.
     pub(super) async fn remove(&self) -> Result<(), ExecutorError> {
         self.guard.take();
+        self.history.take();
         self.unfinished.finish().await;
         let NodeEngine { engine, networks, config, records, .. } = &*self.node;
         // If the removal fails, the agent has the rest removed as that of an unknown task.
@@ -364,7 +363,12 @@ impl TaskContainer {
     /// `remove` repeats the deletion.
     fn end(&self) {
         let task_id = &self.task.id;
-        let id = self.container_status().map(|status| status.container_id);
+        self.node.images.pulled.end_user(task_id);
+        self.overlays().stop_traffic();
+        self.history.take();
+
+        let recorded_id = self.process.borrow().as_ref().map(|known| known.container_id.clone());
+        let id = self.container_status().map(|status| status.container_id).or(recorded_id);
         self.guard
             .replace(id.map(|id| StopGuard::new(self.node.clone(), task_id.clone(), Some(id))));
         self.api_socket.remove();
@@ -386,94 +390,13 @@ impl TaskContainer {
         if container.is_some() {
             self.observed.borrow_mut().clone_from(&container);
         }
+        if let Some(running) = container.as_ref().filter(|found| found.is_running()) {
+            self.record_process(running);
+        }
         if container.as_ref().is_some_and(|found| found.phase != ContainerPhase::Created) {
             self.has_started.send_if_modified(|had| !std::mem::replace(had, true));
         }
         Ok(container)
-    }
-
-    /// Waits until the container has ended or, if `until_running`, until it runs and is healthy.
-    async fn follow(&self, until_running: bool) -> Result<(), ExecutorError> {
-        let mut events = None;
-        loop {
-            let container = self.look().await?.ok_or_else(destroyed)?;
-            match container.phase {
-                ContainerPhase::Running | ContainerPhase::Starting => {
-                    Box::pin(self.check_manual_changes(&container, until_running)).await?;
-                    if until_running && container.phase == ContainerPhase::Running {
-                        return Ok(());
-                    }
-                }
-                ContainerPhase::Unhealthy(ref error) => {
-                    return self.fail(&container, error.clone()).await;
-                }
-                // Without a health check, it has been running.
-                ContainerPhase::Ended(_) if until_running && !container.has_health_check => {
-                    return Ok(());
-                }
-                // A container that exits with 0 at a shutdown has not completed its work.
-                ContainerPhase::Ended(Ok(())) if self.is_interrupted(&container) => {
-                    return Err(ExecutorError::Failed(INTERRUPTED.into()));
-                }
-                ContainerPhase::Ended(ref result) => return result.clone(),
-                // An engine that crashes can forget that it has started a container.
-                ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
-            }
-
-            let subscribe = || self.node.events.subscribe(&container.status.container_id);
-            let changed =
-                pin!(timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()));
-            let overlays = self.overlays();
-            let lost = (pin!(overlays.disconnection(&container)), pin!(self.api_socket.loss()));
-            let lost = select(lost.0, lost.1).map(|lost| lost.factor_first().0);
-            if let Either::Right((error, _)) = select(changed, lost).await
-                // An engine also removes the interfaces of a container that has ended.
-                && self.look().await?.is_some_and(|now| now.status.pid != 0)
-            {
-                return self.fail(&container, error).await;
-            }
-        }
-    }
-
-    /// Whether a shutdown of the machine has ended the container.
-    fn is_interrupted(&self, container: &ObservedContainer) -> bool {
-        let Some(lifetime) = &container.lifetime else { return false };
-        self.node.records.is_interrupted(lifetime)
-    }
-
-    /// Corrects what an operator has changed in a running container, or fails it. Returns `InProgress`
-    /// if the task's status shows other changes than the container has.
-    async fn check_manual_changes(
-        &self,
-        container: &ObservedContainer,
-        is_starting: bool,
-    ) -> Result<(), ExecutorError> {
-        let (settings, has_ingress) = (&container.settings, container.has_ingress);
-        if let Some(error) = settings.disconnection(&self.task, has_ingress) {
-            return self.fail(container, error).await;
-        }
-        self.overlays().set_name_sources(Some(container)).await;
-        container.remove_restart_policy(&self.node.engine).await;
-        if is_starting {
-            let paused = ExecutorError::Temporary(PAUSED.to_owned());
-            return if settings.is_paused { Err(paused) } else { Ok(()) };
-        }
-        let node = self.node.description().await.unwrap_or_default();
-        let changes = settings.describe(&self.task, &node, has_ingress);
-        match self.shown.replace(Some(changes.clone())) {
-            Some(shown) if shown == changes => Ok(()),
-            Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),
-        }
-    }
-
-    /// Stops a container that runs and does not work, and returns the error.
-    async fn fail(
-        &self,
-        container: &ObservedContainer,
-        error: ExecutorError,
-    ) -> Result<(), ExecutorError> {
-        self.overlays().withdraw(container).await;
-        self.stop().await.and(Err(error))
     }
 }
 

@@ -62,6 +62,23 @@ fn cleanup_without_records_fails_if_a_reachable_engine_refuses_the_listing() {
 }
 
 #[test]
+fn cleanup_without_an_engine_is_repeated_when_the_engine_returns() {
+    run_node(async |node: DockerNode| {
+        node.fake.add_container("unknown", labels(OWNER, "n", "unknown"));
+        node.fake.stop();
+        node.executor.describe().await.unwrap();
+        assert_eq!(node.executor.retain(BTreeSet::new()).await, Ok(()));
+
+        node.fake.restart();
+        sleep(Duration::from_secs(60)).await;
+        node.executor.describe().await.unwrap();
+        sleep(HOUR).await;
+
+        assert_eq!(node.fake.containers().len(), 0);
+    });
+}
+
+#[test]
 fn cleanup_removes_what_a_removal_has_left() {
     run_node(async |node: DockerNode| {
         let controller = node.controller(&task("t"));

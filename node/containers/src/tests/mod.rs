@@ -2,18 +2,23 @@
 
 mod answers;
 mod cleanup;
+mod conditions;
 mod container;
+mod engine_loss;
 pub(super) mod fake_engine;
 mod image_volumes;
 mod interruptions;
+mod log_rotation;
 mod logs;
 mod manual_changes;
 mod payloads;
+mod pulls;
 mod stray_writers;
 mod volumes;
 
 use protocol::wire::task_spec::Runtime;
 use tempfile::TempDir;
+use tokio::time::{Instant, timeout};
 
 use self::fake_engine::{FakeEngine, run};
 use super::*;
@@ -41,6 +46,7 @@ fn run_node(test: impl AsyncFnOnce(DockerNode)) {
             record_folder: folder.path().join("containers"),
             payload_folder: folder.path().join("payloads"),
             socket_folder: None,
+            keeps_images: false,
             gateway_subnet: None,
             api: Default::default(),
         };

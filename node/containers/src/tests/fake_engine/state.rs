@@ -76,6 +76,13 @@ impl State {
             ["GET", "volumes"] => (200, json!({ "Volumes": self.volumes })),
             ["GET", "info"] => (200, json!({ "Name": "engine", "Labels": ["zone=a"] })),
             ["GET", "plugins"] => (200, json!([])),
+            ["GET", "images", "json"] => {
+                (200, self.images.keys().map(|name| json!({ "Id": name })).collect())
+            }
+            ["DELETE", "images", name] if self.images.contains_key(name) => {
+                self.images.remove(name);
+                (200, json!([]))
+            }
             ["GET", "images", ref image @ .., "json"] => self.inspect_image(&image.join("/")),
             ["POST", "containers", "create"] => self.create_container(&query["name"], body),
             ["GET", "containers", "json"] => (200, self.list_containers(&filters(query))),

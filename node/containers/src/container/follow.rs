@@ -1,0 +1,118 @@
+//! Follows a started container through its engine, until it runs or has ended.
+
+use std::{pin::pin, time::Duration};
+
+use actors_agent::agent::traits::ExecutorError;
+use futures_util::{
+    FutureExt,
+    future::{Either, select},
+};
+use node_task_inputs::values::INTERRUPTED;
+use tokio::time::timeout;
+
+use super::{TaskContainer, destroyed};
+use crate::{
+    manual_changes::PAUSED,
+    observed_container::{ContainerPhase, ObservedContainer},
+};
+
+/// How often to look at a container without an event, so that a lost one is not missed for ever.
+const LOOK_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The error of a task whose container has exited with 0 because its engine stopped.
+const ENGINE_STOPPED: &str = "task: interrupted by a stop of its Docker engine";
+
+impl TaskContainer {
+    /// Waits until the container has ended or, if `until_running`, until it runs and is healthy.
+    pub(super) async fn follow(&self, until_running: bool) -> Result<(), ExecutorError> {
+        let mut events = None;
+        loop {
+            let container = self.look().await?.ok_or_else(destroyed)?;
+            match container.phase {
+                ContainerPhase::Running | ContainerPhase::Starting => {
+                    Box::pin(self.check_manual_changes(&container, until_running)).await?;
+                    if until_running && container.phase == ContainerPhase::Running {
+                        return Ok(());
+                    }
+                }
+                ContainerPhase::Unhealthy(ref error) => {
+                    return self.fail(&container, error.clone()).await;
+                }
+                // Without a health check, it has been running.
+                ContainerPhase::Ended(_) if until_running && !container.has_health_check => {
+                    return Ok(());
+                }
+                ContainerPhase::Ended(Ok(())) => return self.check_completion(&container),
+                ContainerPhase::Ended(ref result) => return result.clone(),
+                // An engine that crashes can forget that it has started a container.
+                ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
+            }
+
+            let subscribe = || self.node.events.subscribe(&container.status.container_id);
+            self.history.borrow_mut().get_or_insert_with(subscribe).record_running();
+            let changed =
+                pin!(timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()));
+            let overlays = self.overlays();
+            let lost = (pin!(overlays.disconnection(&container)), pin!(self.api_socket.loss()));
+            let lost = select(lost.0, lost.1).map(|lost| lost.factor_first().0);
+            if let Either::Right((error, _)) = select(changed, lost).await
+                // An engine also removes the interfaces of a container that has ended.
+                && self.look().await?.is_some_and(|now| now.status.pid != 0)
+            {
+                return self.fail(&container, error).await;
+            }
+        }
+    }
+
+    /// Fails for a container that has exited with 0 only because its machine or its engine stopped.
+    fn check_completion(&self, container: &ObservedContainer) -> Result<(), ExecutorError> {
+        if self.is_interrupted(container) {
+            return Err(ExecutorError::Failed(INTERRUPTED.into()));
+        }
+        if self.event_history().has_ended_with_engine(self.is_expected_to_finish()) {
+            return Err(ExecutorError::Failed(ENGINE_STOPPED.into()));
+        }
+        Ok(())
+    }
+
+    /// Whether a shutdown of the machine has ended the container.
+    fn is_interrupted(&self, container: &ObservedContainer) -> bool {
+        let Some(lifetime) = &container.lifetime else { return false };
+        self.node.records.is_interrupted(lifetime)
+    }
+
+    /// Corrects what an operator has changed in a running container, or fails it. Returns `InProgress`
+    /// if the task's status shows other changes than the container has.
+    async fn check_manual_changes(
+        &self,
+        container: &ObservedContainer,
+        is_starting: bool,
+    ) -> Result<(), ExecutorError> {
+        let (settings, has_ingress) = (&container.settings, container.has_ingress);
+        if let Some(error) = settings.disconnection(&self.task, has_ingress) {
+            return self.fail(container, error).await;
+        }
+        self.overlays().set_name_sources(Some(container)).await;
+        container.remove_restart_policy(&self.node.engine).await;
+        if is_starting {
+            let paused = ExecutorError::Temporary(PAUSED.to_owned());
+            return if settings.is_paused { Err(paused) } else { Ok(()) };
+        }
+        let node = self.node.description().await.unwrap_or_default();
+        let changes = settings.describe(&self.task, &node, has_ingress);
+        match self.shown.replace(Some(changes.clone())) {
+            Some(shown) if shown == changes => Ok(()),
+            Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),
+        }
+    }
+
+    /// Stops a container that runs and does not work, and returns the error.
+    async fn fail(
+        &self,
+        container: &ObservedContainer,
+        error: ExecutorError,
+    ) -> Result<(), ExecutorError> {
+        self.overlays().withdraw(container).await;
+        self.stop().await.and(Err(error))
+    }
+}

@@ -1,0 +1,175 @@
+//! Ends the steps of a container that has died while its engine is stopped or hangs.
+//!
+//! Only the kernel's word counts. A container that runs, or whose process this daemon cannot see,
+//! keeps its task waiting for the engine.
+
+use std::{cell::Cell, fs, future::pending, time::Duration};
+
+use actors_agent::agent::traits::ExecutorError;
+use protocol::wire::restart_policy::RestartCondition;
+use tokio::time::{sleep, timeout};
+
+use super::TaskContainer;
+use crate::{
+    RETRY_DELAY, container_process::ContainerProcess, event_history::EventHistory,
+    events::EventSubscription, observed_container::ObservedContainer,
+};
+
+/// How long any engine gets to tell the exit code, because a broken one may just have returned.
+const EXIT_CODE_DELAY: Duration = Duration::from_secs(3);
+
+/// How long an engine that answers pings may take to tell the exit code of a dead container.
+const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a task that may have completed waits for its exit code. A failure may repeat its work.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How often the processes that have outlived the main process of a container are looked for.
+const SURVIVOR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What the exit code of a dead container means to a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ExitCodeUse {
+    /// The status of the task only shows it.
+    Shown,
+    /// It tells whether the task has completed its work.
+    Decisive,
+}
+
+impl TaskContainer {
+    /// Starts the container, and waits until it is healthy if it has a health check.
+    pub(crate) async fn start(&self) -> Result<(), ExecutorError> {
+        let started = self.unless_dead(self.exit_code_use(), || self.start_on_engine()).await;
+        started.unwrap_or_else(|| Err(died_unobserved()))
+    }
+
+    /// Waits for the end of the container, or for a manual change that the task's status must show.
+    pub(crate) async fn wait(&self) -> Result<(), ExecutorError> {
+        let ended = self.unless_dead(self.exit_code_use(), || self.wait_on_engine()).await;
+        ended.unwrap_or_else(|| Err(died_unobserved()))
+    }
+
+    /// Stops the container after its connections have ended. A dead one needs no engine.
+    pub(crate) async fn shutdown(&self) -> Result<(), ExecutorError> {
+        let stopped = self.unless_dead(ExitCodeUse::Shown, || self.shutdown_on_engine()).await;
+        stopped.unwrap_or(Ok(()))
+    }
+
+    /// Whether the task is a job or runs only once, as opposed to a server.
+    pub(super) fn is_expected_to_finish(&self) -> bool {
+        let policy = self.task.spec.as_ref().and_then(|spec| spec.restart.as_ref());
+        let runs_once = policy.is_some_and(|policy| policy.condition() == RestartCondition::None);
+        runs_once || self.task.job_iteration.is_some()
+    }
+
+    pub(super) fn event_history(&self) -> EventHistory {
+        self.history.borrow().as_ref().map(EventSubscription::history).unwrap_or_default()
+    }
+
+    /// Remembers the main process of a container that runs, also for the next daemon.
+    pub(super) fn record_process(&self, container: &ObservedContainer) {
+        let found = ContainerProcess::find(&container.status);
+        let known = self.process.borrow().clone();
+
+        // An engine names a process until it has noticed its end.
+        let is_engine_behind = found.is_none()
+            && known.as_ref().is_some_and(|known| known.identity.pid == container.status.pid);
+        if found == known || is_engine_behind {
+            return;
+        }
+
+        let path = self.node.records.process_path(&self.task.id);
+        let saved = match &found {
+            Some(process) => process.save(&path),
+            None => fs::remove_file(&path),
+        };
+        if let Err(error) = saved {
+            tracing::warn!(task_id = %self.task.id, %error, "process of a container not recorded");
+        }
+        self.process.send_replace(found);
+    }
+
+    fn exit_code_use(&self) -> ExitCodeUse {
+        if self.is_expected_to_finish() { ExitCodeUse::Decisive } else { ExitCodeUse::Shown }
+    }
+
+    /// Runs a step that needs the engine. Returns `None` and ends the task if the container is dead
+    /// and the engine does not say how it has ended.
+    async fn unless_dead<F>(
+        &self,
+        exit_code_use: ExitCodeUse,
+        step: impl Fn() -> F,
+    ) -> Option<Result<(), ExecutorError>>
+    where
+        F: Future<Output = Result<(), ExecutorError>>,
+    {
+        let has_exited = Cell::new(false);
+        let answer = async {
+            loop {
+                match Box::pin(step()).await {
+                    // A retry by the agent would begin the wait for the exit code again.
+                    Err(ExecutorError::Temporary(_)) if has_exited.get() => {}
+                    result => return result,
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = Box::pin(self.await_death(exit_code_use, &has_exited)) => {}
+            result = answer => return Some(result),
+        }
+
+        if let Some(container) = self.observed.borrow_mut().as_mut() {
+            container.status.pid = 0;
+        }
+        self.end();
+        None
+    }
+
+    /// Returns when the container has no process, and further waiting for the engine is in vain.
+    /// Sets `has_exited` and stops the traffic as soon as the main process has ended.
+    async fn await_death(&self, exit_code_use: ExitCodeUse, has_exited: &Cell<bool>) {
+        let mut recorded = self.process.subscribe();
+        loop {
+            let process = recorded.borrow_and_update().clone();
+            let death = async {
+                let Some(process) = &process else { return pending::<()>().await };
+                while process.await_exit().await.is_err() {
+                    sleep(RETRY_DELAY).await;
+                }
+                has_exited.set(true);
+                self.overlays().stop_traffic();
+
+                self.give_engine_time(exit_code_use).await;
+                while !process.is_container_empty(&self.node.process_searches).await {
+                    sleep(SURVIVOR_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = recorded.changed() => has_exited.set(false),
+                () = death => return,
+            }
+        }
+    }
+
+    /// Waits for as long as the exit code of a dead container is worth waiting for.
+    async fn give_engine_time(&self, exit_code_use: ExitCodeUse) {
+        let probe = &self.node.report.probe;
+        probe.start(self.node.engine.address());
+        sleep(EXIT_CODE_DELAY).await;
+
+        let mut faults = probe.fault.subscribe();
+        timeout(EXIT_CODE_TIMEOUT, faults.wait_for(Option::is_some)).await.ok();
+
+        if exit_code_use == ExitCodeUse::Decisive && !self.event_history().is_stopped() {
+            sleep(COMPLETION_TIMEOUT).await;
+        }
+    }
+}
+
+/// The error of a task whose container is dead, with an exit code that only the engine knows.
+fn died_unobserved() -> ExecutorError {
+    ExecutorError::Failed("the container has ended, and its Docker engine does not answer".into())
+}

@@ -1,0 +1,89 @@
+//! Finds the folders in which an engine stores its data, so that their disks can be watched.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use serde_json::Value;
+
+use crate::{
+    answers::{self, items, text},
+    engine::{Engine, EngineAddress},
+    engine_settings::EngineSettings,
+    read,
+};
+
+/// The type of storage driver that an engine with the containerd store reports.
+const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1";
+
+const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
+const CONTAINERD_ROOT: &str = "/var/lib/containerd";
+
+/// Where an engine stores its data.
+#[derive(Clone, Debug)]
+pub struct EngineFolders {
+    /// The data root, with logs and volumes.
+    pub root: PathBuf,
+    /// The folder with the layers of images and containers. The containerd store can be on another disk.
+    pub images: PathBuf,
+}
+
+impl EngineFolders {
+    /// Returns `None` if the engine does not answer, or names no folder.
+    pub(crate) async fn ask(engine: &Engine) -> Option<Self> {
+        let info = read(engine, |docker| answers::get(docker, "/info")).await.ok()?;
+        let root = PathBuf::from(info["DockerRootDir"].as_str()?);
+
+        let has_containerd_store = items(&info["DriverStatus"]).any(|pair| pair[1] == SNAPSHOTTER);
+        if has_containerd_store && let Some(socket) = containerd_socket(engine, &info).await {
+            return Some(Self { root, images: containerd_root(socket).await });
+        }
+        Some(Self { images: root.clone(), root })
+    }
+}
+
+/// Returns the socket of containerd. Older engines have it only in their settings.
+async fn containerd_socket(engine: &Engine, info: &Value) -> Option<PathBuf> {
+    let reported = text(&info["Containerd"]["Address"]);
+    if !reported.is_empty() {
+        return Some(reported.into());
+    }
+    EngineSettings::read(engine.address()).await.get("containerd").pop().map(PathBuf::from)
+}
+
+/// Returns the root folder of containerd, from its command line or its configuration file.
+async fn containerd_root(socket: PathBuf) -> PathBuf {
+    let flags = EngineSettings::read(&EngineAddress::Unix(socket)).await;
+    if let Some(root) = flags.get("root").pop() {
+        return root.into();
+    }
+
+    let file = flags.get("config").pop().unwrap_or_else(|| CONTAINERD_CONFIG.to_owned());
+    configured_root(&fs::read_to_string(file).unwrap_or_default()).to_owned()
+}
+
+fn configured_root(config: &str) -> &Path {
+    let top_level = config.lines().take_while(|line| !line.trim_start().starts_with('['));
+    let mut settings = top_level.filter_map(|line| line.split_once('='));
+
+    let setting = settings.find(|(key, _)| key.trim() == "root");
+    let root = setting.and_then(|(_, quoted)| quoted.split(['"', '\'']).nth(1));
+    Path::new(root.unwrap_or(CONTAINERD_ROOT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_of_containerd_is_a_top_level_setting() {
+        for (config, root) in [
+            ("version = 2\nroot = \"/data\" # large", "/data"),
+            ("root='/data'", "/data"),
+            ("#root = \"/data\"\n[plugins]\nroot = \"/other\"", CONTAINERD_ROOT),
+        ] {
+            assert_eq!(configured_root(config), Path::new(root));
+        }
+    }
+}

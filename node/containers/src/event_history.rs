@@ -1,0 +1,58 @@
+//! Decides from the events of a container whether it has ended because its engine stopped.
+//!
+//! An engine that stops first closes its socket. The open stream still gets `kill` and `die` for
+//! each container, and then ends. The next engine only shows an exit code, which may be 0.
+
+/// How far the engine has come with stopping a container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum StopProgress {
+    #[default]
+    NotBegun,
+    Signalled,
+    Stopped,
+}
+
+/// What the stream of events has shown of one container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct EventHistory {
+    stop: StopProgress,
+    /// Whether the stream has ended since the container was last seen running.
+    has_gap: bool,
+}
+
+impl EventHistory {
+    pub(super) fn record_signal(&mut self) {
+        // A new stream repeats old events, and those may be signals that ended nothing.
+        if self.stop == StopProgress::NotBegun && !self.has_gap {
+            self.stop = StopProgress::Signalled;
+        }
+    }
+
+    pub(super) fn record_exit(&mut self) {
+        if self.stop == StopProgress::Signalled && !self.has_gap {
+            self.stop = StopProgress::Stopped;
+        }
+    }
+
+    pub(super) fn record_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    /// Forgets a gap that the container has survived.
+    pub(super) fn record_running(&mut self) {
+        if self.has_gap {
+            *self = Self::default();
+        }
+    }
+
+    /// Whether the container has ended after a signal of the engine, and so not by itself.
+    pub(super) fn is_stopped(self) -> bool {
+        self.stop == StopProgress::Stopped
+    }
+
+    /// Whether an exit with 0 is due to the end of the engine. A task that is expected to finish
+    /// may have done so in the meantime, so it counts only if the engine was seen to stop it.
+    pub(super) fn has_ended_with_engine(self, is_expected_to_finish: bool) -> bool {
+        self.has_gap && (self.is_stopped() || !is_expected_to_finish)
+    }
+}
