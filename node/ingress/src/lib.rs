@@ -18,6 +18,7 @@ mod sockets;
 mod state;
 #[cfg(test)]
 mod tests;
+mod withdrawn_tasks;
 
 use std::{
     collections::BTreeMap,
@@ -52,7 +53,9 @@ use self::{
     proxy::{IngressProxy, UpdateListeners},
     state::{IngressState, LocalTask},
 };
-pub use self::{http_keeper::HttpProxyConfig, state::Config};
+pub use self::{
+    http_keeper::HttpProxyConfig, state::Config, withdrawn_tasks::exclude_withdrawn_tasks,
+};
 
 /// The own ports of tasks. Linux takes the ports of outgoing connections from below them.
 const OWN_PORTS: RangeInclusive<u16> = 61_000..=u16::MAX;

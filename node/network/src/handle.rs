@@ -310,15 +310,30 @@ impl NodeNetwork {
         }
     }
 
-    /// Has the leader take a task out of its pools although the task should run, and waits for that.
-    pub async fn withdraw(&self, task_id: &str) {
-        self.shared.report.send_modify(|report| {
+    /// Takes a dead or unhealthy task out of the pools and names of this machine within a second, which
+    /// needs no leader, and asks the leader to do the same on the other machines.
+    pub fn stop_traffic(&self, task_id: &str) {
+        // A daemon that has just started may not have read the networks of its machine yet.
+        let is_starting = *self.shared.wanted.borrow() == WantedNetworks::Unknown;
+
+        self.shared.report.send_if_modified(|report| {
             let applied = self.shared.applied.borrow();
-            report
-                .withdrawn_tasks
-                .retain(|id| id != task_id && endpoints(&applied, id).next().is_some());
-            report.withdrawn_tasks.push(task_id.to_owned());
+            let may_get_traffic = is_starting
+                || endpoints(&applied, task_id).any(|endpoint| endpoint.state() != State::Drained);
+            let withdrawn = &mut report.withdrawn_tasks;
+            if !may_get_traffic || withdrawn.iter().any(|id| id == task_id) {
+                return false;
+            }
+
+            withdrawn.retain(|id| is_starting || endpoints(&applied, id).next().is_some());
+            withdrawn.push(task_id.to_owned());
+            true
         });
+    }
+
+    /// Takes a task out of its pools although the task should run, and waits for the other machines.
+    pub async fn withdraw(&self, task_id: &str) {
+        self.stop_traffic(task_id);
         self.drain(task_id, Duration::ZERO).await;
     }
 

@@ -66,6 +66,9 @@ pub(crate) struct MachineState {
     /// The published ports that answer on IPv6 too.
     #[prost(message, repeated, tag = "11")]
     pub(crate) ipv6_ports: Vec<OverlayPort>,
+    /// The dead and unhealthy tasks of the machine, each with the ID of the node that has found it so.
+    #[prost(btree_map = "string, string", tag = "16")]
+    pub(crate) withdrawn_tasks: BTreeMap<String, String>,
 }
 
 /// What only the node of a container knows about the names outside the cluster. The resolver reads it.

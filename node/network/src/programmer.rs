@@ -33,7 +33,7 @@ use crate::{
     apply::{AppliedNetworks, ApplyDepth, MachineNode, problem},
     data_path::AddressSources,
     kernel::{namespace::within, ping::failed_peers, probe::probe, wireguard::probe_encryption},
-    logic::TCP,
+    logic::{TCP, withdrawal::is_serving},
     machine::Machine,
     surroundings::firewall_obstacle,
 };
@@ -189,7 +189,10 @@ impl SharedNetwork {
 
     /// Applies the last networks of the leader, and publishes the result.
     async fn apply(&self, depth: ApplyDepth) {
-        if depth == ApplyDepth::Change && self.is_settled().await {
+        let withdrawn = self.report.borrow().withdrawn_tasks.clone();
+        let serves_withdrawn_task =
+            withdrawn.iter().any(|task_id| is_serving(&self.applied.borrow().networks, task_id));
+        if depth == ApplyDepth::Change && !serves_withdrawn_task && self.is_settled().await {
             return self.report_applied();
         }
 
@@ -202,7 +205,7 @@ impl SharedNetwork {
         let (node, has_left) = (self.node.clone(), self.has_left.clone().lock_owned().await);
         let result = blocking(move || match *has_left {
             true => Ok(AppliedNetworks::default()),
-            false => node.apply(wanted, depth),
+            false => node.apply(wanted, &withdrawn, depth),
         });
         let applied = result.await.unwrap_or_else(|error| {
             let ids = if ids.is_empty() { vec![String::new()] } else { ids };

@@ -20,7 +20,7 @@ use crate::{
         host, ignore_absent, namespace, nft,
         router::{self, RouterRecord},
     },
-    logic::{encryption::WIREGUARD_ID, router::RouterPlan},
+    logic::{encryption::WIREGUARD_ID, router::RouterPlan, withdrawal::withdraw},
     machine::{Machine, MachineState},
     resolver::control,
 };
@@ -97,10 +97,11 @@ pub(crate) fn problem(network_id: &str, error: &impl ToString) -> NetworkProblem
 
 impl MachineNode {
     /// Applies the networks that this node has received. Without any, or if another node of the machine has
-    /// newer ones, it keeps those of the machine.
+    /// newer ones, it keeps those of the machine. The `withdrawn` tasks get no new connections in either case.
     pub(crate) fn apply(
         &self,
         wanted: Option<NetworkUpdate>,
+        withdrawn: &[String],
         depth: ApplyDepth,
     ) -> io::Result<AppliedNetworks> {
         let Self { machine, cluster_id, node_id, .. } = self;
@@ -153,6 +154,7 @@ impl MachineNode {
         }
 
         machine.add_node(node_id, &self.marker)?;
+        self.withdraw_tasks(&mut state, withdrawn);
         let mut problems = self.program(&before, &mut state, depth)?;
         if state != before {
             machine.save(&state)?;
@@ -160,6 +162,18 @@ impl MachineNode {
         problems.extend(self.serve_names(&state, depth));
         let MachineState { networks, routers, host_generation, .. } = state;
         Ok(AppliedNetworks { networks, routers, problems, host_generation })
+    }
+
+    /// Takes the withdrawn tasks of all nodes of the machine out of its pools. They are part of the
+    /// state, because another node would otherwise put them back with its next repair.
+    fn withdraw_tasks(&self, state: &mut MachineState, own_tasks: &[String]) {
+        let withdrawn = &mut state.withdrawn_tasks;
+        withdrawn.retain(|_, node_id| *node_id != self.node_id && self.machine.has_node(node_id));
+        withdrawn.extend(own_tasks.iter().map(|task_id| (task_id.clone(), self.node_id.clone())));
+
+        for task_id in withdrawn.keys() {
+            withdraw(&mut state.networks, task_id);
+        }
     }
 
     /// Remembers in a file that the cluster encrypts all networks, and refuses an update that lacks
@@ -293,7 +307,11 @@ mod tests {
         };
         let apply = |encrypt_networks| {
             let settings = Some(MachineSettings { encrypt_networks, ..Default::default() });
-            node.apply(Some(NetworkUpdate { settings, ..Default::default() }), ApplyDepth::Change)
+            node.apply(
+                Some(NetworkUpdate { settings, ..Default::default() }),
+                &[],
+                ApplyDepth::Change,
+            )
         };
 
         apply(None).expect("a cluster without encryption needs no setting");

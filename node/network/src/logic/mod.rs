@@ -12,6 +12,7 @@ pub(crate) mod router;
 pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
+pub(crate) mod withdrawal;
 
 /// The IP protocol numbers of published ports.
 pub(crate) const TCP: u8 = 6;
