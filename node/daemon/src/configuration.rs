@@ -80,6 +80,9 @@ pub struct Configuration {
     /// Disk space that a manager gives to the images of `swarmctl up` and `image push`
     #[arg(long, value_name = "SIZE", default_value = "20g", value_parser = image_quota)]
     pub image_quota: u64,
+    /// Keep the unused images that this node has pulled, even if disk space is short
+    #[arg(long)]
+    pub keep_images: bool,
     /// Without a cluster, wait for `swarmctl cluster init` or `join`, or for `docker swarm init` or `join`
     #[arg(long, conflicts_with = "join_token")]
     pub idle: bool,

@@ -2,20 +2,23 @@
 
 use std::{
     fmt::Display,
+    fs::Permissions,
     io::{self, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
-    path::{self, Path},
+    os::unix::fs::PermissionsExt,
+    path::{self, Path, PathBuf},
     process::Command,
     time::Duration,
 };
 
 use anyhow::{Result, ensure};
-use node_containers::check_engine;
-use node_daemon::configuration::Configuration;
+use node_containers::{MountCheckError, check_engine, check_mounts};
+use node_daemon::{configuration::Configuration, daemon::memory_folder};
 use node_executor::{Config, ExecutorKind, ProcessExecutor};
 use node_os::{clock::SystemClock, free_space};
 use node_transport::join::download_root;
 use rustix::process::{PidfdFlags, getpid, pidfd_open};
+use tempfile::NamedTempFile;
 use tokio::time::{Instant, timeout};
 
 /// The data path port of a cluster that has not chosen another.
@@ -65,7 +68,12 @@ pub async fn run(flags: &Configuration) -> Result<()> {
     report("kernel", kernel());
     report("cgroups", cgroups(flags));
     if flags.executor != ExecutorKind::Process {
-        report("engine", engine(flags).await);
+        let answer = check_engine(&flags.engine_addr).await;
+        let has_engine = answer.is_ok();
+        report("engine", engine(flags, answer));
+        if has_engine {
+            report("container", Box::pin(container(flags)).await);
+        }
         report("nft", nft());
         report("overlays", overlays());
         report("wireguard", wireguard());
@@ -99,8 +107,9 @@ fn cgroups(flags: &Configuration) -> Finding {
         .map_err(|reason| warning(reason, remedy))
 }
 
-async fn engine(flags: &Configuration) -> Finding {
-    match check_engine(&flags.engine_addr).await {
+/// Rates the answer of [`check_engine`].
+fn engine(flags: &Configuration, answer: Result<(String, Option<String>), String>) -> Finding {
+    match answer {
         Ok((version, None)) => Ok(format!("Docker {version}")),
         Ok((_, Some(obstacle))) => Err(warning(
             obstacle,
@@ -112,6 +121,47 @@ async fn engine(flags: &Configuration) -> Finding {
             remedy: "Containers cannot run. Install and start Docker, or name its socket with --engine-addr.",
         }),
     }
+}
+
+/// Runs a container with a file from each folder from which a node mounts files into its tasks.
+async fn container(flags: &Configuration) -> Finding {
+    let create_in = |folder: &Path| {
+        file_to_mount(folder).map_err(|error| {
+            let text = format!("unknown: cannot write {}: {error}", folder.display());
+            warning(text, "Run as root, or choose another --state-dir.")
+        })
+    };
+    let state_file = create_in(&flags.state_dir)?;
+    let secret_file = create_in(&memory_folder())?;
+    let files = [state_file.path(), secret_file.path()];
+
+    match Box::pin(check_mounts(&flags.engine_addr, &files)).await {
+        Ok(()) => Ok("a container reads files of the state directory, and secrets".to_owned()),
+        Err(MountCheckError::Failed(text)) => Err(failure(
+            text,
+            "The engine must start containers, and see the same files as swarmd. Replace Docker's \
+             snap by the package docker.io or docker-ce, or choose a --state-dir that the engine sees.",
+        )),
+        Err(MountCheckError::Inconclusive(text)) => Err(warning(
+            format!("unknown: {text}"),
+            "Check that `docker run` works, and try again.",
+        )),
+    }
+}
+
+/// Writes a temporary file of one line where `folder` is or would be. All users can read it,
+/// because the engine may map root to another user.
+fn file_to_mount(folder: &Path) -> io::Result<NamedTempFile> {
+    let mut file = NamedTempFile::with_prefix_in("swarmd-check-", nearest_existing(folder)?)?;
+    writeln!(file, "swarmd check")?;
+    file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    Ok(file)
+}
+
+/// Returns `folder`, or else its nearest ancestor that exists, because a check creates no folder.
+fn nearest_existing(folder: &Path) -> io::Result<PathBuf> {
+    let folder = path::absolute(folder)?;
+    folder.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(&folder).canonicalize()
 }
 
 fn output(program: &str, arguments: &[&str]) -> Option<String> {
@@ -225,9 +275,8 @@ fn disk(state: &Path) -> Finding {
 
 /// Writes a file without a name where the state directory is or would be.
 fn time_syncs(state: &Path) -> io::Result<Vec<Duration>> {
-    let state = path::absolute(state)?;
-    let folder = state.ancestors().find(|folder| folder.exists()).unwrap_or(&state);
-    free_space::check(folder)?;
+    let folder = nearest_existing(state)?;
+    free_space::check(&folder)?;
     let (mut file, mut times) = (tempfile::tempfile_in(folder)?, Vec::new());
     while times.len() < SYNCS && times.iter().sum::<Duration>() < SYNCS_TIMEOUT {
         let start = Instant::now();

@@ -9,7 +9,7 @@ use actors_manager::monitor::logic::summary::summarize;
 use actors_state::store::{Store, View};
 use arc_swap::ArcSwapOption;
 use protocol::{
-    objects::{Kind, TaskState},
+    objects::{Kind, Task, TaskState},
     swarm::ClusterSummary,
     wire::node_status::State,
 };
@@ -22,7 +22,7 @@ pub struct ObjectCounts {
     pub index: u64,
     /// Objects, by kind.
     pub objects: BTreeMap<Kind, u64>,
-    /// Tasks, by observed state.
+    /// Tasks, by observed state. Lost tasks count as orphaned.
     pub tasks: BTreeMap<TaskState, u64>,
     /// Nodes, by the state that the dispatcher last stored.
     pub nodes: BTreeMap<State, u64>,
@@ -38,13 +38,21 @@ impl ObjectCounts {
             counts.objects.insert(kind, view.count(kind) as u64);
         }
         for task in view.tasks() {
-            *counts.tasks.entry(task.status.state).or_default() += 1;
+            *counts.tasks.entry(counted_state(view, task)).or_default() += 1;
         }
         for node in view.nodes() {
             *counts.nodes.entry(node.status.state()).or_default() += 1;
         }
         counts
     }
+}
+
+/// Returns the last reported state of a task, unless the task has not ended and its node is down.
+fn counted_state(view: &View, task: &Task) -> TaskState {
+    let state = task.status.state;
+    let is_lost = (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&state)
+        && view.node(&task.node_id).is_some_and(|node| node.status.state() == State::Down);
+    if is_lost { TaskState::ORPHANED } else { state }
 }
 
 /// Counts objects for all requests, and keeps the last result.
@@ -78,5 +86,27 @@ impl Counter {
             counts
         });
         counted.await.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actors_state::store::Transaction;
+    use protocol::{objects::Node, wire};
+
+    use super::*;
+
+    #[test]
+    fn running_task_of_a_down_node_counts_as_orphaned() {
+        let mut node = Node::from(wire::Node { id: "n".into(), ..Default::default() });
+        node.status.set_state(State::Down);
+        let mut task = Task { id: "t".into(), node_id: "n".into(), ..Default::default() };
+        task.status.state = TaskState::RUNNING;
+
+        let mut tx = Transaction::begin(&View::default());
+        tx.create(node).unwrap();
+        tx.create(task).unwrap();
+
+        assert_eq!(ObjectCounts::of(&tx).tasks, [(TaskState::ORPHANED, 1)].into());
     }
 }

@@ -15,6 +15,7 @@ mod server;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod traffic_problems;
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,8 +32,12 @@ use actors_state::{
 use arc_swap::ArcSwapOption;
 use node_os::clock::SystemClock;
 use node_transport::{identity::Credentials, socket::ControlClients};
-use protocol::id::{ClusterId, NodeId};
+use protocol::{
+    id::{ClusterId, NodeId},
+    swarm::NetworkReport,
+};
 use tokio::{
+    sync::watch,
     task::spawn_blocking,
     time::{Instant, timeout},
 };
@@ -67,6 +72,8 @@ pub struct MetricSources {
     pub credentials: Option<Arc<Credentials>>,
     /// The state of the HTTP proxy.
     pub proxy: actors_agent::agent::traits::ProxyChannels,
+    /// What the container network reports; empty until it has started.
+    pub network: Arc<ArcSwapOption<watch::Receiver<NetworkReport>>>,
     /// The sources of a manager; empty on a worker.
     pub manager: Arc<ArcSwapOption<Manager>>,
 }
@@ -162,6 +169,10 @@ impl Observable for MetricSources {
         let metrics = NodeMetrics { certificates, node_id, cluster_id, actors, process, manager };
         let node_part = exposition::text(&metrics);
         let proxy_part = http_routes::text(&self.proxy.status.borrow(), days);
-        node_part + &proxy_part
+
+        let network = self.network.load_full();
+        let network_problems = network.map_or(0, |report| report.borrow().problems.len());
+        let problems_part = traffic_problems::text(&self.proxy.status.borrow(), network_problems);
+        node_part + &proxy_part + &problems_part
     }
 }

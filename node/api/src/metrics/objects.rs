@@ -16,6 +16,7 @@ pub(super) fn add(page: &mut MetricFamilies, cluster: &ClusterSummary, restarts:
     add_services(page, first(services), restarts);
     add_schedules(page, first(services));
     add_nodes(page, first(nodes));
+    add_conditions(page, first(nodes));
     add_networks(page, first(networks));
     let counts = [("service", services.len()), ("node", nodes.len()), ("network", networks.len())];
     let omitted = counts
@@ -131,6 +132,23 @@ fn add_nodes(page: &mut MetricFamilies, nodes: &[NodeSummary]) {
     add("swarm_node_reserved_memory_bytes", "Memory that tasks reserve", |it| {
         it.reserved_memory_bytes as f64
     });
+}
+
+/// Adds a series for each condition of a node. A healthy node has one with the condition `none`.
+fn add_conditions(page: &mut MetricFamilies, nodes: &[NodeSummary]) {
+    let mut series = Vec::new();
+    for node in nodes {
+        let mut names = Vec::from_iter(node.condition_messages.keys().map(String::as_str));
+        if names.is_empty() {
+            names.push("none");
+        }
+
+        for name in names {
+            let labels = [("node", &*node.name), ("node_id", &*node.id), ("condition", name)];
+            series.push(gauge(&labels, 1.0));
+        }
+    }
+    page.gauges("swarm_node_condition", "The faults that a node reports", series);
 }
 
 fn add_networks(page: &mut MetricFamilies, networks: &[NetworkSummary]) {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use actors_manager::control::{
     Error,
-    logic::{explain, plan},
+    logic::{explain, plan, viewer::Redact},
 };
 use actors_runtime::environment::Clock;
+use protocol::operator::OperatorRole;
 use protocol::swarm::{
     ExplainRequest, ExplainResponse, PlanDrainRequest, PlanDrainResponse, PlanRequest,
     PlanResponse, advisor_server,
@@ -17,6 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     RaftReader,
+    access::operator_role,
     status::{control_error, not_leader},
 };
 
@@ -51,7 +53,13 @@ impl advisor_server::Advisor for Advisor {
         request: Request<ExplainRequest>,
     ) -> Result<Response<ExplainResponse>, Status> {
         let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
-        run_blocking(move || explain::answer(&view, request.get_ref())).await
+        let is_viewer = operator_role(request.extensions()) == Some(OperatorRole::Viewer);
+
+        let mut answer = run_blocking(move || explain::answer(&view, request.get_ref())).await?;
+        if is_viewer {
+            answer.get_mut().redact();
+        }
+        Ok(answer)
     }
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {

@@ -97,6 +97,8 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "CA/GetUnlockKey"
         | "LocalManager/ExportLocal"
         | "LocalManager/GetLocalUnlockKey" => Nowhere,
+        // A command that is refused here makes no other call that would get a line.
+        "Permissions/Check" => Nowhere,
         "Dispatcher/Heartbeat"
         | "Dispatcher/Session"
         | "Dispatcher/UpdateTaskStatus"

@@ -30,6 +30,7 @@ mod networks;
 mod operator_turns;
 mod operators;
 mod partition;
+mod permissions;
 mod proxy;
 mod raft;
 mod raft_reader;
@@ -61,9 +62,9 @@ use protocol::{
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
         local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
-        replication_server::ReplicationServer, stacks_server::StacksServer,
-        summaries_server::SummariesServer, updates_server::UpdatesServer,
-        usage_server::UsageServer, viewer_server::ViewerServer,
+        permissions_server::PermissionsServer, replication_server::ReplicationServer,
+        stacks_server::StacksServer, summaries_server::SummariesServer,
+        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
         volume_backups_server::VolumeBackupsServer, volume_data_server::VolumeDataServer,
         volume_moves_server::VolumeMovesServer,
     },
@@ -210,6 +211,7 @@ impl Services {
         let control = ControlServer::new(self.control.clone());
         let updates = UpdatesServer::new(self.control.clone());
         let stacks = StacksServer::new(stacks::StackCalls::new(self.control.clone()));
+        let permissions = permissions::PermissionService::new(self.control.clone());
         let advisor = AdvisorServer::new(self.advisor.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
         let volume_backups = VolumeBackupsServer::new(volumes.clone());
@@ -226,6 +228,7 @@ impl Services {
             .add_service(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(updates))
+            .add_service(limited!(PermissionsServer::new(permissions)))
             .add_service(limited!(stacks).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(SummariesServer::new(self.monitor.clone())))
             .add_service(limited!(UsageServer::new(self.monitor.clone())))

@@ -184,6 +184,7 @@ fn container_config(
         gateway_subnet: node.configuration.gateway_subnet,
         api: node.links.executor.clone(),
         images: image_sources(node)?,
+        keeps_images: node.configuration.keep_images,
     })
 }
 
@@ -238,10 +239,12 @@ async fn start_ingress(
         channels: sources.proxy.clone(),
     };
 
+    let network_metrics = sources.network.clone();
     let started = ActorThread::start("ingress", async move || {
         let tree = Tree::root("ingress", tree::AGENT, registry, lost);
         let ingress = Ingress::start(&tree, config);
         ingress.keep_callers(&tree, worker);
+        let http_table = http.channels.table.clone();
         ingress.keep_http_proxy(&tree, http);
         let (program, closed_ports) = ("/proc/self/exe".into(), ingress.closed_ports());
         let config = network::Config {
@@ -254,6 +257,12 @@ async fn start_ingress(
             closed_ports,
         };
         let network = NodeNetwork::start(&tree, config);
+        network_metrics.store(Some(network.channels().report.into()));
+
+        let report = network.channels().report;
+        supervise(&tree, "withdrawn-tasks", move || {
+            ingress::exclude_withdrawn_tasks(report.clone(), http_table.clone())
+        });
         (tree, (ingress, network))
     });
     started.await.context("cannot start ingress thread")
@@ -313,10 +322,12 @@ fn node_executor(
     proxy: ProxyChannels,
 ) -> (NodeExecutor, NodeFacilities) {
     let ingress = processes.ingress.as_ref().map(|ingress| (ingress.routes(), ingress.callers()));
+    let volume_folder = processes.volume_folder.clone();
     let processes = ProcessExecutor::new(processes);
     let containers = DockerExecutor::with_network(containers, Some(network.clone()));
     containers.supervise(tree);
     let engine = containers.obstacle();
+    let disks = node_executor::watch_disks(tree, containers.folders(), volume_folder);
 
     let volumes = Rc::new(NodeVolumes::new(kind, cluster, &processes, &containers));
     let facilities = NodeFacilities {
@@ -327,21 +338,25 @@ fn node_executor(
     };
 
     let executor = NodeExecutor::new(kind, processes, containers).with_volumes(volumes);
-    (executor.with_network(network, engine), facilities)
+    (executor.with_network(network, engine).with_disks(disks), facilities)
 }
 
 /// Returns the folder for the secrets and configs of this node's containers, on a file system that
 /// exists only in memory. That for processes is beside it, because their users must pass through.
 /// An executor creates its folder when a task needs it.
 fn payload_folder(node_id: &NodeId) -> PathBuf {
+    memory_folder().join(format!("swarmd-{node_id}"))
+}
+
+/// Returns the folder in memory below which the nodes of this user keep secrets and configs.
+pub fn memory_folder() -> PathBuf {
     let user = geteuid();
     let usual: PathBuf =
         if user.is_root() { "/run".into() } else { format!("/run/user/{user}").into() };
     let is_in_memory =
         |folder: &PathBuf| statfs(folder).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC);
     // If this daemon runs in a container itself, `/run` is often on a disk.
-    let parent = Some(usual).filter(is_in_memory).unwrap_or_else(|| "/dev/shm".into());
-    parent.join(format!("swarmd-{node_id}"))
+    Some(usual).filter(is_in_memory).unwrap_or_else(|| "/dev/shm".into())
 }
 
 /// Passes updates of the node's role, certificate and roots to the renewer. Stops the daemon when

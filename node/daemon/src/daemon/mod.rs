@@ -57,11 +57,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub use self::removal::Rejected;
 pub(crate) use self::{
     agent::check_local_addresses,
     links::{ProcessLinks, RunningNode, SharedControl, read_unlock_keys},
 };
+pub use self::{agent::memory_folder, removal::Rejected};
 use self::{
     agent::{AgentHandles, start_agent},
     issuer_selector::IssuerSelector,
@@ -189,6 +189,7 @@ impl Daemon {
             proxy: Default::default(),
             node_id: identity.node_id().clone(),
             cluster_id: identity.cluster_id().clone(),
+            network: Arc::default(),
             registry: context.registry.clone(),
             credentials: Some(credentials.clone()),
             manager: Arc::new(ArcSwapOption::empty()),

@@ -55,6 +55,11 @@ impl Observable for ProcessLinks {
             (NodeHealth::Ready, _) if lacks_manager => {
                 NodeHealth::NotReady("this manager has not started")
             }
+            (NodeHealth::Ready, Ok(true)) => match timeout(AGENT_TIMEOUT, agent.fault()).await {
+                Ok(Some(fault)) => NodeHealth::NotReady(fault.phrase()),
+                Ok(None) => NodeHealth::Ready,
+                Err(_) => NodeHealth::Unresponsive("the agent does not respond"),
+            },
             (health, Ok(_)) => health,
         }
     }

@@ -20,7 +20,12 @@ impl JsonObject for wire::Node {
         f.embed(&mut self.meta);
         f.always("Spec", self.spec.get_or_insert_default());
         f.always("Description", self.description.get_or_insert_default());
+        let conditions = Vec::from_iter(self.conditions().iter().map(ToString::to_string));
         let status = self.status.get_or_insert_default();
+        // Docker has no conditions, and its clients know no further states.
+        if status.state() == wire::node_status::State::Ready && !conditions.is_empty() {
+            status.message = conditions.join("; ");
+        }
         // A leader sees its own agent on loopback, and monitoring tools connect to this address.
         let advertised =
             self.manager_status.as_ref().and_then(|it| it.addr.parse::<SocketAddr>().ok());
@@ -98,5 +103,25 @@ impl JsonObject for wire::NodeCsiInfo {
         f.field("NodeID", &mut self.node_id);
         f.field("MaxVolumesPerNode", &mut self.max_volumes_per_node);
         f.field("AccessibleTopology", &mut self.accessible_topology);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::condition::{ConditionKind, NodeCondition};
+
+    use super::*;
+    use crate::json::to_value;
+
+    #[test]
+    fn condition_is_the_message_of_a_node_that_stays_ready() {
+        let mut node = wire::Node::default();
+        node.status.get_or_insert_default().state = wire::node_status::State::Ready.into();
+        let condition = NodeCondition::new(ConditionKind::EngineStopped, "no such socket");
+        node.description.get_or_insert_default().set_condition(condition);
+
+        let json = to_value(node);
+        assert_eq!(json["Status"]["State"], "ready");
+        assert_eq!(json["Status"]["Message"], "engine stopped: no such socket");
     }
 }

@@ -5,6 +5,7 @@ mod containers;
 mod disk_usage;
 mod events;
 mod logs;
+mod lost_tasks;
 mod network_prune;
 mod network_users;
 mod networks;

@@ -14,6 +14,8 @@ fn without_prefix(address: &str) -> &str {
 /// Returns `Services` and `Peers` of the network with this ID.
 pub(super) async fn list(control: &ControlApi, id: &str) -> Result<(Value, Value)> {
     let nodes = control.list::<Node>(()).await?;
+    // The tasks of a node that is down are lost, whatever their last state.
+    let nodes = nodes.filter(|node| !swarm_client::object::node::is_down(node));
     let hosts = BTreeMap::from_iter(nodes.map(|it| (it.id.clone(), crate::json::to_value(it))));
     let (mut tasks, mut peers) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for task in control.list::<Task>(()).await? {

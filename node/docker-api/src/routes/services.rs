@@ -57,7 +57,9 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         let request = ListServiceStatusesRequest { services: services.ids() };
         let answer: ListServiceStatusesResponse =
             control.call("ListServiceStatuses", request).await?;
-        statuses.extend(answer.statuses.into_iter().map(|it| (it.service_id.clone(), it)));
+        for status in answer.statuses {
+            statuses.insert(status.service_id.clone(), status.without_lost());
+        }
     }
     let services =
         services.filter(move |it| filters.accepts("mode", |name| name == mode::name(it)));

@@ -3,6 +3,7 @@
 use axum::response::Response;
 use protocol::wire::{ListTasksRequest, Node, Service, Task, TaskState, list_tasks_request};
 
+use super::lost_tasks::DownNodes;
 use crate::{call::Call, error::Result, filters::Filters, response};
 
 /// The runtimes of a list: without a filter, network attachments and plugins are left out.
@@ -30,9 +31,15 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     for node in filters.get("node") {
         wanted.node_ids.push(control.id_of::<Node>(&node).await?);
     }
-    Ok(response::list(control.list::<Task>(ListTasksRequest { filters: Some(wanted) }).await?))
+
+    let down = DownNodes::among(control.list::<Node>(()).await?);
+    let tasks = control.list::<Task>(ListTasksRequest { filters: Some(wanted) }).await?;
+    Ok(response::list(tasks.map(move |task| down.mark(task))))
 }
 
 pub(super) async fn inspect(call: Call) -> Result<Response> {
-    Ok(response::object(call.control().await?.find::<Task>(&call.id).await?))
+    let control = call.control().await?;
+    let task = control.find::<Task>(&call.id).await?;
+    let down = DownNodes::among(control.list::<Node>(()).await?);
+    Ok(response::object(down.mark(task)))
 }

@@ -59,12 +59,20 @@ fn clear_values(value: &mut Value, pointer: &str) {
     options.into_iter().flatten().for_each(|(_, value)| *value = "".into());
 }
 
+/// Removes the confidential values of a container, or of each container in a list.
 fn redact_container(container: &mut Value) {
+    if let Some(list) = container.as_array_mut() {
+        list.iter_mut().for_each(redact_container);
+        return;
+    }
+
     for variable in items_mut(container, "/Config/Env") {
         let text = variable.as_str().unwrap_or_default();
         *variable = text.split_inclusive('=').next().unwrap_or_default().into();
     }
     clear_values(container, "/HostConfig/LogConfig/Config");
+    clear_values(container, "/HostConfig/Annotations");
+    clear_values(container, "/HostConfig/StorageOpt");
     for mount in items_mut(container, "/HostConfig/Mounts") {
         clear_values(mount, "/VolumeOptions/DriverConfig/Options");
     }
@@ -97,5 +105,21 @@ pub(super) fn redact_event(event: &mut Value) {
         {
             action.truncate(action.find(':').unwrap_or(action.len()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::redact_container;
+
+    #[test]
+    fn annotations_of_listed_containers_have_no_values() {
+        let mut list = json!([{ "HostConfig": { "Annotations": { "key": "hunter2" } } }]);
+
+        redact_container(&mut list);
+
+        assert_eq!(list, json!([{ "HostConfig": { "Annotations": { "key": "" } } }]));
     }
 }
