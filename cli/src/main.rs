@@ -20,6 +20,7 @@ mod network;
 mod node;
 mod output;
 mod payload;
+mod permissions;
 mod resource;
 mod routes;
 mod service;

@@ -11,9 +11,10 @@ use protocol::{
     wire::{
         Cluster, GetClusterRequest, GetNetworkRequest, GetNodeRequest, GetServiceRequest,
         ListClustersRequest, ListNetworksRequest, ListNodesRequest, ListServiceStatusesRequest,
-        ListServicesRequest, ListTasksRequest, Network, Node, Service, Task, list_clusters_request,
-        list_networks_request, list_nodes_request, list_service_statuses_response::ServiceStatus,
-        list_services_request, list_tasks_request, node_status,
+        ListServicesRequest, ListTasksRequest, Network, Node, Service, Task, TaskState,
+        list_clusters_request, list_networks_request, list_nodes_request,
+        list_service_statuses_response::ServiceStatus, list_services_request, list_tasks_request,
+        node_status,
     },
 };
 use tokio::time::timeout;
@@ -129,7 +130,7 @@ impl Client {
     pub async fn service_status(&mut self, id: &str) -> Result<ServiceStatus, Error> {
         let request = ListServiceStatusesRequest { services: vec![id.to_owned()] };
         let answer = self.control.list_service_statuses(request).await?.into_inner();
-        Ok(answer.statuses.into_iter().next().unwrap_or_default())
+        Ok(answer.statuses.into_iter().next().unwrap_or_default().without_lost())
     }
 
     /// Returns warnings about the nodes on which the volumes, networks or published ports of a service do not work.
@@ -221,9 +222,6 @@ impl NodeNames {
         client: &mut Client,
         ids: impl IntoIterator<Item = &'a str>,
     ) {
-        if !client.resolve {
-            return;
-        }
         // An empty prefix would match every node.
         let is_unknown = |id: &&str| !id.is_empty() && !self.known.contains_key(*id);
         let unknown: BTreeSet<_> = ids.into_iter().filter(is_unknown).collect();
@@ -231,6 +229,11 @@ impl NodeNames {
         let nodes = client.nodes(&unknown).await.unwrap_or_default();
         self.known.extend(unknown.into_iter().map(|id| (id, String::new())));
         nodes.into_iter().for_each(|node| self.add(node));
+
+        // Without names, the nodes are still read, because their state says which tasks are lost.
+        if !client.resolve {
+            self.known.values_mut().for_each(String::clear);
+        }
     }
 
     /// Remembers the name of a node, and whether the node is down.
@@ -245,6 +248,11 @@ impl NodeNames {
     /// Whether a node was down when it was read for its name. A node that was never read does not count as down.
     pub fn is_down(&self, id: &str) -> bool {
         self.down.contains(id)
+    }
+
+    /// Whether a task in this state has reported no end, and its node was down when it was read.
+    pub fn has_lost(&self, node_id: &str, state: TaskState) -> bool {
+        (TaskState::Assigned..=TaskState::Running).contains(&state) && self.is_down(node_id)
     }
 
     /// Returns the name of a node: its own, else its hostname, else its ID.

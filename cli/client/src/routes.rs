@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use protocol::swarm::{HttpOverview, ListHttpRoutesRequest, http_routes_client::HttpRoutesClient};
+use protocol::swarm::{
+    HttpOverview, HttpTraffic, ListHttpRoutesRequest, http_routes_client::HttpRoutesClient,
+};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
@@ -10,6 +12,9 @@ use crate::{Client, connect::ANSWER_BYTES_MAX};
 
 /// How long a command waits for routes that only add to its output.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// From this share of failed requests, a service has a problem. The alert `SwarmHttpErrors` has the same threshold.
+const FAILED_PERCENT_MIN: u64 = 5;
 
 impl Client {
     /// Returns a client for the HTTP routes and their certificates.
@@ -37,4 +42,28 @@ pub fn problems(overview: &HttpOverview) -> Vec<String> {
         lines.extend(route.problems.iter().map(|problem| format!("{}: {problem}", route.url)));
     }
     lines
+}
+
+/// Returns a warning if many recent requests of a service have failed, whatever the cause.
+pub fn failed_requests(traffic: &HttpTraffic) -> Option<String> {
+    let requests = traffic.requests();
+    let errors = traffic.errors;
+    let percent = errors.saturating_mul(100).checked_div(requests)?;
+
+    (percent >= FAILED_PERCENT_MIN)
+        .then(|| format!("{errors} of {requests} HTTP requests have failed in the last 30s"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_frequent_failures_of_requests_cause_a_warning() {
+        let traffic = |errors| HttpTraffic { errors, buckets: vec![100], ..HttpTraffic::default() };
+
+        assert_eq!(failed_requests(&HttpTraffic::default()), None);
+        assert_eq!(failed_requests(&traffic(4)), None);
+        assert!(failed_requests(&traffic(5)).unwrap().starts_with("5 of 100 "));
+    }
 }

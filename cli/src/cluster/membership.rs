@@ -11,6 +11,7 @@ use protocol::{
 use swarm_client::{Client, Error};
 use tonic::{Code, Status};
 
+use super::absent_managers;
 use crate::text;
 
 /// The settings of a node that enters a cluster. They last until it leaves.
@@ -113,7 +114,7 @@ pub(super) async fn init(client: Client, flags: InitCluster) -> Result<(), Error
     ))
 }
 
-pub(super) async fn join(client: Client, flags: JoinCluster) -> Result<(), Error> {
+pub(super) async fn join(mut client: Client, flags: JoinCluster) -> Result<(), Error> {
     let (addresses, availability) = flags.node.split();
     let request = JoinClusterRequest {
         addresses,
@@ -121,13 +122,18 @@ pub(super) async fn join(client: Client, flags: JoinCluster) -> Result<(), Error
         managers: flags.managers,
         token: flags.token,
     };
-    let answer = LocalNodeClient::new(client.channel)
+    let answer = LocalNodeClient::new(client.channel.clone())
         .join_cluster(request)
         .await
         .map_err(failed)?
         .into_inner();
     let role = if answer.role() == NodeRole::Manager { "manager" } else { "worker" };
-    text::print_line(format!("This node ({}) joined the cluster as a {role}.", answer.node_id))
+    text::print_line(format!("This node ({}) joined the cluster as a {role}.", answer.node_id))?;
+
+    if answer.role() == NodeRole::Manager {
+        Box::pin(absent_managers::warn(&mut client, &answer.node_id)).await;
+    }
+    Ok(())
 }
 
 pub(super) async fn leave(client: Client, force: bool) -> Result<(), Error> {

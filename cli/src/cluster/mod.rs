@@ -1,5 +1,6 @@
 //! `swarmctl cluster`.
 
+mod absent_managers;
 mod backup;
 mod ca;
 mod flags;

@@ -143,7 +143,11 @@ fn restarts(task: &TaskExplanation) -> Option<String> {
 /// The failures as lines for the page of a service.
 pub(super) fn failures(tasks: &[TaskExplanation], nodes: &NodeNames) -> Page {
     let failed = tasks.iter().filter_map(|task| {
-        let end = task.last_end.as_ref()?;
+        // A running task is explained only because of its node.
+        let end = task
+            .last_end
+            .as_ref()
+            .filter(|_| task.state() != protocol::wire::TaskState::Running)?;
         let error = if end.error.is_empty() { end.state().as_str_name() } else { &end.error };
         let restarts = restarts(task).map(|restarts| format!("; restarts: {restarts}"));
         let place = match has_no_slot(task) {

@@ -28,7 +28,7 @@ use self::{
 use crate::{
     connection::Connection,
     output::Format,
-    several,
+    permissions, several,
     text::{self, Page},
 };
 
@@ -69,17 +69,33 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             Box::pin(push(&mut client, source, name, quiet)).await
         }
         Command::Remove { images } => {
+            check_removals(&client, &images).await?;
             several::for_each(images, async |image| remove(&client, &image).await).await
         }
     }
 }
 
+/// Fails if the operator may not remove one of several images.
+async fn check_removals(client: &Client, names: &[String]) -> Result<(), Error> {
+    if names.len() < 2 {
+        return Ok(());
+    }
+
+    let path = "/swarm.v1.ClusterImages/RemoveImage";
+    let calls: Vec<_> =
+        names.iter().map(|name| permissions::call(path, &removal_request(name))).collect();
+    permissions::check(client, &calls).await
+}
+
+fn removal_request(name: &str) -> ImageRequest {
+    let image = format!("{PREFIX}{}", name.trim_start_matches(PREFIX));
+    ImageRequest { image, with_users: false }
+}
+
 /// Removes the images that a name selects, and prints each with its digest. If the leader lists no removed image,
 /// as when an image only loses one of several tags, the given name is printed.
 async fn remove(client: &Client, name: &str) -> Result<(), Error> {
-    let image = format!("{PREFIX}{}", name.trim_start_matches(PREFIX));
-    let request = ImageRequest { image, with_users: false };
-    let removed = client.images().remove_image(request).await?.into_inner().images;
+    let removed = client.images().remove_image(removal_request(name)).await?.into_inner().images;
 
     if removed.is_empty() {
         return text::print_line(name);

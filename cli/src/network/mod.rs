@@ -18,6 +18,7 @@ use self::create::CreateNetwork;
 use crate::{
     connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
+    permissions::GuardedKind,
     several::{for_each, show_each},
     text,
 };
@@ -104,6 +105,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::Remove { networks } => {
             let mut client = client.await?;
+            GuardedKind::Network.check_all(&mut client, &networks).await?;
             for_each(&networks, async |name| {
                 let network_id = client.network(name).await?.id;
                 let request = RemoveNetworkRequest { network_id, ..Default::default() };

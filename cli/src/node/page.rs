@@ -26,23 +26,38 @@ fn version(node: &Node) -> String {
     node.description.as_ref().map(|description| description.version()).unwrap_or_default()
 }
 
+/// Returns the conditions of a node in a few words; empty if it has none.
+fn condition_phrases(node: &Node) -> String {
+    Vec::from_iter(node.conditions().iter().map(|condition| condition.kind.phrase())).join(", ")
+}
+
 pub(super) fn listing(nodes: &[Node], quiet: bool) -> Page {
     if quiet {
         return Page::of_lines(nodes.iter().map(|node| &node.id));
     }
-    let head = ["ID", "Name", "Membership", "Status", "Availability", "Manager Status"];
-    let mut table = Table::new(&head);
+
+    // The list of a healthy cluster has exactly SwarmKit's columns.
+    let has_conditions = nodes.iter().any(|node| !node.conditions().is_empty());
+    let head =
+        ["ID", "Name", "Membership", "Status", "Availability", "Manager Status", "Conditions"];
+    let columns = if has_conditions { head.len() } else { head.len() - 1 };
+
+    let mut table = Table::new(&head[..columns]);
     for node in nodes {
         let spec = node.spec.clone().unwrap_or_default();
         let status = node.status.clone().unwrap_or_default();
-        table.row(&[
-            &node.id,
+        let manager = manager_status(node);
+        let conditions = condition_phrases(node);
+        let cells = [
+            node.id.as_str(),
             name(node),
             spec.membership().as_str_name(),
             status.state().as_str_name(),
             spec.availability().as_str_name(),
-            &manager_status(node),
-        ]);
+            manager.as_str(),
+            conditions.as_str(),
+        ];
+        table.row(&cells[..columns]);
     }
     table.align(Layout::LIST)
 }
@@ -63,6 +78,7 @@ pub(super) fn template_fields(node: &Node, own_id: &str) -> serde_json::Value {
         "Status": human::capitalized(node.status.clone().unwrap_or_default().state().as_str_name()),
         "Availability": human::capitalized(spec.availability().as_str_name()),
         "ManagerStatus": manager,
+        "Conditions": condition_phrases(node),
         "Version": version(node),
         "EngineVersion": engine.map_or("", |engine| &engine.engine_version),
     })
@@ -91,6 +107,9 @@ pub(super) fn page(node: &Node) -> Page {
     line("State", status.state().as_str_name());
     line("Message", &status.message);
     line("Disk", node.description.as_ref().and_then(|it| it.disk_error()).unwrap_or_default());
+    for condition in node.conditions() {
+        line("Condition", &format!("{condition}; {}", condition.kind.remedy()));
+    }
     line("Availability", spec.availability().as_str_name());
     line("Address", &status.addr);
     if let Some(manager) = &node.manager_status {

@@ -297,3 +297,18 @@ async fn a_wait_replaces_a_lost_connection() {
     follow(poll, &mut String::new()).await.unwrap();
     assert_eq!(replaced, [false, true, false]);
 }
+
+#[test]
+fn list_and_page_name_a_condition() {
+    use protocol::condition::{ConditionKind, NodeCondition};
+
+    let mut node = protocol::wire::Node::default();
+    let condition = NodeCondition::new(ConditionKind::EngineStopped, "no such socket");
+    node.description.get_or_insert_default().set_condition(condition);
+
+    assert!(
+        super::page::page(&node)
+            .contains("engine stopped: no such socket; start the Docker engine")
+    );
+    assert!(super::page::listing(&[node], false).contains("engine stopped"));
+}

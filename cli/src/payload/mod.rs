@@ -21,6 +21,7 @@ use crate::{
     annotations::LabelEdits,
     connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
+    permissions::GuardedKind,
     several::{for_each, show_each},
     text,
 };
@@ -121,6 +122,7 @@ async fn run(kind: PayloadKind, command: Command, connection: &Connection) -> Re
         }
         Command::Remove { names } => {
             let mut client = client.await?;
+            GuardedKind::Payload(kind).check_all(&mut client, &names).await?;
             for_each(&names, async |name| {
                 let id = client.payload(kind, name).await?.id;
                 client.remove_payload(kind, &id).await?;

@@ -40,6 +40,7 @@ use crate::{
     explain,
     logs::{self, LogFlags},
     output::{self, Format, Listing, Output, ServiceFilters, docker, json},
+    permissions::GuardedKind,
     service::{
         flags::{CreateService, UpdateService},
         spec_change::ServiceScale,
@@ -232,16 +233,20 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let outcome = spec_change::update(&mut client, service, &changes, &references, manner);
             Box::pin(outcome).await
         }
-        Command::Remove { services } => {
-            let mut client = client.await?;
-            for_each(&services, async |name| {
-                let service_id = client.service(name).await?.id;
-                client.control.remove_service(RemoveServiceRequest { service_id }).await?;
-                text::print_line(name)
-            })
-            .await
-        }
+        Command::Remove { services } => remove(&mut client.await?, &services).await,
     }
+}
+
+/// Removes services, or none of them if the operator's role forbids one.
+async fn remove(client: &mut Client, names: &[String]) -> Result<(), Error> {
+    GuardedKind::Service.check_all(client, names).await?;
+
+    for_each(names, async |name| {
+        let service_id = client.service(name).await?.id;
+        client.control.remove_service(RemoveServiceRequest { service_id }).await?;
+        text::print_line(name)
+    })
+    .await
 }
 
 /// Lists the services that match the filters.
@@ -314,6 +319,12 @@ async fn statuses(
     let services = services.iter().map(|service| service.id.clone()).collect();
     let request = ListServiceStatusesRequest { services };
     let statuses = client.control.list_service_statuses(request).await?.into_inner().statuses;
+    if statuses.iter().any(|status| status.has_reachable_count) {
+        let shown = statuses.into_iter().map(ServiceStatus::without_lost);
+        return Ok(shown.map(|status| (status.service_id.clone(), status)).collect());
+    }
+
+    // SwarmKit and earlier releases do not say which tasks are lost.
     let nodes = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
     let running = statuses.iter().map(|status| (status.service_id.clone(), status.running_tasks));
     let mut running = running.collect();

@@ -326,6 +326,8 @@ fn failure_exit_code(task: &Task) -> Option<i32> {
 async fn tasks_of(client: &mut Client, job_id: &str, number: u64) -> Result<Vec<Task>, Error> {
     let filters = Filters { service_ids: vec![job_id.to_owned()], ..Default::default() };
     let mut tasks = client.tasks(filters).await?;
+    // An abandoned task has neither output nor a result. Its successor has both.
+    tasks.retain(|task| !task.is_abandoned());
 
     let has_started = number != 0;
     tasks.retain(|task| has_started && task.job_iteration.unwrap_or_default().index == number);

@@ -24,7 +24,7 @@ use super::{
     pinning, updates,
     warnings::warnings,
 };
-use crate::{explain, left_volumes, text, value::Invalid};
+use crate::{explain, left_volumes, permissions::GuardedKind, text, value::Invalid};
 
 /// A service and its new number of replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,6 +83,15 @@ impl SpecChange<'_> {
         Ok(spec)
     }
 
+    /// Whether the operator must be allowed to see the values of specs. For a viewer, specs that
+    /// differ only in hidden values look equal, so the change would seem to be made already.
+    fn needs_values(&self) -> bool {
+        match self {
+            Self::Flags(changes, _) => !changes.is_empty(),
+            Self::Scale(_) | Self::Previous | Self::Earlier(_) => true,
+        }
+    }
+
     fn rollback(&self) -> Rollback {
         match self {
             Self::Previous => Rollback::Previous,
@@ -137,6 +146,9 @@ pub(super) async fn scale(
     services: &[ServiceScale],
     manner: ApplyOptions,
 ) -> Result<(), Error> {
+    let names: Vec<_> = services.iter().map(|scale| scale.service.clone()).collect();
+    GuardedKind::Service.check_all(client, &names).await?;
+
     let change = |one: &ServiceScale| (one.service.clone(), SpecChange::Scale(one.replicas));
     apply(client, services.iter().map(change).collect(), manner).await
 }
@@ -201,8 +213,7 @@ async fn write(
     change: &SpecChange<'_>,
     manner: ApplyOptions,
 ) -> Result<Option<(String, Option<Version>)>, Error> {
-    // Flags edit the stored spec, so the operator must be allowed to see its values.
-    if matches!(change, SpecChange::Flags(changes, _) if !changes.is_empty()) {
+    if change.needs_values() {
         client.check_reads_values().await?;
     }
 

@@ -31,7 +31,7 @@ use super::{
     images::ImageResolution,
     plan::{PayloadWrite, PlannedService, StackPlan},
     references::PayloadVersion,
-    service_warnings,
+    rights, sent_files, service_warnings,
 };
 use crate::{annotations, output::Format, text};
 
@@ -124,11 +124,36 @@ impl Deployment {
 
         let created = plan.services.iter().filter(|service| service.running.is_none());
         let created: Vec<_> = created.map(PlannedService::name).collect();
-        let with_urls = outcome.is_ok();
-        let warnings = service_warnings::print(client, &self.stack.name, &created, with_urls);
-        // A slow manager must not hold up the command. `service explain` shows the same warnings later.
-        let _ = timeout(POLL_TIMEOUT, warnings).await;
+        let conclusion = Box::pin(self.conclude(client, &created, outcome.is_ok()));
+        // A slow manager must not hold up the command. `service explain` shows the same warnings later, and the next
+        // deployment removes what remains.
+        let _ = timeout(POLL_TIMEOUT, conclusion).await;
         outcome
+    }
+
+    /// Prints the warnings about the services, and removes old versions of sent files. A rollout that has failed
+    /// leaves such versions too, because its revision pushes an older one out of the history.
+    async fn conclude(&self, client: &mut Client, created: &[&str], has_succeeded: bool) {
+        let with_urls = has_succeeded;
+        service_warnings::print(client, &self.stack.name, created, with_urls).await;
+        if !self.removes_sent_files() {
+            return;
+        }
+
+        let removal = sent_files::remove_unused(client, &self.stack).await;
+        // A lost manager or a removed stack also fails the rollout, whose error says so.
+        if has_succeeded && let Err(error) = removal {
+            text::warn_line(format!(
+                "cannot remove old versions of sent files: {error}; the next deployment tries again"
+            ));
+        }
+    }
+
+    /// Whether the deployment removes old versions of sent files. Only Compose projects send files, only a leader with
+    /// revisions knows which are unused, and `--prune-secrets` removes and reports them with all others.
+    fn removes_sent_files(&self) -> bool {
+        let is_compose = self.stack.project_folder.is_some();
+        is_compose && self.request.ticket.is_some() && !self.flags.prune_secrets
     }
 
     /// Submits the stack. It plans again if the leader is lost, or if another client creates an object first.
@@ -183,6 +208,7 @@ impl Deployment {
             self.refuse_revision_flags("this manager or its leader stores none")?;
             plan.check_each(client).await?;
         }
+        Box::pin(rights::check_plan(client, &plan)).await?;
 
         // Only the first plan is recorded: a plan after a retry lacks the objects that are already written.
         self.changes.get_or_insert_with(|| changes::changes(&plan));
@@ -322,7 +348,14 @@ impl Deployment {
         for (kind, objects) in by_kind {
             for (id, name) in objects {
                 self.view.report(&format!("Removing {} {name}", kind.noun()))?;
-                client.remove_payload(kind, &id).await?;
+                match client.remove_payload(kind, &id).await {
+                    // The deployment has succeeded, and the old versions of admins are theirs to remove.
+                    Err(error) if error.has_code(Code::PermissionDenied) => {
+                        text::warn_line(format!("{name} stays: {error}"));
+                        continue;
+                    }
+                    outcome => outcome?,
+                }
 
                 let removal = ObjectChange::new(ChangeAction::Remove, kind.noun(), &name);
                 self.changes.get_or_insert_default().push(removal);

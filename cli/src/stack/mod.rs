@@ -14,6 +14,8 @@ mod project;
 mod references;
 mod remove;
 mod revisions;
+mod rights;
+mod sent_files;
 mod service_warnings;
 #[cfg(test)]
 mod tests;

@@ -24,6 +24,7 @@ use super::{
     images::{self, ImageResolution},
     objects::{self, is_of_stack},
     references::{self, PayloadVersion, StackReferences},
+    sent_files::SENT_FILE_LABEL,
 };
 use crate::{annotations, output::json, text};
 
@@ -232,6 +233,10 @@ impl StackPlan {
                         .get_key_value(versions::SHARED_NAME)
                         .map(|(key, name)| (key.clone(), name.clone())),
                 );
+                // An unchanged file needs no write, even if an earlier release has sent it without the label.
+                if !labels.contains_key(SENT_FILE_LABEL) {
+                    wanted.labels.remove(SENT_FILE_LABEL);
+                }
                 // Stacks can share an object through `name`. It stays with the first one.
                 if is_own && *labels != wanted.labels {
                     *labels = wanted.labels;

@@ -15,9 +15,9 @@ use swarm_client::{
     payload::{PayloadKind, versions},
 };
 use tokio::time::{Instant, sleep};
-use tonic::Code;
+use tonic::{Code, Status};
 
-use super::{objects, project};
+use super::{objects, project, rights};
 use crate::text;
 
 /// How long tasks may take to stop beyond their grace period. It covers the drain of their connections.
@@ -36,23 +36,31 @@ pub(super) enum TaskWait {
 }
 
 /// Removes stacks: first the services of all stacks, then their secrets and configs, then their networks, because a
-/// service of one stack can use the objects of another. An object that cannot be removed does not stop the rest.
+/// service of one stack can use the objects of another. Nothing is removed unless the operator may remove everything.
+/// After that check, an object that cannot be removed does not stop the rest.
 pub(super) async fn remove(
     client: &mut Client,
     stacks: &[String],
     wait: TaskWait,
 ) -> Result<(), Error> {
+    Box::pin(rights::check_removal(client, stacks)).await?;
+
     let mut removal = StackRemoval {
         empty_stacks: stacks.iter().map(String::as_str).collect(),
         removed_services: Vec::new(),
         errors: Vec::new(),
     };
 
+    let mut forgotten = Vec::new();
     for stack in stacks {
-        forget_revisions(client, stack).await?;
-        removal.remove_services(client, stack).await?;
+        // Without revisions, no rollout creates the removed services again.
+        let answer = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await;
+        if removal.may_continue(stack, answer.err())? {
+            removal.remove_services(client, stack).await?;
+            forgotten.push(stack);
+        }
     }
-    for stack in stacks {
+    for stack in &forgotten {
         removal.remove_payloads(client, stack, PayloadKind::Secret).await?;
         removal.remove_payloads(client, stack, PayloadKind::Config).await?;
     }
@@ -63,7 +71,7 @@ pub(super) async fn remove(
     {
         removal.errors.push(error);
     }
-    for stack in stacks {
+    for stack in forgotten {
         removal.remove_networks(client, stack).await?;
     }
 
@@ -71,17 +79,6 @@ pub(super) async fn remove(
         text::report_line(format!("Nothing found in stack: {stack}"));
     }
     Error::combined(removal.errors)
-}
-
-/// Has the leader delete the revisions of a stack, so that no rollout creates the removed services again. Two
-/// refusals are harmless. A leader that lacks the call has no rollouts. If the operator lacks the permission, the
-/// removal of a service still ends the rollout.
-async fn forget_revisions(client: &mut Client, stack: &str) -> Result<(), Error> {
-    let request = ForgetStackRequest { name: stack.to_owned() };
-    let Err(status) = client.stacks.forget(request).await else { return Ok(()) };
-
-    let is_refusal = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
-    if is_refusal { Ok(()) } else { Err(status.into()) }
 }
 
 /// The progress of one `stack rm`.
@@ -94,6 +91,22 @@ struct StackRemoval<'s> {
 }
 
 impl StackRemoval<'_> {
+    /// Whether the objects of a stack may be removed after the call that deletes its revisions. An older leader
+    /// refuses an operator only at this call: that stack then stays whole, and the others are removed completely.
+    fn may_continue(&mut self, stack: &str, failure: Option<Status>) -> Result<bool, Error> {
+        match failure {
+            None => Ok(true),
+            // A leader that lacks the call has no revisions.
+            Some(status) if status.code() == Code::Unimplemented => Ok(true),
+            Some(status) if status.code() == Code::PermissionDenied => {
+                self.empty_stacks.remove(stack);
+                self.record_failure("stack", stack, &status.into());
+                Ok(false)
+            }
+            Some(status) => Err(status.into()),
+        }
+    }
+
     /// Removes the services of a stack, and records them so that the caller can wait until their tasks have
     /// stopped.
     async fn remove_services(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
@@ -210,5 +223,37 @@ async fn remove_network(client: &mut Client, id: &str) -> Result<(), Error> {
             )));
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn removal_of(stack: &str) -> StackRemoval<'_> {
+        StackRemoval {
+            empty_stacks: [stack].into(),
+            removed_services: Vec::new(),
+            errors: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn denied_stack_stays_and_fails_the_command() {
+        let mut removal = removal_of("shop");
+
+        let denial = Status::permission_denied("ask an admin");
+        assert!(!removal.may_continue("shop", Some(denial)).unwrap());
+
+        assert!(removal.empty_stacks.is_empty());
+        assert!(Error::combined(removal.errors).is_err());
+    }
+
+    #[test]
+    fn stack_is_removed_under_a_leader_without_revisions() {
+        let mut removal = removal_of("shop");
+
+        assert!(removal.may_continue("shop", Some(Status::unimplemented(""))).unwrap());
+        assert!(removal.errors.is_empty());
     }
 }

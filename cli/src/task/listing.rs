@@ -6,11 +6,11 @@ use protocol::wire::{Task, TaskState, list_tasks_request, restart_policy::Restar
 use swarm_client::{
     Client, Error,
     listing::Objects,
-    object::task::{created, service_name},
+    object::task::{created, service_name, state},
     resolve::NodeNames,
 };
 
-use super::{ERROR, error, last_state};
+use super::{ERROR, error, last_state, last_state_cell};
 use crate::text::{
     Page,
     table::{Layout, Table},
@@ -24,6 +24,7 @@ pub(super) struct Row {
     service_id: String,
     node_id: String,
     desired_state: &'static str,
+    state: TaskState,
     last_state: String,
     error: String,
     /// The maximum number of restarts, if the task has used all of them.
@@ -57,6 +58,7 @@ fn row(task: Task) -> Row {
     Row {
         order: (service_name(&task).to_owned(), task.slot, created(&task)),
         desired_state: task.desired_state().as_str_name(),
+        state: state(&task),
         last_state: last_state(&task),
         error: error(&task),
         given_up_after: given_up_after(&task),
@@ -91,7 +93,8 @@ pub(super) async fn table(client: &mut Client, rows: &[Row], with_errors: bool) 
         let (service, slot, _) = &row.order;
         let service = format!("{}.{slot}", client.name_or_id(service, &row.service_id));
         let node = nodes.name(&row.node_id);
-        let mut cells = vec![&*row.id, &service, row.desired_state, &row.last_state, node];
+        let reported = last_state_cell(&row.last_state, nodes.has_lost(&row.node_id, row.state));
+        let mut cells = vec![&*row.id, &service, row.desired_state, &reported, node];
         cells.extend(with_errors.then_some(&*row.error));
         table.row(&cells);
     }

@@ -24,6 +24,7 @@ use crate::{
     explain,
     logs::{self, LogFlags},
     output::{self, Format, Listing, Output, docker, json},
+    permissions::GuardedKind,
     several::{for_each, show_each},
     text::{
         self, Page, human,
@@ -128,6 +129,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             Box::pin(logs::of_tasks(&mut client, tasks, &flags)).await?;
         }
         Command::Remove { tasks } => {
+            GuardedKind::Task.check_all(&mut client, &tasks).await?;
             for_each(tasks, async |task: String| {
                 let task_id = task_name::resolve(&mut client, &task).await?;
                 let removed = task_id.clone();
@@ -162,6 +164,15 @@ fn last_state(task: &Task) -> String {
     }
 }
 
+fn is_lost(task: &Task, nodes: &NodeNames) -> bool {
+    nodes.has_lost(&task.node_id, swarm_client::object::task::state(task))
+}
+
+/// Returns the column `Last State`, which warns if that report is outdated.
+fn last_state_cell(last_state: &str, is_lost: bool) -> String {
+    if is_lost { format!("{last_state} (lost)") } else { last_state.to_owned() }
+}
+
 /// The error of a task, shortened for a table. `task inspect` shows all of it.
 fn error(task: &Task) -> String {
     let error = task.status.as_ref().map_or("", |status| &status.err);
@@ -179,7 +190,8 @@ fn table(nodes: &NodeNames, mut tasks: Vec<Task>) -> Page {
     let mut table = Table::new(&head);
     for task in &tasks {
         let (service, node) = (service_name(task), nodes.name(&task.node_id));
-        let (slot, state) = (task.slot.to_string(), last_state(task));
+        let slot = task.slot.to_string();
+        let state = last_state_cell(&last_state(task), is_lost(task, nodes));
         let image = image(task.spec.as_ref());
         let desired_state = task.desired_state().as_str_name();
         let mut cells = vec![&*task.id, service, &slot, image, desired_state, &state, node];

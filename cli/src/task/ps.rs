@@ -14,7 +14,7 @@ use swarm_client::{
     resolve::NodeNames,
 };
 
-use super::{last_state, ports};
+use super::{is_lost, last_state, ports};
 use crate::{
     output::{self, Format, Listing, Template, json},
     text::{
@@ -111,7 +111,7 @@ fn table<'t>(
             if is_whole { image } else { tag },
             nodes.name(&task.node_id),
             &capitalized(task.desired_state().as_str_name()),
-            &capitalized(&last_state(task)),
+            &current_state(task, nodes),
             &error,
             &ports(task, "*"),
         ]);
@@ -120,8 +120,12 @@ fn table<'t>(
     table.align(Layout::PS)
 }
 
-/// Returns the column `ERROR` of a task. A task on a node that is down keeps its last reported state, so the
-/// column says why that state may be wrong.
+/// Returns the column `CURRENT STATE` of a task. The last report of a lost task is not current.
+fn current_state(task: &Task, nodes: &NodeNames) -> String {
+    if is_lost(task, nodes) { "Lost".to_owned() } else { capitalized(&last_state(task)) }
+}
+
+/// Returns the column `ERROR` of a task, which also says why a task is lost.
 fn error_text(task: &Task, nodes: &NodeNames) -> String {
     let error = failure(task);
     let has_ended = task.status.as_ref().is_some_and(|status| status.state() > TaskState::Running);
@@ -151,8 +155,8 @@ pub(super) async fn print_template(
             "Image": image(task.spec.as_ref()),
             "Node": nodes.name(&task.node_id),
             "DesiredState": capitalized(task.desired_state().as_str_name()),
-            "CurrentState": capitalized(&last_state(task)),
-            "Error": failure(task),
+            "CurrentState": current_state(task, &nodes),
+            "Error": error_text(task, &nodes),
             "Ports": ports(task, "*"),
         })
     }))
@@ -245,6 +249,15 @@ mod tests {
 
         let tasks = [task("a", 1, 1, task_state, 0)];
         table(&tasks, &BTreeSet::new(), &nodes, service_name, false).contains("node is down")
+    }
+
+    #[test]
+    fn running_task_of_a_down_node_is_shown_as_lost() {
+        let status = Some(NodeStatus { state: State::Down.into(), ..NodeStatus::default() });
+        let mut nodes = NodeNames::default();
+        nodes.add(Node { id: "n1".to_owned(), status, ..Node::default() });
+
+        assert_eq!(current_state(&task("a", 1, 1, TaskState::Running, 0), &nodes), "Lost");
     }
 
     #[test]

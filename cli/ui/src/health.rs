@@ -51,6 +51,7 @@ impl Health {
             _ if service.is_job && running == 0 && !service.error.is_empty() => {
                 Self(Severity::Bad, "failing")
             }
+            _ if service.is_job && running == 0 => Self(Severity::Busy, "waiting"),
             _ if service.is_job => Self(Severity::Busy, "running"),
             _ if desired == 0 => Self(Severity::Off, "scaled to 0"),
             _ if running == 0 && !is_starting => Self(Severity::Bad, "down"),
@@ -74,6 +75,8 @@ impl Health {
             && matches!(last.outcome(), Outcome::Failed | Outcome::Missed)
         {
             Self(Severity::Bad, last.state())
+        } else if runs.active.as_ref().is_some_and(protocol::swarm::JobRun::is_blocked) {
+            Self(Severity::Bad, "blocked")
         } else if runs.active.is_some() {
             Self(Severity::Busy, "running")
         } else if has_next_run {
@@ -102,6 +105,19 @@ impl Health {
     }
 
     pub(crate) fn of_node(node: &NodeSummary) -> Self {
+        let health = Self::of_node_status(node);
+        match node.conditions().first() {
+            Some(worst) if !health.is_problem() => {
+                let severity =
+                    if worst.kind.is_warning() { Severity::Warning } else { Severity::Bad };
+                Self(severity, worst.kind.phrase())
+            }
+            Some(_) | None => health,
+        }
+    }
+
+    /// Returns the health of a node by what the managers of every release report.
+    fn of_node_status(node: &NodeSummary) -> Self {
         match (node.status.as_ref().map(|it| it.state()).unwrap_or_default(), &*node.availability) {
             (State::Down, _) => Self(Severity::Bad, "down"),
             (State::Unknown | State::Disconnected, _) => Self(Severity::Warning, "not responding"),
@@ -113,13 +129,14 @@ impl Health {
         }
     }
 
-    /// Returns the health of a task. The label is the task's state, except for a task that is being stopped
+    /// Returns the health of a task. The label is the task's state, except for a task that is lost, is being stopped
     /// ("stopping") or is starting in place of a failed task ("restarting").
     pub(crate) fn of_task(task: &TaskSummary) -> Self {
         let state = task.state();
         let severity = match state {
             TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Severity::Bad,
             TaskState::Complete | TaskState::Shutdown | TaskState::Remove => Severity::Off,
+            _ if task.is_lost => return Self(Severity::Bad, "lost"),
             _ if task.desired_state() >= TaskState::Shutdown => {
                 return Self(Severity::Off, "stopping");
             }
@@ -164,6 +181,7 @@ mod tests {
             (false, [2, 0, 0], "", Paused, "update paused"),
             (true, [0, 0, 2], "earlier", Unknown, "completed"),
             (true, [0, 0, 1], "exit", Unknown, "failing"),
+            (true, [0, 1, 1], "", Unknown, "waiting"),
             (true, [1, 0, 1], "", Unknown, "running"),
         ] {
             let update = Some(UpdateStatus { state: state.into(), ..Default::default() });

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, iter};
 
 use prost_types::Timestamp;
 use protocol::{
+    condition::ConditionKind,
     reason::{DATA_AWAITED, DATA_LEFT},
     swarm::Decision,
     wire::{
@@ -97,12 +98,13 @@ impl ObjectState {
         let spec = node.spec.clone().unwrap_or_default();
         // Managers of other versions drop the term when they write the node.
         let elected = subject.with(if node.last_led_term == 0 { "" } else { "elected" }, "");
-        let properties = vec![
+        let mut properties = vec![
             (node.role as u64, subject.with(node.role().as_str_name(), "")),
             (status.state as u64, subject.with(status.state().as_str_name(), &status.message)),
             (spec.availability as u64, subject.with(spec.availability().as_str_name(), "")),
             (node.last_led_term, ClusterEvent { kind: "leader", ..elected }),
         ];
+        properties.extend(condition_properties(node, &subject));
         Self { subject, properties, has_ended: false, decisions: Vec::new() }
     }
 
@@ -195,6 +197,20 @@ impl ObjectState {
         }
         events
     }
+}
+
+/// Returns a property for each kind of condition. It reads the description, which stays while the
+/// node is down, so that the loss of a node does not look like a repair.
+fn condition_properties(node: &Node, subject: &ClusterEvent) -> Vec<(u64, ClusterEvent)> {
+    let conditions =
+        node.description.as_ref().map(wire::NodeDescription::conditions).unwrap_or_default();
+
+    let property =
+        |kind: &ConditionKind| match conditions.iter().find(|condition| condition.kind == *kind) {
+            Some(condition) => (1, subject.with("condition", &condition.to_string())),
+            None => (0, subject.with("condition-cleared", kind.phrase())),
+        };
+    ConditionKind::ALL.iter().map(property).collect()
 }
 
 /// What a new update status says; empty if there is none.

@@ -118,11 +118,13 @@ impl ProjectImages<'_> {
         self.push(name, &blocking(move || builder.save(&id, &platform)).await?).await
     }
 
+    /// Returns the stored image with this configuration. An admin's comes first, because a deployer can push the same
+    /// configuration with other layers.
     fn known(&self, name: &str, config: &str) -> Option<StoredImage> {
-        self.pusher
-            .stored
-            .iter()
-            .find(|it| it.name == name && it.blobs.first().is_some_and(|it| it.digest == config))
+        let versions = self.pusher.stored.iter().filter(|image| image.name == name);
+        versions
+            .filter(|image| image.blobs.first().is_some_and(|blob| blob.digest == config))
+            .min_by_key(|image| !image.is_from_admin)
             .cloned()
     }
 

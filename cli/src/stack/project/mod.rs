@@ -23,7 +23,7 @@ use swarm_client::{Client, Error, object::service::name};
 
 pub(super) use self::image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal};
 use self::{builds::ProjectImages, mounts::MountPlan};
-use super::{deploy::DeployOptions, one_writer};
+use super::{deploy::DeployOptions, one_writer, rights};
 use crate::{image::push::Pusher, text};
 
 #[derive(Args, Clone, Copy)]
@@ -105,6 +105,10 @@ pub(super) async fn prepare(
 
     if running.is_empty() {
         Box::pin(renamed::warn(client, stack)).await;
+    }
+
+    if !stack.builds.is_empty() || !plan.fills.is_empty() {
+        Box::pin(rights::check_before_push(client, stack, running)).await?;
     }
 
     let mut images = ProjectImages { client, pusher: &pusher, is_dry: manner.dry_run };

@@ -23,6 +23,7 @@ use protocol::{
 use swarm_client::{Error, object::node};
 
 use super::{pack, running::RunningMounts, suits};
+use crate::stack::sent_files::SENT_FILE_LABEL;
 
 const RESET: &str = "--reset-mounts chooses anew, and leaves the data where it is";
 
@@ -373,8 +374,9 @@ impl<'p> MountPlan<'p> {
             target,
             ..Default::default()
         });
-        let annotations =
-            Some(Annotations { name: name.clone(), labels: self.labels(), ..Default::default() });
+        let mut labels = self.labels();
+        labels.insert(SENT_FILE_LABEL.to_owned(), "true".to_owned());
+        let annotations = Some(Annotations { name: name.clone(), labels, ..Default::default() });
         self.secrets.insert(
             name,
             Declared {

@@ -109,11 +109,11 @@ fn severity(event: &ClusterEvent) -> Severity {
     }
 
     match &*event.event {
-        "failed" | "rejected" | "orphaned" | "down" => Severity::Bad,
+        "failed" | "rejected" | "orphaned" | "down" | "condition" => Severity::Bad,
         "paused" | "rollback-started" | "rollback-paused" | "rolled-back" | "unknown" => {
             Severity::Warning
         }
-        "running" | "completed" | "complete" | "elected" => Severity::Good,
+        "running" | "completed" | "complete" | "elected" | "condition-cleared" => Severity::Good,
         // A task can be `ready` too, but is then still starting.
         "ready" if event.kind == "node" => Severity::Good,
         "removed" | "shutdown" => Severity::Off,

@@ -56,6 +56,9 @@ fn conditions(node: &NodeSummary) -> Markup {
             dt { "Agent" } dd { (status.state().as_str_name().to_lowercase()) " " span.muted { (short(&status.message)) } }
             dt { "Availability" } dd { (node.availability) }
             dt { "Disk" } dd { @if node.disk_error.is_empty() { "no error reported" } (node.disk_error) }
+            @for condition in node.conditions() {
+                dt { "Condition" } dd { (condition.to_string()) "; " (condition.kind.remedy()) }
+            }
             dt { "Role" } dd { (node.role().as_str_name().to_lowercase()) }
             dt { "Address" } dd { (status.addr) }
             dt { "ID" } dd { code { (node.id) } }

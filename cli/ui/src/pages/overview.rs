@@ -107,7 +107,7 @@ fn service_without_data(service: &ServiceSummary) -> Option<Problem> {
     })
 }
 
-/// Reports a node that does not respond, or whose disk fails.
+/// Reports a node that does not respond, or has a condition.
 fn unhealthy_node(node: &NodeSummary) -> Option<Problem> {
     let health = Health::of_node(node);
     if !health.is_problem() {
@@ -115,10 +115,12 @@ fn unhealthy_node(node: &NodeSummary) -> Option<Problem> {
     }
 
     let status = node.status.as_ref().map_or("", |status| &status.message);
+    let conditions = node.conditions();
+    let fault = conditions.first().map_or(&node.disk_error, |worst| &worst.message);
     Some(Problem {
         health,
         subject: html! { "Node " (node_link(&node.id, &node.name)) },
-        reason: format!("{status} {}", node.disk_error),
+        reason: format!("{status} {fault}"),
     })
 }
 
@@ -221,4 +223,28 @@ fn stacks(services: &[&ServiceSummary]) -> Markup {
         (more(stacks.len(), STACKS_MAX))
     };
     html! { @if !stacks.is_empty() { (card("Stacks", list)) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{NodeStatus, node_status::State};
+
+    use super::*;
+
+    #[test]
+    fn ready_node_with_a_condition_is_a_problem() {
+        for (name, health) in [
+            ("engine_stopped", Health(Severity::Bad, "engine stopped")),
+            ("engine_disk_low", Health(Severity::Warning, "engine disk low")),
+        ] {
+            let node = NodeSummary {
+                status: Some(NodeStatus { state: State::Ready.into(), ..Default::default() }),
+                condition_messages: [(name.to_owned(), "details".to_owned())].into(),
+                ..Default::default()
+            };
+
+            let problem = unhealthy_node(&node).expect("a problem");
+            assert_eq!((problem.health, problem.reason.trim()), (health, "details"));
+        }
+    }
 }

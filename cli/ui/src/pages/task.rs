@@ -3,7 +3,10 @@
 use maud::{Markup, html};
 use protocol::{
     swarm::{TaskExplanation, TaskSummary, UsageSample},
-    wire::{GetTaskRequest, ServiceSpec, Task, TaskState, TaskStatus, task_status::RuntimeStatus},
+    wire::{
+        GetTaskRequest, ServiceSpec, Task, TaskState, TaskStatus, node_status::State,
+        task_status::RuntimeStatus,
+    },
 };
 use swarm_client::{Error, human, object::task::service_name};
 
@@ -53,7 +56,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     // `configuration` renders service specs, so the task's spec is wrapped in an otherwise empty service spec.
     let spec = ServiceSpec { task: task.spec.clone(), ..Default::default() };
     let body = html! {
-        h1 { (title) " " (report.health()) }
+        h1 { (title) " " (report.health(&visit.cluster)) }
         (identity(&visit.cluster, &task))
         (report.state_card(&visit.cluster))
         (logs::section(&filter, &tail.unwrap_or_default(), &[]))
@@ -95,12 +98,18 @@ fn identity(cluster: &ClusterState, task: &Task) -> Markup {
 impl TaskReport<'_> {
     /// Returns the health of the task. It builds the `TaskSummary` from which tables of tasks get their health, so
     /// that this page agrees with those tables.
-    fn health(&self) -> Health {
+    fn health(&self, cluster: &ClusterState) -> Health {
+        let is_live = (TaskState::Assigned..=TaskState::Running).contains(&self.status.state());
+        let node = cluster.summary.nodes.iter().find(|node| node.id == self.task.node_id);
+        let node_status = node.and_then(|node| node.status.as_ref());
+        let is_node_down = node_status.is_some_and(|status| status.state() == State::Down);
+
         let last_end = self.explanation.and_then(|explanation| explanation.last_end.as_ref());
         Health::of_task(&TaskSummary {
             state: self.status.state,
             desired_state: self.task.desired_state,
             error: self.status.err.clone(),
+            is_lost: is_live && is_node_down,
             follows_failure: last_end.is_some_and(|end| !end.error.is_empty()),
             ..Default::default()
         })
