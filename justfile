@@ -26,6 +26,15 @@ fix:
 test:
     cargo test --workspace
 
+# The end-to-end tests with the engine of Debian unstable and its containerd store: `just test-new-engine routers::`. Needs root.
+[positional-arguments]
+test-new-engine *filters:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/new-engine")
+    tests/engines/unstable.sh "$folder"
+    SWARM_TEST_DOCKERD=$folder/bin/dockerd cargo test -p tests --features engine --test e2e -- "$@"
+
 # The simulated world: `just sim 4711`, `just sim -c compose.yml --nodes 5`.
 [positional-arguments]
 sim *arguments:
@@ -108,6 +117,10 @@ dev:
 # A worker has more to do than it can, and misses no heartbeat: five minutes.
 busy seconds='300':
     SWARM_BUSY_SECONDS={{seconds}} cargo test -p tests --test e2e full_load -- --nocapture
+
+# Deploys processes again and again, and fails unless memory, files and objects level off.
+soak-deployments count='2000':
+    SWARM_SOAK_DEPLOYMENTS={{quote(count)}} cargo test -p tests --test e2e growth:: -- --nocapture
 
 # Services change while everything is killed: 240 rounds take more than an hour.
 churn rounds='4':

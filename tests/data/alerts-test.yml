@@ -64,9 +64,16 @@ tests:
       - {series: 'swarm_service_data_awaited{service="db"}', values: 1+0x70}
       - {series: 'swarm_service_data_left_behind{service="db"}', values: 1+0x70}
       - {series: 'swarm_node_ready{node="w1"}', values: 0+0x70}
+      - {series: 'swarm_node_condition{node="w2",condition="engine_hung"}', values: 1+0x70}
+      - {series: 'swarm_node_condition{node="w2",condition="engine_disk_full"}', values: 1+0x70}
+      - {series: 'swarm_node_condition{node="w2",condition="volume_disk_low"}', values: 1+0x70}
       - {series: 'swarm_network_used_addresses{network="n"}', values: 250+0x70}
       - {series: 'swarm_network_addresses{network="n"}', values: 254+0x70}
       - {series: 'swarm_certificate_expiry_days{certificate="node"}', values: 3+0x70}
+      - {series: 'swarm_http_errors_total{service="web"}', values: 0+10x70}
+      - {series: 'swarm_http_requests_total{service="web"}', values: 0+30x70}
+      - {series: swarm_http_proxy_problem, values: 1+0x70}
+      - {series: swarm_traffic_problems, values: 1+0x70}
       - {series: 'swarm_http_certificate_expiry_days{host="a"}', values: 3+0x70}
       - {series: 'swarm_schedule_success_due_timestamp_seconds{service="late"}', values: 60+0x70}
       - {series: 'swarm_schedule_success_due_timestamp_seconds{service="fine"}', values: 90+60x70}
@@ -86,8 +93,14 @@ tests:
           - {labels: '{alertname="SwarmDataAwaited"}', value: 1}
           - {labels: '{alertname="SwarmDataLeftBehind"}', value: 1}
           - {labels: '{alertname="SwarmNodeDown"}', value: 1}
+          - {labels: '{alertname="SwarmEngineDown"}', value: 1}
+          - {labels: '{alertname="SwarmNodeDiskFull"}', value: 1}
+          - {labels: '{alertname="SwarmNodeDiskLow"}', value: 1}
           - {labels: '{alertname="SwarmSubnetNearlyFull"}', value: 1}
           - {labels: '{alertname="SwarmCertificateExpires"}', value: 1}
+          - {labels: '{alertname="SwarmHttpErrors"}', value: 1}
+          - {labels: '{alertname="SwarmHttpProxyProblem"}', value: 1}
+          - {labels: '{alertname="SwarmTrafficProblem"}', value: 1}
           - {labels: '{alertname="SwarmHttpCertificateExpires"}', value: 1}
           - {labels: '{alertname="SwarmScheduleFails"}', value: 1}
           - {labels: '{alertname="SwarmMetricsIncomplete"}', value: 1}

@@ -20,6 +20,8 @@ pub enum Story {
     Writers,
     /// Volumes that are deleted, and managers that are restored from backups.
     Copies,
+    /// Container engines that stop, hang or cannot prepare tasks.
+    Engines,
 }
 
 impl Story {
@@ -31,6 +33,7 @@ impl Story {
             Self::Images => _ = images::run(seed),
             Self::Writers => data::writers::run(seed),
             Self::Copies => data::copies::run(seed),
+            Self::Engines => data::engines::run(seed),
         });
 
         // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it

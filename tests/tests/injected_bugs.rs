@@ -131,6 +131,7 @@ fn every_injected_bug_of_a_story_is_found() {
         (Bug::UnpromotedSpecUsed, Story::Automation, "CANARY-1"),
         (Bug::AutoscaledReplicasReset, Story::Automation, "SCALE-1"),
         (Bug::StartsBesideEarlierWriter, Story::Writers, "DATA-6"),
+        (Bug::StartedTaskAbandoned, Story::Engines, "DATA-3"),
         (Bug::ImageOnLeaderOnly, Story::Images, "IMAGE-1"),
         (Bug::ImageCopiesUnconfirmed, Story::Images, "IMAGE-1"),
         (Bug::LostImageNotFetched, Story::Images, "IMAGE-2"),

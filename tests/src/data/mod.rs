@@ -5,6 +5,7 @@
 mod checks;
 pub(crate) mod copies;
 mod disk;
+pub(crate) mod engines;
 mod faults;
 mod moves;
 pub(crate) mod writers;

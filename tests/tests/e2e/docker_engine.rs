@@ -47,6 +47,9 @@ const DOCKERD: &str = "SWARM_TEST_DOCKERD";
 const WITH_IDS: &str =
     r#"mount --bind "$0" /etc/subuid && mount --bind "$0" /etc/subgid && exec "$@""#;
 
+/// The size of the file system of [`Engine::on_small_disk`].
+pub(crate) const SMALL_DISK_BYTES: u64 = 512 << 20;
+
 /// A `dockerd`. Dropping it ends it and its containers.
 pub(crate) struct Engine {
     folder: TempDir,
@@ -74,17 +77,37 @@ impl Engine {
         Self::start_in(Some((network.clone(), machine)))
     }
 
+    /// Starts an isolated engine whose images and volumes have a file system of their own, which a test can fill.
+    pub(crate) fn on_small_disk(network: &Arc<Network>, machine: usize) -> Self {
+        let engine = Self::new(Some((network.clone(), machine)));
+        let data = engine.folder().join("data");
+        fs::create_dir(&data).expect("a folder");
+
+        let size = format!("size={SMALL_DISK_BYTES}");
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(data).status();
+        assert!(mounted.expect("mount starts").success(), "the file system is mounted");
+        engine.launched_with_image()
+    }
+
     fn start_in(network: Option<(Arc<Network>, usize)>) -> Self {
+        Self::new(network).launched_with_image()
+    }
+
+    fn new(network: Option<(Arc<Network>, usize)>) -> Self {
         let folder = tempfile::Builder::new().prefix("dk").tempdir().expect("a temporary folder");
         let address = match &network {
             Some((network, machine)) => format!("{}:2377", network.host(*machine)),
             None => lasting("docker").address,
         };
-        let mut engine = Self { folder, child: None, address, network };
-        engine.launch();
-        engine.pack();
-        engine.import(IMAGE, COMMAND);
-        engine
+        Self { folder, child: None, address, network }
+    }
+
+    fn launched_with_image(mut self) -> Self {
+        self.launch();
+        self.pack();
+        self.import(IMAGE, COMMAND);
+        self
     }
 
     /// Starts the engine on its folders, and waits until it answers.
@@ -271,10 +294,16 @@ impl Engine {
         });
     }
 
-    pub(crate) fn end(&mut self, signal: Signal) {
-        let Some(mut child) = self.child.take() else { return };
+    /// Sends a signal to the engine, if it runs.
+    pub(crate) fn signal(&self, signal: Signal) {
+        let Some(child) = &self.child else { return };
         let pid = i32::try_from(child.id()).expect("a process id");
         kill(Pid::from_raw(pid), signal).expect("it runs");
+    }
+
+    pub(crate) fn end(&mut self, signal: Signal) {
+        self.signal(signal);
+        let Some(mut child) = self.child.take() else { return };
         child.wait().expect("it can be waited for");
         // The next engine would connect to a containerd that is about to end.
         eventually("the end of containerd", || match self.containerd() {
@@ -290,6 +319,8 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
+        // A test may have failed while it had suspended the engine.
+        self.signal(Signal::SIGCONT);
         // The containers of a killed engine run on until another one ends them.
         if self.child.is_none() && self.spawn(&[]).is_ok() {
             let mut attempts = 0..100;

@@ -30,6 +30,7 @@ mod failure_summary;
 mod flags;
 mod fleet;
 mod force_new_cluster;
+mod growth;
 mod http_routes;
 mod images;
 mod ingress;

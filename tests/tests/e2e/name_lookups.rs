@@ -169,7 +169,7 @@ fn ids_are_shown_without_names() {
     let (page, calls) = run(manager(), "task ls --no-resolve");
     let expected = [("service-n1.1", "n1"), ("service-n2.1", "n2"), ("service-n3.1", "n3")];
     assert_eq!(rows(&page)[1..], expected, "{page}");
-    assert_eq!(calls, ["ListTasks"]);
+    assert_eq!(calls, ["ListTasks", "ListNodes"], "the nodes say which tasks are lost");
     let (page, calls) = run(FakeManager { nodes: None, ..manager() }, "task ls");
     let expected = [("web-n1.1", "n1"), ("web-n2.1", "n2"), ("web-n3.1", "n3")];
     assert_eq!(rows(&page)[1..], expected, "a failed lookup is no error:\n{page}");

@@ -103,7 +103,11 @@ fn roles_limit_what_operators_read_and_change_also_through_a_follower() {
     ] {
         deployer.denied(line, "needs the role admin");
     }
+    deployer.ok("service update shop_web --env-add HIDDEN=1");
+    deployer.ok("service update shop_web --env-add HIDDEN=2");
+    viewer.denied("service rollback shop_web", "needs the role deployer");
     viewer.denied("service rm shop_web", "needs the role deployer");
+    viewer.denied("stack rm missing", "needs the role deployer");
     viewer.denied("service update missing --env-add A= --wait", "needs the role deployer");
     for (context, has_token, has_value) in
         [(&admin, true, true), (&deployer, false, true), (&viewer, false, false)]
@@ -166,4 +170,37 @@ fn operator_survives_lost_managers_and_root_rotations_until_it_is_removed() {
     assert!(!lines.any(|line| line.contains("after")));
     let said = events.wait_with_output().expect("it ends").stderr;
     assert!(String::from_utf8_lossy(&said).contains("no operator with this key"), "{said:?}");
+}
+
+#[test]
+fn refused_command_of_a_deployer_changes_nothing() {
+    let manager = &Daemon::start();
+    let folder = tempfile::tempdir().expect("a folder");
+    let deployer = Context::create(manager, folder.path(), "deployer", "");
+    let create = "service create --replicas 0 --label com.docker.stack.namespace=shop";
+    manager.swarmctl(&format!("{create} --name shop_worker host true"));
+
+    let file = folder.path().join("stack.yml");
+    let deploy = format!("stack deploy --detach --resolve-image never -c {}", file.display());
+    let service = "services:\n  web:\n    image: nginx\n    deploy: {replicas: 0}\n";
+    fs::write(&file, service).expect("a file");
+    deployer.ok(&format!("{deploy} blog"));
+    manager.await_replicas("blog_web", "0/0");
+    let objects = || ["service ls -q", "network ls -q"].map(|line| manager.swarmctl(line));
+    let before = objects();
+
+    for line in [
+        "stack rm blog shop",
+        "service rm blog_web shop_worker",
+        "service scale blog_web=1 shop_worker=1",
+    ] {
+        deployer.denied(line, "service shop_worker, which has host processes");
+    }
+
+    let networks = "    networks: [a, b]\nnetworks:\n  a:\n  b:\n    driver_opts: {parent: x}\n";
+    fs::write(&file, [service, networks].concat()).expect("a file");
+    deployer.denied(&format!("{deploy} other"), "options of a network driver");
+
+    assert_eq!(objects(), before);
+    manager.await_replicas("blog_web", "0/0");
 }

@@ -9,10 +9,12 @@ use crate::{
 const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("actors/runtime/src/supervision/tree.rs", 3, "the tree itself"),
     ("node/api/src/service/backup.rs", 1, "one backup"),
+    ("node/os/src/companion/hung.rs", 1, "one look at a process, after ten seconds"),
     ("node/os/src/companion/started.rs", 1, "only waits for a process"),
     ("node/network/src/resolver/server.rs", 4, "another process, which replaces ended listeners"),
     ("node/containers/src/exec.rs", 1, "one call of the engine"),
     ("node/containers/src/images.rs", 1, "one pull, which is repeated after a panic"),
+    ("node/containers/src/log_rotation.rs", 1, "one probe, whose caller repeats a panic"),
     ("node/containers/src/stop_guard.rs", 1, "logs a panic and begins again"),
     ("node/processes/src/exec.rs", 1, "only waits for a process"),
     ("node/processes/src/logs/writes.rs", 1, "the next reader replaces it if it has ended"),

@@ -1,6 +1,12 @@
-//! How containers get their images.
+//! How containers get their images, and when a node removes those.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    io::{self, Read},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use serde_json::json;
 
@@ -10,13 +16,19 @@ use super::{
     start, summary,
 };
 use crate::{
-    daemon::{Daemon, eventually, swarmctl},
-    docker_engine::{Engine, IMAGE},
+    checks::require,
+    daemon::{Daemon, eventually, eventually_after, swarmctl},
+    docker_engine::{Engine, IMAGE, SMALL_DISK_BYTES},
     fleet,
+    network::Network,
+    volumes::await_output,
 };
 
 /// `me:wrong` in base64.
 const WRONG_LOGIN: &str = "bWU6d3Jvbmc=";
+
+/// How long a node keeps an image that it has just pulled.
+const REMOVAL_DELAY: Duration = Duration::from_secs(35);
 
 /// Writes the file of `docker login` into a folder.
 fn log_in(folder: &Path, registry: &Registry, login: &str) {
@@ -85,6 +97,8 @@ fn images_are_pulled_once_and_with_credentials() {
     log_in(&manager.docker_config(), &registry, LOGIN);
     create("stored", &format!("{app}:2"));
     await_containers(&manager, &engine, "stored", 1);
+    create_with_login(&manager, &registry, WRONG_LOGIN, &format!("--name expired {app}:3"));
+    await_containers(&manager, &engine, "expired", 1);
     let unknown = format!("{}/nothing:1", registry.address);
     create("never", &unknown);
     await_end(&manager, "never", "REJECTED", missing);
@@ -98,4 +112,42 @@ fn images_are_pulled_once_and_with_credentials() {
     });
     assert_eq!(await_containers(&manager, &engine, "web", 3), running, "none has stopped");
     clear(&manager, &engine);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn node_limits_logs_reports_a_full_disk_and_removes_only_its_own_images() {
+    let engine = Engine::on_small_disk(&Arc::new(Network::of(1)), 0);
+    let manager = start(&engine);
+    let registry = Registry::start(&engine);
+    registry.release();
+    let list_images = "images --all --quiet";
+    let images_of_user = engine.docker(list_images);
+
+    let flags = format!("--name web {}/app:1", registry.address);
+    create_with_login(&manager, &registry, LOGIN, &flags);
+    let containers = await_containers(&manager, &engine, "web", 1);
+    let log_options = engine.inspect(&containers[0])["HostConfig"]["LogConfig"]["Config"].take();
+    assert_eq!(log_options, json!({ "max-size": "10m", "max-file": "3" }));
+
+    clear(&manager, &engine);
+    assert_eq!(engine.docker("ps --all --quiet"), "", "the probe of the log options is gone");
+    assert_ne!(engine.docker(list_images), images_of_user, "the pulled image is still there");
+
+    let filler = engine.folder().join("data/filler");
+    let mut file = fs::File::create(filler).expect("a file");
+    io::copy(&mut io::repeat(0).take(SMALL_DISK_BYTES), &mut file).expect_err("the disk is small");
+    await_output(&manager, "node ls", "engine disk full");
+
+    eventually_after(REMOVAL_DELAY, "an engine with only the user's image", || {
+        let images = engine.try_docker(list_images)?;
+        require(images == images_of_user, format!("{images}\n{}", manager.log()))
+    });
+
+    file.set_len(0).expect("the file can be emptied");
+    eventually("the end of the condition", || {
+        let nodes = manager.try_swarmctl("node ls")?;
+        require(!nodes.contains("engine disk"), nodes)
+    });
+    assert_eq!(engine.docker(list_images), images_of_user);
 }

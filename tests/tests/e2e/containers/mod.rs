@@ -6,6 +6,7 @@ mod faults;
 mod image_volumes;
 mod images;
 mod logs;
+mod machine_check;
 mod manual_changes;
 mod networks;
 mod payloads;

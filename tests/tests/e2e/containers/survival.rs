@@ -4,9 +4,10 @@ use nix::sys::signal::Signal;
 
 use super::{await_containers, await_stopped, await_task, beside, clear, create, start};
 use crate::{
-    daemon::{Daemon, eventually},
+    daemon::{Daemon, Place, eventually},
     docker_engine::{Engine, IMAGE},
     logs::{LogFollower, logs},
+    monitoring::await_text,
     swarm::{self, Swarm},
 };
 
@@ -14,7 +15,8 @@ use crate::{
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn containers_are_adopted_after_a_restart_of_the_daemon_or_the_engine() {
     let mut engine = Engine::isolated();
-    let mut manager = start(&engine);
+    let mut manager = Daemon::at(Place { metrics: true, ..beside(&engine, "node-1") });
+    manager.launch();
     create(&manager, "--name web --replicas 3", &[IMAGE]);
     let job = "until [ -e /end ]; do sleep 1; done; exit 7";
     create(&manager, "--name job --restart-condition none", &[IMAGE, "sh", "-c", job]);
@@ -44,13 +46,39 @@ fn containers_are_adopted_after_a_restart_of_the_daemon_or_the_engine() {
     assert!(out.is_empty() && err.contains("cannot be read: Docker engine at unix://"), "{err}");
     LogFollower::begin(&manager, "web").await_error("interrupted, retrying: Docker engine at");
     await_engine_label(&manager, Some("unreachable"));
+    for command in ["node ls", "service explain web", "events"] {
+        eventually(command, || {
+            let shown = manager.try_swarmctl(command)?;
+            if shown.contains("engine stopped") { Ok(()) } else { Err(shown) }
+        });
+    }
+    assert!(await_text(&manager, "/readyz", "engine stopped").starts_with("HTTP/1.1 503 "));
+    await_text(&manager, "/healthz", "HTTP/1.1 200 ");
     manager.await_replicas("web", "4/4");
     engine.launch_with(&["--live-restore"]);
     await_engine_label(&manager, None);
+    await_text(&manager, "/readyz", "HTTP/1.1 200 ");
     assert_eq!(await_containers(&manager, &engine, "web", 4), after);
     // The daemon watches them again.
     engine.docker(&format!("kill {}", after[0]));
     await_task(&manager, "web", "FAILED");
+    clear(&manager, &engine);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn server_that_exits_with_its_engine_fails_while_the_engine_is_away() {
+    let mut engine = Engine::isolated();
+    let manager = start(&engine);
+    let server = "trap 'exit 0' TERM; while true; do sleep 1; done";
+    create(&manager, "--name web --restart-condition on-failure", &[IMAGE, "sh", "-c", server]);
+    await_containers(&manager, &engine, "web", 1);
+
+    engine.end(Signal::SIGTERM);
+
+    let status = &await_task(&manager, "web", "FAILED")["status"];
+    assert!(status["err"].to_string().contains("its Docker engine"), "{status}");
+    engine.launch();
     clear(&manager, &engine);
 }
 

@@ -12,7 +12,7 @@ use super::{
     round::Round,
     steps::{Content, Machine},
 };
-use crate::{backup::swarmd, daemon::Daemon, routers::Hosts};
+use crate::{backup::swarmd, daemon::Daemon, docker_engine::Engine, routers::Hosts};
 
 pub(super) struct Backup {
     /// Its name in the operator's folder.
@@ -63,7 +63,7 @@ impl Round {
         self.cluster.hosts.network.unplug(worker);
         self.replace_manager();
 
-        self.partition(worker, PARTITION_SECONDS);
+        self.partition(worker, PARTITION_SECONDS)?;
         self.cluster.remove_former_nodes()
     }
 
@@ -80,7 +80,7 @@ impl Round {
     }
 
     pub(super) fn lose_all(&mut self) -> Result<(), Finding> {
-        let mut hosts = Hosts::without_nodes();
+        let mut hosts = Hosts::without_nodes(Engine::on_small_disk);
         postgres::import_image(&hosts.engines);
         hosts.nodes = (0..hosts.engines.len()).map(|host| Daemon::at(hosts.place(host))).collect();
 

@@ -10,9 +10,14 @@ use std::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{finding::Finding, postgres, project::DATABASE_SERVICES};
+use super::{
+    finding::Finding,
+    postgres,
+    project::{DATABASE_SERVICES, WEB_SERVICE},
+};
 use crate::{
     daemon::{binary, eventually},
+    docker_engine::Engine,
     routers::{CLIENT, Hosts},
     swarm,
 };
@@ -48,7 +53,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn start() -> Self {
-        let hosts = Hosts::start();
+        let hosts = Hosts::without_nodes(Engine::on_small_disk).with_nodes();
         postgres::import_image(&hosts.engines);
         Self { hosts, folder: tempfile::tempdir().expect("a temporary folder") }
     }
@@ -151,6 +156,15 @@ impl Cluster {
             }
         }
         servers
+    }
+
+    /// Returns the host on which the web service runs.
+    pub(super) fn web_host(&self) -> usize {
+        let runs_web =
+            |engine: &Engine| engine.running(WEB_SERVICE).is_ok_and(|names| !names.is_empty());
+        eventually("a container of the web service", || {
+            self.hosts.engines.iter().position(runs_web).ok_or_else(|| "none runs".to_owned())
+        })
     }
 
     /// Returns the server of the database, if there is only one and the manager means to keep it.

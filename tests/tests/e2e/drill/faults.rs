@@ -7,7 +7,7 @@ use nix::{
     unistd::Pid,
 };
 
-use super::{cluster::TIMED_OUT, round::Round, steps::Machine};
+use super::{cluster::TIMED_OUT, finding::Finding, round::Round, steps::Machine};
 
 /// Shorter than a transfer of the database, so that a kill falls into it.
 const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,12 +27,6 @@ impl Round {
     pub(super) fn kill_daemon(&mut self, host: usize) {
         self.cluster.hosts.nodes[host].kill();
         self.cluster.start_daemon(host);
-    }
-
-    pub(super) fn kill_engine(&mut self, host: usize) {
-        let engine = &mut self.cluster.hosts.engines[host];
-        engine.end(Signal::SIGKILL);
-        engine.launch();
     }
 
     pub(super) fn kill_during_move(&mut self, host: usize) {
@@ -70,10 +64,11 @@ impl Round {
         None
     }
 
-    pub(super) fn partition(&self, host: usize, seconds: u64) {
-        let network = &self.cluster.hosts.network;
-        network.unplug(host);
-        thread::sleep(Duration::from_secs(seconds));
-        network.plug(host);
+    pub(super) fn partition(&mut self, host: usize, seconds: u64) -> Result<(), Finding> {
+        self.cluster.hosts.network.unplug(host);
+        self.observe_fault(Duration::from_secs(seconds), Some(host))?;
+
+        self.cluster.hosts.network.plug(host);
+        Ok(())
     }
 }

@@ -8,6 +8,7 @@ pub(super) enum Finding {
     TwoWriters { folder: PathBuf },
     DamagedDump { reason: String },
     NoService { reason: String },
+    UnreportedOutage { reason: String },
     UselessRemedy { line: String },
     FailedCommand { line: String, output: String },
     Panic,
@@ -26,6 +27,7 @@ impl fmt::Display for Finding {
                 format!("`service run` succeeded, but its dump is damaged: {reason}")
             }
             Self::NoService { reason } => format!("the service does not return: {reason}"),
+            Self::UnreportedOutage { reason } => format!("requests keep failing, but {reason}"),
             Self::UselessRemedy { line } => format!("the remedy `{line}` does not help"),
             Self::FailedCommand { line, output } => format!("`swarmctl {line}` fails: {output}"),
             Self::Panic => "a step has panicked, with the message above".to_owned(),

@@ -15,6 +15,8 @@ pub(super) const ROUTE: &str = "drill.localhost";
 
 pub(super) const EXTERNAL_VOLUME: &str = "records";
 
+pub(super) const WEB_SERVICE: &str = "drill_web";
+
 /// The names that the database's service has in the cluster, before and after a rename.
 pub(super) const DATABASE_SERVICES: [&str; 2] = ["drill_db", "drill_postgres"];
 

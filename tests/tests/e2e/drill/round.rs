@@ -8,6 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use nix::sys::signal::Signal;
+
 use super::{
     backups::Backup,
     client::{self, Exchange},
@@ -15,8 +17,10 @@ use super::{
     copies::{self, DataCopy},
     finding::Finding,
     ledger::{Ledger, Rows},
+    outage::Outage,
     project::Project,
     remedies::{self, Effect, Placeholders, Remedy},
+    reports,
     steps::{Machine, Step, Storage},
 };
 use crate::{daemon::now, routers::CLIENT};
@@ -35,6 +39,7 @@ pub(super) struct Round {
     pub(super) cluster: Cluster,
     pub(super) project: Project,
     pub(super) ledger: Ledger,
+    pub(super) outage: Outage,
     pub(super) backups: Vec<Backup>,
     /// The server of the database when the service last returned.
     pub(super) server: Server,
@@ -56,6 +61,7 @@ impl Round {
             cluster,
             project: Project::new(storage),
             ledger: Ledger::default(),
+            outage: Outage::default(),
             backups: Vec::new(),
             server: Server::default(),
             last_exchanges: BTreeMap::new(),
@@ -93,8 +99,14 @@ impl Round {
             Step::LoseAll => self.lose_all()?,
             Step::KillDatabase => self.kill_database(),
             Step::KillDaemon(machine) => self.kill_daemon(self.host(machine)),
-            Step::KillEngine(machine) => self.kill_engine(self.host(machine)),
-            Step::Partition(machine, seconds) => self.partition(self.host(machine), seconds),
+            Step::KillEngine(machine) => self.restart_engine(self.host(machine), Signal::SIGKILL),
+            Step::RestartEngine(machine) => {
+                self.restart_engine(self.host(machine), Signal::SIGTERM);
+            }
+            Step::StopEngine(machine) => self.stop_engine(self.host(machine))?,
+            Step::HangEngine(machine) => self.hang_engine(self.host(machine))?,
+            Step::FillDisk(machine) => self.fill_disk(self.host(machine))?,
+            Step::Partition(machine, seconds) => self.partition(self.host(machine), seconds)?,
         }
         Ok(())
     }
@@ -104,6 +116,7 @@ impl Round {
         match machine {
             Machine::Manager => MANAGER,
             Machine::Database => self.server.host,
+            Machine::Web => self.cluster.web_host(),
             Machine::Other if self.server.host == WORKERS[0] => WORKERS[1],
             Machine::Other => WORKERS[0],
         }
@@ -134,8 +147,45 @@ impl Round {
         for exchange in self.client.try_iter() {
             if let Ok(listed) = &exchange.answer {
                 self.ledger.record(exchange.row, listed)?;
+                self.outage.record_answer();
+            } else {
+                self.outage.record_failure(exchange.host, exchange.begun);
             }
             self.last_exchanges.insert(exchange.host, exchange);
+        }
+        Ok(())
+    }
+
+    /// Checks the data and the cluster's reports while a fault lasts. It calls no engine.
+    pub(super) fn observe_fault(
+        &mut self,
+        duration: Duration,
+        unplugged_host: Option<usize>,
+    ) -> Result<(), Finding> {
+        self.check_data()?;
+        self.outage = Outage::new(unplugged_host);
+
+        let end = now() + duration;
+        while now() < end {
+            thread::sleep(EXPLAIN_INTERVAL.min(end - now()));
+            self.check_data()?;
+            self.check_reports()?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the cluster reports an outage that has lasted long.
+    fn check_reports(&mut self) -> Result<(), Finding> {
+        if !self.outage.is_long() {
+            return Ok(());
+        }
+
+        match reports::check(&self.cluster, &mut self.outage) {
+            Ok(()) => self.outage.record_report(),
+            Err(reason) if self.outage.is_unreported() => {
+                return Err(Finding::UnreportedOutage { reason });
+            }
+            Err(_) => self.outage.record_missing_report(now()),
         }
         Ok(())
     }
@@ -159,6 +209,10 @@ impl Round {
     }
 
     fn await_progress(&mut self) -> Result<Progress, Finding> {
+        // Until now, the operator may have stopped the service on purpose.
+        self.check_data()?;
+        self.outage = Outage::default();
+
         let begun = now();
         let mut next_explanation = begun + EXPLAIN_INTERVAL;
         let mut last_remedy: Option<Remedy> = None;
@@ -175,6 +229,7 @@ impl Round {
                 Err(_) => {}
             }
 
+            self.check_reports()?;
             let explanation = self.cluster.explain_database();
             match self.first_remedy(&explanation).filter(|_| self.needs_operator()) {
                 Some(remedy) if last_remedy.as_ref() == Some(&remedy) => {

@@ -24,6 +24,7 @@ const STORAGES: [Storage; 3] = [Storage::Named, Storage::External, Storage::Imag
 pub(super) enum Machine {
     Manager,
     Database,
+    Web,
     /// A worker without the database.
     Other,
 }
@@ -81,6 +82,10 @@ pub(super) enum Step {
     KillDatabase,
     KillDaemon(Machine),
     KillEngine(Machine),
+    RestartEngine(Machine),
+    StopEngine(Machine),
+    HangEngine(Machine),
+    FillDisk(Machine),
     /// Disconnects a machine for a number of seconds.
     Partition(Machine, u64),
 }
@@ -120,6 +125,14 @@ pub(super) const WEIGHTED_STEPS: &[(Step, u32)] = &[
     (Step::KillDaemon(Machine::Manager), 1),
     (Step::KillDaemon(Machine::Database), 1),
     (Step::KillEngine(Machine::Database), 1),
+    (Step::RestartEngine(Machine::Database), 2),
+    (Step::RestartEngine(Machine::Web), 1),
+    (Step::StopEngine(Machine::Database), 2),
+    (Step::StopEngine(Machine::Web), 3),
+    (Step::HangEngine(Machine::Database), 2),
+    (Step::HangEngine(Machine::Web), 1),
+    (Step::FillDisk(Machine::Database), 2),
+    (Step::FillDisk(Machine::Web), 1),
     (Step::Partition(Machine::Database, 5), 1),
     (Step::Partition(Machine::Database, 40), 3),
     (Step::Partition(Machine::Manager, 40), 1),

@@ -1,12 +1,17 @@
 //! Tests of the drill's own decisions. They need no hosts.
 
+use std::time::{Duration, Instant};
+
 use super::{
     client::listed_rows,
     finding::Finding,
     ledger::{Ledger, Rows},
+    outage::Outage,
     remedies::{self, Effect, Placeholders},
+    reports,
     steps::{Sequence, WEIGHTED_STEPS},
 };
+use crate::daemon::now;
 
 fn ledger_with_rows_1_and_2() -> Ledger {
     let mut ledger = Ledger::default();
@@ -127,5 +132,85 @@ fn wrong_sequence_is_refused_with_the_reason() {
         let error = text.parse::<Sequence>().unwrap_err();
 
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+/// Returns an outage of 30 seconds in which one of three requests has failed, and the time of its last failure.
+fn partial_outage(unplugged_host: Option<usize>) -> (Outage, Instant) {
+    let mut outage = Outage::new(unplugged_host);
+    let mut time = now();
+    for _ in 0..=30 {
+        time += Duration::from_secs(1);
+        outage.record_answer();
+        outage.record_answer();
+        outage.record_failure(2, time);
+    }
+    (outage, time)
+}
+
+#[test]
+fn failure_of_every_third_request_is_an_outage() {
+    let (outage, _) = partial_outage(None);
+
+    assert!(outage.is_long());
+}
+
+#[test]
+fn requests_to_a_disconnected_host_are_no_outage() {
+    let (outage, _) = partial_outage(Some(2));
+
+    assert!(!outage.is_long());
+}
+
+#[test]
+fn missing_report_counts_only_if_requests_go_on_failing() {
+    let (mut outage, time) = partial_outage(None);
+
+    outage.record_missing_report(time);
+    assert!(!outage.is_unreported());
+
+    outage.record_failure(0, time + Duration::from_secs(10));
+    assert!(outage.is_unreported());
+}
+
+#[test]
+fn explanation_with_all_tasks_running_shows_no_problem() {
+    assert!(!reports::shows_problem("Name    : web\nRunning : 3 of 3\n"));
+    assert!(reports::shows_problem("Name    : web\nRunning : 2 of 3\n"));
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs promtool: --features tests/engine")]
+fn alert_is_active_as_soon_as_its_condition_holds() {
+    let leader = "swarm_node_manager 1\nswarm_manager_leader 1\nswarm_raft_term 2\n";
+    let healthy = [leader.to_owned()];
+    let with_lost_node = [format!("{leader}swarm_node_ready{{node=\"h1\"}} 0\n")];
+
+    assert_eq!(reports::active_alerts(&healthy, &healthy).len(), 0);
+    assert!(reports::active_alerts(&healthy, &with_lost_node).contains("SwarmNodeDown"));
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs promtool: --features tests/engine")]
+fn only_new_failures_of_requests_activate_their_alert() {
+    let pages = |errors: u32, requests: u32| {
+        [format!("swarm_http_errors_total {errors}\nswarm_http_requests_total {requests}\n")]
+    };
+    let earlier = pages(50, 100);
+
+    assert!(!reports::active_alerts(&earlier, &pages(50, 110)).contains("SwarmHttpErrors"));
+    assert!(reports::active_alerts(&earlier, &pages(53, 110)).contains("SwarmHttpErrors"));
+}
+
+#[test]
+fn only_lines_about_a_present_fault_show_a_problem() {
+    for (line, is_problem) in [
+        ("Running  : 2 of 1", false),
+        ("  Reason : update paused: resume it, or update the service again", false),
+        ("Warning: its data in volume data stayed behind on h1", false),
+        ("Reason   : lost: node h1 is down, so the state is only its last report", true),
+        ("Warning: node h1 is down: clients that connect to that node may fail", true),
+    ] {
+        assert_eq!(reports::shows_problem(line), is_problem, "{line}");
     }
 }

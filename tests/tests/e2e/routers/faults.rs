@@ -15,6 +15,7 @@ use crate::{daemon::eventually, network::within};
 
 pub(super) fn check_all(hosts: &mut Hosts) {
     rule_of_the_manual_closes_a_port(hosts);
+    table_of_the_manual_closes_a_port(hosts);
     drift_is_repaired(hosts);
     unhealthy_task_leaves_its_pools_before_it_stops(hosts);
     taken_port_is_reported(hosts);
@@ -32,6 +33,18 @@ fn rule_of_the_manual_closes_a_port(hosts: &Hosts) {
     assert!(hosts.get(2).is_err());
 
     hosts.network.run(2, &format!("iptables -D {rule}"));
+    hosts.await_answers();
+}
+
+/// Checks the commands that the guide gives for machines without the chain `DOCKER-USER`.
+fn table_of_the_manual_closes_a_port(hosts: &Hosts) {
+    let guide = include_str!("../../../../docs/guides/published-ports.md");
+    for command in guide.lines().filter_map(|line| line.strip_prefix("nft '")) {
+        hosts.network.run(2, &format!("nft -- {}", command.trim_end_matches('\'')));
+    }
+    assert!(hosts.get(2).is_err());
+
+    hosts.network.run(2, "nft delete table inet restrict");
     hosts.await_answers();
 }
 

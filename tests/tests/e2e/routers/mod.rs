@@ -31,16 +31,20 @@ pub(crate) struct Hosts {
 
 impl Hosts {
     pub(crate) fn start() -> Self {
-        let hosts = Self::without_nodes();
-        let swarm = Swarm::on(vec![hosts.place(0)]);
-        let workers = [1, 2].map(|host| swarm.worker(hosts.place(host)));
-        Self { nodes: swarm.managers.into_iter().chain(workers).collect(), ..hosts }
+        Self::without_nodes(Engine::on).with_nodes()
+    }
+
+    /// Starts a manager and two workers on the machines.
+    pub(crate) fn with_nodes(self) -> Self {
+        let swarm = Swarm::on(vec![self.place(0)]);
+        let workers = [1, 2].map(|host| swarm.worker(self.place(host)));
+        Self { nodes: swarm.managers.into_iter().chain(workers).collect(), ..self }
     }
 
     /// Starts only the machines and their engines.
-    pub(crate) fn without_nodes() -> Self {
+    pub(crate) fn without_nodes(start_engine: fn(&Arc<Network>, usize) -> Engine) -> Self {
         let network = Arc::new(Network::of(CLIENT + 1));
-        let engines = Vec::from_iter((0..CLIENT).map(|host| Engine::on(&network, host)));
+        let engines = Vec::from_iter((0..CLIENT).map(|host| start_engine(&network, host)));
         for host in 0..CLIENT {
             network.run(host, "sysctl -w net.ipv4.conf.all.rp_filter=1");
             network.run(host, "iptables -P FORWARD DROP");
@@ -56,6 +60,7 @@ impl Hosts {
             address: format!("{ip}:4242"),
             network: Some(self.network.file(host)),
             engine: self.engines[host].host(),
+            metrics: true,
             ..Place::here(&format!("h{host}"))
         }
     }

@@ -4,6 +4,8 @@
 //! keys of a service are its settings in a compose file.
 
 mod adoption;
+mod engine_restarts;
+mod engines;
 mod identity;
 mod lost_nodes;
 mod moves;
