@@ -117,6 +117,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} is not ready. Start or remove it."
+      - alert: SwarmEngineDown
+        expr: >
+          max by (job, node) (swarm_node_condition{condition=~"engine_stopped|engine_hung"} == 1
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The Docker engine of {{ $labels.node }} is stopped or does not answer. Restart it."
+      - alert: SwarmNodeDiskFull
+        expr: >
+          max by (job, node, condition) (swarm_node_condition{condition=~".*_disk_full"} == 1
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} reports {{ $labels.condition }}. Free some space."
+      - alert: SwarmNodeDiskLow
+        expr: >
+          max by (job, node, condition) (swarm_node_condition{condition=~".*_disk_low"} == 1
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} reports {{ $labels.condition }}. Free some space before the disk is full."
       - alert: SwarmSubnetNearlyFull
         expr: >
           max by (job, network) (swarm_network_used_addresses / swarm_network_addresses > 0.9
@@ -137,6 +161,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.host }} expires soon. See `swarmctl http ls`."
+      - alert: SwarmHttpErrors
+        expr: >
+          sum by (job, service) (rate(swarm_http_errors_total[2m]))
+          / sum by (job, service) (rate(swarm_http_requests_total[2m])) >= 0.05
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Requests to {{ $labels.service }} fail. Run `swarmctl service explain {{ $labels.service }}`."
+      - alert: SwarmHttpProxyProblem
+        expr: swarm_http_proxy_problem == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The HTTP proxy of {{ $labels.instance }} has a problem. See `swarmctl http ls`."
+      - alert: SwarmTrafficProblem
+        expr: swarm_traffic_problems > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A network or a published port fails on {{ $labels.instance }}. Read its log, or run `swarmctl service explain`."
       - alert: SwarmScheduleFails
         expr: max by (job, service) (swarm_schedule_success_due_timestamp_seconds) < time()
         for: 5m
