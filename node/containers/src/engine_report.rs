@@ -84,9 +84,16 @@ impl NodeEngine {
             }
             // The first answer is late. The node gets no containers yet, but may be merely busy.
             (None, None) => {
-                let reason = engine_probe::hung(self.engine.address()).message;
-                self.log_change(Some(&reason));
-                description::unreachable(wire::NodeDescription::default(), &reason)
+                let fault = engine_probe::hung(self.engine.address());
+                self.log_change(Some(&fault.message));
+
+                let mut node =
+                    description::unreachable(wire::NodeDescription::default(), &fault.message);
+                // Without a condition, tasks with data on this node would start elsewhere at once.
+                if self.is_engine_expected() {
+                    node.set_condition(fault);
+                }
+                node
             }
             (Some(fault), last) => {
                 self.log_change(Some(&fault.message));

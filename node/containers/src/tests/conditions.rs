@@ -97,3 +97,15 @@ fn restarted_daemon_misses_an_engine_that_once_answered() {
         assert_eq!(conditions_after(&node, 10).await, [ConditionKind::EngineStopped]);
     });
 }
+
+#[test]
+fn known_engine_has_a_condition_until_its_late_first_answer() {
+    run_node(async |mut node: DockerNode| {
+        conditions_after(&node, 10).await;
+
+        node.fake.delay("GET /info", Duration::from_secs(10));
+        node.restart_daemon();
+        assert_eq!(conditions_after(&node, 4).await, [ConditionKind::EngineHung]);
+        assert!(conditions_after(&node, 15).await.is_empty());
+    });
+}
