@@ -138,6 +138,18 @@ fn lost_tasks_are_left_out_of_the_status_of_their_service() {
 }
 
 #[test]
+fn dead_task_that_waits_for_its_exit_code_is_explained_and_not_counted() {
+    let mut cluster = Observed::new();
+    let mut task = Task::clone(cluster.view.task(&"a".into()).unwrap());
+    task.status.err = "the container has ended, waiting for its exit code".into();
+    cluster.write(task.into());
+
+    assert_eq!(service_status::count(&cluster.view, "s").without_lost().running_tasks, 1);
+    assert_eq!(summarize(&cluster.view).services[0].running, 1);
+    assert!(cluster.explanation().tasks[0].reason.contains("exit code"));
+}
+
+#[test]
 fn lost_tasks_are_marked_in_listings() {
     let cluster = Observed::with_node(State::Down);
     let request = ListTaskSummariesRequest { limit: 1, ..Default::default() };

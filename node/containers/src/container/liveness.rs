@@ -7,7 +7,7 @@ use std::{cell::Cell, fs, future::pending, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use protocol::wire::restart_policy::RestartCondition;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::TaskContainer;
 use crate::{
@@ -21,8 +21,16 @@ const EXIT_CODE_DELAY: Duration = Duration::from_secs(3);
 /// How long an engine that answers pings may take to tell the exit code of a dead container.
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long a new fault of the engine gets to reach the leader. If the failure of a task came first,
+/// its successor could be placed on this node again.
+const CONDITION_DELAY: Duration = Duration::from_secs(2);
+
 /// How long a task that may have completed waits for its exit code. A failure may repeat its work.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The error of a task during that wait. It never changes, because managers recognize it
+/// (`actors/placement/src/lost.rs`).
+const EXIT_CODE_AWAITED: &str = "the container has ended, waiting for its exit code";
 
 /// How often the processes that have outlived the main process of a container are looked for.
 const SURVIVOR_INTERVAL: Duration = Duration::from_secs(5);
@@ -86,6 +94,7 @@ impl TaskContainer {
         if let Err(error) = saved {
             tracing::warn!(task_id = %self.task.id, %error, "process of a container not recorded");
         }
+        self.completion_deadline.set(None);
         self.process.send_replace(found);
     }
 
@@ -94,7 +103,8 @@ impl TaskContainer {
     }
 
     /// Runs a step that needs the engine. Returns `None` and ends the task if the container is dead
-    /// and the engine does not say how it has ended.
+    /// and the engine does not say how it has ended. Before a long wait for that, it returns a
+    /// temporary error for the task's status.
     async fn unless_dead<F>(
         &self,
         exit_code_use: ExitCodeUse,
@@ -107,17 +117,20 @@ impl TaskContainer {
         let answer = async {
             loop {
                 match Box::pin(step()).await {
-                    // A retry by the agent would begin the wait for the exit code again.
+                    // A retry by the agent would begin the wait for the engine again.
                     Err(ExecutorError::Temporary(_)) if has_exited.get() => {}
                     result => return result,
                 }
                 sleep(RETRY_DELAY).await;
             }
         };
-        tokio::select! {
+        let death = tokio::select! {
             biased;
-            () = Box::pin(self.await_death(exit_code_use, &has_exited)) => {}
+            death = Box::pin(self.await_death(exit_code_use, &has_exited)) => death,
             result = answer => return Some(result),
+        };
+        if death.is_err() {
+            return Some(death);
         }
 
         if let Some(container) = self.observed.borrow_mut().as_mut() {
@@ -129,42 +142,67 @@ impl TaskContainer {
 
     /// Returns when the container has no process, and further waiting for the engine is in vain.
     /// Sets `has_exited` and stops the traffic as soon as the main process has ended.
-    async fn await_death(&self, exit_code_use: ExitCodeUse, has_exited: &Cell<bool>) {
+    /// Passes on the error of [`Self::give_engine_time`].
+    async fn await_death(
+        &self,
+        exit_code_use: ExitCodeUse,
+        has_exited: &Cell<bool>,
+    ) -> Result<(), ExecutorError> {
         let mut recorded = self.process.subscribe();
         loop {
             let process = recorded.borrow_and_update().clone();
             let death = async {
-                let Some(process) = &process else { return pending::<()>().await };
+                let Some(process) = &process else { return pending().await };
                 while process.await_exit().await.is_err() {
                     sleep(RETRY_DELAY).await;
                 }
                 has_exited.set(true);
                 self.overlays().stop_traffic();
 
-                self.give_engine_time(exit_code_use).await;
+                self.give_engine_time(exit_code_use).await?;
                 while !process.is_container_empty(&self.node.process_searches).await {
                     sleep(SURVIVOR_INTERVAL).await;
                 }
+                Ok::<(), ExecutorError>(())
             };
             tokio::select! {
                 biased;
                 _ = recorded.changed() => has_exited.set(false),
-                () = death => return,
+                result = death => return result,
             }
         }
     }
 
-    /// Waits for as long as the exit code of a dead container is worth waiting for.
-    async fn give_engine_time(&self, exit_code_use: ExitCodeUse) {
+    /// Waits for as long as the exit code of a dead container is worth waiting for. If that takes
+    /// minutes, it returns a temporary error for the task's status, and the next call continues the wait.
+    async fn give_engine_time(&self, exit_code_use: ExitCodeUse) -> Result<(), ExecutorError> {
+        let is_decisive = exit_code_use == ExitCodeUse::Decisive;
+        if is_decisive && let Some(deadline) = self.completion_deadline.get() {
+            sleep_until(deadline).await;
+            return Ok(());
+        }
+
+        self.await_engine_fault().await;
+
+        if is_decisive && !self.event_history().is_stopped() {
+            self.completion_deadline.set(Some(Instant::now() + COMPLETION_TIMEOUT));
+            return Err(ExecutorError::Temporary(EXIT_CODE_AWAITED.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Waits until the engine has a fault that the leader can know of, or until its time is over.
+    async fn await_engine_fault(&self) {
         let probe = &self.node.report.probe;
         probe.start(self.node.engine.address());
+        let had_fault = probe.fault.borrow().is_some();
         sleep(EXIT_CODE_DELAY).await;
 
         let mut faults = probe.fault.subscribe();
         timeout(EXIT_CODE_TIMEOUT, faults.wait_for(Option::is_some)).await.ok();
 
-        if exit_code_use == ExitCodeUse::Decisive && !self.event_history().is_stopped() {
-            sleep(COMPLETION_TIMEOUT).await;
+        if !had_fault {
+            sleep(CONDITION_DELAY).await;
         }
     }
 }

@@ -22,7 +22,7 @@ use futures_util::stream::LocalBoxStream;
 use network::GATEWAY;
 use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
 use protocol::{cluster_image, wire};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     NodeEngine,
@@ -70,6 +70,8 @@ pub(super) struct TaskContainer {
     process: watch::Sender<Option<ContainerProcess>>,
     /// Collects the events of the running container across all steps, also those that fail.
     history: RefCell<Option<EventSubscription>>,
+    /// Until when a dead container that may have completed waits for its exit code.
+    completion_deadline: Cell<Option<Instant>>,
 }
 
 impl TaskContainer {
@@ -80,6 +82,7 @@ impl TaskContainer {
         Self {
             process: watch::Sender::new(process),
             history: RefCell::default(),
+            completion_deadline: Cell::default(),
             api_socket: SocketMount::new(&node.config, &task),
             node,
             task,

@@ -2,11 +2,12 @@
 
 use std::{fs, process::Command, rc::Rc, time::Duration};
 
-use actors_agent::agent::traits::{Controller, ExecutorError};
+use actors_agent::agent::traits::{Controller, Executor, ExecutorError};
+use futures_util::FutureExt;
 use node_shim::ProcessIdentity;
 use protocol::wire;
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{DockerNode, HOUR, run_node, task};
 use crate::container_process::{ContainerProcess, own_pid_namespace};
@@ -57,11 +58,11 @@ fn blames_engine(result: &Result<(), ExecutorError>) -> bool {
     matches!(result, Err(ExecutorError::Failed(text)) if text.contains("its Docker engine"))
 }
 
-/// Waits for the end of a task, past reports of progress.
+/// Waits for the end of a task, past reports of progress and temporary errors.
 async fn outcome(controller: &Rc<dyn Controller>) -> Result<(), ExecutorError> {
     loop {
         match controller.wait().await {
-            Err(ExecutorError::InProgress(_)) => {}
+            Err(ExecutorError::InProgress(_) | ExecutorError::Temporary(_)) => {}
             result => return result,
         }
     }
@@ -93,6 +94,37 @@ fn dead_container_fails_under_a_hung_engine() {
         node.fake.delay("GET /", HOUR);
 
         assert!(blames_engine(&timeout(4 * SOON, controller.wait()).await.unwrap()));
+    });
+}
+
+#[test]
+fn condition_of_a_hung_engine_precedes_the_failure_of_a_task() {
+    run_node(async |node: DockerNode| {
+        let controller = adopted(&node, &task("t"), &dead_process()).await;
+        node.fake.delay("GET /", HOUR);
+
+        let (reported_at, failed_at) = tokio::join!(
+            node.executor.description_changed().map(|()| Instant::now()),
+            controller.wait().map(|_| Instant::now()),
+        );
+
+        assert!(failed_at >= reported_at + Duration::from_secs(1));
+    });
+}
+
+#[test]
+fn dead_job_says_that_it_waits_for_its_exit_code_and_then_fails() {
+    run_node(async |node: DockerNode| {
+        let controller = adopted(&node, &job(), &dead_process()).await;
+        node.fake.stop();
+
+        let awaited = "the container has ended, waiting for its exit code".to_owned();
+        let first = timeout(SOON, controller.wait()).await.unwrap();
+        assert_eq!(first, Err(ExecutorError::Temporary(awaited)));
+
+        // An interruption does not begin the five minutes again.
+        assert!(timeout(4 * MINUTE, controller.wait()).await.is_err());
+        assert!(blames_engine(&timeout(2 * MINUTE, controller.wait()).await.unwrap()));
     });
 }
 

@@ -16,6 +16,7 @@ use actors_loops::orchestrator::{
 };
 use actors_placement::{
     bindings::{Claim, claim},
+    lost::awaits_exit_code,
     scheduler::{ClosestNode, FEATURE_PLUGIN_TYPE, Filter, MissingRequirement, explain},
     singleton,
 };
@@ -90,7 +91,8 @@ fn needs_explanation(view: &View, task: &Task) -> bool {
 fn is_not_running(task: &Task) -> bool {
     let (state, desired) = (task.status.state, task.desired_state);
     let has_completed = state == TaskState::COMPLETE && desired == TaskState::COMPLETE;
-    is_wanted(task) && state != TaskState::RUNNING && !has_completed
+    let runs = state == TaskState::RUNNING && !awaits_exit_code(task);
+    is_wanted(task) && !runs && !has_completed
 }
 
 fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
