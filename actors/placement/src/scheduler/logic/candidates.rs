@@ -226,16 +226,18 @@ impl Candidates {
         &self,
         mut accept: impl FnMut(NodeIndex) -> Option<T>,
     ) -> Option<(NodeIndex, T)> {
-        // The rank alone would not do, because it orders only the nodes with equal spread labels.
-        let mut find = |last_resorts: bool| {
+        let mut best_among = |is_included: fn(&Rank) -> bool| {
             self.spread.find(&mut |rank| {
-                if rank.is_last_resort != last_resorts {
+                if !is_included(rank) {
                     return None;
                 }
                 Some((rank.index, accept(rank.index)?))
             })
         };
-        find(false).or_else(|| find(true))
+
+        // The rank alone would not do, because it orders only the nodes with equal spread labels.
+        let regular = best_among(|rank| !rank.is_last_resort);
+        regular.or_else(|| best_among(|rank| rank.is_last_resort))
     }
 
     /// The number of nodes that fail each filter. Nodes that pass all filters but were not accepted

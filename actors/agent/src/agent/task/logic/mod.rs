@@ -181,8 +181,12 @@ impl TaskLifecycle {
                 false
             }
             (Operation::Remove, RetryDecision::Proceed) => true,
-            (Operation::Abandon | Operation::End, RetryDecision::Proceed) => {
-                self.needs_cleanup = operation == Operation::Abandon;
+            (Operation::Abandon, RetryDecision::Proceed) => {
+                self.needs_cleanup = true;
+                false
+            }
+            (Operation::End, RetryDecision::Proceed) => {
+                self.needs_cleanup = false;
                 false
             }
             (

@@ -90,7 +90,7 @@ pub(super) fn verdict(view: &View, job: &Service, run: &JobRun, now: i64) -> Opt
         return Some(RunVerdict::Failed { reason });
     }
 
-    let reason = stall_reason(view, job, run, rules.deadline, now)?;
+    let reason = late_or_lost_reason(view, job, run, rules.deadline, now)?;
     Some(RunVerdict::Failed { reason })
 }
 
@@ -102,7 +102,7 @@ fn has_elapsed(period: Duration, since: i64, now: i64) -> bool {
 
 /// Explains why a run cannot go on: it has got no task by the deadline, or each of its open tasks
 /// has missed the deadline or lost its node. `None` while any task can make progress.
-fn stall_reason(
+fn late_or_lost_reason(
     view: &View,
     job: &Service,
     run: &JobRun,
@@ -110,7 +110,7 @@ fn stall_reason(
     now: i64,
 ) -> Option<String> {
     let Some(first) = open_tasks(view, job).next() else {
-        // No task is open. That is a stall only if the run has had no task at all by the deadline.
+        // No task is open. The run is late only if it has had no task at all by the deadline.
         let has_tasks = view.tasks_of_service(&job.id).any(|task| is_current(job, task));
         if has_tasks || !has_elapsed(deadline, run.started_at, now) {
             return None;
@@ -122,13 +122,13 @@ fn stall_reason(
         let created_at = task.meta.created_at.unwrap_or_default().seconds;
         task.status.state < TaskState::RUNNING && has_elapsed(deadline, created_at, now)
     };
-    let are_all_stalled =
+    let are_all_late_or_lost =
         open_tasks(view, job).all(|task| is_late(task) || awaits_its_node(view, task));
-    if !are_all_stalled {
+    if !are_all_late_or_lost {
         return None;
     }
 
-    // All open tasks are stalled, so the first task gives the reason for all.
+    // No open task can go on, so the first task gives the reason for all.
     if awaits_its_node(view, first) {
         return Some(lost_node_reason(first));
     }
