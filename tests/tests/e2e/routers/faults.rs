@@ -20,6 +20,7 @@ pub(super) fn check_all(hosts: &mut Hosts) {
     unhealthy_task_leaves_its_pools_before_it_stops(hosts);
     taken_port_is_reported(hosts);
     check_names_the_port_and_the_mtu(hosts);
+    dead_container_gets_no_traffic_without_a_manager(hosts);
     everything_returns_after_a_reboot(hosts);
 }
 
@@ -147,6 +148,31 @@ fn check_names_the_port_and_the_mtu(hosts: &Hosts) {
         routers => Err(format!("{routers:?}")),
     });
     manager.swarmctl("network rm empty");
+}
+
+/// Only the node of the container can know of its end, so the requests go through that node.
+fn dead_container_gets_no_traffic_without_a_manager(hosts: &mut Hosts) {
+    hosts.manager().await_replicas("app_web", "2/2");
+    let dead = hosts.containers("app_web").remove(0);
+    let (host, name) = &dead;
+    hosts.nodes[0].kill();
+    hosts.engines[*host].docker(&format!("kill {name}"));
+
+    // The two tasks take turns, so every other connection fails while the dead one is in the pool.
+    let address = format!("{}:8080", hosts.network.host(*host));
+    let connects = || within(&hosts.network.file(CLIENT), || is_reachable(&address));
+    eventually("connections to the other task only", || {
+        (0..4).all(|_| connects()).then_some(()).ok_or(String::new())
+    });
+    let answer = hosts.get(*host).expect("an answer");
+    assert!(answer.ends_with(" data"), "{answer}");
+
+    hosts.nodes[0].launch();
+    eventually("its replacement", || match hosts.containers("app_web") {
+        now if now.len() == 2 && !now.contains(&dead) => Ok(()),
+        now => Err(format!("{now:?}")),
+    });
+    hosts.await_answers();
 }
 
 /// The engine starts before the links of its networks exist.
