@@ -32,6 +32,7 @@ static NEXT_ROW: AtomicU64 = AtomicU64::new(1);
 pub(super) struct Exchange {
     pub(super) host: usize,
     pub(super) begun: Instant,
+    pub(super) ended: Instant,
     pub(super) row: u64,
     /// All rows of the database after the commit.
     pub(super) answer: Result<Rows, String>,
@@ -57,7 +58,7 @@ fn insert_rows(addresses: &[String], exchanges: &SyncSender<Exchange>) {
             Err(error) => Err(error.to_string()),
         };
 
-        if exchanges.send(Exchange { host, begun, row, answer }).is_err() {
+        if exchanges.send(Exchange { host, begun, ended: now(), row, answer }).is_err() {
             return;
         }
         thread::sleep(REQUEST_INTERVAL);

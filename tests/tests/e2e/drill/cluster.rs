@@ -167,6 +167,14 @@ impl Cluster {
         })
     }
 
+    /// Returns the tasks of the web service, also those that have ended. It calls no engine.
+    pub(super) fn web_tasks(&self) -> Vec<Value> {
+        let listing = self.query("task ls --all --format json");
+        let mut tasks: Vec<Value> = serde_json::from_str(&listing).unwrap_or_default();
+        tasks.retain(|task| task["service_annotations"]["name"] == WEB_SERVICE);
+        tasks
+    }
+
     /// Returns the server of the database, if there is only one and the manager means to keep it.
     pub(super) fn settled_server(&self) -> Result<Server, String> {
         self.ready_nodes()?;

@@ -9,6 +9,7 @@ pub(super) enum Finding {
     DamagedDump { reason: String },
     NoService { reason: String },
     UnreportedOutage { reason: String },
+    StalledUpdate { host: usize },
     UselessRemedy { line: String },
     FailedCommand { line: String, output: String },
     Panic,
@@ -28,6 +29,9 @@ impl fmt::Display for Finding {
             }
             Self::NoService { reason } => format!("the service does not return: {reason}"),
             Self::UnreportedOutage { reason } => format!("requests keep failing, but {reason}"),
+            Self::StalledUpdate { host } => {
+                format!("the new task of the web service does not leave the engine of h{host}")
+            }
             Self::UselessRemedy { line } => format!("the remedy `{line}` does not help"),
             Self::FailedCommand { line, output } => format!("`swarmctl {line}` fails: {output}"),
             Self::Panic => "a step has panicked, with the message above".to_owned(),

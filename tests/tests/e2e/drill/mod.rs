@@ -33,8 +33,8 @@ use self::{finding::Finding, round::Round, steps::Sequence};
 use crate::daemon::now;
 
 /// The sequence that runs unless a variable asks for another.
-const FIXED_SEQUENCE: &str =
-    "Named Backup(Volumes) Move(Other) LoseManager Up(Rename) Dump Prune(Scale,Database)";
+const FIXED_SEQUENCE: &str = "Named StopEngine(Web) Backup(Volumes) Move(Other) LoseManager \
+                              Up(Rename) Dump Prune(Scale,Database)";
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]

@@ -8,6 +8,10 @@ use std::{
 /// How long requests may fail before `service explain` and an alert must show it.
 const UNREPORTED_MAX: Duration = Duration::from_secs(30);
 
+/// After how long an outage the drill begins to look for reports. It is early enough for a report to have been
+/// missing for [`RECOVERY_MAX`] when the outage reaches [`UNREPORTED_MAX`].
+const FIRST_LOOK_DELAY: Duration = Duration::from_secs(15);
+
 /// How long requests may still fail after the cluster looks healthy again: a server that runs does not yet listen.
 const RECOVERY_MAX: Duration = Duration::from_secs(8);
 
@@ -19,8 +23,11 @@ const ANSWERS_AT_END: usize = 6;
 pub(super) struct Outage {
     /// The host that the drill has disconnected. No cluster can answer the requests to it.
     unplugged_host: Option<usize>,
-    /// When the first and the last failed request began.
+    /// From the beginning of the first failed request to the end of the last.
     failures: Option<Range<Instant>>,
+    last_failure_begun: Option<Instant>,
+    /// The duration of the longest series so far, which may have ended.
+    longest: Duration,
     answers_in_a_row: usize,
     /// Since when no look at the cluster has found a report.
     unreported_since: Option<Instant>,
@@ -33,22 +40,38 @@ impl Outage {
         Self { unplugged_host, ..Self::default() }
     }
 
-    pub(super) fn record_failure(&mut self, host: usize, begun: Instant) {
-        if self.unplugged_host != Some(host) {
-            self.failures.get_or_insert(begun..begun).end = begun;
-            self.answers_in_a_row = 0;
+    pub(super) fn record_failure(&mut self, host: usize, request: Range<Instant>) {
+        if self.unplugged_host == Some(host) {
+            return;
         }
+
+        self.failures.get_or_insert(request.clone()).end = request.end;
+        self.last_failure_begun = Some(request.start);
+        self.longest = self.longest.max(self.duration());
+        self.answers_in_a_row = 0;
     }
 
     pub(super) fn record_answer(&mut self) {
         self.answers_in_a_row += 1;
         if self.answers_in_a_row == ANSWERS_AT_END {
-            *self = Self::new(self.unplugged_host);
+            *self = Self { longest: self.longest, ..Self::new(self.unplugged_host) };
         }
     }
 
+    fn duration(&self) -> Duration {
+        self.failures.as_ref().map_or(Duration::ZERO, |failed| failed.end - failed.start)
+    }
+
+    pub(super) fn longest(&self) -> Duration {
+        self.longest
+    }
+
+    pub(super) fn needs_look(&self) -> bool {
+        self.duration() >= FIRST_LOOK_DELAY
+    }
+
     pub(super) fn is_long(&self) -> bool {
-        self.failures.as_ref().is_some_and(|failed| failed.end - failed.start >= UNREPORTED_MAX)
+        self.duration() >= UNREPORTED_MAX
     }
 
     pub(super) fn record_report(&mut self) {
@@ -59,11 +82,11 @@ impl Outage {
         self.unreported_since.get_or_insert(now);
     }
 
-    /// Whether requests have gone on failing while the cluster looked healthy.
+    /// Whether the outage is long, and requests have gone on failing while the cluster looked healthy.
     pub(super) fn is_unreported(&self) -> bool {
-        let (Some(failed), Some(since)) = (&self.failures, self.unreported_since) else {
+        let (Some(failed), Some(since)) = (self.last_failure_begun, self.unreported_since) else {
             return false;
         };
-        failed.end > since + RECOVERY_MAX
+        self.is_long() && failed > since + RECOVERY_MAX
     }
 }

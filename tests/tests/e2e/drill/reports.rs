@@ -34,7 +34,7 @@ const PROBLEM_FIELDS: [(&str, &str); 7] = [
     ("Warning", "has a problem on node"),
     ("Warning", "has an error on node"),
     ("Warning", "HTTP on node"),
-    // The drill looks only after 30 s of failures, so these belong to the present outage.
+    // A report is required only after 30 s of failures, so these belong to the present outage.
     ("Warning", "HTTP requests have failed in the last 30s"),
 ];
 

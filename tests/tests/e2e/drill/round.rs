@@ -26,7 +26,7 @@ use super::{
 use crate::{daemon::now, routers::CLIENT};
 
 /// How long the service may take to return after a step or a remedy, on a slow, busy machine.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(180);
+pub(super) const RETURN_TIMEOUT: Duration = Duration::from_secs(180);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -149,7 +149,7 @@ impl Round {
                 self.ledger.record(exchange.row, listed)?;
                 self.outage.record_answer();
             } else {
-                self.outage.record_failure(exchange.host, exchange.begun);
+                self.outage.record_failure(exchange.host, exchange.begun..exchange.ended);
             }
             self.last_exchanges.insert(exchange.host, exchange);
         }
@@ -164,7 +164,11 @@ impl Round {
     ) -> Result<(), Finding> {
         self.check_data()?;
         self.outage = Outage::new(unplugged_host);
+        self.keep_observing(duration)
+    }
 
+    /// Continues [`Self::observe_fault`] with the same outage.
+    pub(super) fn keep_observing(&mut self, duration: Duration) -> Result<(), Finding> {
         let end = now() + duration;
         while now() < end {
             thread::sleep(EXPLAIN_INTERVAL.min(end - now()));
@@ -176,7 +180,7 @@ impl Round {
 
     /// Checks that the cluster reports an outage that has lasted long.
     fn check_reports(&mut self) -> Result<(), Finding> {
-        if !self.outage.is_long() {
+        if !self.outage.needs_look() {
             return Ok(());
         }
 

@@ -143,7 +143,7 @@ fn partial_outage(unplugged_host: Option<usize>) -> (Outage, Instant) {
         time += Duration::from_secs(1);
         outage.record_answer();
         outage.record_answer();
-        outage.record_failure(2, time);
+        outage.record_failure(2, time..time);
     }
     (outage, time)
 }
@@ -169,8 +169,37 @@ fn missing_report_counts_only_if_requests_go_on_failing() {
     outage.record_missing_report(time);
     assert!(!outage.is_unreported());
 
-    outage.record_failure(0, time + Duration::from_secs(10));
+    let later = time + Duration::from_secs(10);
+    outage.record_failure(0, later..later);
     assert!(outage.is_unreported());
+}
+
+#[test]
+fn outage_without_any_report_is_a_finding_after_30_seconds() {
+    let mut outage = Outage::default();
+    let begun = now();
+    for second in 1..=30 {
+        let ended = begun + Duration::from_secs(second);
+        outage.record_failure(0, ended - Duration::from_secs(1)..ended);
+        if second % 4 == 0 && outage.needs_look() {
+            outage.record_missing_report(ended);
+        }
+
+        assert_eq!(outage.is_unreported(), second == 30, "after {second} s");
+    }
+}
+
+#[test]
+fn longest_outage_is_remembered_after_its_end() {
+    let (mut outage, time) = partial_outage(None);
+
+    for _ in 0..10 {
+        outage.record_answer();
+    }
+    outage.record_failure(0, time..time);
+
+    assert!(!outage.is_long());
+    assert_eq!(outage.longest(), Duration::from_secs(30));
 }
 
 #[test]
