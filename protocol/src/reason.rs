@@ -23,6 +23,9 @@ pub const DATA_LEFT: &str = "data stayed behind";
 /// How the error of [`StatusReason::DataAwaited`] begins.
 pub const DATA_AWAITED: &str = "waiting for its data";
 
+/// The error of a running task whose container is dead, while only its engine could tell whether it has completed.
+pub const EXIT_CODE_AWAITED: &str = "the container has ended, waiting for its exit code";
+
 /// The beginnings of errors whose colon does not yet introduce the cause.
 const ERROR_PREFIXES: [&str; 2] = ["task: ", "dockerexec: "];
 

@@ -12,10 +12,6 @@ use protocol::{
 
 use crate::singleton::is_live;
 
-/// The error with which a node reports a dead container that may have completed. It never changes
-/// (`node/containers/src/container/liveness.rs`).
-const EXIT_CODE_AWAITED: &str = "the container has ended, waiting for its exit code";
-
 /// Whether a task has reported no end, and its node is down or removed.
 pub fn is_lost(view: &View, task: &Task) -> bool {
     is_live(task) && view.node(&task.node_id).is_none_or(|node| node.status.state() == State::Down)
@@ -23,7 +19,7 @@ pub fn is_lost(view: &View, task: &Task) -> bool {
 
 /// Whether the container of a task is dead, and the task is RUNNING only until its engine tells the exit code.
 pub fn awaits_exit_code(task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING && &*task.status.err == EXIT_CODE_AWAITED
+    task.status.state == TaskState::RUNNING && &*task.status.err == protocol::reason::EXIT_CODE_AWAITED
 }
 
 /// Whether a task counts as running.

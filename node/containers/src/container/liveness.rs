@@ -28,10 +28,6 @@ const CONDITION_DELAY: Duration = Duration::from_secs(2);
 /// How long a task that may have completed waits for its exit code. A failure may repeat its work.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The error of a task during that wait. It never changes, because managers recognize it
-/// (`actors/placement/src/lost.rs`).
-const EXIT_CODE_AWAITED: &str = "the container has ended, waiting for its exit code";
-
 /// How often the processes that have outlived the main process of a container are looked for.
 const SURVIVOR_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -186,7 +182,7 @@ impl TaskContainer {
 
         if is_decisive && !self.event_history().is_stopped() {
             self.completion_deadline.set(Some(Instant::now() + COMPLETION_TIMEOUT));
-            return Err(ExecutorError::Temporary(EXIT_CODE_AWAITED.to_owned()));
+            return Err(ExecutorError::Temporary(protocol::reason::EXIT_CODE_AWAITED.to_owned()));
         }
         Ok(())
     }
