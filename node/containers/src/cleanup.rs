@@ -94,7 +94,12 @@ async fn remove_unknown(node: &NodeEngine, known: &BTreeSet<TaskId>) -> Result<(
     let files = payload_files::remove_unknown(&node.config.payload_folder, is_known);
     let sockets = node.config.socket_folder.as_ref();
     let sockets = sockets.map_or(Ok(()), |folder| payload_files::remove_unknown(folder, is_known));
-    remove_unknown_containers(node, is_known).await.and(files).and(sockets)
+    let containers = remove_unknown_containers(node, is_known).await;
+
+    if node.was_reachable.get() == Some(true) {
+        Box::pin(node.log_rotation.remove_leftover_probe()).await;
+    }
+    containers.and(files).and(sockets)
 }
 
 /// Removes the containers of unknown tasks, and those without a record. The latter were started from another

@@ -86,6 +86,13 @@ impl LogRotation {
         Ok(())
     }
 
+    /// Removes the probe of a daemon that was killed before it could. A failure is left to the next probe.
+    pub(super) async fn remove_leftover_probe(&self) {
+        // The lock protects a probe that this daemon is reading.
+        let _known = self.known.lock().await;
+        remove_probe(&self.engine, &self.probe_name).await;
+    }
+
     async fn engine_defaults(&self, image: Option<String>) -> Result<LogDefaults, EngineError> {
         let pid = engine_pid(self.engine.address()).await;
         let mut known = self.known.clone().lock_owned().await;
@@ -128,14 +135,18 @@ async fn ask_defaults(
     }
 
     // A daemon that was killed may have left its probe.
-    let removal = format!("/containers/{probe_name}?v=true");
-    send(engine, Method::DELETE, &removal).await.ok();
+    remove_probe(engine, probe_name).await;
     Box::pin(create_probe(engine, probe_name, image)).await?;
 
     let target = format!("/containers/{probe_name}/json");
     let probe = read(engine, |docker| answers::get(docker, &target)).await;
-    send(engine, Method::DELETE, &removal).await.ok();
+    remove_probe(engine, probe_name).await;
     Ok(LogDefaults::JsonFile(probe?["HostConfig"]["LogConfig"]["Config"].clone()))
+}
+
+/// Removes the probe, if it exists, with the anonymous volumes of its image.
+async fn remove_probe(engine: &Engine, name: &str) {
+    send(engine, Method::DELETE, &format!("/containers/{name}?v=true")).await.ok();
 }
 
 async fn create_probe(

@@ -68,3 +68,16 @@ fn leftover_probe_does_not_hide_the_setting_of_the_engine() {
         assert_eq!(sent_options(&node, &task("t")).await, Value::Null);
     });
 }
+
+#[test]
+fn cleanup_removes_the_leftover_probe_of_this_node() {
+    run_node(async |node: DockerNode| {
+        node.fake.add_container("swarm-log-probe-n", json!({}));
+        node.fake.add_container("swarm-log-probe-other", json!({}));
+        node.executor.describe().await.unwrap();
+
+        assert_eq!(node.executor.retain(BTreeSet::new()).await, Ok(()));
+
+        assert_eq!(Vec::from_iter(node.fake.containers().into_keys()), ["swarm-log-probe-other"]);
+    });
+}
