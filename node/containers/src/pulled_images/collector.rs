@@ -1,6 +1,6 @@
 //! Removes unused images that this node has pulled, while the disk of the engine's images is short of space.
 
-use std::{collections::BTreeSet, path::PathBuf, rc::Rc, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, path::PathBuf, rc::Rc, time::Duration};
 
 use http::Method;
 use node_os::disk_space::{SpaceLevel, space_level};
@@ -28,24 +28,57 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The further delay after a collection, because a disk can stay short of space for months.
 const COLLECTION_DELAY: Duration = Duration::from_secs(10);
 
-/// How often the engine is asked for its folders, which can change when it restarts.
-const FOLDERS_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the engine is asked for its folders, which can change when it restarts, and for its images.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What is lost with an image. The cheapest removal is the least.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum RemovalCost {
+    /// The image has no containers and serves no rollback.
+    Nothing,
+    /// The containers of ended tasks go with the image, and so do their logs.
+    Logs,
+    /// A rollback, or the next run of a job, has to pull the image again.
+    Rollback,
+}
+
+impl RemovalCost {
+    fn of(candidate: &RemovalCandidate, containers: &[Value]) -> Self {
+        if candidate.serves_rollback {
+            Self::Rollback
+        } else if containers.iter().any(|container| container["ImageID"] == candidate.image.id) {
+            Self::Logs
+        } else {
+            Self::Nothing
+        }
+    }
+
+    /// Returns how full the disk must be. An operator loses nothing before an alert would fire.
+    fn required_level(self) -> SpaceLevel {
+        match self {
+            Self::Nothing => SpaceLevel::Short,
+            Self::Logs | Self::Rollback => SpaceLevel::Low,
+        }
+    }
+}
 
 /// Keeps the folders of the engine known and the record saved, and removes images when that is needed.
 pub(crate) async fn keep_collecting(node: Rc<NodeEngine>) {
     let pulled = &node.images.pulled;
     let started_at = Instant::now();
-    let mut next_question = started_at;
+    let mut next_refresh = started_at;
+    let was_low = Cell::new(false);
     loop {
         sleep(CHECK_INTERVAL).await;
         pulled.save().await;
 
         if node.may_have_engine()
-            && Instant::now() >= next_question
+            && Instant::now() >= next_refresh
             && let Some(folders) = Box::pin(EngineFolders::ask(&node.engine)).await
         {
             node.folders.send_replace(Some(folders));
-            next_question = Instant::now() + FOLDERS_INTERVAL;
+            Box::pin(pulled.forget_removed_images(&node.engine)).await;
+            next_refresh = Instant::now() + REFRESH_INTERVAL;
         }
 
         // A new daemon has yet to learn its tasks.
@@ -57,9 +90,9 @@ pub(crate) async fn keep_collecting(node: Rc<NodeEngine>) {
         }
 
         let Some(folders) = node.folders.borrow().clone() else { continue };
-        let is_short = async || is_short_of_space(folders.images.clone()).await;
-        if pulled.has_pull_lacked_space.get() || is_short().await {
-            if let Err(error) = Box::pin(collect(pulled, &node.engine, is_short)).await {
+        let level = async || measure_space(folders.images.clone(), &was_low).await;
+        if pulled.has_pull_lacked_space.get() || level().await >= SpaceLevel::Short {
+            if let Err(error) = Box::pin(collect(pulled, &node.engine, level)).await {
                 tracing::debug!(%error, "removal of unused images failed, retrying");
             }
             sleep(COLLECTION_DELAY).await;
@@ -67,38 +100,49 @@ pub(crate) async fn keep_collecting(node: Rc<NodeEngine>) {
     }
 }
 
-async fn is_short_of_space(folder: PathBuf) -> bool {
-    let level = spawn_blocking(move || space_level(&folder, SpaceLevel::Ample)).await;
-    matches!(level, Ok(Some(level)) if level >= SpaceLevel::Short)
+/// Returns the level of the disk of `folder`. `Low` lasts as long as the condition of the node, so that a collection
+/// frees enough to end the alert.
+async fn measure_space(folder: PathBuf, was_low: &Cell<bool>) -> SpaceLevel {
+    let previous = if was_low.get() { SpaceLevel::Low } else { SpaceLevel::Ample };
+    let measured = spawn_blocking(move || space_level(&folder, previous)).await;
+
+    let level = measured.ok().flatten().unwrap_or(SpaceLevel::Ample);
+    was_low.set(level >= SpaceLevel::Low);
+    level
 }
 
-/// Removes images while space `is_short`. A failed pull needs an unknown amount, so it costs all images that serve no
-/// rollback, or else one that does.
+/// Removes images while the `level` of the disk justifies their cost. A failed pull needs an unknown amount, so it
+/// costs all images that serve no rollback, or else one that does.
 pub(super) async fn collect(
     pulled: &PulledImages,
     engine: &Engine,
-    is_short: impl AsyncFn() -> bool,
+    level: impl AsyncFn() -> SpaceLevel,
 ) -> Result<(), EngineError> {
     let is_for_pull = pulled.has_pull_lacked_space.take();
-    pulled.list_images(engine).await?;
+    let images = pulled.list_images(engine).await?;
     let containers =
         read(engine, |docker| answers::list(docker, "/containers/json?all=true")).await?;
 
     let services: BTreeSet<_> =
         pulled.users.borrow().values().map(|user| user.used.service_id.clone()).collect();
-    let candidates = pulled.record.borrow().removal_order(&services);
+    let mut candidates = pulled.record.borrow().removal_order(&services);
+    // The engine would refuse the base of another image only after its containers and names are gone.
+    candidates.retain(|base| !images.iter().any(|image| image["ParentId"] == base.image.id));
+    candidates.sort_by_cached_key(|candidate| RemovalCost::of(candidate, &containers));
 
     let mut has_removed = false;
-    for RemovalCandidate { image, serves_rollback } in candidates {
-        let is_spared_by_pull = serves_rollback && has_removed;
+    for candidate in candidates {
+        let cost = RemovalCost::of(&candidate, &containers);
+        let is_spared_by_pull = cost == RemovalCost::Rollback && has_removed;
         let yields_to_pull = is_for_pull && !is_spared_by_pull;
-        if !yields_to_pull && !is_short().await {
+        if !yields_to_pull && level().await < cost.required_level() {
             break;
         }
 
+        let image = candidate.image;
         match Box::pin(remove_if_unused(pulled, engine, &image, &containers)).await {
             Ok(is_removed) => has_removed |= is_removed,
-            // For example, the user has built another image on this one.
+            // For example, the user has just created a container of the image.
             Err(error @ EngineError::Refused { .. }) => {
                 tracing::debug!(image = image.id, %error, "image stays in the engine");
             }

@@ -8,7 +8,7 @@ mod tests;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     path::PathBuf,
     time::Duration,
@@ -128,7 +128,7 @@ impl PulledImages {
         image: &str,
         request: impl Future<Output = Result<(), ExecutorError>>,
     ) -> Result<(), ExecutorError> {
-        let before = self.list_images(engine).await;
+        let before = self.list_images(engine).await.map(|listed| names_by_id(&listed));
         request.await?;
 
         match (before, inspect(engine, image).await) {
@@ -152,20 +152,30 @@ impl PulledImages {
         }
     }
 
+    /// Forgets the images that the user has removed from the engine. If the user pulls one again, it is the user's.
+    async fn forget_removed_images(&self, engine: &Engine) {
+        if self.record.borrow().is_empty() {
+            return;
+        }
+
+        if let Err(error) = self.list_images(engine).await {
+            tracing::debug!(%error, "listing of images failed, retrying");
+        }
+    }
+
     /// Returns the images of the engine, and forgets the recorded ones that it no longer has.
-    async fn list_images(&self, engine: &Engine) -> Result<ImageNames, EngineError> {
+    async fn list_images(&self, engine: &Engine) -> Result<Vec<Value>, EngineError> {
         // The answer may lack an image that is recorded in the meantime.
         let recorded = self.record.borrow().ids();
         let listed = read(engine, |docker| answers::list(docker, "/images/json?all=true")).await?;
-        let present: ImageNames =
-            listed.iter().map(|image| (text(&image["Id"]).to_owned(), names_of(image))).collect();
+        let present: BTreeSet<_> = listed.iter().map(|image| text(&image["Id"])).collect();
 
         for id in recorded {
-            if !present.contains_key(&id) {
+            if !present.contains(id.as_str()) {
                 self.record.borrow_mut().forget(&id);
             }
         }
-        Ok(present)
+        Ok(listed)
     }
 
     /// Whether a task needs the image, even if it has no container yet.
@@ -198,6 +208,10 @@ impl PulledImages {
             Err(error) => tracing::debug!(%error, "record of pulled images not saved, retrying"),
         }
     }
+}
+
+fn names_by_id(listed: &[Value]) -> ImageNames {
+    listed.iter().map(|image| (text(&image["Id"]).to_owned(), names_of(image))).collect()
 }
 
 async fn inspect(engine: &Engine, image: &str) -> Result<Value, EngineError> {

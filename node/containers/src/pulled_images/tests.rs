@@ -1,5 +1,6 @@
 //! Tests of which images are removed, and in which order.
 
+use node_os::disk_space::SpaceLevel;
 use protocol::wire::task_spec::Runtime;
 use serde_json::json;
 use tokio::time::sleep;
@@ -48,11 +49,20 @@ fn removed(fake: &FakeEngine) -> Vec<String> {
     targets.map(|target| target.trim_end_matches("?noprune=true").to_owned()).collect()
 }
 
-/// Collects on a disk that is short of space until `count` images are removed, and returns the removed ones.
+/// Collects on a disk that is low on space until `count` images are removed, and returns the removed ones.
 async fn free(pulled: &PulledImages, fake: &FakeEngine, count: usize) -> Vec<String> {
+    let level = || if removed(fake).len() < count { SpaceLevel::Low } else { SpaceLevel::Ample };
+    collect_at(pulled, fake, level).await
+}
+
+/// Collects on a disk of the given level, and returns the removed images.
+async fn collect_at(
+    pulled: &PulledImages,
+    fake: &FakeEngine,
+    level: impl Fn() -> SpaceLevel,
+) -> Vec<String> {
     sleep(REMOVAL_DELAY).await;
-    let is_short = async || removed(fake).len() < count;
-    Box::pin(collect(pulled, &Engine::new(fake.address()), is_short)).await.unwrap();
+    Box::pin(collect(pulled, &Engine::new(fake.address()), async || level())).await.unwrap();
     removed(fake)
 }
 
@@ -101,6 +111,40 @@ fn only_containers_of_ended_tasks_go_with_their_image() {
 
         assert_eq!(free(&pulled, &fake, 2).await, ["web:2"]);
         assert_eq!(Vec::from_iter(fake.containers().into_keys()), ["mine"]);
+    });
+}
+
+#[test]
+fn logs_and_rollbacks_stay_until_the_disk_is_low() {
+    run(async |fake: FakeEngine| {
+        let pulled = PulledImages::default();
+        for image in ["web:1", "web:2", "web:3", "web:4"] {
+            deploy(&pulled, &fake, image).await;
+            pulled.end_user(image);
+        }
+        fake.add_container("task", json!({ "Image": "web:1", "Labels": { TASK_LABEL: "web:1" } }));
+
+        assert_eq!(collect_at(&pulled, &fake, || SpaceLevel::Short).await, ["web:2"]);
+        assert_eq!(fake.containers().len(), 1);
+
+        let all = ["web:2", "web:1", "web:3", "web:4"];
+        assert_eq!(collect_at(&pulled, &fake, || SpaceLevel::Low).await, all);
+    });
+}
+
+#[test]
+fn base_of_another_image_keeps_its_name_and_containers() {
+    run(async |fake: FakeEngine| {
+        let pulled = PulledImages::default();
+        deploy(&pulled, &fake, "web:1").await;
+        pulled.end_user("web:1");
+        fake.add_container("task", json!({ "Image": "web:1", "Labels": { TASK_LABEL: "web:1" } }));
+
+        let images = json!([{ "Id": "web:1" }, { "Id": "built", "ParentId": "web:1" }]);
+        fake.set_answer("GET /images/json", images);
+
+        assert_eq!(free(&pulled, &fake, 1).await, [""; 0]);
+        assert_eq!(fake.containers().len(), 1);
     });
 }
 

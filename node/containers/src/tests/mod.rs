@@ -6,6 +6,7 @@ mod conditions;
 mod container;
 mod engine_loss;
 pub(super) mod fake_engine;
+mod image_collector;
 mod image_volumes;
 mod interruptions;
 mod log_rotation;

@@ -105,6 +105,11 @@ impl FakeEngine {
         self.state.borrow_mut().images.insert(name.to_owned(), Value::Null);
     }
 
+    /// Removes an image like `docker image prune`.
+    pub(crate) fn remove_image(&self, name: &str) {
+        self.state.borrow_mut().images.remove(name);
+    }
+
     /// Makes an image of a container, which gets its labels, and a container of that image.
     pub(crate) fn copy_container(&self, container: &str, copy: &str) {
         let labels = self.containers()[container]["Config"]["Labels"].clone();
