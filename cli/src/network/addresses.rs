@@ -1,6 +1,6 @@
 //! The addresses that services and tasks have in a network.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, ops::Not};
 
 use protocol::wire::{
     ListServicesRequest, Network, Service, Task, TaskState, list_tasks_request::Filters,
@@ -12,9 +12,12 @@ use swarm_client::{
     resolve::NodeNames,
 };
 
-use crate::text::{
-    Page,
-    table::{Layout, Table},
+use crate::{
+    task::lost::{is_lost, last_state_cell},
+    text::{
+        Page,
+        table::{Layout, Table},
+    },
 };
 
 /// One address in use.
@@ -25,6 +28,8 @@ pub(super) struct UsedAddress {
     /// The other fields are empty for a virtual IP.
     task_id: String,
     state: &'static str,
+    #[serde(rename = "lost", skip_serializing_if = "Not::not")]
+    is_lost: bool,
     node_id: String,
     node: String,
 }
@@ -43,11 +48,11 @@ pub(super) async fn request(
     // The tasks without a service are the attachments of plain containers.
     let service_ids = services.iter().map(|service| service.id.clone()).chain([String::new()]);
     let filters = Filters { service_ids: service_ids.collect(), ..Filters::default() };
-    let mut addresses = find(&network.id, &services, &client.tasks(filters).await?);
+    let tasks = client.tasks(filters).await?;
+
     let mut nodes = NodeNames::default();
-    nodes.request(client, addresses.iter().map(|used| &*used.node_id)).await;
-    addresses.iter_mut().for_each(|used| used.node = nodes.name(&used.node_id).to_owned());
-    Ok(addresses)
+    nodes.request(client, tasks.iter().map(|task| &*task.node_id)).await;
+    Ok(find(&network.id, &services, &tasks, &nodes))
 }
 
 fn is_attached(service: &Service, network: &Network) -> bool {
@@ -57,15 +62,21 @@ fn is_attached(service: &Service, network: &Network) -> bool {
         || attached.any(|attachment| attachment.target == network.id)
 }
 
-pub(super) fn find(network_id: &str, services: &[Service], tasks: &[Task]) -> Vec<UsedAddress> {
+pub(super) fn find(
+    network_id: &str,
+    services: &[Service],
+    tasks: &[Task],
+    nodes: &NodeNames,
+) -> Vec<UsedAddress> {
     let used = |text: &str, service: &str, task: Option<&Task>| {
         Some(UsedAddress {
             address: text.split('/').next()?.parse().ok()?,
             service: service.to_owned(),
             task_id: task.map(|task| task.id.clone()).unwrap_or_default(),
             state: task.map_or("", |task| task::state(task).as_str_name()),
+            is_lost: task.is_some_and(|task| is_lost(task, nodes)),
             node_id: task.map(|task| task.node_id.clone()).unwrap_or_default(),
-            node: String::new(),
+            node: task.map_or("", |task| nodes.name(&task.node_id)).to_owned(),
         })
     };
     let mut addresses = Vec::new();
@@ -93,9 +104,10 @@ pub(super) fn table(addresses: &[UsedAddress]) -> Page {
         return Page::default();
     }
     let mut table = Table::new(&["Address", "Service", "Task", "State", "Node"]);
-    for UsedAddress { address, service, task_id, state, node, .. } in addresses {
+    for UsedAddress { address, service, task_id, state, is_lost, node, .. } in addresses {
         let task = if task_id.is_empty() { "(virtual IP)" } else { task_id };
-        table.row(&[&address.to_string(), service, task, state, node]);
+        let state = last_state_cell(state, *is_lost);
+        table.row(&[&address.to_string(), service, task, &state, node]);
     }
     let mut page = Page::default();
     page.paragraph(&table.align(Layout::LIST));

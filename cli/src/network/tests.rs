@@ -4,6 +4,7 @@ use std::slice::from_ref;
 
 use clap::Parser;
 use protocol::wire::{Network, NetworkSpec};
+use swarm_client::resolve::NodeNames;
 
 use super::{Command, page};
 
@@ -39,7 +40,7 @@ fn name_can_follow_the_flags_and_opt_is_never_split() {
 
 #[test]
 fn addresses_of_services_and_live_tasks_are_listed_in_order() {
-    use protocol::wire::{self, TaskState, endpoint::VirtualIp};
+    use protocol::wire::{self, TaskState, endpoint::VirtualIp, node_status::State};
     let virtual_ip =
         |network: &str, addr: &str| VirtualIp { network_id: network.into(), addr: addr.into() };
     let virtual_ips = vec![virtual_ip("n", "10.0.1.10/24"), virtual_ip("other", "10.0.2.2/24")];
@@ -57,14 +58,22 @@ fn addresses_of_services_and_live_tasks_are_listed_in_order() {
     let tasks = [
         task("live", "10.0.1.9/24", TaskState::Running),
         task("ended", "10.0.1.8/24", TaskState::Failed),
+        wire::Task { node_id: "down".into(), ..task("silent", "10.0.1.11/24", TaskState::Running) },
     ];
-    let found =
-        super::addresses::find("n", &[wire::Service { endpoint, ..Default::default() }], &tasks);
+    let status = Some(wire::NodeStatus { state: State::Down.into(), ..Default::default() });
+    let mut nodes = NodeNames::default();
+    nodes.add(wire::Node { id: "down".into(), status, ..Default::default() });
+
+    let services = [wire::Service { endpoint, ..Default::default() }];
+    let found = super::addresses::find("n", &services, &tasks, &nodes);
     let table = super::addresses::table(&found);
     let rows = Vec::from_iter(
         table.lines().skip(3).map(|row| Vec::from_iter(row.split_whitespace()).join(" ")),
     );
-    assert_eq!(rows, ["10.0.1.9 live RUNNING", "10.0.1.10 (virtual IP)"]);
+    assert_eq!(
+        rows,
+        ["10.0.1.9 live RUNNING", "10.0.1.10 (virtual IP)", "10.0.1.11 silent RUNNING (lost) down"]
+    );
 }
 
 #[test]

@@ -10,7 +10,7 @@ use swarm_client::{
     resolve::NodeNames,
 };
 
-use super::{ERROR, error, last_state, last_state_cell};
+use super::{ERROR, error, last_state, lost::last_state_cell};
 use crate::text::{
     Page,
     table::{Layout, Table},

@@ -3,6 +3,7 @@
 pub(crate) mod container_page;
 pub(crate) mod exec;
 mod listing;
+pub(crate) mod lost;
 pub(crate) mod ps;
 
 use clap::Subcommand;
@@ -18,12 +19,15 @@ use swarm_client::{
     task_name,
 };
 
-use self::container_page::{container_lines, reference_lines};
+use self::{
+    container_page::{container_lines, reference_lines},
+    lost::{JsonListing, is_lost, last_state_cell, task_json, template_object},
+};
 use crate::{
     connection::Connection,
     explain,
     logs::{self, LogFlags},
-    output::{self, Format, Listing, Output, docker, json},
+    output::{self, Format, Listing, Output, json},
     permissions::GuardedKind,
     several::{for_each, show_each},
     text::{
@@ -101,7 +105,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let request = ListTasksRequest { filters: Some(filters) };
             let tasks = client.list("Task", request).await?;
             if output.format == Format::Json && !quiet {
-                return json::print(&tasks);
+                return json::print(&JsonListing::request(&mut client, tasks).await?);
             }
             let rows = listing::rows(&tasks, has_whole_slots)?;
             let page = match quiet {
@@ -164,15 +168,6 @@ fn last_state(task: &Task) -> String {
     }
 }
 
-fn is_lost(task: &Task, nodes: &NodeNames) -> bool {
-    nodes.has_lost(&task.node_id, swarm_client::object::task::state(task))
-}
-
-/// Returns the column `Last State`, which warns if that report is outdated.
-fn last_state_cell(last_state: &str, is_lost: bool) -> String {
-    if is_lost { format!("{last_state} (lost)") } else { last_state.to_owned() }
-}
-
 /// The error of a task, shortened for a table. `task inspect` shows all of it.
 fn error(task: &Task) -> String {
     let error = task.status.as_ref().map_or("", |status| &status.err);
@@ -224,35 +219,39 @@ async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), E
     let Some(task) = answer.into_inner().task else {
         return Err(Error::usage(format!("task {id} not found")));
     };
+
+    let mut nodes = NodeNames::default();
+    nodes.request(client, [task.node_id.as_str()]).await;
     if let Format::Template(template) = output.format {
-        return template.print([docker::object("Task", &task)]);
+        return template.print([template_object(task, &nodes)]);
     }
+
     let mut filters = output::tasks(client, &output.filter).await?;
     filters.service_ids = vec![task.service_id.clone()];
     let mut parents = client.tasks(filters).await?;
     let is_global = !client.global_services(std::slice::from_ref(&task)).await?.is_empty();
     parents.retain(|other| !task.service_id.is_empty() || other.id == task.id);
     parents.retain(|other| Instance::of(other, is_global) == Instance::of(&task, is_global));
+    nodes.request(client, parents.iter().map(|parent| &*parent.node_id)).await;
+
     if output.format == Format::Json {
-        return json::print(&json!({
-            "task": json::of("Task", &task),
-            "parents": json::all("Task", &parents),
-        }));
+        let parents: Vec<_> = parents.iter().map(|parent| task_json(parent, &nodes)).collect();
+        return json::print(&json!({ "task": task_json(&task, &nodes), "parents": parents }));
     }
-    let mut nodes = NodeNames::default();
-    nodes.request(client, parents.iter().chain([&task]).map(|task| &*task.node_id)).await;
+
     let service = client.name_or_id(service_name(&task), &task.service_id);
-    text::print(&page(&task, service, nodes.name(&task.node_id)))?;
+    text::print(&page(&task, service, &nodes))?;
     text::print(&Page::of_lines(["", "===> Task Parents"]))?;
     text::print(&table(&nodes, parents))
 }
 
-fn page(task: &Task, service: &str, node: &str) -> Page {
+fn page(task: &Task, service: &str, nodes: &NodeNames) -> Page {
+    let node = nodes.name(&task.node_id);
     let mut page = Page::default();
     page.field("ID", &task.id);
     page.field("Slot", task.slot);
     page.field("Service", service);
-    page.append(&status_lines(task));
+    page.append(&status_lines(task, nodes));
     if !node.is_empty() {
         page.field("Node", node);
     }
@@ -264,7 +263,7 @@ fn page(task: &Task, service: &str, node: &str) -> Page {
     Layout::PAGE.align(&page)
 }
 
-fn status_lines(task: &Task) -> Page {
+fn status_lines(task: &Task, nodes: &NodeNames) -> Page {
     let status = task.status.clone().unwrap_or_default();
     let mut lines = Page::default();
     lines.heading("Status");
@@ -274,7 +273,7 @@ fn status_lines(task: &Task) -> Page {
         }
     };
     line("Desired State", task.desired_state().as_str_name());
-    line("Last State", status.state().as_str_name());
+    line("Last State", &last_state_cell(status.state().as_str_name(), is_lost(task, nodes)));
     line("Timestamp", &status.timestamp.as_ref().map(human::absolute).unwrap_or_default());
     line("Message", &status.message);
     line("Error", &status.err);

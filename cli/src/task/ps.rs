@@ -14,7 +14,11 @@ use swarm_client::{
     resolve::NodeNames,
 };
 
-use super::{is_lost, last_state, ports};
+use super::{
+    last_state,
+    lost::{is_lost, task_json},
+    ports,
+};
 use crate::{
     output::{self, Format, Listing, Template, json},
     text::{
@@ -58,11 +62,13 @@ pub(crate) async fn print(
     if *quiet {
         return text::print(&Page::of_lines(tasks.iter().map(|task| &task.id)));
     }
-    if output.format == Format::Json {
-        return json::print(&json::all("Task", &tasks));
-    }
+
     let mut nodes = NodeNames::default();
     nodes.request(client, tasks.iter().map(|task| &*task.node_id)).await;
+    if output.format == Format::Json {
+        return json::print(&Vec::from_iter(tasks.iter().map(|task| task_json(task, &nodes))));
+    }
+
     let service = |task| client.name_or_id(service_name(task), &task.service_id);
     text::print(&table(&tasks, &global, &nodes, service, options.no_trunc))
 }

@@ -1,14 +1,17 @@
 //! Nodes change their roles, availability and labels, and are removed, while services run.
 
-use std::{collections::BTreeSet, os::unix::net::UnixStream};
+use std::{collections::BTreeSet, os::unix::net::UnixStream, path::PathBuf};
 
 use nix::sys::signal::Signal;
 use protocol::wire::NodeRole;
+use serde_json::Value;
 
 use crate::{
     daemon::{Daemon, Place, eventually, swarmctl},
+    docker_api,
     fleet::{attentive, await_exactly, await_nodes, cut_power, lasting, processes, processes_on},
     swarm::{self, Swarm, invitation, persist},
+    volumes::await_output,
 };
 
 /// Waits until a node has a worker certificate, and its raft directory and control socket are removed.
@@ -34,11 +37,53 @@ fn create(manager: &Daemon, argument: u32, replicas: usize) {
     await_exactly(manager, "web", argument, replicas);
 }
 
+fn docker_socket(daemon: &Daemon) -> PathBuf {
+    daemon.socket().with_file_name("docker.sock")
+}
+
+/// Starts a worker that serves the Docker API, and waits until it is ready.
+fn worker_with_docker_api(manager: &Daemon, hostname: &str) -> Daemon {
+    let mut worker = Daemon::at(lasting(hostname));
+    let mut words = invitation(manager, "worker").to_vec();
+    words.extend(["--listen-docker-api".to_owned(), docker_socket(&worker).display().to_string()]);
+
+    worker.spawn_with_words(&words);
+    await_nodes(manager, &[(hostname, "READY")]);
+    worker
+}
+
+/// Checks that no interface shows the tasks of a node that is down as running.
+fn check_tasks_are_shown_as_lost(manager: &Daemon, node_id: &str) {
+    let json_of = |line: &str| -> Value {
+        serde_json::from_str(&manager.swarmctl(&format!("{line} --format json"))).expect("JSON")
+    };
+    for line in ["task ls --all", "service ps web"] {
+        for task in json_of(line).as_array().expect("a list") {
+            let expected = (task["node_id"] == node_id).then_some(&Value::Bool(true));
+            assert_eq!(task.get("lost"), expected, "{line}: {task}");
+        }
+    }
+
+    let lost_ids = manager.swarmctl(&format!("node ps -q {node_id}"));
+    let id = lost_ids.lines().next().expect("the node had tasks");
+    let inspect = format!("task inspect {id}");
+    assert_eq!(json_of(&inspect)["task"]["lost"], true);
+    await_output(manager, &inspect, "Last State : RUNNING (lost)");
+    await_output(manager, &(inspect + " --format {{.Status.State}}"), "orphaned");
+
+    let socket = docker_socket(manager);
+    assert_eq!(docker_api::get(&socket, &format!("/tasks/{id}"))["Status"]["State"], "orphaned");
+    let listed = docker_api::get(&socket, "/tasks");
+    let task = listed.as_array().expect("a list").iter().find(|task| task["ID"] == id);
+    assert_eq!(task.expect("the lost task")["Status"]["State"], "orphaned");
+}
+
 #[test]
 fn nodes_change_their_roles_and_leave_while_services_run() {
     let argument = 100_621;
     let mut swarm = attentive();
-    let [one, two, mut dead] = ["w1", "w2", "w3"].map(|name| swarm.worker(lasting(name)));
+    let one = worker_with_docker_api(&swarm.managers[0], "w1");
+    let [two, mut dead] = ["w2", "w3"].map(|name| swarm.worker(lasting(name)));
     create(&swarm.managers[0], argument, 8);
     let initial = [&swarm.managers[0], &one, &two].map(|node| processes_on(node, argument));
     assert!(initial.iter().all(|processes| processes.len() == 2), "spread evenly: {initial:?}");
@@ -75,6 +120,7 @@ fn nodes_change_their_roles_and_leave_while_services_run() {
     assert!(said.contains(&format!("node {id} is not down and can't be removed")), "{said}");
     cut_power(&mut dead);
     await_nodes(manager, &[("w3", "DOWN")]);
+    check_tasks_are_shown_as_lost(manager, &id);
     manager.swarmctl("node remove w3");
     assert!(!swarm::knows(manager, "w3"));
     await_exactly(manager, "web", argument, 8);

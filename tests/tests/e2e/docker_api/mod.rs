@@ -47,7 +47,7 @@ fn await_status(socket: &Path, line: &str, status: u16) -> String {
 }
 
 #[track_caller]
-fn get(socket: &Path, path: &str) -> Value {
+pub(crate) fn get(socket: &Path, path: &str) -> Value {
     serde_json::from_str(&await_status(socket, &format!("GET {path}"), 200)).expect("JSON")
 }
 
