@@ -51,6 +51,11 @@ fn failure(text: impl Display, remedy: &'static str) -> Problem {
     Problem { is_fatal: true, ..warning(text, remedy) }
 }
 
+/// Returns a problem that keeps containers from running. It is fatal only for a node that runs no processes.
+fn no_containers(flags: &Configuration, text: String, remedy: &'static str) -> Problem {
+    Problem { is_fatal: flags.executor == ExecutorKind::Docker, text, remedy }
+}
+
 /// Prints a line for each check. Fails if a node cannot run with these flags.
 pub async fn run(flags: &Configuration) -> Result<()> {
     let mut failures = 0;
@@ -115,11 +120,11 @@ fn engine(flags: &Configuration, answer: Result<(String, Option<String>), String
             obstacle,
             "For overlay networks, use an engine of this machine that is not in swarm mode.",
         )),
-        Err(text) => Err(Problem {
-            is_fatal: flags.executor == ExecutorKind::Docker,
+        Err(text) => Err(no_containers(
+            flags,
             text,
-            remedy: "Containers cannot run. Install and start Docker, or name its socket with --engine-addr.",
-        }),
+            "Containers cannot run. Install and start Docker, or name its socket with --engine-addr.",
+        )),
     }
 }
 
@@ -137,7 +142,8 @@ async fn container(flags: &Configuration) -> Finding {
 
     match Box::pin(check_mounts(&flags.engine_addr, &files)).await {
         Ok(()) => Ok("a container reads files of the state directory, and secrets".to_owned()),
-        Err(MountCheckError::Failed(text)) => Err(failure(
+        Err(MountCheckError::Failed(text)) => Err(no_containers(
+            flags,
             text,
             "The engine must start containers, and see the same files as swarmd. Replace Docker's \
              snap by the package docker.io or docker-ce, or choose a --state-dir that the engine sees.",
