@@ -28,9 +28,11 @@ fn data_is_replaced_only_on_request_and_only_by_a_whole_backup() {
     let scene = Scene { node: &node, folder: folder.path() };
 
     scene.start_service();
+    scene.second_writer_gets_a_warning();
     scene.backup_without_volumes_counts_them();
     scene.backup_to_a_pipe_stops_the_task_once();
     scene.truncated_backup_changes_nothing();
+    scene.backup_with_a_changed_byte_changes_nothing();
     scene.restore_keeps_living_data();
     scene.restore_with_replace_sets_living_data_aside();
     scene.import_with_replace_restarts_the_task();
@@ -52,6 +54,15 @@ impl Scene<'_> {
         create(self.node, &flags, "echo run >>runs; exec sleep 7231");
         self.await_starts(1);
         fs::write(self.path("data/row"), "saved").expect("a file");
+
+        // This puts the middle of a backup into the archive of `log`, far behind that of `data`.
+        self.shell(&format!("head -c 500000 /dev/urandom >{}", self.path("log/noise").display()));
+    }
+
+    fn second_writer_gets_a_warning(&self) {
+        let create = "service create --dry-run --name copy --sticky require \
+                      --mount source=data,target=/d host true";
+        assert_has(&said(self.node, create), "service copy: db also writes to volume data");
     }
 
     fn backup_without_volumes_counts_them(&self) {
@@ -73,6 +84,19 @@ impl Scene<'_> {
 
         assert_has(&self.node.refused(&self.line("volume restore --replace", "cut")), "cut off");
         assert_eq!(self.row_in("data"), "newer");
+    }
+
+    fn backup_with_a_changed_byte_changes_nothing(&self) {
+        let mut backup = fs::read(self.folder.join("whole")).expect("the backup");
+        let middle = backup.len() / 2;
+        backup[middle] ^= 1;
+        fs::write(self.folder.join("changed"), backup).expect("a file");
+
+        let error = self.node.refused(&self.line("volume restore --replace", "changed"));
+
+        assert_has(&error, "it is damaged");
+        assert_eq!(self.row_in("data"), "newer");
+        self.await_starts(2);
     }
 
     fn restore_keeps_living_data(&self) {

@@ -8,6 +8,7 @@ use protocol::wire::NodeRole;
 use crate::{
     daemon::{Daemon, Place, eventually},
     swarm::{self, Swarm, persist},
+    volume_data::{assert_has, said},
     writer::Writer,
 };
 
@@ -82,7 +83,7 @@ fn managers_are_added_and_removed_while_clients_write() {
 
 #[test]
 fn demoted_manager_can_be_promoted_again() {
-    let swarm = Swarm::of(3);
+    let mut swarm = Swarm::of(3);
     let leader = swarm.await_reachable(3);
     let (manager, other) = (&swarm.managers[leader], &swarm.managers[(leader + 1) % 3]);
     let id = swarm::node_id(other);
@@ -96,6 +97,29 @@ fn demoted_manager_can_be_promoted_again() {
         1 => Ok(()),
         count => Err(format!("{count} services")),
     });
+
+    join_after_a_forced_leave_warns_of_the_former_member(&mut swarm);
+}
+
+/// A manager that leaves by force stays a member, so its machine becomes a fourth voter when it joins again.
+fn join_after_a_forced_leave_warns_of_the_former_member(swarm: &mut Swarm) {
+    let follower = (swarm.await_reachable(3) + 1) % 3;
+    let mut leaver = swarm.managers.remove(follower);
+    let former_id = swarm::node_id(&leaver);
+
+    // Only a daemon with `--idle` leaves and joins clusters.
+    leaver.kill();
+    leaver.launch_with(&["--idle"]);
+    leaver.swarmctl("cluster leave --force");
+    let leader = &swarm.managers[swarm.await_reachable(2)];
+
+    let token = swarm::token(leader, "manager");
+    let address = swarm::address(leader);
+    let join = format!("cluster join --listen-addr 127.0.0.1:0 --token {token} {address}");
+    let report = said(&leaver, &join);
+
+    assert_has(&report, "the quorum is 3 of 4 voters");
+    assert_has(&report, &format!("swarmctl node demote {former_id}"));
 }
 
 /// Without its log, a manager does not know its votes and acknowledged entries. It must not continue as the

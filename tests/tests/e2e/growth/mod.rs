@@ -42,8 +42,10 @@ fn deployments_leave_nothing_behind() {
 
     let samples = deploy_and_sample(manager, &worker, count);
 
-    let versions = manager.swarmctl("secret ls -q").lines().count();
-    assert!(KEPT_VERSIONS.contains(&versions), "the sent file has {versions} versions");
+    let secrets = manager.swarmctl("secret ls --format {{.Name}}");
+    let versions_of = |name: &str| secrets.lines().filter(|line| line.starts_with(name)).count();
+    assert!(KEPT_VERSIONS.contains(&versions_of("soak_index-html")), "the sent file: {secrets}");
+    assert_eq!(versions_of("soak_key"), 2, "a declared secret keeps its versions: {secrets}");
 
     let (earlier, last_third) = samples.split_at(samples.len() * 2 / 3);
     let level = Sample::peak(earlier);
@@ -90,6 +92,8 @@ fn deploy(manager: &Daemon, folder: &Path, number: usize) {
         .replace("$NUMBER", &number.to_string());
     fs::write(folder.join("compose.yaml"), project).expect("the folder is writable");
     fs::write(folder.join("index.html"), number.to_string()).expect("the folder is writable");
+    let key = if number == 1 { "first" } else { "later" };
+    fs::write(folder.join("key"), key).expect("the folder is writable");
 
     let words = ["up", "--detach", "--prune", "--send-files", "--resolve-image=never"];
     let output = swarmctl(&manager.socket(), &words)
