@@ -111,8 +111,8 @@ fn failure_restores_pruned_services_removes_added_ones_and_runs_no_job() {
     });
 }
 
-/// The same broken file is deployed twice, and only the second time with `rollback_on_failure`. The
-/// option must take effect although the specs are unchanged.
+/// A broken file is deployed twice, and only the second time with `rollback_on_failure`. The option
+/// must take effect although the specs are unchanged.
 #[test]
 fn failing_deployment_is_rolled_back_if_its_repetition_asks_for_that() {
     simulate(async || {

@@ -10,12 +10,12 @@ mod links;
 mod manager;
 mod peer_tasks;
 pub(crate) mod removal;
+mod startup;
 #[cfg(test)]
 mod tests;
 mod worker_calls;
 
 use std::{
-    path::Path,
     pin::Pin,
     sync::{
         Arc,
@@ -27,14 +27,13 @@ use std::{
 use actors_agent::agent::AgentHandle;
 use actors_manager::monitor::SharedRestarts;
 use actors_runtime::{
-    environment::{Clock, Entropy, Environment},
+    environment::{Entropy, Environment},
     supervision::{ActorRegistry, Address, TreeFailed},
 };
 use actors_security::bootstrap::InitialSettings;
 use actors_sessions::dispatcher::DispatcherHandle;
-use actors_state::raft::{GetStatus, RaftGroup};
+use actors_state::raft::GetStatus;
 use anyhow::{Context, Result};
-use arc_swap::ArcSwapOption;
 use node_api::metrics;
 use node_docker_api::NodeState;
 use node_os::{
@@ -43,7 +42,6 @@ use node_os::{
 };
 use node_transport::{
     identity::{Credentials, Identity, Renew, Renewer, RenewerDependencies},
-    join::{self, JoinConfig},
     listen_addresses::ListenAddresses,
     remote::{PersistentRemotes, Removal},
 };
@@ -66,7 +64,6 @@ use self::{
     agent::{AgentHandles, start_agent},
     issuer_selector::IssuerSelector,
     manager::{ManagerExit, ManagerRuntime},
-    removal::ObservedIssuer,
 };
 use crate::{
     configuration::{Configuration, RaftTiming},
@@ -141,78 +138,29 @@ impl Daemon {
         Box::pin(Self::start_with(configuration, links, InitialSettings::default())).await
     }
 
-    /// The same in a process that outlasts the membership of its node.
+    /// Starts every part with the `links` of a process that can outlast the membership of its node, as
+    /// with `--idle`. The `initial_settings` apply if the node creates a cluster.
     pub(crate) async fn start_with(
         configuration: &Configuration,
         links: ProcessLinks,
         initial_settings: InitialSettings,
     ) -> Result<Self> {
-        let (timing, state) = (configuration.raft_timing()?, links.state.clone());
-        ListenAddresses::clear(state.path())?;
-        former_log::finish_deletion(state.path())?;
-        removal::prepare(state.path(), configuration)?;
+        let timing = configuration.raft_timing()?;
+        startup::prepare_state_directory(links.state.path(), configuration)?;
 
         let environment = environment();
-        let folder = state.folder(CERTIFICATES)?;
-        let identity = match links.key_access.identity(&folder, &environment.clock.now())? {
-            Some(identity) => identity,
-            None => new_identity(&folder, configuration, environment.clock.as_ref()).await?,
-        };
-        removal::unmark(state.path())?;
+        let clock = environment.clock.as_ref();
+        let identity = startup::obtain_identity(&links, configuration, clock).await?;
+        links.adopt(&identity)?;
 
-        let credentials = identity.credentials()?;
         let (error_sender, fatal_errors) = mpsc::channel(FATAL_ERRORS_MAX);
         let registry = links.registry.clone();
-        links.adopt(&identity)?;
         let context = DaemonContext { environment, registry, fatal_errors: error_sender };
+        let node =
+            NodeContext::new(context, configuration, timing, &identity, initial_settings, links)?;
+
         let (role_sender, role) = watch::channel(identity.subject().role);
-        let remotes = PersistentRemotes::open(state.path(), configuration.join_addr.clone());
-        let remotes = remotes.context("cannot read state.json in the state directory")?;
-        let issuers = Arc::new(IssuerSelector::new(
-            remotes.clone(),
-            credentials.client_config()?,
-            context.environment.clock.clone(),
-        ));
-        let removal = Removal::new(identity.node_id()).with_can_join(configuration.can_join());
-        let dispatcher_handle = DispatcherHandle::new(RaftGroup::default());
-
-        let renewal = RenewerDependencies {
-            folder,
-            key_access: links.key_access.clone(),
-            credentials: credentials.clone(),
-            issuer: Arc::new(ObservedIssuer { issuer: issuers.clone(), removal: removal.clone() }),
-            role: role_sender,
-            environment: context.environment.clone(),
-        };
-
-        let sources = metrics::MetricSources {
-            proxy: Default::default(),
-            node_id: identity.node_id().clone(),
-            cluster_id: identity.cluster_id().clone(),
-            network: Arc::default(),
-            registry: context.registry.clone(),
-            credentials: Some(credentials.clone()),
-            manager: Arc::new(ArcSwapOption::empty()),
-        };
-        let node = NodeContext {
-            context,
-            configuration: configuration.clone(),
-            timing,
-            credentials,
-            issuers,
-            remotes,
-            removal,
-            dispatcher_handle,
-            sources,
-            restarts: SharedRestarts::default(),
-            force_new_cluster: configuration.force_new_cluster.into(),
-            has_former_log: false.into(),
-            manager_description: watch::Sender::default(),
-            needs_new_private_key: watch::Sender::default(),
-            initial_settings,
-            state,
-            links,
-        };
+        let renewal = node.renewer_dependencies(role_sender)?;
         Box::pin(Self::start_parts(node, identity, renewal, fatal_errors, role)).await
     }
 
@@ -455,23 +403,6 @@ impl NodeContext {
 fn environment() -> Environment {
     let entropy = Entropy::new(OsRng.r#gen()).with_keys_from(StdRng::from_entropy);
     Environment { clock: Arc::new(SystemClock), entropy }
-}
-
-/// Returns an identity from the cluster that this node joins, or that of the first manager of a new cluster.
-async fn new_identity(
-    folder: &Path,
-    configuration: &Configuration,
-    clock: &dyn Clock,
-) -> Result<Identity> {
-    let Some(address) = configuration.join_addr.clone() else {
-        return Ok(Identity::open(folder, &clock.now())?);
-    };
-    let token = configuration.join_token.clone().context(
-        "--join-addr requires --join-token; `swarmctl cluster inspect default` \
-         shows it on a manager",
-    )?;
-    let config = JoinConfig { address, token, availability: 0 };
-    Ok(join::join(folder, &config, clock).await?)
 }
 
 /// Returns the handler for a failed supervision tree. It stops the process, which would otherwise

@@ -7,6 +7,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use actors_runtime::environment::Clock;
 use clap::Parser;
 use futures_util::{
     FutureExt,

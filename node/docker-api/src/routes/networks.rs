@@ -240,6 +240,8 @@ pub(super) async fn inspect(call: Call) -> Result<Response> {
     Ok(response::value(StatusCode::OK, &network))
 }
 
+/// Removes a network of the engine or of the cluster. The cluster releases the attachment of a container shortly
+/// after the container has stopped, so a removal that follows at once waits for that release.
 pub(super) async fn remove(call: Call, request: Request) -> Result<Response> {
     let (control, network_id) = match find(&call).await? {
         FoundNetwork::Local(_) => return call.engine().forward(call.version, request).await,
@@ -250,12 +252,24 @@ pub(super) async fn remove(call: Call, request: Request) -> Result<Response> {
     let request = RemoveNetworkRequest { network_id, name: String::new() };
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     while let Err(error) = control.write("RemoveNetwork", request.clone()).await {
-        if !error.message.contains("in use by task") || Instant::now() > deadline {
+        if !is_held_by_attachment(&error) || Instant::now() > deadline {
             return Err(error);
         }
         sleep(REMOVAL_RETRY_DELAY).await;
     }
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Whether the attachment of a container keeps a network from being removed. Only the text tells: lasting obstacles,
+/// such as a service that uses the network, have the same code.
+fn is_held_by_attachment(error: &Error) -> bool {
+    error.message.contains("in use by task")
+}
+
+/// Whether the cluster has a network of that name already. Only the text tells: managers answer with the code
+/// `Unknown`, as SwarmKit does, while Docker's clients expect the status 409.
+fn is_name_conflict(error: &Error) -> bool {
+    error.message.contains("name conflicts")
 }
 
 pub(super) async fn create(call: Call, request: Request) -> Result<Response> {
@@ -293,9 +307,6 @@ pub(super) async fn create(call: Call, request: Request) -> Result<Response> {
     }
     let created = control.one("Create", CreateNetworkRequest { spec: Some(request.spec) }).await;
     let Network { id, .. } =
-        created.map_err(|error| match error.message.contains("name conflicts") {
-            true => taken(),
-            false => error,
-        })?;
+        created.map_err(|error| if is_name_conflict(&error) { taken() } else { error })?;
     Ok(response::value(StatusCode::CREATED, &json!({ "Id": id, "Warning": "" })))
 }
