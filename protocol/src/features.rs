@@ -7,6 +7,7 @@ use std::{cell::LazyCell, collections::BTreeSet};
 
 use crate::{
     cluster_image,
+    compose_project::RERUNS_FEATURE,
     settings::{CLUSTER, RELEASED_LEVEL, SERVICE, Setting},
     swarm::RunStreams,
     wire::{ContainerSpec, Node, NodeDescription, ServiceSpec, TaskSpec},
@@ -19,7 +20,7 @@ pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 3] = [cluster_image::FEATURE, RunStreams::FEATURE, "stacks"];
+const OTHERS: [&str; 4] = [cluster_image::FEATURE, RERUNS_FEATURE, RunStreams::FEATURE, "stacks"];
 
 /// The features of this release, separated by commas.
 pub fn own() -> String {

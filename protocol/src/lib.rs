@@ -4,6 +4,7 @@
 pub mod address;
 pub mod cluster_image;
 mod codec;
+pub mod compose_project;
 pub mod condition;
 pub mod constraint;
 pub mod container_option;

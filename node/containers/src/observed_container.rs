@@ -54,6 +54,8 @@ pub(super) struct ObservedContainer {
     /// When it started and ended, in seconds since 1970.
     pub(super) lifetime: Option<RangeInclusive<i64>>,
     pub(super) has_health_check: bool,
+    /// How long it had run at the end of its last health check, if that has failed in its first run.
+    pub(super) age_at_failed_check: Option<Duration>,
     /// Whether it was created in the ingress network.
     pub(super) has_ingress: bool,
     /// How long it may take to stop before the engine kills it.
@@ -172,6 +174,7 @@ impl ObservedContainer {
             has_ingress: ingress.is_some(),
             phase: phase(state, failures),
             has_health_check: state["Health"].is_object(),
+            age_at_failed_check: age_at_failed_check(state),
             grace_period: Duration::from_secs(grace_period),
             status: wire::ContainerStatus {
                 container_id: text(&container["Id"]).to_owned(),
@@ -260,6 +263,20 @@ fn unhealthy(state: &Value, failures: i64) -> Option<ExecutorError> {
     }
     let check = last_check(state);
     Some(ExecutorError::Failed(format!("dockerexec: unhealthy container{check}")))
+}
+
+/// Returns the time from the start of a container to the end of its last health check, if that has failed. Both
+/// times are the engine's, so they survive a restart of this daemon.
+fn age_at_failed_check(state: &Value) -> Option<Duration> {
+    let has_failed = state["Health"]["FailingStreak"].as_i64()? > 0;
+    if !has_failed || has_ended_before(state) {
+        return None;
+    }
+
+    let last_check = items(&state["Health"]["Log"]).last()?;
+    let checked = OffsetDateTime::parse(text(&last_check["End"]), &Rfc3339).ok()?;
+    let started = OffsetDateTime::parse(text(&state["StartedAt"]), &Rfc3339).ok()?;
+    Some((checked - started).unsigned_abs())
 }
 
 /// Returns the phase of a container that runs and whose checks have not failed too often.

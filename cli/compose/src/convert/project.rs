@@ -2,6 +2,7 @@
 //! address that two tasks would need at once.
 
 use protocol::{
+    compose_project::label_progress_deadline,
     container_option::Instruction,
     image::is_host,
     swarm::Sticky,
@@ -23,6 +24,7 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
     set_default_restart(&mut spec);
+    label_progress_deadline(&mut spec);
 
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
     let task = spec.task.get_or_insert_default();

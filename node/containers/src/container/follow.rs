@@ -1,13 +1,10 @@
 //! Follows a started container through its engine, until it runs or has ended.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
 use actors_agent::agent::traits::ExecutorError;
-use futures_util::{
-    FutureExt,
-    future::{Either, select},
-};
 use node_task_inputs::values::INTERRUPTED;
+use protocol::compose_project::first_health_timeout;
 use tokio::time::timeout;
 
 use super::{TaskContainer, destroyed};
@@ -35,6 +32,12 @@ impl TaskContainer {
                         return Ok(());
                     }
                 }
+                // The status of the task shows the failure, and the agent repeats this step.
+                ContainerPhase::Unhealthy(ref error)
+                    if until_running && self.may_still_become_healthy(&container) =>
+                {
+                    return Err(ExecutorError::Temporary(format!("not healthy yet: {error}")));
+                }
                 ContainerPhase::Unhealthy(ref error) => {
                     return self.fail(&container, error.clone()).await;
                 }
@@ -50,18 +53,34 @@ impl TaskContainer {
 
             let subscribe = || self.node.events.subscribe(&container.status.container_id);
             self.history.borrow_mut().get_or_insert_with(subscribe).record_running();
-            let changed =
-                pin!(timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()));
-            let overlays = self.overlays();
-            let lost = (pin!(overlays.disconnection(&container)), pin!(self.api_socket.loss()));
-            let lost = select(lost.0, lost.1).map(|lost| lost.factor_first().0);
-            if let Either::Right((error, _)) = select(changed, lost).await
-                // An engine also removes the interfaces of a container that has ended.
-                && self.look().await?.is_some_and(|now| now.status.pid != 0)
-            {
-                return self.fail(&container, error).await;
+            let changed = timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed());
+            let loss = tokio::select! {
+                biased;
+                _ = changed => continue,
+                loss = self.lost_connection(&container) => loss,
+            };
+
+            // An engine also removes the interfaces of a container that has ended.
+            if self.look().await?.is_some_and(|now| now.status.pid != 0) {
+                return self.fail(&container, loss).await;
             }
         }
+    }
+
+    /// Waits until the container has lost one of its overlay networks or its API socket, and returns the error.
+    async fn lost_connection(&self, container: &ObservedContainer) -> ExecutorError {
+        let overlays = self.overlays();
+        tokio::select! {
+            biased;
+            error = overlays.disconnection(container) => error,
+            error = self.api_socket.loss() => error,
+        }
+    }
+
+    /// Whether a container that has never been healthy may run on although its checks fail.
+    fn may_still_become_healthy(&self, container: &ObservedContainer) -> bool {
+        let Some(service) = &self.task.service_annotations else { return false };
+        container.age_at_failed_check.is_some_and(|age| age < first_health_timeout(service))
     }
 
     /// Fails for a container that has exited with 0 only because its machine or its engine stopped.

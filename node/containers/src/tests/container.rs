@@ -132,6 +132,46 @@ fn unhealthy_container_is_stopped() {
     });
 }
 
+/// Starts a container of a Compose project whose third health check in a row has failed at a time. The container
+/// has started at 12:00.
+async fn start_with_check_failed_at(node: &DockerNode, time: &str) -> Result<(), ExecutorError> {
+    let mut task = checked_task();
+    let labels = &mut task.service_annotations.get_or_insert_default().labels;
+    labels.insert(protocol::writers::COMPOSE_LABEL.to_owned(), "true".to_owned());
+    let controller = node.controller(&task);
+    assert_eq!(controller.prepare().await, Ok(()));
+
+    let fail = async {
+        sleep(Duration::from_secs(60)).await;
+        let check = json!({ "End": format!("2026-01-01T{time}:00Z"), "Output": "no reply" });
+        let health = json!({ "Status": "unhealthy", "FailingStreak": 3, "Log": [check] });
+        node.fake.set_state(NAME, json!({ "StartedAt": "2026-01-01T12:00:00Z", "Health": health }));
+        node.fake.emit(NAME, "health_status: unhealthy");
+    };
+    tokio::join!(controller.start(), fail).0
+}
+
+#[test]
+fn container_of_a_project_runs_on_while_its_first_checks_fail() {
+    run_node(async |node: DockerNode| {
+        let result = start_with_check_failed_at(&node, "12:09").await;
+
+        let status = "not healthy yet: dockerexec: unhealthy container: no reply";
+        assert_eq!(result, Err(ExecutorError::Temporary(status.to_owned())));
+        assert_eq!(node.state(NAME), "running");
+    });
+}
+
+#[test]
+fn container_of_a_project_is_stopped_after_ten_minutes_without_health() {
+    run_node(async |node: DockerNode| {
+        let result = start_with_check_failed_at(&node, "12:10").await;
+
+        assert_eq!(result, failed("dockerexec: unhealthy container: no reply"));
+        assert_eq!(node.state(NAME), "exited");
+    });
+}
+
 #[test]
 fn container_that_ends_before_it_is_healthy_has_not_started() {
     run_node(async |node: DockerNode| {

@@ -1,0 +1,66 @@
+//! What leaders and nodes do differently for the services of a Compose project.
+//!
+//! They recognize these services by labels, because a change of labels replaces no task.
+
+use std::time::Duration;
+
+use crate::{
+    wire::{Annotations, ServiceSpec},
+    writers::COMPOSE_LABEL,
+};
+
+/// The feature of a leader whose rollouts run a service again if the client raises its counter of forced updates.
+pub const RERUNS_FEATURE: &str = "reruns";
+
+/// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
+/// its settings for updates.
+const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";
+
+/// How long a container may take to pass its first health check if its service has no progress deadline.
+const FIRST_HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Whether the service with these annotations is from `swarmctl up`.
+pub fn is_of_project(service: &Annotations) -> bool {
+    service.labels.contains_key(COMPOSE_LABEL)
+}
+
+/// Returns how long a container of a service runs on although it has never passed its health check. Compose stops no
+/// container for that, so its files rarely have a `start_period` that covers a first start. Other services get no
+/// such time.
+pub fn first_health_timeout(service: &Annotations) -> Duration {
+    if !is_of_project(service) {
+        return Duration::ZERO;
+    }
+
+    let seconds = service.labels.get(DEADLINE_LABEL).and_then(|text| text.parse().ok());
+    seconds.map_or(FIRST_HEALTH_TIMEOUT, Duration::from_secs)
+}
+
+/// Copies the progress deadline of a service into its labels, where [`first_health_timeout`] finds it.
+pub fn label_progress_deadline(spec: &mut ServiceSpec) {
+    let deadline = spec.update.and_then(|update| update.progress_deadline);
+    let Some(deadline) = deadline.filter(|deadline| deadline.seconds > 0) else { return };
+
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    labels.insert(DEADLINE_LABEL.to_owned(), deadline.seconds.to_string());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_deadline_replaces_the_ten_minutes_for_a_first_health_check() {
+        let mut spec = ServiceSpec::default();
+        let labels = &mut spec.annotations.get_or_insert_default().labels;
+        labels.insert(COMPOSE_LABEL.to_owned(), "true".to_owned());
+        let timeout = |spec: &ServiceSpec| first_health_timeout(spec.annotations.as_ref().unwrap());
+        assert_eq!(timeout(&spec), Duration::from_secs(600));
+
+        let deadline = prost_types::Duration { seconds: 1_800, nanos: 0 };
+        spec.update.get_or_insert_default().progress_deadline = Some(deadline);
+        label_progress_deadline(&mut spec);
+
+        assert_eq!(timeout(&spec), Duration::from_secs(1_800));
+    }
+}
