@@ -14,6 +14,7 @@ pub mod rebalancer;
 pub mod replacement;
 pub mod replicated;
 pub mod restart;
+mod restart_backoff;
 mod restart_policy;
 pub mod runs;
 pub mod task;

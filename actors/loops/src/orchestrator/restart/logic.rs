@@ -24,6 +24,7 @@ use rand::RngCore;
 
 use super::super::{
     instance::{Instance, tasks_beside},
+    restart_backoff,
     restart_policy::{restart_delay, should_restart, stop_grace_period},
     task::{
         TaskTemplate, accepts_global_tasks, awaits_its_node, creation_order, is_current, is_down,
@@ -154,7 +155,7 @@ pub(super) fn delay(view: &View, task: &Task) -> Duration {
     {
         Duration::ZERO
     } else {
-        restart_delay(&before.spec)
+        restart_backoff::delay_after(before, others(view, task))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Which tasks are replaced and when replacements start, as tables, and the actor on a paused clock.
 
+mod backoff;
 mod drains;
 mod rows;
 
