@@ -68,7 +68,8 @@ fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) {
         new.image.clone_from(&old.image);
         inherit_platforms(old_task, new_task);
     }
-    new_task.force_update = old_task.force_update;
+    // A higher counter asks for new tasks. A lower one is that of a file or of an earlier revision.
+    new_task.force_update = new_task.force_update.max(old_task.force_update);
 }
 
 /// Whether `running` is the image `wanted` pinned to a digest, as `nginx:1@sha256:HEX` is for `nginx:1` and for itself.

@@ -8,6 +8,7 @@ mod ending;
 mod observe;
 pub(crate) mod pins;
 pub mod read;
+mod reruns;
 mod restored_specs;
 mod revisions;
 pub mod rights;

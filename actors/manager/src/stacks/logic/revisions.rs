@@ -18,7 +18,11 @@ use rollout::{
     planner::{Planner, goal},
 };
 
-use super::{content, observe, restored_specs};
+use super::{
+    content, observe,
+    reruns::{is_rerun, release_id},
+    restored_specs,
+};
 use crate::control::Error;
 
 /// How many revisions a stack keeps of admins, and how many of deployers.
@@ -87,9 +91,7 @@ fn is_running_well(view: &View, step: &RolloutStep, period_nanos: i64, now: Time
         && tasks.all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= period_nanos)
 }
 
-/// Adds a revision with the next number, which supersedes the one in progress. A full history loses
-/// its oldest revision, but never the last good one, which a rollback needs. The revisions of deployers count
-/// separately, so that they cannot displace those of admins.
+/// Adds a revision with the next number, which supersedes the one in progress. A full history loses a revision.
 pub(super) fn push(stack: &mut Stack, revision: StackRevision) {
     if let Some(newest) = stack.revisions.first_mut()
         && newest.state() == State::RollingOut
@@ -100,17 +102,32 @@ pub(super) fn push(stack: &mut Stack, revision: StackRevision) {
     let number = stack.revisions.first().map_or(1, |newest| newest.number + 1);
     stack.revisions.insert(0, StackRevision { number, ..revision });
 
-    let revisions = &mut stack.revisions;
-    let has_same_role =
-        |index: &usize| is_of_deployer(&revisions[*index]) == is_of_deployer(&revisions[0]);
-    let of_same_role: Vec<usize> = (0..revisions.len()).filter(has_same_role).collect();
-
-    if let Some(&oldest) = of_same_role.get(REVISIONS_MAX) {
-        let last_good = of_same_role.iter().find(|index| is_good(&revisions[**index]));
-        let dropped =
-            if last_good == Some(&oldest) { of_same_role[REVISIONS_MAX - 1] } else { oldest };
-        revisions.remove(dropped);
+    if let Some(dropped) = number_to_drop(&stack.revisions) {
+        stack.revisions.retain(|revision| revision.number != dropped);
     }
+}
+
+/// Returns the revision that makes room for the newest one, if the history is full. That is the oldest rerun of a
+/// release that has another good revision, or else the oldest revision. The last good one always stays, because a
+/// rollback needs it. The revisions of deployers count separately, so that they cannot displace those of admins.
+fn number_to_drop(revisions: &[StackRevision]) -> Option<u64> {
+    let (newest, earlier) = revisions.split_first()?;
+    let has_same_role = |other: &&StackRevision| is_of_deployer(other) == is_of_deployer(newest);
+    let earlier = Vec::from_iter(earlier.iter().filter(has_same_role));
+    if earlier.len() < REVISIONS_MAX {
+        return None;
+    }
+
+    let last_good = earlier.iter().find(|revision| is_good(revision)).map(|good| good.number);
+    let mut oldest_first =
+        earlier.iter().rev().filter(|revision| Some(revision.number) != last_good);
+
+    let has_good_twin = |rerun: &StackRevision| {
+        let mut others = earlier.iter().filter(|other| other.number != rerun.number);
+        others.any(|other| is_good(other) && release_id(other) == release_id(rerun))
+    };
+    let spare = oldest_first.clone().find(|revision| is_rerun(revision) && has_good_twin(revision));
+    spare.or_else(|| oldest_first.next()).map(|revision| revision.number)
 }
 
 pub(super) fn is_of_deployer(revision: &StackRevision) -> bool {
@@ -166,7 +183,7 @@ pub(super) fn manual_rollback_target(stack: &Stack) -> Option<&StackRevision> {
     let (newest, earlier) = stack.revisions.split_first()?;
     earlier
         .iter()
-        .find(|revision| revision.content_id != newest.content_id && may_be_good(revision))
+        .find(|revision| release_id(revision) != release_id(newest) && may_be_good(revision))
 }
 
 /// Returns the target of an automatic rollback: the last good revision, or else the last that has
@@ -179,7 +196,7 @@ pub(super) fn automatic_rollback_target(stack: &Stack) -> Result<&StackRevision,
     let last_not_failed = || earlier.iter().find(|revision| may_be_good(revision));
     let target = last_good.or_else(last_not_failed).ok_or("no earlier revision has worked")?;
 
-    if target.content_id == newest.content_id {
+    if release_id(target) == release_id(newest) {
         return Err("the last good revision has the same specs");
     }
     Ok(target)

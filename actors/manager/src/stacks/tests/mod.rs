@@ -5,6 +5,7 @@
 //! stored in *parts* that each fit a transaction. A client gets a *ticket* when it begins a deployment; the ticket
 //! identifies the deployment and records its start.
 
+mod reruns;
 mod rollbacks;
 mod unused;
 

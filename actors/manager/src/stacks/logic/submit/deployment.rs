@@ -30,7 +30,7 @@ use rollout::{
 use super::{Pruning, Submission, stored_or_empty};
 use crate::{
     control::Error,
-    stacks::logic::{content, observe, revisions, rights},
+    stacks::logic::{content, observe, reruns, revisions, rights},
 };
 
 /// The most stacks with revisions in a cluster.
@@ -106,13 +106,17 @@ impl Submission {
             self.adopt(running, random)?;
         }
 
-        if let Some(newest) = newest
-            && newest_content.as_ref() == Some(content)
-        {
-            revisions::share_content(newest, &mut self.revision);
-        } else {
-            self.revision = self.add_content(self.revision.clone(), content, random)?;
-        }
+        let content_id = match newest.zip(newest_content.as_ref()) {
+            Some((newest, stored)) if stored == content => {
+                revisions::share_content(newest, &mut self.revision);
+                return Ok(());
+            }
+            Some((newest, stored)) if reruns::is_same_release(stored, content) => {
+                reruns::content_id(newest, &Id::random(random))
+            }
+            Some(_) | None => Id::random(random).to_string(),
+        };
+        self.revision = self.add_content(self.revision.clone(), content, content_id)?;
         Ok(())
     }
 
@@ -132,7 +136,8 @@ impl Submission {
             ..Default::default()
         };
 
-        self.adopted = Some(self.add_content(revision, &content, random)?);
+        self.adopted =
+            Some(self.add_content(revision, &content, Id::random(random).to_string())?);
         Ok(())
     }
 
@@ -142,11 +147,11 @@ impl Submission {
         &mut self,
         mut revision: StackRevision,
         content: &StackContent,
-        random: &mut impl RngCore,
+        content_id: String,
     ) -> Result<StackRevision, Error> {
         let bytes = content.encoded_len();
         unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision")?;
-        revision.content_id = Id::random(random).to_string();
+        revision.content_id = content_id;
         revision.content_bytes = bytes as u64;
 
         let mut parts = content::split(&self.name, &revision, content).into_iter();
