@@ -1,8 +1,10 @@
-//! When a service has converged, and in which order a stack is written. It works on the messages of the API and
-//! has no I/O, so that clients and leaders decide alike.
+//! When a service has converged, in which order a stack is written, and what becomes of the bind mounts of a Compose
+//! project. It works on the messages of the API and has no I/O, so that clients, leaders and the simulator decide alike.
 
 pub mod compare;
 pub mod convergence;
+pub mod ended;
+pub mod mounts;
 pub mod object;
 pub mod planner;
 pub mod second_writer;

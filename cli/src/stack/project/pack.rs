@@ -48,7 +48,7 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::other(format!("cannot send {}: {}", path.display(), reason(&error)))
 }
 
-/// The same content gives the same data.
+/// Packs a file or folder as a secret. Equal content gives equal data, so an unchanged file replaces no task.
 pub(super) fn secret(path: &Path) -> io::Result<SecretFile> {
     let found = path.metadata().map_err(unreadable(path))?;
     let [uid, gid, mode] = access(&found);
@@ -123,4 +123,19 @@ fn archive<W: Write>(
         add().map_err(unreadable(&path))?;
     }
     archive.into_inner()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_beyond_the_limit_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(17 << 20).unwrap();
+
+        let error = secret(file.path()).err().unwrap();
+
+        assert!(error.to_string().contains("at most 500 KiB"), "{error}");
+    }
 }

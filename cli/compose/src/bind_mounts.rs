@@ -1,0 +1,55 @@
+//! Looks at the sources of a project's bind mounts, and has `rollout::mounts` plan what becomes of them.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use rollout::mounts::{
+    self, ClusterSnapshot, FileFacts, FileKind, MountPlan, ProjectFolder, bind_mounts,
+};
+
+use crate::{Diagnostic, Stack};
+
+impl Stack {
+    /// Rewrites the bind mounts of a Compose project for a cluster. The specs of a plain stack stay as they are.
+    pub fn plan_mounts(&mut self, cluster: &ClusterSnapshot<'_>) -> Result<MountPlan, Diagnostic> {
+        let Some(path) = &self.project_folder else { return Ok(MountPlan::default()) };
+
+        let mut files = BTreeMap::new();
+        for mount in self.services.iter().flat_map(|service| bind_mounts(&service.spec)) {
+            files.insert(mount.source.clone(), file_facts(Path::new(&mount.source)));
+        }
+        let relative_sources = &self.relative_sources;
+        let project = ProjectFolder { stack: &self.name, path, relative_sources, files };
+
+        let specs = self.services.iter_mut().map(|service| &mut service.spec).collect();
+        mounts::plan(&project, specs, cluster).map_err(|refusal| {
+            let refused = self.service(&refusal.service).expect("the plan has got only these");
+            refused.place.diagnostic(refusal.reason)
+        })
+    }
+}
+
+fn file_facts(path: &Path) -> FileFacts {
+    let kind = match path.try_exists() {
+        Ok(false) => FileKind::Absent,
+        Ok(true) if path.is_dir() => FileKind::Folder,
+        // An unreadable path fails when it is sent, with the reason.
+        Ok(true) | Err(_) => FileKind::Other,
+    };
+    FileFacts { kind, resolved: resolved(path).display().to_string() }
+}
+
+/// Returns a path without symbolic links in the part that exists.
+fn resolved(path: &Path) -> PathBuf {
+    for ancestor in path.ancestors() {
+        if let Ok(mut real) = ancestor.canonicalize()
+            && let Ok(rest) = path.strip_prefix(ancestor)
+        {
+            real.extend(rest);
+            return real;
+        }
+    }
+    path.to_owned()
+}

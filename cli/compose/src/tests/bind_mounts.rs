@@ -1,0 +1,220 @@
+//! What becomes of the bind mounts of a project, in a cluster of the nodes `n1` and `n2`.
+
+use std::{fs, os::unix::fs::symlink, path::Path};
+
+use protocol::{
+    swarm::StackPlaces,
+    wire::{Mount, Node, NodeDescription, PluginDescription, mount::Type, node_status::State},
+};
+use rollout::mounts::{ClusterSnapshot, DeployedMounts, MountPlan};
+use tempfile::TempDir;
+
+use crate::{Diagnostic, Options, Stack, convert, load_as_compose, read_file};
+
+/// Where a deployment comes from.
+const LAPTOP: Option<&str> = None;
+const N1: Option<&str> = Some("n1");
+const N2: Option<&str> = Some("n2");
+
+fn node(id: &str) -> Node {
+    let mut description = NodeDescription { hostname: id.into(), ..Default::default() };
+    description.set_own_version();
+    let docker = PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
+    description.engine.get_or_insert_default().plugins.push(docker);
+
+    let mut node = Node {
+        id: id.into(),
+        description: Some(description),
+        spec: Some(Default::default()),
+        ..Default::default()
+    };
+    node.status.get_or_insert_default().set_state(State::Ready);
+    node
+}
+
+/// Returns a new checkout with the folder `dir`, and a project whose service `a` has these keys.
+fn checkout(keys: &str) -> TempDir {
+    let folder = TempDir::new().unwrap();
+    fs::create_dir(folder.path().join("dir")).unwrap();
+    let file = format!("services: {{a: {{image: a, {keys}}}}}");
+    fs::write(folder.path().join("compose.yml"), file).unwrap();
+    folder
+}
+
+/// The cluster between deployments.
+#[derive(Default)]
+struct Cluster {
+    places: StackPlaces,
+    /// The mount with which `stack deploy` has created the service on `n2`.
+    earlier_mount: Option<Mount>,
+}
+
+/// The result of a plan.
+struct Planned {
+    stack: Stack,
+    plan: MountPlan,
+}
+
+impl Cluster {
+    fn with_earlier_mount(kind: Type) -> Self {
+        let mount = Mount {
+            r#type: kind.into(),
+            source: "old".into(),
+            target: "/data".into(),
+            ..Default::default()
+        };
+        Self { earlier_mount: Some(mount), ..Self::default() }
+    }
+
+    fn plan(&mut self, folder: &Path, from: Option<&str>) -> Result<Planned, Diagnostic> {
+        let options = Options { folder: folder.to_owned(), ..Default::default() };
+        let mut stack = convert(load_as_compose(&options, Some("p"), &read_file)?, "p")?;
+
+        let deployed = DeployedMounts {
+            mounts: Vec::from_iter(self.earlier_mount.clone()),
+            is_bound: self.earlier_mount.as_ref().is_some_and(Mount::binds),
+            node_id: Some("n2".into()),
+            is_compose: false,
+        };
+        let plan = stack.plan_mounts(&ClusterSnapshot {
+            nodes: &["n1", "n2"].map(node),
+            local_node: from,
+            places: self.places.clone(),
+            deployed: [("p_a".into(), deployed)].into(),
+        })?;
+
+        self.places = plan.places.clone();
+        Ok(Planned { stack, plan })
+    }
+
+    /// Deploys a new checkout. Returns words for the constraints, mounts, secrets and warnings of the service.
+    fn deploy(&mut self, keys: &str, from: Option<&str>) -> String {
+        let Planned { stack, plan } = self.plan(checkout(keys).path(), from).unwrap();
+        let spec = &stack.services[0].spec;
+
+        let mut words = Vec::from_iter(spec.constraints().iter().map(String::as_str));
+        words.extend(
+            spec.container().unwrap().mounts.iter().map(|mount| mount.r#type().as_str_name()),
+        );
+        words.extend(plan.sent_files.iter().map(|_| "SECRET"));
+        words.extend(plan.warnings.iter().map(|_| "warning"));
+        words.join(" ")
+    }
+
+    /// Deploys a folder on `n1`, and returns the source of the service's first mount.
+    fn mounted_source(&mut self, folder: &Path) -> String {
+        let stack = self.plan(folder, N1).unwrap().stack;
+        stack.services[0].spec.container().unwrap().mounts[0].source.clone()
+    }
+}
+
+#[track_caller]
+fn check(keys: &str, deployments: &[(Option<&str>, &str)]) {
+    let mut cluster = Cluster::default();
+    for (from, expected) in deployments {
+        assert_eq!(cluster.deploy(keys, *from), *expected, "{keys} from {from:?}");
+    }
+}
+
+#[test]
+fn writable_folder_of_a_node_stays_there() {
+    let first = (N2, "node.id==n2 BIND");
+    check("volumes: [./dir:/a]", &[first, (LAPTOP, "node.id==n2 BIND warning")]);
+    check("volumes: [./dir:/a]", &[first, (N2, "node.id==n2 BIND warning")]);
+}
+
+#[test]
+fn sent_folder_stays_a_volume() {
+    check("volumes: [./dir:/a, ./absent:/b]", &[(LAPTOP, "VOLUME VOLUME"), (N2, "VOLUME VOLUME")]);
+}
+
+#[test]
+fn read_only_folder_is_sent_from_another_node() {
+    check("volumes: [./dir:/a:ro]", &[(N2, "node.id==n2 BIND"), (N1, "node.id==n2 SECRET")]);
+}
+
+#[test]
+fn writable_file_is_sent_with_a_warning() {
+    check("volumes: [./compose.yml:/a]", &[(LAPTOP, "SECRET warning"); 2]);
+}
+
+#[test]
+fn writable_absolute_path_stays_on_the_oldest_suitable_node() {
+    check("volumes: [/srv:/a]", &[(LAPTOP, "node.id==n1 BIND"), (N2, "node.id==n1 BIND")]);
+
+    let keys = "volumes: [/srv:/a], deploy: {placement: {constraints: [node.id!=n2]}}";
+    check(keys, &[(N2, "node.id!=n2 node.id==n1 BIND"); 2]);
+}
+
+#[test]
+fn read_only_and_system_paths_need_no_node() {
+    check("volumes: [/srv:/a:ro, /var/run/docker.sock:/b]", &[(LAPTOP, "BIND BIND"); 2]);
+}
+
+#[test]
+fn reader_of_a_written_folder_gets_a_node() {
+    let keys = "volumes: [/srv/a:/a:ro]}, b: {image: b, volumes: [/srv:/a]";
+    check(keys, &[(LAPTOP, "node.id==n1 BIND"); 2]);
+}
+
+#[test]
+fn port_on_loopback_ties_its_service_to_a_node() {
+    let port = "ports: ['127.0.0.1:1:1']";
+    check(port, &[(N2, "node.id==n2"), (LAPTOP, "node.id==n2")]);
+    check(&format!("{port}}}, b: {{image: b, network_mode: host"), &[(LAPTOP, "node.id==n1"); 2]);
+}
+
+#[test]
+fn service_of_stack_deploy_keeps_its_folder() {
+    let mut cluster = Cluster::with_earlier_mount(Type::Bind);
+
+    assert_eq!(cluster.deploy("volumes: [./dir:/data]", N1), "node.id==n2 BIND warning");
+}
+
+#[test]
+fn service_with_volumes_on_another_node_gets_its_files_sent() {
+    let mut cluster = Cluster::with_earlier_mount(Type::Volume);
+
+    assert_eq!(cluster.deploy("volumes: [/data, ./dir:/a:ro]", N1), "VOLUME SECRET");
+}
+
+#[test]
+fn folder_follows_a_new_checkout_once_it_is_read_only() {
+    let mut cluster = Cluster::default();
+    let writable = checkout("volumes: [./dir:/a]");
+    let read_only = checkout("volumes: [./dir:/a:ro]");
+    let first_source = cluster.mounted_source(writable.path());
+
+    assert_eq!(Path::new(&cluster.mounted_source(read_only.path())), read_only.path().join("dir"));
+
+    let writable_again = checkout("volumes: [./dir:/a]");
+    assert_eq!(cluster.mounted_source(writable_again.path()), first_source);
+}
+
+#[test]
+fn data_does_not_follow_the_link_to_the_current_release() {
+    let mut cluster = Cluster::default();
+    let release = checkout("volumes: [./dir:/a, ./compose.yml:/b:ro]");
+    let links = TempDir::new().unwrap();
+    let current = links.path().join("current");
+    symlink(release.path(), &current).unwrap();
+
+    let data = release.path().canonicalize().unwrap().join("dir");
+    assert_eq!(Path::new(&cluster.mounted_source(&current)), data);
+
+    let plan = cluster.plan(&current, N1).unwrap().plan;
+    assert_eq!(plan.followed_sources["p_a"], [current.join("compose.yml")]);
+    assert_eq!(plan.warnings, [""; 0]);
+}
+
+#[test]
+fn service_that_cannot_get_its_mounts_is_refused() {
+    for (keys, from, expected) in [
+        ("volumes: [{type: bind, source: absent, target: /a}]", LAPTOP, "does not exist"),
+        ("volumes: [/srv:/a], devices: [/dev/fuse]", LAPTOP, "no active node"),
+        ("volumes: [/srv:/a], devices: [/dev/fuse]", N1, "node n1"),
+    ] {
+        let refusal = Cluster::default().plan(checkout(keys).path(), from).err().unwrap();
+        assert!(refusal.to_string().contains(expected), "{refusal}");
+    }
+}

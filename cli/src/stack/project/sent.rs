@@ -1,0 +1,51 @@
+//! Packs the files that the mount plan sends, and gives them to their services as secrets.
+
+use std::collections::BTreeMap;
+
+use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
+use protocol::{
+    container_option::Instruction,
+    wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
+};
+use rollout::mounts::SentFile;
+use swarm_client::Error;
+
+use super::pack::{self, SecretFile};
+use crate::stack::sent_files::SENT_FILE_LABEL;
+
+/// Adds a secret for each sent file to a stack. Services that mount the same file share its secret.
+pub(super) fn add_secrets(stack: &mut Stack, sent_files: &[SentFile]) -> Result<(), Error> {
+    let mut secrets = BTreeMap::new();
+    for sent in sent_files {
+        let service = stack.services.iter_mut().find(|service| service.spec.name() == sent.service);
+        let StackService { spec, place, .. } = service.expect("the plan has got only these");
+
+        let packed = pack::secret(&sent.source).map_err(|error| place.diagnostic(error))?;
+        let SecretFile { data, is_packed, file } = packed;
+
+        let container = spec.container_mut().expect("every service of a stack has one");
+        if is_packed {
+            let unpack = Instruction::Unpack { target: &sent.target };
+            container.add_instruction(unpack).map_err(|error| place.diagnostic(error))?;
+        }
+        container.secrets.push(SecretReference {
+            secret_name: sent.secret.clone(),
+            target: Some(Target::File(FileTarget { name: sent.target.clone(), ..file })),
+            ..Default::default()
+        });
+
+        let value = secret_spec(&stack.name, &sent.secret, data);
+        secrets.insert(&sent.secret, Declared { place: place.clone(), value });
+    }
+
+    stack.secrets.own.extend(secrets.into_values());
+    Ok(())
+}
+
+fn secret_spec(stack: &str, name: &str, data: Vec<u8>) -> SecretSpec {
+    let labels = [(NAMESPACE_LABEL, stack), (SENT_FILE_LABEL, "true")];
+    let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let annotations = Annotations { name: name.to_owned(), labels, ..Default::default() };
+
+    SecretSpec { annotations: Some(annotations), data: data.into(), ..Default::default() }
+}

@@ -1,0 +1,194 @@
+//! Chooses the node on which a service must run because of its bind mounts or the addresses of its ports.
+
+use std::collections::BTreeSet;
+
+use protocol::{
+    constraint::Constraint,
+    container_option::SETTING,
+    features, objects,
+    swarm::MountPlace,
+    wire::{Mount, Node, ServiceSpec, node_spec::Availability, service_spec::Mode},
+};
+
+use super::{MountPlanner, RESET_ADVICE, bind_mounts};
+use crate::object::node;
+
+/// Whether a node could run the containers of a service, as far as the node describes itself.
+pub fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
+    let Some(description) = &node.description else { return false };
+    let Some(container) = spec.container() else { return false };
+
+    let mut plugins = description.engine.iter().flat_map(|engine| &engine.plugins);
+    let has_engine = plugins.any(|plugin| plugin.name == "docker");
+    let has_devices = container.required_devices().all(|device| description.has_device(device));
+
+    let constraints = Constraint::parse_all(spec.constraints()).unwrap_or_default();
+    let stored = objects::Node::from(node.clone());
+    let meets_constraints = constraints.iter().all(|constraint| constraint.matches(&stored));
+
+    features::contains(description.features(), SETTING)
+        && has_engine
+        && has_devices
+        && meets_constraints
+}
+
+/// Whether a project has a port on one address and a service on the network of its node, which may call that port.
+pub(super) fn shares_loopback(specs: &[&ServiceSpec]) -> bool {
+    specs.iter().any(|spec| has_port_address(spec)) && specs.iter().any(|spec| is_on_host(spec))
+}
+
+fn has_port_address(spec: &ServiceSpec) -> bool {
+    spec.task.as_ref().is_some_and(|task| task.instructions().port_addresses().next().is_some())
+}
+
+fn is_on_host(spec: &ServiceSpec) -> bool {
+    spec.task.iter().flat_map(|task| &task.networks).any(|network| network.target == "host")
+}
+
+pub(super) fn is_global(spec: &ServiceSpec) -> bool {
+    matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
+}
+
+/// Whether the user has asked for tasks on several nodes.
+fn is_spread(spec: &ServiceSpec) -> bool {
+    let has_placed_replicas = !spec.constraints().is_empty() && spec.replicas() > Some(1);
+    is_global(spec) || has_placed_replicas
+}
+
+fn is_active(node: &Node) -> bool {
+    let availability = node.spec.as_ref().map(|spec| spec.availability());
+    !node::is_down(node) && availability == Some(Availability::Active)
+}
+
+impl MountPlanner<'_> {
+    /// Whether a service has anything that could tie it to a node.
+    pub(super) fn may_need_home(&self, spec: &ServiceSpec) -> bool {
+        has_port_address(spec) || bind_mounts(spec).next().is_some() || self.uses_loopback(spec)
+    }
+
+    /// Returns the node that a service must run on; `None` if any will do.
+    pub(super) fn home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
+        if let Some(recorded) = self.recorded_home(spec)? {
+            return Ok(Some(recorded));
+        }
+        if is_spread(spec) {
+            return Ok(None);
+        }
+
+        let needs_node = self.has_new_data_on_node(spec) || self.uses_loopback(spec);
+        let deployed = self.cluster.deployed.get(spec.name()).filter(|service| service.is_bound);
+        let node_of_volumes = deployed.and_then(|service| service.node_id.as_deref());
+        if needs_node && let Some(node_id) = node_of_volumes {
+            return Ok(Some(node_id.to_owned()));
+        }
+
+        if let Some(local) = self.cluster.local_node.filter(|local| self.is_allowed_on(spec, local))
+        {
+            // A service whose volumes are elsewhere gets its files as from another machine.
+            let has_volumes_elsewhere = node_of_volumes.is_some_and(|node_id| node_id != local);
+            let is_free = !self.has_records(spec) && !has_volumes_elsewhere;
+            if needs_node || is_free {
+                return Ok(Some(local.to_owned()));
+            }
+        }
+
+        if let Some(owner) = self.owner_of_port_address(spec) {
+            return Ok(Some(owner.id.clone()));
+        }
+        if needs_node { self.oldest_node_for(spec).map(Some) } else { Ok(None) }
+    }
+
+    /// Returns the node that earlier deployments have recorded for a service or its mounts. Fails if there are two.
+    fn recorded_home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
+        let places = bind_mounts(spec).filter_map(|mount| self.recorded_place(mount));
+        let of_service = self.plan.places.services.get(spec.name());
+
+        let mut homes = BTreeSet::from_iter(places.map(|place| &place.node_id));
+        homes.extend(of_service.filter(|node_id| self.is_allowed_on(spec, node_id)));
+        // An empty ID records that any node will do.
+        homes.retain(|node_id| !node_id.is_empty());
+
+        let mut homes = homes.into_iter();
+        match (homes.next(), homes.next()) {
+            (Some(one), Some(other)) => Err(format!(
+                "its bind mounts are on {} and on {}: {RESET_ADVICE}",
+                self.node_name(one),
+                self.node_name(other)
+            )),
+            (home, _) => Ok(home.cloned()),
+        }
+    }
+
+    /// Fails if a service could never run on its home. A node that is down may still return.
+    pub(super) fn check_home(&self, spec: &ServiceSpec, home: &str) -> Result<(), String> {
+        if self.node(home).is_some_and(|node| can_run(node, spec) || node::is_down(node)) {
+            return Ok(());
+        }
+
+        Err(format!(
+            "its bind mounts or port addresses tie it to node {}, which lacks an engine, a device \
+             or a constraint of it, or was removed: --send-files unties a new service; \
+             {RESET_ADVICE}",
+            self.node_name(home)
+        ))
+    }
+
+    pub(super) fn recorded_place(&self, mount: &Mount) -> Option<&MountPlace> {
+        self.plan.places.paths.get(self.sources.key(mount))
+    }
+
+    /// Whether an earlier deployment has decided on a service or on one of its mounts.
+    fn has_records(&self, spec: &ServiceSpec) -> bool {
+        self.plan.places.services.contains_key(spec.name())
+            || bind_mounts(spec).any(|mount| self.recorded_place(mount).is_some())
+    }
+
+    /// Whether a service mounts a writable path of a node that has no place yet.
+    fn has_new_data_on_node(&self, spec: &ServiceSpec) -> bool {
+        bind_mounts(spec).any(|mount| {
+            let holds_data = self.sources.is_writable(mount) && self.sources.is_of_node(mount);
+            holds_data && self.recorded_place(mount).is_none()
+        })
+    }
+
+    fn uses_loopback(&self, spec: &ServiceSpec) -> bool {
+        self.shares_loopback && (has_port_address(spec) || is_on_host(spec))
+    }
+
+    /// Whether the constraints of a service, if it has any, let it run on a node.
+    fn is_allowed_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
+        spec.constraints().is_empty() || self.node(node_id).is_some_and(|node| can_run(node, spec))
+    }
+
+    /// Returns the node that has the address of one of a service's ports. Every node has the loopback addresses.
+    fn owner_of_port_address(&self, spec: &ServiceSpec) -> Option<&Node> {
+        let addresses =
+            spec.container()?.instructions().port_addresses().map(|limit| limit.address);
+        let mut addresses =
+            addresses.filter(|address| !address.starts_with("127.") && *address != "::1");
+
+        addresses.find_map(|address| {
+            let has_address =
+                |node: &&Node| node.status.as_ref().is_some_and(|status| status.addr == address);
+            self.cluster.nodes.iter().find(has_address)
+        })
+    }
+
+    fn oldest_node_for(&self, spec: &ServiceSpec) -> Result<String, String> {
+        match self.cluster.nodes.iter().find(|node| is_active(node) && can_run(node, spec)) {
+            Some(node) => Ok(node.id.clone()),
+            None => {
+                Err("no active node has an engine, its devices and its constraints: add one".into())
+            }
+        }
+    }
+
+    fn node(&self, id: &str) -> Option<&Node> {
+        self.cluster.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Returns the name of a node, or its ID if it was removed.
+    pub(super) fn node_name(&self, id: &str) -> String {
+        self.node(id).map_or(id, node::name).to_owned()
+    }
+}

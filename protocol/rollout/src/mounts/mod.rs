@@ -1,0 +1,136 @@
+//! Decides what becomes of the bind mounts of a Compose project, and on which nodes their services run. `swarmctl up`
+//! and the simulator both use this plan.
+//!
+//! The *key* of a source is its name on all machines, such as `./data`. Its *place* is a path on a node, or a volume.
+//! A writable source keeps its place, wherever later deployments come from. The *home* of a service is the node on
+//! which it must run.
+
+mod deployed;
+mod home;
+mod rewrite;
+mod sources;
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use protocol::{
+    swarm::StackPlaces,
+    wire::{Node, ServiceSpec},
+};
+
+use self::sources::Sources;
+pub use self::{deployed::DeployedMounts, home::can_run, sources::bind_mounts};
+
+/// The way out that errors and warnings about places name.
+const RESET_ADVICE: &str = "--reset-mounts chooses anew, and leaves the data where it is";
+
+/// A project on the machine that deploys it.
+pub struct ProjectFolder<'p> {
+    /// The name of its stack.
+    pub stack: &'p str,
+    pub path: &'p Path,
+    /// The relative paths by which the files name the sources of bind mounts, by their absolute paths.
+    pub relative_sources: &'p BTreeMap<String, String>,
+    /// What this machine has at the source of each bind mount, by its absolute path.
+    pub files: BTreeMap<String, FileFacts>,
+}
+
+/// What a machine has at a path.
+pub struct FileFacts {
+    pub kind: FileKind,
+    /// The path without symbolic links.
+    pub resolved: String,
+}
+
+/// Whether a path exists, and can become a volume.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    Absent,
+    Folder,
+    Other,
+}
+
+/// What the plan needs to know about the cluster.
+#[derive(Default)]
+pub struct ClusterSnapshot<'c> {
+    /// The oldest node comes first.
+    pub nodes: &'c [Node],
+    /// The node that has the project's folder; `None` if the files must be sent.
+    pub local_node: Option<&'c str>,
+    /// What earlier deployments have recorded.
+    pub places: StackPlaces,
+    /// The services that the stack has, by name.
+    pub deployed: BTreeMap<String, DeployedMounts>,
+}
+
+/// What a deployment has to do beside writing the rewritten specs.
+#[derive(Debug, Default)]
+pub struct MountPlan {
+    /// The record to store for later deployments.
+    pub places: StackPlaces,
+    /// The folder from which each volume is filled, by the name of the volume.
+    pub fills: BTreeMap<String, PathBuf>,
+    pub sent_files: Vec<SentFile>,
+    /// The read-only sources that services mount from the project's folder, by the name of the service. Running
+    /// containers do not notice if a link in such a path leads to another release.
+    pub followed_sources: BTreeMap<String, Vec<PathBuf>>,
+    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// A file or folder that reaches a service as a secret. The plan has removed its mount.
+#[derive(Debug)]
+pub struct SentFile {
+    pub service: String,
+    pub source: PathBuf,
+    /// The name of the secret.
+    pub secret: String,
+    /// The path in the container.
+    pub target: String,
+}
+
+/// Why a service cannot be deployed.
+#[derive(Debug)]
+pub struct MountRefusal {
+    pub service: String,
+    pub reason: String,
+}
+
+/// Rewrites the mounts and constraints of a project's specs, and returns what else the deployment must do.
+pub fn plan(
+    project: &ProjectFolder<'_>,
+    mut specs: Vec<&mut ServiceSpec>,
+    cluster: &ClusterSnapshot<'_>,
+) -> Result<MountPlan, MountRefusal> {
+    let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
+    let mut planner = MountPlanner {
+        project,
+        cluster,
+        sources: Sources::new(project, &wanted, &cluster.deployed),
+        shares_loopback: home::shares_loopback(&wanted),
+        plan: MountPlan { places: cluster.places.clone(), ..MountPlan::default() },
+    };
+
+    for spec in wanted {
+        planner.adopt_folders(spec);
+    }
+    for spec in &mut specs {
+        let service = spec.name().to_owned();
+        planner.add_service(spec).map_err(|reason| MountRefusal { service, reason })?;
+        planner.warn_of_replaced_sources(spec);
+    }
+    planner.warn_of_sources_inside_volumes();
+    Ok(planner.plan)
+}
+
+/// A plan while the services are added to it. `home.rs` and `rewrite.rs` have its steps.
+struct MountPlanner<'p> {
+    project: &'p ProjectFolder<'p>,
+    cluster: &'p ClusterSnapshot<'p>,
+    sources: Sources,
+    /// Whether a service on the network of its node may use a port of another service on loopback.
+    shares_loopback: bool,
+    plan: MountPlan,
+}

@@ -1,0 +1,312 @@
+//! Replaces each bind mount of a service by a path of a node, a volume or a secret, and says so.
+
+use std::{
+    mem,
+    path::{Path, PathBuf},
+};
+
+use protocol::{
+    container_option::{Instruction, PortAddress, volume_name},
+    swarm::{MountPlace, Sticky},
+    wire::{
+        ContainerSpec, Mount, ServiceSpec,
+        mount::{Type, VolumeOptions},
+    },
+};
+
+use super::{
+    FileKind, MountPlanner, RESET_ADVICE, SentFile, bind_mounts, deployed::MountChange,
+    home::is_global,
+};
+use crate::NAMESPACE_LABEL;
+
+/// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
+const SECRET_WORDS_BYTES_MAX: usize = 48;
+
+/// What stands for the source of a bind mount.
+enum Replacement {
+    /// A path of a node.
+    Path(MountPlace),
+    Volume,
+    Secret,
+}
+
+fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+    spec.container_mut().expect("every service of a stack has one")
+}
+
+impl MountPlanner<'_> {
+    /// Records the writable folders of a service that `stack deploy` has created, so that it keeps them.
+    pub(super) fn adopt_folders(&mut self, spec: &ServiceSpec) {
+        let deployed = self.cluster.deployed.get(spec.name());
+        let Some(deployed) = deployed.filter(|service| !service.is_compose) else { return };
+
+        for MountChange { old, new } in deployed.replaced_by(spec) {
+            if old.r#type() == Type::Bind && self.sources.is_writable(new) {
+                let node_id = deployed.node_id.clone().unwrap_or_default();
+                let place = MountPlace { node_id, path: old.source.clone() };
+                self.plan.places.paths.entry(self.sources.key(new).to_owned()).or_insert(place);
+            }
+        }
+    }
+
+    /// Replaces the bind mounts of a service, and ties it to its home if it has one.
+    pub(super) fn add_service(&mut self, spec: &mut ServiceSpec) -> Result<(), String> {
+        if !self.may_need_home(spec) {
+            return Ok(());
+        }
+
+        let name = spec.name().to_owned();
+        let home = self.home(spec)?;
+        self.plan.places.services.insert(name.clone(), home.clone().unwrap_or_default());
+        if self.is_local(home.as_deref()) {
+            self.note_followed_sources(spec);
+        }
+
+        for mount in mem::take(&mut container(spec).mounts) {
+            if mount.r#type() == Type::Bind {
+                self.add_bind_mount(mount, spec, home.as_deref())?;
+            } else {
+                container(spec).mounts.push(mount);
+            }
+        }
+
+        let Some(home) = home else {
+            for PortAddress { port, address, .. } in container(spec).instructions().port_addresses()
+            {
+                let note =
+                    format!("{name}: port {port} listens on {address} of the node that runs it");
+                self.plan.notes.push(note);
+            }
+            return Ok(());
+        };
+
+        self.check_home(spec, &home)?;
+        let node = self.node_name(&home);
+        let note = format!("{name}: runs on {node}, because of its bind mounts or port addresses");
+        self.plan.notes.push(note);
+
+        let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
+        placement.constraints.push(format!("node.id=={home}"));
+        Ok(())
+    }
+
+    /// Whether a service with this home runs on the node that has the project's folder.
+    fn is_local(&self, home: Option<&str>) -> bool {
+        home.is_some() && home == self.cluster.local_node
+    }
+
+    /// Lists the read-only sources of a local service. None is listed if a new task could get other data too: release
+    /// 0.3 has recorded writable paths with their links.
+    fn note_followed_sources(&mut self, spec: &ServiceSpec) {
+        let of_project = || bind_mounts(spec).filter(|mount| !self.sources.is_of_node(mount));
+        let has_data_behind_link = of_project().any(|mount| {
+            let is_linked = self.project.files[&mount.source].resolved != mount.source;
+            is_linked && self.recorded_place(mount).is_some_and(|place| place.path == mount.source)
+        });
+        if has_data_behind_link {
+            return;
+        }
+
+        let read_only = of_project().filter(|mount| !self.sources.is_writable(mount));
+        let sources = read_only.map(|mount| PathBuf::from(&mount.source)).collect();
+        self.plan.followed_sources.insert(spec.name().to_owned(), sources);
+    }
+
+    /// Adds what stands for a bind mount to a spec, and records the place of a writable source.
+    fn add_bind_mount(
+        &mut self,
+        mount: Mount,
+        spec: &mut ServiceSpec,
+        home: Option<&str>,
+    ) -> Result<(), String> {
+        let replacement = self.replacement(&mount, spec.name(), home)?;
+
+        let place = match &replacement {
+            Replacement::Path(place) => Some(place.clone()),
+            // An empty place records a volume.
+            Replacement::Volume => Some(MountPlace::default()),
+            Replacement::Secret => None,
+        };
+        if let Some(place) = place.filter(|_| self.sources.is_writable(&mount)) {
+            self.plan.places.paths.insert(self.sources.key(&mount).to_owned(), place);
+        }
+
+        match replacement {
+            Replacement::Path(place) => self.mount_path(mount, place.path, spec, home),
+            Replacement::Volume => self.mount_volume(mount, spec)?,
+            Replacement::Secret => self.send_file(mount, spec.name()),
+        }
+        Ok(())
+    }
+
+    /// Decides what stands for the source of a mount.
+    fn replacement(
+        &mut self,
+        mount: &Mount,
+        service: &str,
+        home: Option<&str>,
+    ) -> Result<Replacement, String> {
+        let key = self.sources.key(mount);
+        let file = &self.project.files[&mount.source];
+
+        match self.recorded_place(mount).cloned() {
+            Some(place) if place.path.is_empty() => return Ok(Replacement::Volume),
+            Some(place) if !self.has_become_read_only(mount, &place, home) => {
+                return Ok(Replacement::Path(place));
+            }
+            Some(place) => self.plan.warnings.push(format!(
+                "{service}: {key} is read-only, and so follows this folder: what tasks have written \
+                 earlier stays in {}",
+                place.path
+            )),
+            None => {}
+        }
+
+        let is_writable = self.sources.is_writable(mount);
+        if self.is_local(home) || self.sources.is_of_node(mount) {
+            // A link such as `current` may later lead to another release, and data must not follow it.
+            let holds_project_data = is_writable && !self.sources.is_of_node(mount);
+            let path = if holds_project_data { &file.resolved } else { &mount.source };
+            let node_id = home.unwrap_or_default().to_owned();
+            return Ok(Replacement::Path(MountPlace { node_id, path: path.clone() }));
+        }
+
+        let may_be_absent = mount.bind_options.is_some_and(|options| options.createmountpoint);
+        match file.kind {
+            FileKind::Absent if may_be_absent => Ok(Replacement::Volume),
+            FileKind::Absent => Err(format!("{key} does not exist: create it")),
+            FileKind::Folder if is_writable => Ok(Replacement::Volume),
+            FileKind::Folder | FileKind::Other => Ok(Replacement::Secret),
+        }
+    }
+
+    /// Whether a source leaves its recorded place in an earlier checkout, because no service writes to it any more.
+    fn has_become_read_only(&self, mount: &Mount, place: &MountPlace, home: Option<&str>) -> bool {
+        let has_writer =
+            self.sources.is_writable(mount) || self.sources.is_written_by_others(&place.path);
+        let exists_here =
+            self.is_local(home) && self.project.files[&mount.source].kind != FileKind::Absent;
+
+        !has_writer && exists_here && !self.is_source_of(mount, &place.path)
+    }
+
+    /// Whether a path is the source of a mount, with or without its links.
+    fn is_source_of(&self, mount: &Mount, path: &str) -> bool {
+        let resolved = &self.project.files[&mount.source].resolved;
+        [&mount.source, resolved].into_iter().any(|source| Path::new(source) == Path::new(path))
+    }
+
+    /// Mounts a path of a node.
+    fn mount_path(
+        &mut self,
+        mount: Mount,
+        path: String,
+        spec: &mut ServiceSpec,
+        home: Option<&str>,
+    ) {
+        let name = spec.name();
+        let key = self.sources.key(&mount);
+
+        let is_on_this_machine = self.is_local(home) || self.sources.is_of_node(&mount);
+        if !is_on_this_machine || !self.is_source_of(&mount, &path) {
+            let node = home.map_or("its nodes".to_owned(), |home| self.node_name(home));
+            self.plan.warnings.push(format!(
+                "{name}: {key} is still {path} on {node}, and not the one here: if no task writes \
+                 to it, add :ro; {RESET_ADVICE}"
+            ));
+        }
+        if home.is_none() {
+            self.plan.notes.push(format!("{name}: {key} is that of whichever node runs it"));
+        }
+
+        container(spec).mounts.push(Mount { source: path, ..mount });
+    }
+
+    /// Mounts the volume that stands for a folder. All replicas then share it, as they would share the folder.
+    fn mount_volume(&mut self, mount: Mount, spec: &mut ServiceSpec) -> Result<(), String> {
+        let stack = self.project.stack;
+        let key = self.sources.key(&mount);
+        let volume = volume_name(stack, key.trim_start_matches("./"));
+
+        self.plan.notes.push(format!(
+            "{}: {key} is volume {volume}, which is filled once: later changes here do not reach it",
+            spec.name()
+        ));
+        self.plan.fills.insert(volume.clone(), PathBuf::from(&mount.source));
+
+        let has_policy = spec.task.as_ref().is_some_and(|task| task.sticky() != Sticky::Default);
+        if !is_global(spec) && !has_policy {
+            let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
+            placement.set_sticky(Sticky::Require);
+            container(spec).add_instruction(Instruction::ShareVolumes { stack })?;
+        }
+
+        let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
+        container(spec).mounts.push(Mount {
+            r#type: Type::Volume.into(),
+            source: volume,
+            bind_options: None,
+            volume_options: Some(VolumeOptions { nocopy: true, labels, ..Default::default() }),
+            ..mount
+        });
+        Ok(())
+    }
+
+    /// Plans the secret that stands for a file or a read-only folder.
+    fn send_file(&mut self, mount: Mount, service: &str) {
+        let key = self.sources.key(&mount);
+        let long_name = volume_name(self.project.stack, key.trim_start_matches("./"));
+        let (words, checksum) = long_name.rsplit_once('-').expect("it ends in a checksum");
+        let secret = format!("{words:.SECRET_WORDS_BYTES_MAX$}-{checksum}");
+
+        let note = format!("{service}: {key} travels as secret {secret}");
+        if mount.readonly {
+            self.plan.notes.push(note);
+        } else {
+            let warning = format!("{note}, which is read-only: add :ro, or mount its folder");
+            self.plan.warnings.push(warning);
+        }
+
+        self.plan.sent_files.push(SentFile {
+            service: service.to_owned(),
+            source: mount.source.into(),
+            secret,
+            target: mount.target,
+        });
+    }
+
+    /// Warns if a writable target of a deployed service gets another source.
+    pub(super) fn warn_of_replaced_sources(&mut self, spec: &ServiceSpec) {
+        let Some(deployed) = self.cluster.deployed.get(spec.name()) else { return };
+
+        for MountChange { old, new } in deployed.replaced_by(spec) {
+            // Every deployment warns of the local volumes that it leaves, and a template cannot be compared.
+            let is_covered = old.binds() || new.source.contains("{{");
+            if old.source != new.source && !is_covered {
+                self.plan.warnings.push(format!(
+                    "{}: {} was {:?} and becomes {:?}: no data is copied",
+                    spec.name(),
+                    new.target,
+                    old.source,
+                    new.source
+                ));
+            }
+        }
+    }
+
+    /// Warns of sources inside a folder that has become a volume, because the two no longer share their files.
+    pub(super) fn warn_of_sources_inside_volumes(&mut self) {
+        for (source, key) in &self.sources.keys {
+            let Some(parent) = Path::new(source).parent() else { continue };
+
+            let outer = self.plan.fills.iter().find(|(_, folder)| parent.starts_with(folder));
+            if let Some((volume, _)) = outer {
+                self.plan.warnings.push(format!(
+                    "{key} is separate from its copy in volume {volume}: changes in one do not \
+                     show in the other"
+                ));
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The keys of the sources of bind mounts, and which sources count as writable.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
+
+use protocol::{
+    local_volume::is_system_path,
+    wire::{Mount, ServiceSpec, mount::Type},
+};
+
+use super::{DeployedMounts, ProjectFolder};
+
+/// Returns the bind mounts of a service.
+pub fn bind_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| mount.r#type() == Type::Bind)
+}
+
+/// The sources of all bind mounts of a project, by their absolute paths.
+pub(super) struct Sources {
+    /// Only the keys of the project's own paths are relative.
+    pub(super) keys: BTreeMap<String, String>,
+    /// The sources that can hold data which a service of the files has written.
+    writable: BTreeSet<String>,
+    /// The paths that deployed services write to which this deployment leaves out.
+    written_by_others: BTreeSet<String>,
+}
+
+impl Sources {
+    pub(super) fn new(
+        project: &ProjectFolder<'_>,
+        specs: &[&ServiceSpec],
+        deployed: &BTreeMap<String, DeployedMounts>,
+    ) -> Self {
+        let mut keys = BTreeMap::new();
+        let mut writable = BTreeSet::new();
+        for mount in specs.iter().flat_map(|spec| bind_mounts(spec)) {
+            let key = key_of(&mount.source, project);
+            if !mount.readonly && !is_system_path(&key) {
+                writable.insert(mount.source.clone());
+            }
+            keys.insert(mount.source.clone(), key);
+        }
+        writable.extend(overlapping_node_paths(&keys, &writable));
+
+        let mut written_by_others = BTreeSet::new();
+        for (name, service) in deployed {
+            if specs.iter().all(|spec| spec.name() != name) {
+                let written = service.mounts.iter().filter(|mount| !mount.readonly);
+                written_by_others.extend(written.map(|mount| mount.source.clone()));
+            }
+        }
+        Self { keys, writable, written_by_others }
+    }
+
+    pub(super) fn key(&self, mount: &Mount) -> &str {
+        &self.keys[&mount.source]
+    }
+
+    /// Whether the source of a mount is an absolute path of a node, and no part of the project.
+    pub(super) fn is_of_node(&self, mount: &Mount) -> bool {
+        self.key(mount).starts_with('/')
+    }
+
+    /// Whether any service of the files can write to the source of a mount.
+    pub(super) fn is_writable(&self, mount: &Mount) -> bool {
+        self.writable.contains(&mount.source)
+    }
+
+    /// Whether a service that this deployment leaves out writes to a path of a node.
+    pub(super) fn is_written_by_others(&self, path: &str) -> bool {
+        self.written_by_others.contains(path)
+    }
+}
+
+/// Returns the paths of nodes that contain a writable source, or lie inside one. Their readers need the node of the
+/// writer. The root folder is left out, because monitoring tools mount it on every node.
+fn overlapping_node_paths(
+    keys: &BTreeMap<String, String>,
+    writable: &BTreeSet<String>,
+) -> Vec<String> {
+    let mut overlapping = Vec::new();
+    for (source, key) in keys {
+        let is_of_node = key.starts_with('/') && key != "/";
+        let overlaps = |written: &String| {
+            Path::new(source).starts_with(written) || Path::new(written).starts_with(source)
+        };
+        if is_of_node && writable.iter().any(overlaps) {
+            overlapping.push(source.clone());
+        }
+    }
+    overlapping
+}
+
+/// Returns the name of a source that is the same in every checkout: `./data`, `../shared`, `~/data` or `/srv`.
+fn key_of(source: &str, project: &ProjectFolder<'_>) -> String {
+    let written = project.relative_sources.get(source);
+
+    let is_in_home_folder = written.is_some_and(|written| written.starts_with('~'));
+    if !is_in_home_folder && let Some(key) = relative_key(source, written.is_some(), project.path) {
+        return key;
+    }
+
+    // Collecting the components drops trailing slashes.
+    let path = Path::new(written.map_or(source, String::as_str));
+    PathBuf::from_iter(path).display().to_string()
+}
+
+/// Returns a source relative to the project's folder. A source that the files name by an absolute path counts only
+/// if it is inside that folder, as `${PWD}/data` is.
+fn relative_key(source: &str, is_written_relative: bool, folder: &Path) -> Option<String> {
+    // Every path is inside the root folder.
+    folder.parent()?;
+
+    let levels = if is_written_relative { usize::MAX } else { 1 };
+    for (steps_up, ancestor) in folder.ancestors().take(levels).enumerate() {
+        if let Ok(rest) = Path::new(source).strip_prefix(ancestor) {
+            let prefix = if steps_up == 0 { "./".to_owned() } else { "../".repeat(steps_up) };
+            return Some(format!("{prefix}{}", rest.display()));
+        }
+    }
+    None
+}
