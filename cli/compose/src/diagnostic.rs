@@ -1,12 +1,16 @@
 //! Errors and warnings, and the places in files that they refer to.
 
 use std::{
+    collections::BTreeMap,
     fmt::{self, Write},
     rc::Rc,
 };
 
 /// The maximum length of a message. It can quote a value of any size.
 const TEXT_CHARS_MAX: usize = 600;
+
+/// How many equal warnings each get a line.
+const UNFOLDED_MAX: usize = 2;
 
 pub(crate) type Result<T> = std::result::Result<T, Diagnostic>;
 
@@ -64,6 +68,30 @@ impl fmt::Display for Diagnostic {
 
 impl std::error::Error for Diagnostic {}
 
+/// Returns warnings as lines. A warning that several places get for the same key has one line, so that the others stay
+/// visible.
+pub fn folded(warnings: &[Diagnostic]) -> Vec<String> {
+    let mut groups = BTreeMap::<_, Vec<&Diagnostic>>::new();
+    for warning in warnings {
+        let last_key = warning.place.key.rsplit('.').next().unwrap_or_default();
+        let without_index = last_key.split('[').next();
+        groups.entry((without_index, &warning.text)).or_default().push(warning);
+    }
+
+    let mut groups = Vec::from_iter(groups.into_values());
+    groups.sort_by_key(|group| group[0]);
+
+    let mut lines = Vec::new();
+    for group in groups {
+        if group.len() <= UNFOLDED_MAX {
+            lines.extend(group.iter().map(ToString::to_string));
+        } else {
+            lines.push(format!("{} (also in {} other places)", group[0], group.len() - 1));
+        }
+    }
+    lines
+}
+
 /// Returns the candidate that a mistyped word probably means.
 pub(crate) fn nearest<'c>(
     word: &str,
@@ -86,4 +114,25 @@ pub(crate) fn suggestion<'c>(
     otherwise: &str,
 ) -> String {
     nearest(word, candidates).map_or(otherwise.to_owned(), |one| format!("did you mean `{one}`?"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_of_many_services_has_one_line() {
+        let warning =
+            |key: &str, text| Place { key: key.into(), ..Place::file("f") }.diagnostic(text);
+        let mut warnings =
+            Vec::from(["a", "b", "c"].map(|name| warning(&format!("{name}.tty"), "ignored")));
+        warnings.push(warning("c.volumes", "dangerous"));
+
+        let lines = folded(&warnings);
+
+        assert_eq!(
+            lines,
+            ["f: a.tty: ignored (also in 2 other places)", "f: c.volumes: dangerous"]
+        );
+    }
 }

@@ -4,12 +4,14 @@
 //! expands short forms, and merges several files into one tree. `convert` turns that into specs.
 //! `docs/reference/compose.md` describes every key.
 
+mod bind_mounts;
 mod context;
 mod convert;
 mod diagnostic;
 mod encoding;
 mod load;
 pub mod notation;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -19,9 +21,10 @@ pub use self::{
     context::{FileReader, read_file},
     convert::{
         Build, COMPOSE_LABEL, Condition, Declared, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX,
-        PayloadSet, SECRET_BYTES_MAX, Stack, StackService, convert, keep_image_volumes,
-        overlay_subnets,
+        PayloadSet, SECRET_BYTES_MAX, SLOT_SUFFIX, Stack, StackService, convert,
+        keep_image_volumes, overlay_subnets, project_service_name,
     },
-    diagnostic::{Diagnostic, Place},
+    diagnostic::{Diagnostic, Place, folded},
     load::{Options, Project, load, load_as_compose},
+    selection::Dependencies,
 };

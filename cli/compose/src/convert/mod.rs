@@ -38,7 +38,8 @@ pub use self::{
     order::Condition,
     payloads::SECRET_BYTES_MAX,
     project::{COMPOSE_LABEL, keep_image_volumes},
-    scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX},
+    rewrite::SLOT_SUFFIX,
+    scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, project_service_name},
 };
 
 /// The objects of a stack. Services refer to the others by name only.

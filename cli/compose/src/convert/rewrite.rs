@@ -16,7 +16,7 @@ pub(super) const ALIASES_KEY: &str = "x-aliases";
 
 /// Ends the name of a volume with the slot of its task. Slot 1 has no suffix, so that it keeps its data when
 /// a service grows from one replica to several.
-const SLOT_SUFFIX: &str = r#"{{if ne .Task.Slot "1"}}-{{.Task.Slot}}{{end}}"#;
+pub const SLOT_SUFFIX: &str = r#"{{if ne .Task.Slot "1"}}-{{.Task.Slot}}{{end}}"#;
 
 /// The aliases that `links` give to services, by the key of the linked service.
 type LinkAliases = BTreeMap<String, Vec<Node>>;

@@ -66,6 +66,19 @@ pub(super) struct Definition<'s> {
     pub(super) is_external: bool,
 }
 
+/// Returns the name in the cluster of the service that has a key in a Compose project. Compose allows dots and names
+/// of any length, and managers do not. A long name is cut, and ends in a checksum of the whole.
+pub fn project_service_name(project: &str, key: &str) -> String {
+    let name = format!("{project}_{key}").replace('.', "-");
+    if name.len() <= NAME_BYTES_MAX {
+        return name;
+    }
+
+    let checksum = format!("-{:08x}", crc32c::crc32c(name.as_bytes()));
+    let kept = NAME_BYTES_MAX - checksum.len();
+    format!("{name:.kept$}{checksum}")
+}
+
 impl<'s, 'r> StackScope<'s, 'r> {
     pub(super) fn new(name: &'s str, root: &'s Node, context: Context<'r>) -> Self {
         Self {
@@ -119,7 +132,11 @@ impl<'s, 'r> StackScope<'s, 'r> {
 
     /// Returns the name in the cluster of the service that has this key in the files.
     pub(super) fn service_name(&self, key: &str) -> String {
-        self.without_dots(self.scoped(key))
+        if self.context.is_compose {
+            project_service_name(self.name, key)
+        } else {
+            self.scoped(key)
+        }
     }
 
     /// Notes a value that a manager or a node would refuse.

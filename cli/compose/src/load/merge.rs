@@ -50,6 +50,9 @@ pub(super) fn service(base: &mut Node, over: Node, is_compose: bool) {
     entries(base, over, |key, base, over| match key {
         "ports" if is_compose => items(base, over, project_port_identity),
         "secrets" | "configs" if is_compose => items(base, over, payload_target),
+        "volumes" if is_compose => {
+            items(base, over, |mount| mount.text_of("target").trim_end_matches('/').to_owned());
+        }
         "devices" if is_compose => items(base, over, device_target),
         "command" | "entrypoint" => *base = over,
         "environment" | "healthcheck" | "labels" | "sysctls" | "ulimits" => {

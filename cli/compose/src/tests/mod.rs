@@ -1,5 +1,6 @@
 //! Tests of the crate through its public functions, on files in memory.
 
+mod bind_mounts;
 mod errors;
 mod files;
 mod keys;
@@ -7,6 +8,7 @@ mod limits;
 mod profiles;
 mod projects;
 mod random;
+mod selection;
 mod variables;
 
 use std::{io, path::Path};
