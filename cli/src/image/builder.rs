@@ -100,7 +100,7 @@ impl Builder {
         match self {
             // The selected buildx builder may run outside the engine, and then needs `--load` to hand the image
             // over.
-            Self::Docker if env::var_os("BUILDX_BUILDER").is_some() => {
+            Self::Docker if uses_buildx() => {
                 command.arg("--load");
             }
             // An old client uses BuildKit only on request. A choice of the user stays.
@@ -152,6 +152,12 @@ impl Builder {
         run(command.stdout(file.try_clone()?))?;
         Ok(file)
     }
+}
+
+/// Whether `docker build` hands its work to buildx. The classic builder does not know `--load`.
+fn uses_buildx() -> bool {
+    let is_turned_off = env::var("DOCKER_BUILDKIT").is_ok_and(|value| value == "0");
+    !is_turned_off && run(Command::new("docker").args(["buildx", "version"])).is_ok()
 }
 
 /// Returns a file with this content, which is deleted when it is dropped.

@@ -79,12 +79,17 @@ fn since(given: &str) -> Result<Timestamp, Invalid> {
     }
 }
 
-/// Converts a number of lines to that of the protocol: 0 is all, -1 none, -2 the last one.
+/// Reads the value of `--tail`. The protocol has 0 for all lines.
 fn tail(given: &str) -> Result<i64, ParseIntError> {
     if given == "all" {
         return Ok(0);
     }
-    given.parse::<u32>().map(|count| -i64::from(count) - 1)
+    given.parse().map(encoded_tail)
+}
+
+/// Converts a number of last lines to that of the protocol: -1 is none, -2 the last one.
+fn encoded_tail(count: u32) -> i64 {
+    -i64::from(count) - 1
 }
 
 /// Shows the logs of services, given their IDs or names.
@@ -111,6 +116,25 @@ pub(crate) async fn of_tasks(
         client.control.get_task(GetTaskRequest { task_id: task_id.clone() }).await?;
     }
     print(client, LogSelector { task_ids, ..LogSelector::default() }, flags).await.map(drop)
+}
+
+/// Returns the last lines that a task has written.
+pub(crate) async fn last_lines(
+    client: &mut Client,
+    task_id: &str,
+    count: u32,
+) -> Result<Vec<String>, Error> {
+    let selector = LogSelector { task_ids: vec![task_id.to_owned()], ..LogSelector::default() };
+    let flags = LogFlags { tail: encoded_tail(count), ..LogFlags::default() };
+    let mut reader = LogReader::new(selector, flags.options());
+
+    let mut lines = Vec::new();
+    while let Some(messages) = reader.next(client).await? {
+        for message in messages {
+            lines.push(String::from_utf8_lossy(&message.data).trim_end().to_owned());
+        }
+    }
+    Ok(lines)
 }
 
 /// Copies all output of tasks until they end. Lines have no prefix, as if the tasks ran in this terminal.

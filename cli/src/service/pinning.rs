@@ -4,26 +4,38 @@ use protocol::{
     image::{ImageReference, has_tag, is_host},
     wire::ServiceSpec,
 };
-use swarm_client::{Client, image::PinnedImage, object::task::image};
+use swarm_client::{Client, Error, image::PinnedImage, object::task::image};
 
 use super::flags::ServiceChanges;
 use crate::{text, value};
 
-/// Looks up the tag of a spec, with its credentials or else with those of `docker login`. Warns if that
-/// fails.
+/// Looks up the tag of a container's spec. Warns if that fails.
 pub(crate) async fn resolve(client: &Client, spec: &ServiceSpec) -> Option<PinnedImage> {
     let container = spec.container().filter(|container| !is_host(&container.image))?;
     let image = ImageReference::of(&container.image).without_digest;
-    let auth = container.pull_options.clone().map(|options| options.registry_auth);
-    let auth = auth.or_else(|| value::registry_auth(image).ok()).unwrap_or_default();
 
-    let warn = |error: &swarm_client::Error| {
+    let warn = |error: &Error| {
         text::warn_line(format!(
             "image {image} is not resolved to a digest, so nodes may run different versions of \
              it: {error}"
         ));
     };
-    client.resolve_image(image, auth).await.inspect_err(warn).ok()
+    look_up(client, spec).await.inspect_err(warn).ok()
+}
+
+/// Asks for the digest that the tag of a spec has now.
+pub(crate) async fn look_up(client: &Client, spec: &ServiceSpec) -> Result<PinnedImage, Error> {
+    let tag = ImageReference::of(image(spec.task.as_ref())).without_digest;
+    client.resolve_image(tag, credentials(spec)).await
+}
+
+/// Returns the credentials of a spec for its registry, or else those of `docker login`.
+pub(crate) fn credentials(spec: &ServiceSpec) -> String {
+    let own = spec.container().and_then(|container| container.pull_options.clone());
+    let tag = ImageReference::of(image(spec.task.as_ref())).without_digest;
+
+    let of_login = || value::registry_auth(tag).ok();
+    own.map(|options| options.registry_auth).or_else(of_login).unwrap_or_default()
 }
 
 /// Whether the image of a spec has a digest.

@@ -1,6 +1,9 @@
 //! `stack deploy`: its flags, and the steps from the files to a deployment.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::Stack;
@@ -62,13 +65,34 @@ pub(super) struct DeployOptions {
     pub(super) mounts: project::MountFlags,
     #[command(flatten)]
     pub(super) manner: ApplyOptions,
+    /// The value of `up --pull`. Unlike `--resolve-image never`, it does not turn off the use of local images.
+    #[arg(skip)]
+    pub(super) pull: Option<ImageResolution>,
+    /// The names of the services that `up --force-recreate` gives new tasks.
+    #[arg(skip)]
+    pub(super) recreated: BTreeSet<String>,
 }
 
-/// Reads the compose files and deploys their stack. For a Compose project, its images and mounted files are first
-/// brought into the cluster.
+impl DeployOptions {
+    /// Returns when the tags of a Compose project's images are resolved to digests. By default, a service keeps its
+    /// digest until the files name another image, as under Compose.
+    pub(super) fn image_resolution(&self) -> ImageResolution {
+        self.pull.or(self.resolve_image).unwrap_or(ImageResolution::Changed)
+    }
+}
+
+/// Reads the compose files and deploys their stack.
 pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Result<(), Error> {
-    let DeployStack { stack: name, files, options: mut flags } = command;
-    let mut stack = files.stack(name)?;
+    let stack = command.files.stack(command.stack)?;
+    Box::pin(deploy_stack(stack, command.options, connection)).await
+}
+
+/// Deploys a stack. For a Compose project, its images and mounted files are first brought into the cluster.
+pub(super) async fn deploy_stack(
+    mut stack: Stack,
+    mut flags: DeployOptions,
+    connection: &Connection,
+) -> Result<(), Error> {
     if flags.with_registry_auth == Some(true) {
         add_credentials(&mut stack)?;
     }
@@ -86,6 +110,13 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
         flags.manner.dry_run = true;
     }
 
+    let is_compose = stack.project_folder.is_some();
+    let mut pulled = project::PulledServices::default();
+    if is_compose && flags.image_resolution() != ImageResolution::Never {
+        pulled = project::PulledServices::load_if_any(client, &stack.name).await?;
+        stack.pulled_always.extend(pulled.names.iter().cloned());
+    }
+
     let mut image_volumes = project::ImageVolumes::default();
     let preparation =
         project::prepare(client, &mut stack, &running, stored.places, &flags, &mut image_volumes);
@@ -97,24 +128,45 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
 
     let name = stack.name.clone();
     let manner = flags.manner;
+    let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
+    let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
     let deployment = Deployment::new(stack, flags, stored.ticket, places);
     let outcome = Box::pin(deployment.run(client)).await;
+    if manner.dry_run {
+        return outcome.and(reading_check);
+    }
 
     // An empty volume may be the cause of a failed rollout.
-    if !manner.dry_run {
-        let is_complete = outcome.is_ok() && manner.wait_unless_detached().is_some();
-        let (progress, limit) = if is_complete {
-            (project::RolloutProgress::Complete, REPORT_TIMEOUT)
-        } else {
-            (project::RolloutProgress::Unfinished, POLL_TIMEOUT)
-        };
+    let is_complete = outcome.is_ok() && manner.wait_unless_detached().is_some();
+    Box::pin(report_image_volumes(client, image_volumes, &name, is_complete)).await;
 
-        let report = Box::pin(image_volumes.finish(client, &name, progress));
-        if let Err(error) = within(limit, report).await {
-            text::warn_line(format!("cannot check the volumes that the images declare: {error}"));
-        }
+    if outcome.is_ok() {
+        return pulled.forget(&names);
     }
-    outcome.and(reading_check)
+    if is_compose && let Some(began) = began {
+        // The error of the rollout matters more than one in showing its details.
+        within(POLL_TIMEOUT, Box::pin(project::show_failed_tasks(client, &name, began))).await.ok();
+    }
+    outcome
+}
+
+/// Prints what the nodes have reported about the volumes that images declare.
+async fn report_image_volumes(
+    client: &mut Client,
+    image_volumes: project::ImageVolumes,
+    stack: &str,
+    is_rollout_complete: bool,
+) {
+    let (progress, limit) = if is_rollout_complete {
+        (project::RolloutProgress::Complete, REPORT_TIMEOUT)
+    } else {
+        (project::RolloutProgress::Unfinished, POLL_TIMEOUT)
+    };
+
+    let report = Box::pin(image_volumes.finish(client, stack, progress));
+    if let Err(error) = within(limit, report).await {
+        text::warn_line(format!("cannot check the volumes that the images declare: {error}"));
+    }
 }
 
 /// Warns of the volumes that the files take from their services. A new service counts as renamed if a service with

@@ -215,14 +215,13 @@ impl Deployment {
         Ok(plan)
     }
 
-    /// Returns when the tags of images are resolved to digests. Without `--resolve-image`, a stack resolves them in
-    /// every deployment. A Compose project keeps its digests until the files name another image, as Compose does.
+    /// Returns when the tags of images are resolved to digests. Without `--resolve-image`, a plain stack resolves them
+    /// in every deployment.
     fn image_resolution(&self) -> ImageResolution {
-        match self.flags.resolve_image {
-            Some(resolution) => resolution,
-            None if self.stack.project_folder.is_some() => ImageResolution::Changed,
-            None => ImageResolution::Always,
+        if self.stack.project_folder.is_some() {
+            return self.flags.image_resolution();
         }
+        self.flags.resolve_image.unwrap_or(ImageResolution::Always)
     }
 
     /// Has the leader store the services of a plan as a revision and roll them out. Returns `None` if the leader

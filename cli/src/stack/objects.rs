@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use compose::NAMESPACE_LABEL;
 use protocol::wire::{
-    Annotations, ListNetworksRequest, ListServicesRequest, Network, Service, list_networks_request,
-    list_services_request,
+    Annotations, ListNetworksRequest, ListServicesRequest, Network, Service, Task,
+    list_networks_request, list_services_request, list_tasks_request,
 };
 use swarm_client::{Client, Error, object::service::name};
 
@@ -56,6 +56,17 @@ async fn services_with_labels(
         client.control.list_services(ListServicesRequest { filters }).await?.into_inner().services;
     found.sort_by(|one, other| name(one).cmp(name(other)));
     Ok(found)
+}
+
+/// Returns all tasks of these services.
+pub(super) async fn tasks(client: &mut Client, services: &[Service]) -> Result<Vec<Task>, Error> {
+    // Without an ID, the filter would match every task.
+    if services.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let service_ids = services.iter().map(|service| service.id.clone()).collect();
+    client.tasks(list_tasks_request::Filters { service_ids, ..Default::default() }).await
 }
 
 /// Returns the IDs of the services of a stack that must have any.

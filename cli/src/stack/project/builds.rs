@@ -1,92 +1,92 @@
-//! Builds and pushes the images of a project.
+//! Builds the images of a project, packs the folders that fill its volumes, and pushes both to the cluster.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use compose::{Build, Declared, Stack};
 use protocol::{
     container_option::Instruction,
-    image::is_host,
     swarm::StoredImage,
     wire::{ContainerSpec, Platform, Service, ServiceSpec},
 };
-use swarm_client::{Client, Error, image::PinnedImage, object::task::image};
+use rollout::mounts::can_run;
+use swarm_client::{Client, Error, image::PinnedImage};
 
-use super::{ImageVolumes, pack, suits};
-use crate::{
-    image::{
-        archive::ImageArchive,
-        builder::Builder,
-        push::{Pusher, blocking, platform_name, platform_of},
-        stored_name,
-    },
-    text,
+use super::pack;
+use crate::image::{
+    StoredName,
+    archive::ImageArchive,
+    builder::Builder,
+    push::{Pusher, blocking, platform_name, platform_of},
+    stored_name,
 };
 
-pub(super) struct ProjectImages<'p> {
+/// The images that one command brings into the cluster.
+pub(crate) struct ProjectImages<'p> {
     pub(super) client: &'p mut Client,
     pub(super) pusher: &'p Pusher,
-    pub(super) is_dry: bool,
+    /// A dry run builds, and sends nothing.
+    is_dry: bool,
+    /// The last build under each name.
+    pub(super) built: BTreeMap<StoredName, BuiltImage>,
+    /// The images of the cluster that services have got.
+    pub(super) used: Vec<StoredImage>,
 }
 
-impl ProjectImages<'_> {
-    /// Gives services their built images. Others get an image of their name that the project builds, or that an
-    /// admin has pushed. `volumes` learns what these images declare.
-    pub(super) async fn build(
-        &mut self,
-        stack: &mut Stack,
-        volumes: &mut ImageVolumes,
-    ) -> Result<(), Error> {
-        let (mut built, mut builder) = (BTreeMap::<_, (_, StoredImage)>::new(), None);
-        for spec in stack.services.iter_mut().map(|it| &mut it.spec) {
+/// An image that this command has built, and what from.
+pub(super) struct BuiltImage {
+    build: Build,
+    platform: Platform,
+    pub(super) stored: StoredImage,
+}
+
+impl<'p> ProjectImages<'p> {
+    pub(crate) fn new(client: &'p mut Client, pusher: &'p Pusher, is_dry: bool) -> Self {
+        Self { client, pusher, is_dry, built: BTreeMap::new(), used: Vec::new() }
+    }
+
+    /// Gives the services with the key `build` their images. Services with equal builds share one.
+    pub(crate) async fn build(&mut self, stack: &mut Stack) -> Result<(), Error> {
+        if stack.builds.is_empty() {
+            return Ok(());
+        }
+        let builder = Builder::find()?;
+
+        for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
             let Some(Declared { place, value: build }) = stack.builds.get(spec.name()) else {
                 continue;
             };
-            let builder = *builder.insert(builder.map_or_else(Builder::find, Ok)?);
-            let (name, input) = (stored_name(&build.image), (build, self.platform(spec)));
-            let stored = match built.get(&name).filter(|it| it.0 == input) {
-                Some((_, stored)) => stored.clone(),
-                None => self
-                    .build_one(builder, build.clone(), input.1.clone())
-                    .await
-                    .map_err(|error| place.diagnostic(error))?,
+            let name = stored_name(&build.image);
+            let platform = self.platform(spec);
+
+            let is_same =
+                |earlier: &&BuiltImage| earlier.build == *build && earlier.platform == platform;
+            let stored = match self.built.get(&name).filter(is_same) {
+                Some(earlier) => earlier.stored.clone(),
+                None => {
+                    let built = Box::pin(self.build_one(builder, build.clone(), platform.clone()));
+                    built.await.map_err(|error| place.diagnostic(error))?
+                }
             };
-            PinnedImage::of(&stored).apply(spec);
-            volumes.add_image(&stored);
-            built.insert(name, (input, stored));
-        }
-        for spec in stack.services.iter_mut().map(|it| &mut it.spec) {
-            let own = image(spec.task.as_ref());
-            let wanted = stored_name(own);
-            let pushed = self
-                .pusher
-                .stored
-                .iter()
-                .find(|it| it.name == wanted.name && it.admin_tags.contains(&wanted.tag));
-            if let Some(stored) = built
-                .get(&wanted)
-                .map(|it| &it.1)
-                .or(pushed)
-                .filter(|_| !own.contains('@') && !is_host(own))
-            {
-                text::report_line(format!(
-                    "{}: {own} is the image of that name in the cluster",
-                    spec.name()
-                ));
-                PinnedImage::of(stored).apply(spec);
-                volumes.add_image(stored);
-            }
+
+            self.assign(&stored, spec);
+            self.built.insert(name, BuiltImage { build: build.clone(), platform, stored });
         }
         Ok(())
     }
 
-    /// That of the oldest node that suits a service.
-    fn platform(&self, spec: &ServiceSpec) -> Platform {
-        self.pusher
-            .nodes
-            .iter()
-            .filter(|it| suits(it, spec))
-            .find_map(platform_of)
-            .unwrap_or(self.pusher.platform.clone())
+    /// Gives a service an image of the cluster.
+    pub(super) fn assign(&mut self, stored: &StoredImage, spec: &mut ServiceSpec) {
+        PinnedImage::of(stored).apply(spec);
+        self.used.push(stored.clone());
+    }
+
+    /// Returns the platform of the oldest node that can run a service.
+    pub(super) fn platform(&self, spec: &ServiceSpec) -> Platform {
+        let mut suitable = self.pusher.nodes.iter().filter(|node| can_run(node, spec));
+        suitable.find_map(platform_of).unwrap_or(self.pusher.platform.clone())
     }
 
     async fn build_one(
@@ -95,27 +95,42 @@ impl ProjectImages<'_> {
         build: Build,
         platform: Platform,
     ) -> Result<StoredImage, Error> {
-        let (name, is_quiet) = (stored_name(&build.image).name, self.pusher.is_quiet);
+        let name = stored_name(&build.image).name;
         let target = if build.platform.is_empty() {
             platform_name(&platform)
         } else {
             build.platform.clone()
         };
         self.pusher.report(format!("Building {name} for {target}"));
-        let id = blocking(move || {
-            builder
-                .build(&build, &target, is_quiet)
-                .map_err(|error| Error::Failed(format!("the build has failed ({error})")))
-        })
-        .await?;
-        // Saving reads all layers. This commit fails if the cluster has lost one.
-        if let Some(known) = self.known(&name, &id).filter(|_| !self.is_dry)
-            && let Ok(stored) =
-                self.client.images().commit_push(StoredImage { tags: Vec::new(), ..known }).await
-        {
-            return Ok(stored.into_inner());
+
+        let is_quiet = self.pusher.is_quiet;
+        let build = move || {
+            let built = builder.build(&build, &target, is_quiet);
+            built.map_err(|error| Error::Failed(format!("the build has failed ({error})")))
+        };
+        let id = blocking(build).await?;
+
+        Box::pin(self.push_local(builder, name, id, platform)).await
+    }
+
+    /// Stores the image of this machine that has an ID, unless the cluster has it.
+    pub(super) async fn push_local(
+        &mut self,
+        builder: Builder,
+        name: String,
+        id: String,
+        platform: Platform,
+    ) -> Result<StoredImage, Error> {
+        // Saving reads all layers. The commit saves that work, and fails if the cluster has lost a layer.
+        if let Some(known) = self.known(&name, &id).filter(|_| !self.is_dry) {
+            let untagged = StoredImage { tags: Vec::new(), ..known };
+            if let Ok(stored) = self.client.images().commit_push(untagged).await {
+                return Ok(stored.into_inner());
+            }
         }
-        self.push(name, &blocking(move || builder.save(&id, &platform)).await?).await
+
+        let archive = blocking(move || builder.save(&id, &platform)).await?;
+        self.push(name, &archive).await
     }
 
     /// Returns the stored image with this configuration. An admin's comes first, because a deployer can push the same
@@ -128,23 +143,24 @@ impl ProjectImages<'_> {
             .cloned()
     }
 
-    /// In a dry run, a new image has the digest of its configuration.
+    /// Stores an archive. In a dry run, a new image has the digest of its configuration.
     async fn push(&mut self, name: String, archive: &ImageArchive) -> Result<StoredImage, Error> {
         if !self.is_dry {
             return Box::pin(self.pusher.push(self.client, &name, None, archive)).await;
         }
-        let (digest, platform) =
-            (archive.config_digest().to_owned(), Some(archive.platform.clone()));
+
+        let digest = archive.config_digest().to_owned();
         Ok(self.known(&name, &digest).unwrap_or(StoredImage {
             name,
             digest,
-            platform,
+            platform: Some(archive.platform.clone()),
             volumes: Some(archive.volumes.clone()),
             ..Default::default()
         }))
     }
 
-    /// Pushes the folders that fill volumes. A volume that running services mount keeps what they name for it.
+    /// Tells the services from which image each volume is filled. `folders` has the source of each volume. A volume
+    /// that a deployed service mounts keeps what that service names for it.
     pub(super) async fn fill(
         &mut self,
         stack: &mut Stack,
@@ -152,47 +168,47 @@ impl ProjectImages<'_> {
         running: &[Service],
     ) -> Result<(), Error> {
         for (volume, folder) in folders {
-            let mounts =
-                |container: &ContainerSpec| container.mounts.iter().any(|it| it.source == *volume);
-            let users = Vec::from_iter(
-                stack
-                    .services
-                    .iter_mut()
-                    .map(|it| &mut it.spec)
-                    .filter(|it| it.container().is_some_and(mounts)),
-            );
-            let image = match running
-                .iter()
-                .filter_map(|it| it.spec.as_ref()?.container())
-                .find(|it| mounts(it))
-            {
-                Some(user) => user.instructions().fill_of(volume).map(|fill| fill.image.to_owned()),
-                None if !folder.is_dir() => None,
-                None => {
-                    let (folder, platform) = (folder.clone(), self.platform(users[0]));
-                    let archive = blocking(move || {
-                        pack::image(&folder, &platform)
-                            .map_err(|error| Error::Failed(error.to_string()))
-                    })
-                    .await?;
-                    Some(
-                        self.push(
-                            format!("files/{}", volume.to_lowercase().replace('_', "-")),
-                            &archive,
-                        )
-                        .await?
-                        .pinned(),
-                    )
-                }
+            let mounts_volume = |container: &ContainerSpec| {
+                container.mounts.iter().any(|mount| mount.source == *volume)
             };
-            for (container, image) in
-                users.into_iter().filter_map(|it| it.container_mut().zip(image.as_ref()))
-            {
-                container
-                    .add_instruction(Instruction::FillVolume { volume, image })
-                    .map_err(Error::Failed)?;
+            let specs = stack.services.iter_mut().map(|service| &mut service.spec);
+            let users =
+                Vec::from_iter(specs.filter(|spec| spec.container().is_some_and(mounts_volume)));
+
+            let mut deployed =
+                running.iter().filter_map(|service| service.spec.as_ref()?.container());
+            let image = match deployed.find(|container| mounts_volume(container)) {
+                Some(user) => user.instructions().fill_of(volume).map(|fill| fill.image.to_owned()),
+                None if folder.is_dir() => {
+                    let platform = self.platform(users[0]);
+                    Some(Box::pin(self.push_folder(volume, folder, platform)).await?)
+                }
+                None => None,
+            };
+            let Some(image) = &image else { continue };
+
+            for container in users.into_iter().filter_map(ServiceSpec::container_mut) {
+                let fill = Instruction::FillVolume { volume, image };
+                container.add_instruction(fill).map_err(Error::Failed)?;
             }
         }
         Ok(())
+    }
+
+    /// Stores a folder as an image, and returns its reference.
+    async fn push_folder(
+        &mut self,
+        volume: &str,
+        folder: &Path,
+        platform: Platform,
+    ) -> Result<String, Error> {
+        let folder = folder.to_owned();
+        let pack = move || {
+            pack::image(&folder, &platform).map_err(|error| Error::Failed(error.to_string()))
+        };
+        let archive = blocking(pack).await?;
+
+        let name = format!("files/{}", volume.to_lowercase().replace('_', "-"));
+        Ok(self.push(name, &archive).await?.pinned())
     }
 }

@@ -2,28 +2,33 @@
 
 mod builds;
 mod external_volumes;
+mod failures;
 mod image_volumes;
-mod mounts;
+mod local_engine;
+mod named_images;
 mod pack;
+mod pulled;
 mod renamed;
-mod running;
-#[cfg(test)]
-mod tests;
+mod reruns;
+mod sent;
 
 use clap::Args;
 use compose::{COMPOSE_LABEL, Stack};
 use protocol::{
-    constraint::Constraint,
-    container_option::SETTING,
-    features, objects,
     swarm::StackPlaces,
-    wire::{Node, Service, ServiceSpec},
+    wire::{Node, Service},
 };
+use rollout::mounts::{ClusterSnapshot, DeployedMounts, MountPlan};
 use swarm_client::{Client, Error, object::service::name};
 
-pub(super) use self::image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal};
-use self::{builds::ProjectImages, mounts::MountPlan};
-use super::{deploy::DeployOptions, one_writer, rights};
+use self::named_images::Deployed;
+pub(super) use self::{
+    builds::ProjectImages,
+    failures::show_failed_tasks,
+    image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal},
+    pulled::PulledServices,
+};
+use super::{deploy::DeployOptions, objects, one_writer, rights};
 use crate::{image::push::Pusher, text};
 
 #[derive(Args, Clone, Copy)]
@@ -36,38 +41,26 @@ pub(super) struct MountFlags {
     reset_mounts: bool,
 }
 
+/// Whether a service is from `swarmctl up`.
 pub(super) fn is_compose(service: &Service) -> bool {
-    service.spec.as_ref().is_some_and(|it| it.label(COMPOSE_LABEL).is_some())
+    service.spec.as_ref().is_some_and(|spec| spec.label(COMPOSE_LABEL).is_some())
 }
 
 /// Fails if the running services are from the other reading of the files. Those in the files count first.
 pub(super) fn check_reading(stack: &Stack, running: &[Service]) -> Result<(), Error> {
-    let named =
-        stack.services.iter().find_map(|new| running.iter().find(|it| name(it) == new.spec.name()));
-    let command = match (named.or(running.first()).map(is_compose), &stack.project_folder) {
-        (Some(true), None) => "up",
-        (Some(false), Some(_)) => "stack deploy",
-        _ => return Ok(()),
-    };
+    let deployed = |wanted: &str| running.iter().find(|service| name(service) == wanted);
+    let in_files = stack.services.iter().find_map(|service| deployed(service.spec.name()));
+    let Some(example) = in_files.or(running.first()) else { return Ok(()) };
+    if is_compose(example) == stack.project_folder.is_some() {
+        return Ok(());
+    }
+
+    let command = if is_compose(example) { "up" } else { "stack deploy" };
     Err(Error::Failed(format!(
-        "stack {} is from `swarmctl {command}`, which reads the files differently: use that, or accept the changes above with --change-reading",
+        "stack {} is from `swarmctl {command}`, which reads the files differently: use that, or \
+         accept the changes above with --change-reading",
         stack.name
     )))
-}
-
-/// Whether a node could run the containers of a service, as far as it describes itself.
-fn suits(node: &Node, spec: &ServiceSpec) -> bool {
-    let (Some(described), Some(container)) = (&node.description, spec.container()) else {
-        return false;
-    };
-    let (constraints, node) = (
-        Constraint::parse_all(spec.constraints()).unwrap_or_default(),
-        objects::Node::from(node.clone()),
-    );
-    features::contains(described.features(), SETTING)
-        && described.engine.iter().flat_map(|it| &it.plugins).any(|it| it.name == "docker")
-        && container.required_devices().all(|it| described.has_device(it))
-        && constraints.iter().all(|it| it.matches(&node))
 }
 
 /// Rewrites the specs of a project, and returns the places to store if they change. A dry run builds, and sends nothing.
@@ -79,10 +72,9 @@ pub(super) async fn prepare(
     options: &DeployOptions,
     image_volumes: &mut ImageVolumes,
 ) -> Result<Option<StackPlaces>, Error> {
-    let DeployOptions { mounts: flags, manner, .. } = *options;
     let prunes = options.prune == Some(true);
     if stack.project_folder.is_none() {
-        if flags.send_files || flags.reset_mounts {
+        if options.mounts.send_files || options.mounts.reset_mounts {
             return Err(Error::usage("--send-files and --reset-mounts need --compose"));
         }
         Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
@@ -91,29 +83,61 @@ pub(super) async fn prepare(
     }
 
     Box::pin(external_volumes::check(client, stack)).await?;
-    let (pusher, stored) = (Pusher::new(client, manner.quiet).await?, stored.unwrap_or_default());
-    let here =
-        if client.is_local() && !flags.send_files { client.node_id.clone() } else { String::new() };
-    let places = if flags.reset_mounts { StackPlaces::default() } else { stored.clone() };
-    let mounts = running::RunningMounts::read(client, running).await?;
-    let plan = MountPlan::apply(stack, places, &here, &pusher.nodes, mounts)?;
-    plan.lines.iter().for_each(text::report_line);
-    text::warn(&plan.warnings);
+    let pusher = Pusher::new(client, options.manner.quiet).await?;
+    let tasks = objects::tasks(client, running).await?;
+    let deployed = Deployed { services: running, tasks: &tasks };
+
+    let stored = stored.unwrap_or_default();
+    let plan = plan_mounts(client, stack, deployed, &pusher.nodes, &stored, options.mounts)?;
 
     // The mounts are final now, and no image has been pushed yet.
     Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
-
     if running.is_empty() {
         Box::pin(renamed::warn(client, stack)).await;
     }
-
     if !stack.builds.is_empty() || !plan.fills.is_empty() {
         Box::pin(rights::check_before_push(client, stack, running)).await?;
     }
 
-    let mut images = ProjectImages { client, pusher: &pusher, is_dry: manner.dry_run };
-    Box::pin(images.build(stack, image_volumes)).await?;
+    let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
+    Box::pin(images.build(stack)).await?;
+    Box::pin(images.find_named(stack, deployed, options)).await?;
     Box::pin(images.fill(stack, &plan.fills, running)).await?;
+    for stored in &images.used {
+        image_volumes.add_image(stored);
+    }
     Box::pin(image_volumes.plan(client, stack, running)).await?;
-    Ok(Some(plan.places).filter(|it| *it != stored))
+
+    // A build can take minutes, in which tasks may have ended.
+    let tasks = objects::tasks(client, running).await?;
+    let deployed = Deployed { services: running, tasks: &tasks };
+    Box::pin(reruns::request(client, stack, deployed, &pusher.nodes, &plan, &options.recreated))
+        .await?;
+
+    Ok(Some(plan.places).filter(|places| *places != stored))
+}
+
+/// Replaces the bind mounts of a project, packs the files to send, and prints what becomes of each mount.
+fn plan_mounts(
+    client: &Client,
+    stack: &mut Stack,
+    deployed: Deployed<'_>,
+    nodes: &[Node],
+    stored: &StackPlaces,
+    flags: MountFlags,
+) -> Result<MountPlan, Error> {
+    let has_folder = client.is_local() && !flags.send_files && !client.node_id.is_empty();
+    let mounts_of =
+        |service| Some((name(service).to_owned(), DeployedMounts::of(service, deployed.tasks)?));
+    let plan = stack.plan_mounts(&ClusterSnapshot {
+        nodes,
+        local_node: has_folder.then_some(client.node_id.as_str()),
+        places: if flags.reset_mounts { StackPlaces::default() } else { stored.clone() },
+        deployed: deployed.services.iter().filter_map(mounts_of).collect(),
+    })?;
+    sent::add_secrets(stack, &plan.sent_files)?;
+
+    plan.notes.iter().for_each(text::report_line);
+    text::warn(&plan.warnings);
+    Ok(plan)
 }

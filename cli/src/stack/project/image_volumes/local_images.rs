@@ -2,38 +2,23 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    process::Stdio,
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream};
-use protocol::{image::is_host, swarm::DeclaredVolumes};
+use protocol::swarm::DeclaredVolumes;
 use serde_json::Value;
-use tokio::{process::Command, time::sleep};
+
+use crate::stack::project::local_engine;
 
 /// How long the engine may take for all images. A plan can do without its answers.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How many images are inspected at once.
-const INSPECTIONS_MAX: usize = 4;
-
 /// Returns the paths that each image declares. Images that the engine lacks or does not describe are left out.
 pub(super) async fn declared_paths(images: BTreeSet<&str>) -> BTreeMap<String, Vec<String>> {
-    let images = images.into_iter().filter(|image| !is_host(image));
-    let inspections = stream::iter(images).map(inspect).buffer_unordered(INSPECTIONS_MAX);
+    let inspections = local_engine::inspect_all(images, INSPECTION_TIMEOUT).await;
 
-    let answers: Vec<_> = inspections.take_until(sleep(INSPECTION_TIMEOUT)).collect().await;
-    answers.into_iter().flatten().collect()
-}
-
-/// Returns the name of an image with the paths that it declares.
-async fn inspect(image: &str) -> Option<(String, Vec<String>)> {
-    let mut command = Command::new("docker");
-    command.args(["image", "inspect", "--", image]).stdin(Stdio::null()).kill_on_drop(true);
-
-    let output = command.output().await.ok()?;
-    let inspections: Value = serde_json::from_slice(&output.stdout).ok()?;
-    Some((image.to_owned(), paths_in(&inspections[0])?))
+    let paths_of = |(image, inspection)| Some((image, paths_in(&inspection)?));
+    inspections.into_iter().flatten().filter_map(paths_of).collect()
 }
 
 /// Reads the declared paths from the inspection of an image; `None` if it lacks the configuration.

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose::Stack;
 use protocol::{
     swarm::{LocalVolume, StoredImage},
-    wire::{Service, ServiceSpec, list_tasks_request::Filters},
+    wire::{Service, ServiceSpec},
 };
 use rollout::compare::named_image;
 use swarm_client::{
@@ -299,13 +299,7 @@ async fn deployed(
     client: &mut Client,
     services: &[Service],
 ) -> Result<BTreeMap<String, DeployedService>, Error> {
-    // Without an ID, the filter would match every task.
-    if services.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-
-    let service_ids = services.iter().map(|service| service.id.clone()).collect();
-    let tasks = client.tasks(Filters { service_ids, ..Default::default() }).await?;
+    let tasks = objects::tasks(client, services).await?;
 
     let entry = |service| (name(service).to_owned(), DeployedService::new(service, &tasks));
     Ok(services.iter().map(entry).collect())

@@ -1,0 +1,161 @@
+//! Decides whether a service gets the image that this machine has built, the deployed one, or that of a registry.
+
+use prost_types::Timestamp;
+use protocol::{
+    cluster_image,
+    image::ImageReference,
+    swarm::StoredImage,
+    wire::{Platform, Service, ServiceSpec, Task},
+};
+use rollout::compare::named_image;
+use serde_json::Value;
+use swarm_client::{
+    image::PinnedImage,
+    object::task::{image, is_running, is_wanted},
+};
+
+use crate::{image::stored_name, stack::images::ImageResolution};
+
+/// An image in the engine of this machine.
+#[derive(Debug, PartialEq)]
+pub(super) struct LocalImage {
+    pub(super) id: String,
+    pub(super) platform: Platform,
+    pub(super) origin: Origin,
+    /// When it got its name, in seconds since 1970.
+    pub(super) named_at: i64,
+}
+
+/// Where a local image comes from.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// It was built, loaded or tagged here.
+    Built,
+    /// It was pulled from the registry of its name, or pushed there.
+    Registry,
+    /// The containerd store gives every image a digest, so only the registry can tell. `pinned` is `NAME@DIGEST`.
+    Unknown { pinned: String },
+}
+
+impl LocalImage {
+    /// Reads the engine's inspection of the image with a name.
+    pub(super) fn read(name: &str, inspection: &Value) -> Self {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let seconds = |value: &Value| text(value).parse().map_or(0, |time: Timestamp| time.seconds);
+
+        let repository = stored_name(name).name;
+        let mut digests = inspection["RepoDigests"].as_array().into_iter().flatten().map(text);
+        let origin = match digests.find(|pinned| stored_name(pinned).name == repository) {
+            None => Origin::Built,
+            // Podman gives its own builds the registry `localhost`.
+            Some(pinned) if pinned.starts_with("localhost/") => Origin::Built,
+            Some(pinned) if inspection["Descriptor"].is_object() => Origin::Unknown { pinned },
+            Some(_) => Origin::Registry,
+        };
+
+        let tagged_at = seconds(&inspection["Metadata"]["LastTagTime"]);
+        Self {
+            id: text(&inspection["Id"]),
+            platform: Platform {
+                os: text(&inspection["Os"]),
+                architecture: text(&inspection["Architecture"]),
+            },
+            origin,
+            named_at: tagged_at.max(seconds(&inspection["Created"])),
+        }
+    }
+
+    pub(super) fn is_newer_than(&self, pushed: &StoredImage) -> bool {
+        self.named_at > pushed.pushed_at.unwrap_or_default().seconds
+    }
+}
+
+/// What a service runs under the image name that the files have now.
+#[derive(Debug)]
+pub(super) enum DeployedImage {
+    /// The service is new, or has had another name for its image.
+    Nothing,
+    /// A digest of a registry.
+    Registry { pinned: String },
+    /// An image that was built or pushed.
+    Cluster(PinnedImage),
+    /// Whatever its nodes have under that name. If all tasks run, `running_since` is the creation of the oldest one.
+    Unpinned { running_since: Option<i64> },
+}
+
+impl DeployedImage {
+    /// Compares a deployed service with its `wanted` spec. `tasks` can include those of other services.
+    pub(super) fn of(service: Option<&Service>, wanted: &ServiceSpec, tasks: &[Task]) -> Self {
+        let Some(service) = service else { return Self::Nothing };
+        let spec = service.spec.as_ref().filter(|spec| named_image(spec) == named_image(wanted));
+        let Some(task_spec) = spec.and_then(|spec| spec.task.as_ref()) else {
+            return Self::Nothing;
+        };
+
+        let pinned = image(Some(task_spec)).to_owned();
+        if pinned.starts_with(cluster_image::PREFIX) {
+            let platforms = task_spec.placement.clone().unwrap_or_default().platforms;
+            return Self::Cluster(PinnedImage { image: pinned, platforms });
+        }
+        if pinned.contains('@') {
+            return Self::Registry { pinned };
+        }
+
+        let mut own = tasks.iter().filter(|task| task.service_id == service.id && is_wanted(task));
+        let oldest = own.clone().filter_map(|task| Some(task.meta?.created_at?.seconds)).min();
+        Self::Unpinned { running_since: oldest.filter(|_| own.all(is_running)) }
+    }
+
+    /// Whether this is the registry's image with the digest of another reference.
+    pub(super) fn has_digest_of(&self, other: &str) -> bool {
+        let Self::Registry { pinned } = self else { return false };
+        ImageReference::of(pinned).digest == ImageReference::of(other).digest
+    }
+}
+
+/// The image that a service gets.
+#[derive(Debug, PartialEq)]
+pub(super) enum ImageChoice<'c> {
+    /// The name is resolved, or keeps its digest, as that of any other service.
+    AsNamed,
+    Deployed(&'c PinnedImage),
+    Local(&'c LocalImage),
+}
+
+/// How a service gets its image.
+#[derive(Debug, PartialEq)]
+pub(super) struct ImagePlan<'c> {
+    /// Whether the registry is asked first. `choice` then applies only if that fails.
+    pub(super) asks_registry: bool,
+    pub(super) choice: ImageChoice<'c>,
+}
+
+/// Chooses the image of a service. `build` is the local image, if it is from no registry and fits the nodes.
+pub(super) fn choose<'c>(
+    build: Option<&'c LocalImage>,
+    deployed: &'c DeployedImage,
+    resolution: ImageResolution,
+) -> ImagePlan<'c> {
+    let follows_tag = resolution == ImageResolution::Always;
+    let as_named = ImagePlan { asks_registry: false, choice: ImageChoice::AsNamed };
+
+    match (build, deployed) {
+        // Another machine has built the deployed image, or the files have dropped its `build`.
+        (None, DeployedImage::Cluster(pinned)) => ImagePlan {
+            asks_registry: resolution != ImageResolution::Never,
+            choice: ImageChoice::Deployed(pinned),
+        },
+        (None, _) => as_named,
+        // A failed look-up never replaces a registry's digest.
+        (Some(_), DeployedImage::Registry { .. }) if follows_tag => as_named,
+        // Release 0.3 has deployed the name, and no build has followed. A push would replace the tasks for nothing.
+        (Some(build), DeployedImage::Unpinned { running_since: Some(since) })
+            if build.named_at < *since =>
+        {
+            as_named
+        }
+        (Some(build), _) => {
+            ImagePlan { asks_registry: follows_tag, choice: ImageChoice::Local(build) }
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Finds the images of the services that name one and build none.
+//!
+//! Under Compose, such a name means the image that this machine has. So it stands for the first of these: the image
+//! that the project builds under that name, a local build or an admin's push, whichever is newer, and the image in the
+//! registry.
+
+mod logic;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use compose::Stack;
+use protocol::{
+    image::is_host,
+    swarm::StoredImage,
+    wire::{Service, ServiceSpec, Task},
+};
+use swarm_client::{
+    Error,
+    object::{service::name, task::image},
+};
+use tonic::Code;
+
+use self::logic::{DeployedImage, ImageChoice, ImagePlan, LocalImage, Origin};
+use super::{builds::ProjectImages, local_engine};
+use crate::{
+    image::{builder::Builder, push::platform_name, stored_name},
+    service::pinning,
+    stack::{deploy::DeployOptions, images::ImageResolution},
+    text,
+};
+
+/// How long the engine of this machine may take to describe all images.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The deployed services of a project, and their tasks.
+#[derive(Clone, Copy)]
+pub(super) struct Deployed<'d> {
+    pub(super) services: &'d [Service],
+    pub(super) tasks: &'d [Task],
+}
+
+impl ProjectImages<'_> {
+    /// Gives each service without a build the image of the cluster that its name stands for, if there is one. The
+    /// builds must be done.
+    pub(super) async fn find_named(
+        &mut self,
+        stack: &mut Stack,
+        deployed: Deployed<'_>,
+        options: &DeployOptions,
+    ) -> Result<(), Error> {
+        let local_images = local_images(stack, options).await?;
+
+        for service in stack.services.iter_mut().filter(|service| is_only_named(&service.spec)) {
+            let spec = &mut service.spec;
+            let named = image(spec.task.as_ref()).to_owned();
+            if let Some(built) = self.built.get(&stored_name(&named)) {
+                self.assign_by_name(&built.stored.clone(), spec);
+                continue;
+            }
+
+            let running = deployed.services.iter().find(|running| name(running) == spec.name());
+            let running = DeployedImage::of(running, spec, deployed.tasks);
+            let mut resolution = options.image_resolution();
+            if resolution == ImageResolution::Changed && stack.pulled_always.contains(spec.name()) {
+                resolution = ImageResolution::Always;
+            }
+
+            let found =
+                Box::pin(self.find_one(spec, local_images.get(&named), &running, resolution));
+            found.await.map_err(|error| service.place.diagnostic(error))?;
+        }
+        Ok(())
+    }
+
+    async fn find_one(
+        &mut self,
+        spec: &mut ServiceSpec,
+        local: Option<&LocalImage>,
+        deployed: &DeployedImage,
+        resolution: ImageResolution,
+    ) -> Result<(), Error> {
+        let named = image(spec.task.as_ref()).to_owned();
+        let build = self.local_build(spec, local, deployed).await;
+
+        let wanted = stored_name(&named);
+        let is_pushed = |stored: &&StoredImage| {
+            stored.name == wanted.name && stored.admin_tags.contains(&wanted.tag)
+        };
+        if let Some(pushed) = self.pusher.stored.iter().find(is_pushed)
+            && build.is_none_or(|build| !build.is_newer_than(pushed))
+        {
+            self.assign_by_name(pushed, spec);
+            return Ok(());
+        }
+
+        let ImagePlan { asks_registry, choice } = logic::choose(build, deployed, resolution);
+        if asks_registry && let Ok(found) = pinning::look_up(self.client, spec).await {
+            found.apply(spec);
+            return Ok(());
+        }
+
+        match choice {
+            ImageChoice::AsNamed => {}
+            ImageChoice::Deployed(pinned) => {
+                text::report_line(format!("{}: keeps the deployed build of {named}", spec.name()));
+                pinned.apply(spec);
+            }
+            ImageChoice::Local(build) => {
+                text::report_line(format!("{}: {named} is the image of this machine", spec.name()));
+                let platform = build.platform.clone();
+                let pushed =
+                    self.push_local(Builder::Docker, wanted.name, build.id.clone(), platform);
+                let stored = Box::pin(pushed).await?;
+                self.assign(&stored, spec);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the local image if it is from no registry, and a node can run it.
+    async fn local_build<'l>(
+        &self,
+        spec: &ServiceSpec,
+        local: Option<&'l LocalImage>,
+        deployed: &DeployedImage,
+    ) -> Option<&'l LocalImage> {
+        let local = local?;
+        let is_build = match &local.origin {
+            Origin::Built => true,
+            Origin::Registry => false,
+            Origin::Unknown { pinned } => {
+                self.is_absent_from_registry(pinned, spec, deployed).await
+            }
+        };
+        if !is_build {
+            return None;
+        }
+
+        let needed = self.platform(spec);
+        if local.platform != needed {
+            text::warn_line(format!(
+                "{}: the local image {} is not used, because it is for {}: build it with \
+                 --platform {}",
+                spec.name(),
+                image(spec.task.as_ref()),
+                platform_name(&local.platform),
+                platform_name(&needed)
+            ));
+            return None;
+        }
+        Some(local)
+    }
+
+    /// Whether the registry lacks an image with a digest. If it cannot tell, a deployed digest of the registry stays.
+    async fn is_absent_from_registry(
+        &self,
+        pinned: &str,
+        spec: &ServiceSpec,
+        deployed: &DeployedImage,
+    ) -> bool {
+        if deployed.has_digest_of(pinned) {
+            return false;
+        }
+
+        match self.client.resolve_image(pinned, pinning::credentials(spec)).await {
+            Ok(_) => false,
+            Err(error) if error.has_code(Code::NotFound) => true,
+            Err(_) => !matches!(deployed, DeployedImage::Registry { .. }),
+        }
+    }
+
+    fn assign_by_name(&mut self, stored: &StoredImage, spec: &mut ServiceSpec) {
+        let named = image(spec.task.as_ref());
+        let name = spec.name();
+        text::report_line(format!("{name}: {named} is the image of that name in the cluster"));
+        self.assign(stored, spec);
+    }
+}
+
+/// Whether a service runs a container whose image has no digest yet.
+fn is_only_named(spec: &ServiceSpec) -> bool {
+    !pinning::has_digest(spec) && !is_host(image(spec.task.as_ref()))
+}
+
+/// Returns what this machine has under the names of a project's images. `--resolve-image never` leaves these names to
+/// the nodes.
+async fn local_images(
+    stack: &Stack,
+    options: &DeployOptions,
+) -> Result<BTreeMap<String, LocalImage>, Error> {
+    if options.resolve_image == Some(ImageResolution::Never) {
+        return Ok(BTreeMap::new());
+    }
+
+    let specs = stack.services.iter().map(|service| &service.spec);
+    let names = specs.filter(|spec| is_only_named(spec)).map(|spec| image(spec.task.as_ref()));
+    let Some(inspections) = local_engine::inspect_all(names.collect(), INSPECTION_TIMEOUT).await
+    else {
+        let text = "the Docker engine of this machine does not answer, so its images are unknown: \
+                    restart it, or deploy without them with --resolve-image never";
+        return Err(Error::Failed(text.to_owned()));
+    };
+
+    let read = |(name, inspection): (String, _)| {
+        let local = LocalImage::read(&name, &inspection);
+        (name, local)
+    };
+    Ok(inspections.into_iter().map(read).collect())
+}

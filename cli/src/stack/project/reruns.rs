@@ -1,0 +1,110 @@
+//! Has a deployment replace the tasks of services whose specs have not changed: those that have ended, those whose
+//! files now come from another release, and those of `--force-recreate`.
+
+use std::{
+    collections::BTreeSet,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use compose::Stack;
+use protocol::{
+    compose_project::RERUNS_FEATURE,
+    features,
+    wire::{Node, Service, Task},
+};
+use rollout::{ended::has_ended, mounts::MountPlan};
+use swarm_client::{
+    Client, Error,
+    object::{service::name, task::is_wanted},
+};
+use tonic::Code;
+
+use super::named_images::Deployed;
+use crate::{
+    permissions::{self, GuardedKind},
+    text,
+};
+
+/// Raises the counter of forced updates in each spec that needs new tasks. `recreated` are the names of the services
+/// for which the user has asked that.
+pub(super) async fn request(
+    client: &Client,
+    stack: &mut Stack,
+    deployed: Deployed<'_>,
+    nodes: &[Node],
+    plan: &MountPlan,
+    recreated: &BTreeSet<String>,
+) -> Result<(), Error> {
+    for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
+        let name = spec.name().to_owned();
+        let Some(service) = deployed.services.iter().find(|one| self::name(one) == name) else {
+            continue;
+        };
+
+        let followed = plan.followed_sources.get(&name).map_or(&[][..], Vec::as_slice);
+        let cause = if spec.has_schedule() {
+            continue;
+        } else if recreated.contains(&name) {
+            "--force-recreate"
+        } else if has_ended(service, deployed.tasks) {
+            "it has ended"
+        } else if mounts_earlier_release(service, deployed.tasks, followed) {
+            "a link in the path of its files has changed"
+        } else {
+            continue;
+        };
+
+        if !has_leader_with_reruns(nodes) {
+            text::warn_line(format!(
+                "{name} needs new tasks ({cause}), but the leader is too old for that: upgrade the \
+                 managers, or run `swarmctl service update --force {name}`"
+            ));
+            continue;
+        }
+        if !recreated.contains(&name) && !may_change(client, service).await? {
+            text::warn_line(format!(
+                "{name} needs new tasks ({cause}), but only an admin can run it"
+            ));
+            continue;
+        }
+
+        text::report_line(format!("{name}: gets new tasks ({cause})"));
+        let counter = service.spec.iter().flat_map(|spec| &spec.task).map(|task| task.force_update);
+        spec.task.get_or_insert_default().force_update = counter.max().unwrap_or_default() + 1;
+    }
+    Ok(())
+}
+
+/// Whether a task is older than a link in the path of one of its read-only sources, such as `current`.
+fn mounts_earlier_release(service: &Service, tasks: &[Task], sources: &[PathBuf]) -> bool {
+    let Some(linked_at) = sources.iter().filter_map(|source| newest_link(source)).max() else {
+        return false;
+    };
+
+    let own = tasks.iter().filter(|task| task.service_id == service.id && is_wanted(task));
+    let mut creations = own.filter_map(|task| task.meta?.created_at);
+    creations.any(|created| (created.seconds, i64::from(created.nanos)) < linked_at)
+}
+
+/// Returns when the newest symbolic link in a path was made, as seconds and nanoseconds.
+fn newest_link(path: &Path) -> Option<(i64, i64)> {
+    let parts = path.ancestors().filter_map(|part| part.symlink_metadata().ok());
+    parts.filter(|part| part.is_symlink()).map(|link| (link.ctime(), link.ctime_nsec())).max()
+}
+
+/// Whether the leader passes a raised counter on. One that has not described itself yet is taken to be recent.
+fn has_leader_with_reruns(nodes: &[Node]) -> bool {
+    let is_leader = |node: &&Node| node.manager_status.as_ref().is_some_and(|status| status.leader);
+    let description = nodes.iter().find(is_leader).and_then(|leader| leader.description.as_ref());
+
+    description.is_none_or(|leader| features::contains(leader.features(), RERUNS_FEATURE))
+}
+
+async fn may_change(client: &Client, service: &Service) -> Result<bool, Error> {
+    match permissions::check(client, &[GuardedKind::Service.removal(service.id.clone())]).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.has_code(Code::PermissionDenied) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
