@@ -19,6 +19,8 @@ const NAME: &str = "swarmctl";
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) connection: Connection,
+    #[command(flatten, next_help_heading = "Options for the commands of a Compose project")]
+    pub(crate) project: stack::ProjectFiles,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -27,6 +29,8 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "one value, read once from the command line")]
 pub(crate) enum Command {
+    #[command(flatten)]
+    Project(stack::ProjectCommand),
     /// Manage the cluster, its certificates, operators and backups
     #[command(subcommand, arg_required_else_help = true, visible_alias = "swarm")]
     Cluster(cluster::Command),
@@ -39,8 +43,6 @@ pub(crate) enum Command {
     /// Manage configs
     #[command(subcommand, arg_required_else_help = true)]
     Config(payload::ConfigCommand),
-    /// Remove the Compose project of this folder from the cluster; volumes stay
-    Down(stack::ProjectFiles),
     /// Show the events of services, tasks and nodes
     Events(events::Command),
     /// Manage extensions, which register kinds of resources
@@ -82,8 +84,6 @@ pub(crate) enum Command {
     Top(top::Command),
     /// Serve the dashboard on this machine
     Ui(ui::Command),
-    /// Build and deploy the Compose project of this folder, and wait until it runs
-    Up(stack::UpProject),
     /// Print the version
     Version,
     /// Manage volumes
@@ -159,6 +159,11 @@ mod tests {
     fn command_lines_of_docker_are_accepted() {
         command().debug_assert();
         for line in [
+            "-f a.yml -p shop --profile debug up -d --no-deps --pull always --scale web=2 web",
+            "-p shop logs -f --tail 5 web db",
+            "exec -T db psql -c SELECT",
+            "run --rm -it -e A=1 web sh -c true",
+            "down -v --remove-orphans",
             "node list",
             "node promote a b",
             "node inspect --pretty self",

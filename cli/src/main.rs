@@ -68,17 +68,25 @@ fn main() -> ExitCode {
 #[tokio::main(flavor = "current_thread")]
 async fn run(arguments: Arguments) -> Result<(), Error> {
     let connection = &arguments.connection;
+    let is_for_project = matches!(arguments.command, Command::Project(_));
+    if !is_for_project && arguments.project != stack::ProjectFiles::default() {
+        return Err(Error::usage(
+            "-f, -p, --profile and --env-file can precede only the commands of a Compose project",
+        ));
+    }
+
     match arguments.command {
+        Command::Project(command) => {
+            Box::pin(stack::run_in_project(command, arguments.project, connection)).await
+        }
         Command::Version => text::print_line(concat!("swarmctl ", env!("SWARM_VERSION"))),
         Command::Cluster(command) => Box::pin(cluster::run(command, connection)).await,
         Command::Completion { shell } => {
             text::print(&text::Page::of_document(arguments::completion(shell)))
         }
         Command::Config(command) => Box::pin(payload::run_config(command, connection)).await,
-        Command::Down(project) => Box::pin(stack::down(project, connection)).await,
         Command::Http(command) => Box::pin(routes::run(command, connection)).await,
         Command::Image(command) => Box::pin(image::run(command, connection)).await,
-        Command::Up(flags) => Box::pin(stack::up(flags, connection)).await,
         Command::Events(command) => Box::pin(events::run(command, connection)).await,
         Command::Extension(command) => Box::pin(extension::run(command, connection)).await,
         Command::Man { directory } => arguments::man(&directory),

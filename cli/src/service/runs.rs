@@ -46,24 +46,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 )]
 pub(crate) struct RunFlags {
     /// Service ID or name
-    service: String,
+    pub(crate) service: String,
     /// Print the ID of the job and return at once
     #[arg(short, long, conflicts_with_all = ["interactive", "tty"])]
-    detach: bool,
+    pub(crate) detach: bool,
     #[command(flatten)]
-    streams: StreamFlags,
+    pub(crate) streams: StreamFlags,
     /// Program that gets the command as its arguments [default: that of the container]
     #[arg(long)]
-    entrypoint: Option<String>,
+    pub(crate) entrypoint: Option<String>,
     /// Further environment variable (NAME=VALUE)
     #[arg(short, long, value_parser = parse_variable)]
-    env: Vec<String>,
+    pub(crate) env: Vec<String>,
     /// Image [default: that of the service]
     #[arg(long)]
-    image: Option<String>,
+    pub(crate) image: Option<String>,
     /// Command and its arguments
     #[arg(trailing_var_arg = true)]
-    command: Vec<String>,
+    pub(crate) command: Vec<String>,
 }
 
 impl RunFlags {
@@ -85,7 +85,7 @@ impl RunFlags {
 }
 
 /// Accepts a value of `--env` if it has the form `NAME=VALUE`.
-fn parse_variable(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_variable(text: &str) -> Result<String, &'static str> {
     match text.split_once('=') {
         Some((name, _)) if !name.is_empty() => Ok(text.to_owned()),
         Some(_) | None => Err("use NAME=VALUE"),
@@ -101,7 +101,7 @@ struct StartedRun {
 /// Starts a run, prints the output of its tasks, and ends this process with the run's exit code. With `--detach`,
 /// only the ID of the job is printed. Errors of swarmctl itself give `UNKNOWN_EXIT_CODE`, so that scripts can tell
 /// them from a command that exits with 1.
-pub(super) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Error> {
+pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Error> {
     let mut signals = Signals::catch()
         .map_err(|error| Error::Failed(format!("cannot catch signals: {error}")))?;
 

@@ -22,7 +22,7 @@ pub(crate) struct ComposeFiles {
 }
 
 /// The flags that select the variables and profiles of compose files.
-#[derive(Args)]
+#[derive(Args, Clone, Default, PartialEq)]
 struct FileSelection {
     /// File with variables to interpolate, instead of .env beside the first compose file
     #[arg(long, value_name = "FILE")]
@@ -33,7 +33,7 @@ struct FileSelection {
 }
 
 /// The files of a Compose project, under the flags that Compose has for them.
-#[derive(Args)]
+#[derive(Args, Clone, Default, PartialEq)]
 pub(crate) struct ProjectFiles {
     /// Compose file; a later one overrides an earlier one [default: compose.yaml and its override, here or above]
     #[arg(short, long)]
@@ -46,12 +46,34 @@ pub(crate) struct ProjectFiles {
 }
 
 impl ProjectFiles {
-    /// Converts the flags of `up` and `down` to those of `stack deploy --compose`, so that these commands share one
-    /// loader. The second value is the project name, if a flag gives it.
-    pub(super) fn split(self) -> (ComposeFiles, Option<String>) {
-        let files =
-            ComposeFiles { compose_file: self.file, compose: true, selection: self.selection };
-        (files, self.project_name)
+    /// Adds the flags that follow a command to those that precede it.
+    pub(super) fn followed_by(mut self, later: Self) -> Self {
+        self.file.extend(later.file);
+        self.project_name = later.project_name.or(self.project_name);
+        self.selection.env_file.extend(later.selection.env_file);
+        self.selection.profile.extend(later.selection.profile);
+        self
+    }
+
+    /// Finds, reads and merges the files, as `stack deploy --compose` does.
+    pub(super) fn load(&self) -> Result<Project<'static>, Error> {
+        let Self { file, project_name, selection } = self.clone();
+        ComposeFiles { compose_file: file, compose: true, selection }.load(project_name.as_deref())
+    }
+
+    /// Returns the name of the project. The files are read only if no flag gives it.
+    pub(super) fn project_name(&self) -> Result<String, Error> {
+        match &self.project_name {
+            Some(name) => Ok(name.clone()),
+            None => Ok(self.load()?.name().expect("a project has a name").to_owned()),
+        }
+    }
+
+    /// Returns the stack of the files for a command that deploys nothing.
+    pub(super) fn stack_without_warnings(&self) -> Result<Stack, Error> {
+        let project = self.load()?;
+        let name = project.name().expect("a project has a name").to_owned();
+        Ok(compose::convert(project, &name)?)
     }
 }
 
@@ -105,12 +127,18 @@ fn separated(path: PathBuf) -> Vec<PathBuf> {
     }
 }
 
-fn convert_and_warn(project: Project<'_>, name: &str) -> Result<Stack, Error> {
+/// Converts a project to the stack with a name, and prints its warnings. Fails if a cluster would refuse it.
+pub(super) fn convert_and_warn(project: Project<'_>, name: &str) -> Result<Stack, Error> {
     let stack = compose::convert(project, name)?;
     if let Some(refusal) = stack.refusals.first() {
         return Err(refusal.clone().into());
     }
-    text::warn(&stack.warnings.iter().map(ToString::to_string).collect::<Vec<_>>());
+
+    if stack.project_folder.is_some() {
+        text::warn(&compose::folded(&stack.warnings));
+    } else {
+        stack.warnings.iter().for_each(text::warn_line);
+    }
     Ok(stack)
 }
 

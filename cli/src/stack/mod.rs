@@ -1,6 +1,7 @@
 //! `swarmctl stack`: applications from compose files.
 
 mod changes;
+mod commands;
 mod deploy;
 mod deployment;
 mod files;
@@ -19,7 +20,6 @@ mod sent_files;
 mod service_warnings;
 #[cfg(test)]
 mod tests;
-mod up;
 
 use std::collections::BTreeMap;
 
@@ -28,11 +28,11 @@ use compose::NAMESPACE_LABEL;
 use serde_json::json;
 use swarm_client::{Client, Error};
 
-use self::{deploy::DeployStack, files::ComposeFiles, remove::TaskWait};
 pub(crate) use self::{
+    commands::{ProjectCommand, run_in_project},
     files::ProjectFiles,
-    up::{UpProject, down, up},
 };
+use self::{deploy::DeployStack, files::ComposeFiles, remove::TaskWait};
 use crate::{
     connection::Connection,
     logs::{self, LogFlags},
@@ -155,7 +155,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Remove { stacks, detach } => {
             let wait =
                 if detach == Some(true) { TaskWait::Detached } else { TaskWait::UntilStopped };
-            Box::pin(remove::remove(&mut client.await?, &stacks, wait)).await
+            Box::pin(remove::remove(&mut client.await?, &stacks, &wait)).await
         }
         Command::Services { stack, listing } => {
             let mut filters = output::services(&listing.output.filter)?;

@@ -6,7 +6,7 @@ use protocol::{
     swarm::ForgetStackRequest,
     wire::{
         ListServicesRequest, RemoveNetworkRequest, RemoveServiceRequest, Service, Task, TaskState,
-        list_secrets_request, list_tasks_request,
+        list_secrets_request,
     },
 };
 use swarm_client::{
@@ -29,9 +29,11 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a removal waits for the tasks of its services before it removes their networks.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub(super) enum TaskWait {
     UntilStopped,
+    /// The services of each group, given by their names, stop before those of the next are removed.
+    InTurns(Vec<BTreeSet<String>>),
     Detached,
 }
 
@@ -41,7 +43,7 @@ pub(super) enum TaskWait {
 pub(super) async fn remove(
     client: &mut Client,
     stacks: &[String],
-    wait: TaskWait,
+    wait: &TaskWait,
 ) -> Result<(), Error> {
     Box::pin(rights::check_removal(client, stacks)).await?;
 
@@ -56,7 +58,7 @@ pub(super) async fn remove(
         // Without revisions, no rollout creates the removed services again.
         let answer = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await;
         if removal.may_continue(stack, answer.err())? {
-            removal.remove_services(client, stack).await?;
+            removal.remove_services(client, stack, wait).await?;
             forgotten.push(stack);
         }
     }
@@ -65,8 +67,7 @@ pub(super) async fn remove(
         removal.remove_payloads(client, stack, PayloadKind::Config).await?;
     }
 
-    if wait == TaskWait::UntilStopped
-        && !removal.removed_services.is_empty()
+    if *wait != TaskWait::Detached
         && let Err(error) = await_stopped(client, &removal.removed_services).await
     {
         removal.errors.push(error);
@@ -109,12 +110,40 @@ impl StackRemoval<'_> {
 
     /// Removes the services of a stack, and records them so that the caller can wait until their tasks have
     /// stopped.
-    async fn remove_services(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
-        let services = objects::services(client, stack).await?;
+    async fn remove_services(
+        &mut self,
+        client: &mut Client,
+        stack: &str,
+        wait: &TaskWait,
+    ) -> Result<(), Error> {
+        let mut services = objects::services(client, stack).await?;
         if services.iter().any(project::is_compose) {
             Box::pin(project::warn_of_removal(client, &services)).await;
         }
 
+        if let TaskWait::InTurns(groups) = wait {
+            for group in groups {
+                let turn =
+                    services.extract_if(.., |service| group.contains(name(service))).collect();
+                self.remove_each(client, stack, turn).await?;
+
+                // A task that does not stop must not keep the others running. The final wait reports it.
+                if !services.is_empty()
+                    && await_stopped(client, &self.removed_services).await.is_err()
+                {
+                    break;
+                }
+            }
+        }
+        self.remove_each(client, stack, services).await
+    }
+
+    async fn remove_each(
+        &mut self,
+        client: &mut Client,
+        stack: &str,
+        services: Vec<Service>,
+    ) -> Result<(), Error> {
         for service in services {
             self.announce(stack, "service", name(&service))?;
 
@@ -171,19 +200,17 @@ impl StackRemoval<'_> {
 }
 
 /// Waits until no node that is up has a task of the services. Such tasks hold ports, addresses and volumes.
-async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), Error> {
+pub(super) async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), Error> {
     let grace = |service: &Service| {
         let period = service.spec.as_ref()?.container()?.stop_grace_period?;
         Duration::try_from(period).ok()
     };
     let limit =
         STOP_TIMEOUT.saturating_add(services.iter().filter_map(grace).max().unwrap_or_default());
-    let service_ids = services.iter().map(|service| service.id.clone()).collect();
-    let filters = list_tasks_request::Filters { service_ids, ..Default::default() };
     let start = Instant::now();
     loop {
         let poll_start = Instant::now();
-        let mut tasks = client.tasks(filters.clone()).await?;
+        let mut tasks = objects::tasks(client, services).await?;
         tasks.retain(|task: &Task| {
             (TaskState::Assigned..=TaskState::Running).contains(&state(task))
         });

@@ -26,6 +26,10 @@ const MISSING: &[(&str, &[&str], &str)] = &[
     ("network", &["inspect", "remove"], "network ID missing"),
 ];
 
+/// The flags with a value that can precede the commands of a Compose project.
+const PROJECT_FLAGS: [&str; 6] =
+    ["-f", "--file", "-p", "--project-name", "--profile", "--env-file"];
+
 /// Handles a command line that cannot be parsed. Help and the version are no errors, and a group of
 /// commands without a subcommand prints its help. Everything else is an error of one line.
 pub(crate) fn print_usage_error(
@@ -86,7 +90,8 @@ fn typed<'c>(root: &'c mut clap::Command, words: &[String]) -> ParsedCommand<'c>
     let (mut command, mut path) = (root, Vec::new());
     let mut rest = words.iter().filter(|word| *word != "help");
     while let Some(word) = rest.next() {
-        if ["-s", "-ns", "--socket"].contains(&word.as_str()) {
+        let is_project_flag = path.is_empty() && PROJECT_FLAGS.contains(&word.as_str());
+        if is_project_flag || ["-s", "-ns", "--socket"].contains(&word.as_str()) {
             // The value of the flag can be equal to the name of a command.
             rest.next();
         } else if command.find_subcommand(word).is_some() {

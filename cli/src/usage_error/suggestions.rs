@@ -4,15 +4,27 @@ use clap::error::{ContextKind, ErrorKind};
 
 use super::{ParsedCommand, context};
 
-/// Commands of Docker: their group here, their name, and what does the same.
+/// Commands of Docker and Compose: their group here, their name, and what does the same.
 const DOCKER_COMMANDS: &[(&str, &str, &str)] = &[
+    ("", "attach", "swarmctl logs --follow SERVICE"),
     ("", "compose", "swarmctl up"),
-    ("", "exec", "swarmctl task exec TASK -- COMMAND"),
+    ("", "cp", "swarmctl exec SERVICE tar -c PATH | tar -x"),
+    ("", "create", "swarmctl up --dry-run"),
+    ("", "images", "swarmctl image ls"),
     ("", "info", "swarmctl cluster inspect default"),
     ("", "inspect", "swarmctl service inspect SERVICE"),
-    ("", "logs", "swarmctl service logs SERVICE"),
-    ("", "ps", "swarmctl task ls"),
-    ("", "run", "swarmctl service create IMAGE"),
+    ("", "kill", "swarmctl stop SERVICE"),
+    ("", "ls", "swarmctl stack ls"),
+    ("", "pause", "swarmctl stop SERVICE"),
+    ("", "port", "swarmctl ps SERVICE"),
+    ("", "push", "swarmctl build"),
+    ("", "rm", "swarmctl service rm PROJECT_SERVICE"),
+    ("", "scale", "swarmctl up --scale SERVICE=REPLICAS"),
+    ("", "stats", "swarmctl top"),
+    ("", "unpause", "swarmctl start SERVICE"),
+    ("", "volumes", "swarmctl volume ls"),
+    ("", "wait", "swarmctl up"),
+    ("", "watch", "swarmctl up"),
     ("network", "connect", "swarmctl service update SERVICE --network-add NETWORK"),
     ("network", "disconnect", "swarmctl service update SERVICE --network-rm NETWORK"),
     ("service", "exec", "swarmctl task exec TASK -- COMMAND"),

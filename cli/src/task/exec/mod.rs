@@ -36,7 +36,7 @@ use crate::{
 const BROKEN_PIPE: i32 = 141;
 
 /// The flags that connect a command to the input and the terminal of this process.
-#[derive(Args, Clone, Copy)]
+#[derive(Args, Clone, Copy, Default)]
 pub(crate) struct StreamFlags {
     /// Pass standard input to the command
     #[arg(short, long)]
@@ -75,12 +75,12 @@ impl StreamFlags {
 #[derive(Args)]
 pub(crate) struct ExecArguments {
     #[command(flatten)]
-    streams: StreamFlags,
+    pub(crate) streams: StreamFlags,
     /// Task ID or name (web.1)
-    pub(super) task: String,
+    pub(crate) task: String,
     /// The command and its arguments, after --
     #[arg(trailing_var_arg = true)]
-    command: Vec<String>,
+    pub(crate) command: Vec<String>,
 }
 
 impl ExecArguments {

@@ -10,6 +10,7 @@ mod machine_check;
 mod manual_changes;
 mod networks;
 mod payloads;
+mod project;
 mod proxy;
 mod redis;
 mod registry;

@@ -1,5 +1,6 @@
 //! `swarmctl stack`: deployments from compose files, on one manager.
 
+mod commands;
 mod docker;
 mod objects;
 mod one_writer;

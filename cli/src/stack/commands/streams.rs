@@ -1,0 +1,166 @@
+//! `logs`, `exec` and `run` with the short names and the flags of Compose.
+
+use std::io::{self, IsTerminal};
+
+use clap::Args;
+use protocol::wire::Task;
+use swarm_client::{
+    Error,
+    object::task::{created, is_running, is_wanted},
+};
+
+use super::{ServiceKeys, target::DeployedProject};
+use crate::{
+    connection::Connection,
+    logs::{self, LogFlags},
+    service::runs::{self, RunFlags},
+    stack::{files::ProjectFiles, objects},
+    task::exec::{self, ExecArguments, StreamFlags},
+};
+
+/// `swarmctl logs`.
+#[derive(Args)]
+pub(crate) struct ProjectLogs {
+    #[command(flatten)]
+    services: ServiceKeys,
+    #[command(flatten)]
+    flags: LogFlags,
+}
+
+/// `swarmctl exec`.
+#[derive(Args)]
+pub(crate) struct ExecInProject {
+    #[command(flatten)]
+    streams: ComposeStreams,
+    /// Slot of the task [default: the lowest that runs]
+    #[arg(long, value_name = "SLOT")]
+    index: Option<u64>,
+    /// Service, as the compose file names it, then the command and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_name = "SERVICE COMMAND")]
+    words: Vec<String>,
+}
+
+/// `swarmctl run`.
+#[derive(Args)]
+#[command(
+    after_help = "The task has the deployed spec of the service: run `swarmctl up` after a change."
+)]
+pub(crate) struct RunInProject {
+    #[command(flatten)]
+    streams: ComposeStreams,
+    /// Print the ID of the job and return at once
+    #[arg(short, long)]
+    detach: bool,
+    /// Program that gets the command as its arguments [default: that of the container]
+    #[arg(long)]
+    entrypoint: Option<String>,
+    /// Further environment variable (NAME=VALUE)
+    #[arg(short, long, value_parser = runs::parse_variable)]
+    env: Vec<String>,
+    /// Has no effect: the cluster removes finished runs by itself
+    #[arg(long)]
+    rm: bool,
+    /// Has no effect: a run never starts other services
+    #[arg(long)]
+    no_deps: bool,
+    /// Service, as the compose file names it, then the command and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_name = "SERVICE COMMAND")]
+    words: Vec<String>,
+}
+
+/// Compose connects standard input, and gives the command a terminal if it has one itself.
+#[derive(Args, Clone, Copy)]
+struct ComposeStreams {
+    /// Pass standard input to the command, which is the default
+    #[arg(short, long)]
+    interactive: bool,
+    /// Give the command a terminal, which is the default on a terminal
+    #[arg(short, long)]
+    tty: bool,
+    /// Give the command no terminal
+    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
+    no_tty: bool,
+}
+
+impl ComposeStreams {
+    fn flags(self) -> StreamFlags {
+        // A terminal would damage output that goes to a file, such as a dump.
+        let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
+        StreamFlags { interactive: true, tty: has_terminal && !self.no_tty }
+    }
+}
+
+/// Splits the last words of a command line into the service and its command. `--` may stand between them.
+fn service_and_command(mut words: Vec<String>) -> (String, Vec<String>) {
+    let service = words.remove(0);
+    if words.first().is_some_and(|word| word == "--") {
+        words.remove(0);
+    }
+    (service, words)
+}
+
+pub(super) async fn logs(
+    flags: ProjectLogs,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let ids = project.service_ids(&flags.services.keys)?;
+    Box::pin(logs::of_services(&mut project.client, &ids, &flags.flags)).await
+}
+
+/// Runs a command in a task, and ends this process with its exit code.
+pub(super) async fn exec(
+    flags: ExecInProject,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let (key, command) = service_and_command(flags.words);
+    if command.is_empty() {
+        return Err(Error::usage("command missing: use SERVICE COMMAND"));
+    }
+
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let service = project.service(&key)?.clone();
+    let tasks = objects::tasks(&mut project.client, &[service]).await?;
+
+    let is_candidate =
+        |task: &&Task| is_running(task) && flags.index.is_none_or(|slot| slot == task.slot);
+    let candidates = tasks.iter().filter(is_candidate);
+    let Some(task) = candidates.min_by_key(|task| (!is_wanted(task), task.slot, created(task)))
+    else {
+        let slot = flags.index.map(|slot| format!(" in slot {slot}")).unwrap_or_default();
+        return Err(Error::Failed(format!(
+            "service {key} has no running task{slot}: see `swarmctl ps --all {key}`, or use \
+             `swarmctl run`"
+        )));
+    };
+
+    let arguments =
+        ExecArguments { streams: flags.streams.flags(), task: task.id.clone(), command };
+    Box::pin(exec::run(project.client.channel, &arguments)).await
+}
+
+/// Runs a command in a new task, and ends this process with its exit code.
+pub(super) async fn run(
+    flags: RunInProject,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let (key, command) = service_and_command(flags.words);
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+
+    // Only a run with a command can be connected to this process.
+    let is_attached = !flags.detach && !command.is_empty();
+    let streams = if is_attached { flags.streams.flags() } else { StreamFlags::default() };
+    let run = RunFlags {
+        service: project.service(&key)?.id.clone(),
+        detach: flags.detach,
+        streams,
+        entrypoint: flags.entrypoint,
+        env: flags.env,
+        image: None,
+        command,
+    };
+    Box::pin(runs::run(&mut project.client, &run)).await
+}

@@ -1,0 +1,112 @@
+//! `swarmctl up`: `stack deploy --compose` under the flags of Compose.
+
+use std::str::FromStr;
+
+use clap::{Args, ValueEnum};
+use compose::{Dependencies, project_service_name};
+use swarm_client::Error;
+
+use super::ServiceKeys;
+use crate::{
+    connection::Connection,
+    stack::{
+        deploy::{DeployOptions, deploy_stack},
+        files::{ProjectFiles, convert_and_warn},
+        images::ImageResolution,
+    },
+    value::Invalid,
+};
+
+/// `swarmctl up`.
+#[derive(Args)]
+pub(crate) struct UpProject {
+    #[command(flatten)]
+    files: ProjectFiles,
+    #[command(flatten)]
+    services: ServiceKeys,
+    /// Leave out the services that the named ones depend on
+    #[arg(long)]
+    no_deps: bool,
+    /// Build the images, which is the default
+    #[arg(long)]
+    build: bool,
+    /// Use the images that were built before, or else the deployed ones
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// Replace the tasks even if nothing has changed
+    #[arg(long)]
+    force_recreate: bool,
+    /// When to look for newer versions of images [default: missing]
+    #[arg(long, value_enum, conflicts_with = "resolve_image")]
+    pull: Option<PullPolicy>,
+    /// Override the replicas of a service for this deployment
+    #[arg(long, value_name = "SERVICE=REPLICAS")]
+    scale: Vec<ServiceReplicas>,
+    #[command(flatten)]
+    options: DeployOptions,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum PullPolicy {
+    /// For every service, so that a moved tag updates it
+    Always,
+    /// For new services, and for those whose image has changed in the files
+    Missing,
+    /// Never; services keep the digests that they have
+    Never,
+}
+
+/// A value of `--scale`.
+#[derive(Clone)]
+struct ServiceReplicas {
+    key: String,
+    replicas: u64,
+}
+
+impl FromStr for ServiceReplicas {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        let (key, replicas) = text.split_once('=').unwrap_or_default();
+        let replicas = replicas.parse().map_err(|_| Invalid::new("use SERVICE=REPLICAS"))?;
+        Ok(Self { key: key.to_owned(), replicas })
+    }
+}
+
+/// Deploys a project, or some of its services.
+pub(super) async fn run(
+    flags: UpProject,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let keys = &flags.services.keys;
+    let mut project = files.followed_by(flags.files).load()?;
+    project.check_services(keys.iter().map(String::as_str))?;
+    for ServiceReplicas { key, replicas } in &flags.scale {
+        project.set_replicas(key, *replicas)?;
+    }
+
+    let name = project.name().expect("a project has a name").to_owned();
+    let mut stack = convert_and_warn(project, &name)?;
+    stack.select(keys, if flags.no_deps { Dependencies::Excluded } else { Dependencies::Included });
+    if flags.no_build {
+        stack.builds.clear();
+    }
+
+    let mut options = flags.options;
+    if flags.force_recreate {
+        // As in Compose, the dependencies of named services keep their tasks.
+        let is_named = |service: &str| {
+            keys.is_empty() || keys.iter().any(|key| project_service_name(&name, key) == service)
+        };
+        let names = stack.services.iter().map(|service| service.spec.name());
+        options.recreated = names.filter(|name| is_named(name)).map(str::to_owned).collect();
+    }
+    options.pull = flags.pull.map(|policy| match policy {
+        PullPolicy::Always => ImageResolution::Always,
+        PullPolicy::Missing => ImageResolution::Changed,
+        PullPolicy::Never => ImageResolution::Never,
+    });
+
+    Box::pin(deploy_stack(stack, options, connection)).await
+}

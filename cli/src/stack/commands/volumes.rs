@@ -1,0 +1,218 @@
+//! `down --volumes`: finds the volumes that belong to a project alone, asks, and deletes them.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, IsTerminal},
+    time::Duration,
+};
+
+use compose::{NAMESPACE_LABEL, SLOT_SUFFIX, Stack};
+use protocol::{
+    image_volume::VolumeOwner,
+    swarm::{LocalVolume, RemoveLocalVolumeRequest},
+    wire::{Service, ServiceSpec},
+};
+use swarm_client::{Client, Error, resolve::NodeNames};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::target::DeployedProject;
+use crate::{image::push::blocking, permissions, stack::files::ProjectFiles, text};
+
+/// How long the containers of removed services may keep a volume from being deleted.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The copies of volumes to delete.
+#[derive(Default)]
+pub(super) struct ProjectVolumes {
+    copies: Vec<LocalVolume>,
+    nodes: NodeNames,
+}
+
+impl ProjectVolumes {
+    /// Finds and lists the copies. Fails before anything is removed if a node does not answer, or if the operator may
+    /// not delete volumes.
+    pub(super) async fn find(
+        project: &mut DeployedProject,
+        files: &ProjectFiles,
+    ) -> Result<Self, Error> {
+        let stack = files.stack_without_warnings()?;
+        let client = &mut project.client;
+        let path = "/swarm.v1.LocalVolumes/RemoveLocalVolume";
+        let removal = permissions::call(path, &RemoveLocalVolumeRequest::default());
+        permissions::check(client, &[removal]).await?;
+
+        let listed = client.local_volumes(None).await?;
+        if !listed.warnings.is_empty() {
+            return Err(Error::Failed(format!(
+                "nothing was removed, because not all volumes are known: {}; start or remove that \
+                 node, or run `down` without --volumes",
+                listed.warnings.join("; ")
+            )));
+        }
+
+        let mut others = client.service_specs().await?;
+        others.retain(|spec| spec.label(NAMESPACE_LABEL) != Some(&project.name));
+        let mut copies = listed.volumes;
+        copies.retain(|copy| is_own(&copy.name, &stack, &project.services));
+        copies.retain(|copy| {
+            let user = other_user(copy, &others);
+            if let Some(user) = user {
+                text::warn_line(format!("volume {} stays, because {user} uses it", copy.name));
+            }
+            user.is_none()
+        });
+
+        let nodes = client.volume_nodes(&[], &copies).await;
+        let volumes = Self { copies, nodes };
+        for copy in &volumes.copies {
+            text::report_line(format!("To be deleted: {}", volumes.describe(copy)));
+        }
+        Ok(volumes)
+    }
+
+    /// Fails unless the user agrees on a terminal, or there is nothing to delete.
+    pub(super) async fn confirm(&self) -> Result<(), Error> {
+        if self.copies.is_empty() {
+            return Ok(());
+        }
+        if !io::stdin().is_terminal() {
+            let text = "nothing was removed: add --yes to delete these volumes with their data";
+            return Err(Error::Failed(text.to_owned()));
+        }
+
+        text::report_line("Delete these volumes with their data? [y/N]");
+        let answer = blocking(|| Ok(io::stdin().lines().next())).await?;
+        match answer {
+            Some(Ok(line)) if ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) => Ok(()),
+            Some(_) | None => Err(Error::Failed("nothing was removed".to_owned())),
+        }
+    }
+
+    /// Deletes the copies. One that cannot be deleted does not stop the rest.
+    pub(super) async fn delete(&self, client: &Client) -> Result<(), Error> {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let mut errors = Vec::new();
+        for copy in &self.copies {
+            let described = self.describe(copy);
+            text::print_line(format!("Removing {described}"))?;
+
+            if let Err(error) = delete_when_released(client, copy, deadline).await {
+                errors.push(Error::Failed(format!("cannot remove {described}: {error}")));
+            }
+        }
+        Error::combined(errors)
+    }
+
+    fn describe(&self, copy: &LocalVolume) -> String {
+        format!("volume {} on {}", copy.name, self.nodes.name(&copy.node_id))
+    }
+}
+
+/// Deletes a copy. A node refuses that until it has removed the containers of the removed services.
+async fn delete_when_released(
+    client: &Client,
+    copy: &LocalVolume,
+    deadline: Instant,
+) -> Result<(), Error> {
+    let request = RemoveLocalVolumeRequest {
+        node_id: copy.node_id.clone(),
+        name: copy.name.clone(),
+        executor: copy.executor.clone(),
+        ..Default::default()
+    };
+
+    loop {
+        match client.remove_local_volume(request.clone()).await {
+            Err(error) if error.has_code(Code::FailedPrecondition) && Instant::now() < deadline => {
+                sleep(RETRY_DELAY).await;
+            }
+            Err(error) if error.has_code(Code::NotFound) => return Ok(()),
+            outcome => return outcome.map(drop),
+        }
+    }
+}
+
+/// Whether the files declare a volume as their own, or the image of a deployed service does. The files are read as
+/// they are written, so a volume that stands for a bind mount is not among theirs.
+fn is_own(volume: &str, stack: &Stack, deployed: &[Service]) -> bool {
+    if stack.external_volumes.contains_key(volume) {
+        return false;
+    }
+
+    let is_of_image = VolumeOwner::of_volume(volume)
+        .is_some_and(|owner| deployed.iter().any(|service| service.id == owner.service_id));
+    is_of_image || stack.services.iter().any(|service| mounts(&service.spec, volume))
+}
+
+/// Returns a service of another stack, or a container outside the cluster, that uses a copy.
+fn other_user<'u>(copy: &'u LocalVolume, others: &'u [ServiceSpec]) -> Option<&'u str> {
+    let service = others.iter().find(|spec| mounts(spec, &copy.name)).map(ServiceSpec::name);
+    service.or(copy.outside_containers.first().map(String::as_str))
+}
+
+/// Whether a service mounts a volume. An anonymous volume of several replicas ends in the number of a slot.
+fn mounts(spec: &ServiceSpec, volume: &str) -> bool {
+    let without_slot = match volume.rsplit_once('-') {
+        Some((name, slot)) if slot.parse::<u64>().is_ok() => name,
+        Some(_) | None => volume,
+    };
+
+    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    let sources = BTreeSet::from_iter(mounts.map(|mount| mount.source.as_str()));
+    let with_slot_suffix = |name: &str| format!("{name}{SLOT_SUFFIX}");
+
+    sources.contains(volume)
+        || sources.contains(with_slot_suffix(volume).as_str())
+        || sources.contains(with_slot_suffix(without_slot).as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::container_option::volume_name;
+
+    use super::*;
+
+    fn stack() -> Stack {
+        let file =
+            "{services: {a: {image: a, scale: 2, volumes: [data:/a, shared:/b, ./dir:/c, /d]}},
+                     volumes: {data: {}, shared: {external: true}}}";
+        let read = |path: &std::path::Path| {
+            Ok(if path.ends_with("a.yml") { file.into() } else { Vec::new() })
+        };
+        let options = compose::Options { files: vec!["a.yml".into()], ..Default::default() };
+        compose::convert(compose::load_as_compose(&options, Some("p"), &read).unwrap(), "p")
+            .unwrap()
+    }
+
+    #[test]
+    fn declared_anonymous_and_image_volumes_are_the_projects_own() {
+        let deployed = [Service { id: "s1".into(), ..Default::default() }];
+        let anonymous = format!("p_{}", volume_name("a", "/d"));
+        let of_image = VolumeOwner::new("p_a", 1, "s1").volume_at("/var");
+
+        for volume in ["p_data", &anonymous, &format!("{anonymous}-2"), &of_image] {
+            assert!(is_own(volume, &stack(), &deployed), "{volume}");
+        }
+    }
+
+    #[test]
+    fn external_volumes_sent_folders_and_similar_names_stay() {
+        let of_earlier_image = VolumeOwner::new("p_a", 1, "s0").volume_at("/var");
+
+        for volume in ["shared", &volume_name("p", "dir"), "p_data-2", &of_earlier_image] {
+            assert!(!is_own(volume, &stack(), &[]), "{volume}");
+        }
+    }
+
+    #[test]
+    fn volume_that_another_stack_mounts_has_another_user() {
+        let copy = LocalVolume { name: "p_data".into(), ..Default::default() };
+        let others = [stack().services.remove(0).spec];
+
+        assert_eq!(other_user(&copy, &others), Some("p_a"));
+        assert_eq!(other_user(&copy, &[]), None);
+    }
+}
