@@ -91,6 +91,8 @@ reference:
 # A Debian package and a tarball in target/package. Needs debhelper.
 package:
     cargo build --locked --profile dist -p swarmd -p swarmctl
+    # Built alone, so that the other programs do not get its features for tests.
+    cargo build --locked --profile dist -p tests --bin sim
     node/package/build.sh "${CARGO_TARGET_DIR:-target}/dist" target/package
 
 # The package on an emulated server: reboots, firewalls, encryption. Needs root and QEMU (tests/servers/machine.sh).

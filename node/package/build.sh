@@ -8,7 +8,7 @@ if ! command -v dh >/dev/null; then
     echo "dh is missing: install debhelper" >&2
     exit 1
 fi
-binaries=$(realpath "${1:?name the folder with swarmd and swarmctl}")
+binaries=$(realpath "${1:?name the folder with swarmd, swarmctl and sim}")
 mkdir -p "${2:?name the output folder}"
 output=$(realpath "$2")
 cd "$(dirname "$0")/../.."
@@ -29,6 +29,7 @@ for program in swarmd swarmctl; do
     "$binaries/$program" completion zsh >"$tree/share/zsh/vendor-completions/_$program"
     "$binaries/$program" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
 done
+install --strip "$binaries/sim" "$tree/bin/swarm-sim"
 install -D -m 644 -t "$tree/share/doc/swarmd/examples" docs/examples/*.yml
 # Not below share/doc, where Debian compresses large files.
 install -D -m 755 -t "$tree/share/swarmd" docs/examples/*.sh

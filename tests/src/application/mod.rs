@@ -31,7 +31,7 @@ use rollout::object::{mode::scale_spec, node::set_availability};
 use tokio::time::Instant;
 
 pub use self::nodes::NodeProfile;
-pub(crate) use self::nodes::node_ids;
+pub(crate) use self::nodes::{listed_nodes, node_ids};
 use crate::{
     cluster::Cluster,
     machine::node_id,

@@ -139,3 +139,18 @@ pub(crate) fn node_ids(nodes: &[NodeProfile]) -> impl Iterator<Item = NodeId> {
         }
     })
 }
+
+/// Returns nodes as a client would list them. Each has its real ID if it has one, because the constraints in a
+/// user's files name that ID.
+pub(crate) fn listed_nodes(nodes: &[NodeProfile]) -> Vec<wire::Node> {
+    let mut listed = Vec::new();
+    for ((profile, id), number) in nodes.iter().zip(node_ids(nodes)).zip(1..) {
+        let mut node = wire::Node::from(&profile.node(&id));
+        node.description = Some(profile.description(number));
+        if let Some(real_id) = &profile.real_id {
+            node.id.clone_from(real_id);
+        }
+        listed.push(node);
+    }
+    listed
+}

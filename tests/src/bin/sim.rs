@@ -43,7 +43,7 @@ const FOR_SEEDS: [&str; 13] = [
 
 /// Runs simulated clusters in virtual time, injects faults, and checks invariants.
 #[derive(Parser)]
-#[command(name = "sim", mut_arg("compose_file", |file| file.conflicts_with_all(FOR_SEEDS)))]
+#[command(name = "sim", mut_group("stack", |files| files.conflicts_with_all(FOR_SEEDS)))]
 struct Options {
     /// Replay this seed.
     #[arg(conflicts_with = "seeds")]

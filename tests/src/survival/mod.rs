@@ -10,15 +10,16 @@ mod trial;
 use std::{env, fs, path::PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use clap::Args;
-use compose::{Diagnostic, Stack};
+use clap::{ArgGroup, Args};
+use compose::{Diagnostic, Project, Stack};
+use rollout::mounts::ClusterSnapshot;
 
 use self::{
     report::{SurvivalReport, TrialResult},
     trial::Trial,
 };
 use crate::{
-    application::{NodeProfile, node_ids},
+    application::{NodeProfile, listed_nodes, node_ids},
     run::simulate,
     stacks::Deployment,
 };
@@ -29,30 +30,38 @@ const NODES_MAX: usize = 100;
 /// The flags of `sim` for a compose file.
 #[derive(Args)]
 #[command(next_help_heading = "What a stack survives")]
+#[command(group(ArgGroup::new("stack").args(["compose_file", "compose"]).multiple(true)))]
 pub struct Survival {
     /// Lose, drain and cut off nodes under this compose file, and update it. A later file overrides
     /// an earlier one.
     #[arg(short, long, value_name = "FILE")]
     compose_file: Vec<PathBuf>,
+    /// Read the files as `swarmctl up` does on the first manager. Without --compose-file, find them as
+    /// Docker Compose does.
+    #[arg(long)]
+    compose: bool,
     /// The number of nodes, or a file with the output of `swarmctl node ls --format json`.
-    #[arg(long, default_value = "3", requires = "compose_file")]
+    #[arg(long, default_value = "3", requires = "stack")]
     nodes: String,
     /// Show one trial in detail: lose:NODES, drain:NODES, partition:NODES or update. Commas
     /// separate nodes.
-    #[arg(long, requires = "compose_file")]
+    #[arg(long, requires = "stack")]
     trial: Option<String>,
 }
 
 impl Survival {
     /// Whether the user has passed a compose file, and so wants this report instead of random runs.
     pub fn is_requested(&self) -> bool {
-        !self.compose_file.is_empty()
+        self.compose || !self.compose_file.is_empty()
     }
 
     /// Runs the trials, and returns the report.
     pub fn report(&self, seed: u64) -> Result<String> {
         let nodes = self.nodes()?;
-        let deployment = self.deployment(&nodes)?;
+        let stack = self.stack(&nodes)?;
+        let mut deployment = Deployment::new(&stack, Default::default());
+        translate_node_ids(&mut deployment, &nodes);
+
         let trials = match &self.trial {
             Some(selected) => vec![selected.clone()],
             None => all_trials(&nodes),
@@ -66,7 +75,7 @@ impl Survival {
             results.push(TrialResult { trial, impacts });
         }
 
-        Ok(SurvivalReport { flags: self, nodes: &nodes, seed, results }.to_string())
+        Ok(SurvivalReport { flags: self, stack: &stack, nodes: &nodes, seed, results }.to_string())
     }
 
     /// Returns the nodes that `--nodes` asks for. Its value is a count or the path of a node list.
@@ -82,9 +91,8 @@ impl Survival {
         Ok(nodes)
     }
 
-    /// Reads the compose files, with the environment variables of this process, and returns their
-    /// deployment for the simulated nodes.
-    fn deployment(&self, nodes: &[NodeProfile]) -> Result<Deployment> {
+    /// Reads the compose files, with the environment variables of this process.
+    fn stack(&self, nodes: &[NodeProfile]) -> Result<Stack> {
         let unicode_variables = env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
@@ -94,11 +102,9 @@ impl Survival {
             folder: env::current_dir()?,
             ..Default::default()
         };
-        let stack = read_stack(&options).map_err(|error| anyhow!("{error}"))?;
 
-        let mut deployment = Deployment::new(&stack, Default::default());
-        translate_node_ids(&mut deployment, nodes);
-        Ok(deployment)
+        let stack = if self.compose { read_project(&options, nodes) } else { read_stack(&options) };
+        stack.map_err(|error| anyhow!("{error}"))
     }
 }
 
@@ -110,9 +116,24 @@ fn read_nodes(path: &str) -> Result<Vec<NodeProfile>> {
     NodeProfile::from_json(&text).with_context(failure)
 }
 
-/// Reads compose files as a stack. Fails at the first key that a real deployment would refuse.
+/// Reads compose files as a stack.
 fn read_stack(options: &compose::Options) -> Result<Stack, Diagnostic> {
-    let project = compose::load(options, &compose::read_file)?;
+    convert(compose::load(options, &compose::read_file)?)
+}
+
+/// Reads a Compose project, and plans its mounts as a first `swarmctl up` on the first manager does.
+fn read_project(options: &compose::Options, nodes: &[NodeProfile]) -> Result<Stack, Diagnostic> {
+    let mut stack = convert(compose::load_as_compose(options, None, &compose::read_file)?)?;
+
+    let listed = listed_nodes(nodes);
+    let first_manager = nodes.iter().position(|node| node.is_manager);
+    let local_node = first_manager.map(|position| listed[position].id.as_str());
+    stack.plan_mounts(&ClusterSnapshot { nodes: &listed, local_node, ..Default::default() })?;
+    Ok(stack)
+}
+
+/// Converts the merged files. Fails at the first key that a real deployment would refuse.
+fn convert(project: Project<'_>) -> Result<Stack, Diagnostic> {
     let name = project.name().unwrap_or("stack").to_owned();
     let stack = compose::convert(project, &name)?;
 

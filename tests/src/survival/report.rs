@@ -3,7 +3,10 @@
 //! A trial is one simulated fault or update. An outage is a time in which a service has no running
 //! task, and an obstacle is the reason why a missing task was not replaced.
 
-use std::{cmp::Reverse, fmt};
+use std::{cmp::Reverse, env, fmt};
+
+use compose::Stack;
+use protocol::swarm::Sticky;
 
 use super::{
     Survival,
@@ -11,6 +14,8 @@ use super::{
     trial::{FAULT_TIME, Trial, TrialKind},
 };
 use crate::application::NodeProfile;
+
+const PACKAGED_NAME: &str = "swarm-sim";
 
 const NOT_MODELLED: &str = "\
     Not modelled: your programs, their start times and health checks, image pulls, \
@@ -33,6 +38,7 @@ struct Finding<'r> {
 /// The results of at least one trial, with all that is needed to replay them.
 pub(super) struct SurvivalReport<'r> {
     pub(super) flags: &'r Survival,
+    pub(super) stack: &'r Stack,
     pub(super) nodes: &'r [NodeProfile],
     pub(super) seed: u64,
     pub(super) results: Vec<TrialResult>,
@@ -73,6 +79,7 @@ impl SurvivalReport<'_> {
             self.write_replay_command(out, worst.trial)?;
         }
         write_planned_outages(out, &findings, worst.trial.kind)?;
+        self.write_data_left_behind(out, service)?;
 
         if self.flags.trial.is_some() {
             for change in &impact.timeline {
@@ -80,6 +87,30 @@ impl SurvivalReport<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Says so if the short outages of a service come at the price of its data.
+    fn write_data_left_behind(&self, out: &mut fmt::Formatter<'_>, service: &str) -> fmt::Result {
+        let Some(spec) = self.stack.service(service).map(|service| &service.spec) else {
+            return Ok(());
+        };
+        let Some(task) = &spec.task else { return Ok(()) };
+        let Some(mount) = task.binding_mounts().next() else { return Ok(()) };
+
+        let is_global = spec.replicas().is_none() && !spec.is_job();
+        let is_held_on_its_node = self.results.iter().any(|result| {
+            result.trial.kind == TrialKind::Lose && result.impacts[service].obstacle.is_some()
+        });
+        if is_global || task.sticky() == Sticky::Require || is_held_on_its_node {
+            return Ok(());
+        }
+
+        writeln!(
+            out,
+            "  data: volume {} stays behind if a task moves; with `sticky: require`, as under \
+             `swarmctl up` (--compose), the task waits for its node",
+            mount.source.escape_debug()
+        )
     }
 
     /// Orders the trials by their harm to a service. Among equally harmful trials, those with a
@@ -105,12 +136,21 @@ impl SurvivalReport<'_> {
 
     /// Writes the command that repeats one trial and shows it in detail.
     fn write_replay_command(&self, out: &mut fmt::Formatter<'_>, trial: &Trial) -> fmt::Result {
-        write!(out, "  replay: just sim {}", self.seed)?;
+        write!(out, "  replay: {} {}", program(), self.seed)?;
+        if self.flags.compose {
+            write!(out, " --compose")?;
+        }
         for file in &self.flags.compose_file {
             write!(out, " -c {}", quoted(&file.to_string_lossy()))?;
         }
         writeln!(out, " --nodes {} --trial {}", quoted(&self.flags.nodes), quoted(&trial.text))
     }
+}
+
+/// Returns the command that has started this program: its name in the packages, or the recipe of a checkout.
+fn program() -> &'static str {
+    let is_packaged = env::current_exe().is_ok_and(|path| path.ends_with(PACKAGED_NAME));
+    if is_packaged { PACKAGED_NAME } else { "just sim" }
 }
 
 /// Writes which trial has harmed a service and, if known, why the lost tasks were not replaced.

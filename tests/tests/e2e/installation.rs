@@ -135,6 +135,7 @@ fn packages_have_the_programs_and_their_files() {
         output(command.envs([("DPKG_DEB_COMPRESSOR_TYPE", "none"), ("GZIP", "-1")]));
     for text in [
         "./usr/bin/swarmd",
+        "./usr/bin/swarm-sim",
         "systemd/system/swarmd.service",
         "systemd/system/swarmd-processes.service",
         "\n/etc/default/swarmd\n",

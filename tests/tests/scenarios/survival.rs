@@ -79,6 +79,32 @@ fn assert_command_replays(block: &str) {
     assert!(sim(arguments).contains(findings), "{block}");
 }
 
+/// A database whose only data is a named volume.
+const DATABASE: &str =
+    "{name: p, services: {db: {image: db, volumes: [data:/data]}}, volumes: {data: {}}}";
+
+#[test]
+fn database_of_a_stack_is_said_to_leave_its_data() {
+    assert_reports(DATABASE, "--trial update", "data: volume p_data stays behind");
+}
+
+#[test]
+fn database_of_a_project_waits_for_its_node() {
+    let file = temporary_file(DATABASE);
+
+    let report = sim(&format!("--compose -c {}", file.path().display()));
+
+    assert!(report.contains("longest outage: at least as long as the fault"), "{report}");
+    assert!(!report.contains("stays behind"), "{report}");
+    assert_command_replays(report.split("\n\n").nth(1).unwrap());
+}
+
+#[test]
+fn bind_mount_ties_a_service_of_a_project_to_the_first_manager() {
+    let project = "{name: p, services: {web: {build: ., volumes: [./site:/site]}}}";
+    assert_reports(project, "--compose --trial lose:node-1", "at least as long as the fault");
+}
+
 /// Returns a node with the label `disk=ssd`, as `swarmctl node ls --format json` prints it.
 fn listed_node(hostname: &str, role: &str, memory_bytes: u64) -> Value {
     json!({
