@@ -19,7 +19,8 @@ pub fn is_lost(view: &View, task: &Task) -> bool {
 
 /// Whether the container of a task is dead, and the task is RUNNING only until its engine tells the exit code.
 pub fn awaits_exit_code(task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING && &*task.status.err == protocol::reason::EXIT_CODE_AWAITED
+    task.status.state == TaskState::RUNNING
+        && &*task.status.err == protocol::reason::EXIT_CODE_AWAITED
 }
 
 /// Whether a task counts as running.
