@@ -3,8 +3,16 @@
 mod state;
 
 use std::{
-    cell::RefCell, collections::BTreeMap, convert::Infallible, fs, ops::RangeInclusive,
-    path::PathBuf, rc::Rc, time::Duration,
+    cell::RefCell,
+    collections::BTreeMap,
+    convert::Infallible,
+    fs,
+    net::Shutdown,
+    ops::RangeInclusive,
+    os::{fd::AsFd, unix::net::UnixStream as StdUnixStream},
+    path::PathBuf,
+    rc::Rc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -19,7 +27,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::{
-    net::UnixListener,
+    net::{UnixListener, UnixStream},
     sync::mpsc::unbounded_channel,
     task::{JoinSet, LocalSet},
     time::sleep,
@@ -219,6 +227,22 @@ impl FakeEngine {
     }
 }
 
+/// Ends a connection for its client. Closing it is not enough: while another test starts a program, the new process
+/// has a copy of every descriptor, and the paused clock would run on in the meantime.
+struct ShutdownOnDrop(StdUnixStream);
+
+impl ShutdownOnDrop {
+    fn of(stream: &UnixStream) -> Self {
+        Self(stream.as_fd().try_clone_to_owned().expect("a descriptor is free").into())
+    }
+}
+
+impl Drop for ShutdownOnDrop {
+    fn drop(&mut self) {
+        self.0.shutdown(Shutdown::Both).ok();
+    }
+}
+
 async fn serve(listener: UnixListener, state: Rc<RefCell<State>>) {
     let mut connections = FuturesUnordered::new();
     loop {
@@ -226,11 +250,13 @@ async fn serve(listener: UnixListener, state: Rc<RefCell<State>>) {
             biased;
             Some(()) = connections.next() => {}
             accepted = listener.accept() => {
-                let stream = TokioIo::new(accepted.expect("a connection").0);
+                let (stream, _) = accepted.expect("a connection");
+                let shutdown = ShutdownOnDrop::of(&stream);
                 let state = state.clone();
                 let service = service_fn(move |request| respond(request, state.clone()));
                 connections.push(async move {
-                    http1::Builder::new().serve_connection(stream, service).await.ok();
+                    http1::Builder::new().serve_connection(TokioIo::new(stream), service).await.ok();
+                    drop(shutdown);
                 });
             }
         }
