@@ -46,7 +46,7 @@ fn needs(tasks: f64) -> MeasuredLoad {
     }
 }
 
-/// The same load, with no request for a whole cooldown, which allows scaling to zero.
+/// Returns a load with no request for a whole cooldown, which allows scaling to zero.
 fn without_requests(load: MeasuredLoad) -> MeasuredLoad {
     MeasuredLoad { idle: COOLDOWN, ..load }
 }
