@@ -101,7 +101,8 @@ pub(crate) enum Shell {
 
 /// Describes the whole command line, with the names and flags that Docker's commands have in all groups.
 pub(crate) fn command() -> clap::Command {
-    let version = Arg::new("version").short('v').long("version").short_alias('V');
+    let version =
+        Arg::new("version").short('v').long("version").short_alias('V').help_heading(None);
     let pretty = Arg::new("pretty").long("pretty").action(ArgAction::SetTrue);
     let pretty = pretty.help("Print a page for people, which is the default");
     let with_docker_forms = |verb: clap::Command| match verb.get_name() {

@@ -21,7 +21,9 @@ impl Stack {
             files.insert(mount.source.clone(), file_facts(Path::new(&mount.source)));
         }
         let relative_sources = &self.relative_sources;
-        let project = ProjectFolder { stack: &self.name, path, relative_sources, files };
+        let unselected = self.unselected.iter().map(|service| &service.spec).collect();
+        let project =
+            ProjectFolder { stack: &self.name, path, relative_sources, unselected, files };
 
         let specs = self.services.iter_mut().map(|service| &mut service.spec).collect();
         mounts::plan(&project, specs, cluster).map_err(|refusal| {

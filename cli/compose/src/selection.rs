@@ -88,6 +88,7 @@ impl Stack {
             } else {
                 self.builds.remove(&name);
                 self.inactive_services.insert(name);
+                self.unselected.push(service);
             }
         }
     }

@@ -68,6 +68,9 @@ pub(super) struct DeployOptions {
     /// The value of `up --pull`. Unlike `--resolve-image never`, it does not turn off the use of local images.
     #[arg(skip)]
     pub(super) pull: Option<ImageResolution>,
+    /// Whether `up` has `--no-build`.
+    #[arg(skip)]
+    pub(super) skips_builds: bool,
     /// The names of the services that `up --force-recreate` gives new tasks.
     #[arg(skip)]
     pub(super) recreated: BTreeSet<String>,

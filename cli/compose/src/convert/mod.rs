@@ -58,6 +58,8 @@ pub struct Stack {
     pub services: Vec<StackService>,
     /// The full names of the services that no active profile selects.
     pub inactive_services: BTreeSet<String>,
+    /// The services that [`Stack::select`] has left out. They are among the inactive ones.
+    pub unselected: Vec<StackService>,
     pub warnings: Vec<Diagnostic>,
     /// What a manager or a node would refuse. A stack with any must not be deployed.
     pub refusals: Vec<Diagnostic>,
@@ -149,6 +151,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         configs,
         services,
         inactive_services: inactive.keys().map(|key| scope.service_name(key)).collect(),
+        unselected: Vec::new(),
         external_volumes: scope.external_volumes,
         project_folder,
         builds: scope.builds,

@@ -3,13 +3,13 @@
 use std::{fs, os::unix::fs::symlink, path::Path};
 
 use protocol::{
-    swarm::StackPlaces,
+    swarm::{MountPlace, StackPlaces},
     wire::{Mount, Node, NodeDescription, PluginDescription, mount::Type, node_status::State},
 };
 use rollout::mounts::{ClusterSnapshot, DeployedMounts, MountPlan};
 use tempfile::TempDir;
 
-use crate::{Diagnostic, Options, Stack, convert, load_as_compose, read_file};
+use crate::{Dependencies, Diagnostic, Options, Stack, convert, load_as_compose, read_file};
 
 /// Where a deployment comes from.
 const LAPTOP: Option<&str> = None;
@@ -47,6 +47,8 @@ struct Cluster {
     places: StackPlaces,
     /// The mount with which `stack deploy` has created the service on `n2`.
     earlier_mount: Option<Mount>,
+    /// The services that deployments name; all if empty.
+    selected: Vec<String>,
 }
 
 /// The result of a plan.
@@ -69,6 +71,7 @@ impl Cluster {
     fn plan(&mut self, folder: &Path, from: Option<&str>) -> Result<Planned, Diagnostic> {
         let options = Options { folder: folder.to_owned(), ..Default::default() };
         let mut stack = convert(load_as_compose(&options, Some("p"), &read_file)?, "p")?;
+        stack.select(&self.selected, Dependencies::Excluded);
 
         let deployed = DeployedMounts {
             mounts: Vec::from_iter(self.earlier_mount.clone()),
@@ -165,6 +168,22 @@ fn port_on_loopback_ties_its_service_to_a_node() {
 }
 
 #[test]
+fn service_that_is_deployed_alone_stays_beside_the_port_that_it_calls() {
+    let mut cluster = Cluster { selected: vec!["a".to_owned()], ..Cluster::default() };
+    let keys = "network_mode: host}, b: {image: b, ports: ['127.0.0.1:1:1']";
+
+    assert_eq!(cluster.deploy(keys, N2), "node.id==n2");
+}
+
+#[test]
+fn read_only_part_of_a_writable_folder_warns_in_a_new_checkout() {
+    let keys = "volumes: [./dir:/a, ./dir/public:/b:ro]";
+    let first = (N2, "node.id==n2 BIND BIND");
+
+    check(keys, &[first, (N2, "node.id==n2 BIND BIND warning warning")]);
+}
+
+#[test]
 fn service_of_stack_deploy_keeps_its_folder() {
     let mut cluster = Cluster::with_earlier_mount(Type::Bind);
 
@@ -205,6 +224,22 @@ fn data_does_not_follow_the_link_to_the_current_release() {
     let plan = cluster.plan(&current, N1).unwrap().plan;
     assert_eq!(plan.followed_sources["p_a"], [current.join("compose.yml")]);
     assert_eq!(plan.warnings, [""; 0]);
+}
+
+#[test]
+fn link_in_a_place_of_an_earlier_release_causes_a_warning_and_no_new_task() {
+    let release = checkout("volumes: [./dir:/a, ./compose.yml:/b:ro]");
+    let current = release.path().join("current");
+    symlink(release.path(), &current).unwrap();
+    let place =
+        MountPlace { node_id: "n1".into(), path: current.join("dir").display().to_string() };
+    let mut cluster = Cluster::default();
+    cluster.places.paths.insert("./dir".into(), place);
+
+    let plan = cluster.plan(&current, N1).unwrap().plan;
+
+    assert!(plan.warnings.concat().contains("contains a link"), "{plan:?}");
+    assert!(plan.followed_sources.is_empty());
 }
 
 #[test]

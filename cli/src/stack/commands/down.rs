@@ -28,7 +28,7 @@ pub(crate) struct DownProject {
     remove_orphans: bool,
 }
 
-/// Removes the stack of a project. Only `--volumes` needs the compose files if a flag gives the project's name.
+/// Removes the stack of a project. With `-p`, the compose files are needed only for `--volumes`.
 pub(super) async fn run(
     flags: DownProject,
     files: ProjectFiles,

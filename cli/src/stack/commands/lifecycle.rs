@@ -61,15 +61,19 @@ pub(super) async fn run(
     let ids = Vec::from_iter(services.iter().map(|service| service.id.clone()));
     GuardedKind::Service.check_all(client, &ids).await?;
 
-    let mut levels = graph.levels(services);
+    // The other services count for the order, because a dependency can be indirect.
+    let mut levels = graph.levels(project.services);
+    for level in &mut levels {
+        level.retain(|service| ids.contains(&service.id));
+    }
     if transition == Transition::Stop {
         levels.reverse();
     }
     for level in levels {
         let mut waits = ServiceWaits::default();
         for service in &level {
-            let has_ended = has_ended(service, &tasks);
-            let written = Box::pin(write(client, service, transition, has_ended)).await?;
+            let needs_rerun = has_ended(service, &tasks);
+            let written = Box::pin(write(client, service, transition, needs_rerun)).await?;
             let goal = if spec_of(service).is_job() { Stage::Converged } else { Stage::Running };
             waits.add(name(service), &service.id, written, goal);
         }
@@ -169,6 +173,7 @@ fn changed_spec(present: &ServiceSpec, transition: Transition, has_ended: bool) 
     let replicas = spec.replicas();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
 
+    // Scaling fails only for services that `check_can_stop` refuses, or that have changed since.
     if transition == Transition::Stop {
         if let Some(replicas @ 1..) = replicas {
             labels.insert(STOPPED_LABEL.to_owned(), replicas.to_string());

@@ -147,14 +147,24 @@ pub(super) async fn run(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let (key, command) = service_and_command(flags.words);
+    let (key, mut command) = service_and_command(flags.words);
     let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let service = project.service(&key)?;
+
+    // Without a command, the leader runs only scheduled jobs.
+    let unscheduled = service.spec.as_ref().filter(|spec| !spec.has_schedule());
+    if command.is_empty()
+        && flags.entrypoint.is_none()
+        && let Some(container) = unscheduled.and_then(|spec| spec.container())
+    {
+        command.clone_from(&container.args);
+    }
 
     // Only a run with a command can be connected to this process.
     let is_attached = !flags.detach && !command.is_empty();
     let streams = if is_attached { flags.streams.flags() } else { StreamFlags::default() };
     let run = RunFlags {
-        service: project.service(&key)?.id.clone(),
+        service: service.id.clone(),
         detach: flags.detach,
         streams,
         entrypoint: flags.entrypoint,

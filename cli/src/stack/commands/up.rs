@@ -89,11 +89,9 @@ pub(super) async fn run(
     let name = project.name().expect("a project has a name").to_owned();
     let mut stack = convert_and_warn(project, &name)?;
     stack.select(keys, if flags.no_deps { Dependencies::Excluded } else { Dependencies::Included });
-    if flags.no_build {
-        stack.builds.clear();
-    }
 
     let mut options = flags.options;
+    options.skips_builds = flags.no_build;
     if flags.force_recreate {
         // As in Compose, the dependencies of named services keep their tasks.
         let is_named = |service: &str| {

@@ -1,7 +1,6 @@
 //! `down --volumes`: finds the volumes that belong to a project alone, asks, and deletes them.
 
 use std::{
-    collections::BTreeSet,
     io::{self, IsTerminal},
     time::Duration,
 };
@@ -10,9 +9,9 @@ use compose::{NAMESPACE_LABEL, SLOT_SUFFIX, Stack};
 use protocol::{
     image_volume::VolumeOwner,
     swarm::{LocalVolume, RemoveLocalVolumeRequest},
-    wire::{Service, ServiceSpec},
+    wire::{ListServicesRequest, Service, ServiceSpec},
 };
-use swarm_client::{Client, Error, resolve::NodeNames};
+use swarm_client::{Client, Error, object::service::name, resolve::NodeNames};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
@@ -53,7 +52,11 @@ impl ProjectVolumes {
             )));
         }
 
-        let mut others = client.service_specs().await?;
+        let all = client.control.list_services(ListServicesRequest::default()).await?;
+        let all = all.into_inner().services;
+        check_no_active_run(&all, &project.services)?;
+
+        let mut others = Vec::from_iter(all.into_iter().filter_map(|service| service.spec));
         others.retain(|spec| spec.label(NAMESPACE_LABEL) != Some(&project.name));
         let mut copies = listed.volumes;
         copies.retain(|copy| is_own(&copy.name, &stack, &project.services));
@@ -111,6 +114,20 @@ impl ProjectVolumes {
     }
 }
 
+/// Fails while a one-off run of one of the project's services is active, because it has their volumes and networks.
+fn check_no_active_run(all: &[Service], of_project: &[Service]) -> Result<(), Error> {
+    let is_active_run = |job: &&Service| {
+        let active = job.runs().filter(|runs| runs.active.is_some());
+        active.is_some_and(|runs| of_project.iter().any(|service| service.id == runs.source_id))
+    };
+    let Some(job) = all.iter().find(is_active_run).map(name) else { return Ok(()) };
+
+    Err(Error::Failed(format!(
+        "nothing was removed, because the run {job} is active: wait for it, or run \
+         `swarmctl service stop-run {job}`"
+    )))
+}
+
 /// Deletes a copy. A node refuses that until it has removed the containers of the removed services.
 async fn delete_when_released(
     client: &Client,
@@ -144,7 +161,11 @@ fn is_own(volume: &str, stack: &Stack, deployed: &[Service]) -> bool {
 
     let is_of_image = VolumeOwner::of_volume(volume)
         .is_some_and(|owner| deployed.iter().any(|service| service.id == owner.service_id));
-    is_of_image || stack.services.iter().any(|service| mounts(&service.spec, volume))
+    // After `up --scale`, the deployed service can have more slots than the files.
+    let mut deployed_specs = deployed.iter().filter_map(|service| service.spec.as_ref());
+    let is_of_slot = deployed_specs.any(|spec| mounts_for_a_slot(spec, volume));
+
+    is_of_image || is_of_slot || stack.services.iter().any(|service| mounts(&service.spec, volume))
 }
 
 /// Returns a service of another stack, or a container outside the cluster, that uses a copy.
@@ -153,20 +174,23 @@ fn other_user<'u>(copy: &'u LocalVolume, others: &'u [ServiceSpec]) -> Option<&'
     service.or(copy.outside_containers.first().map(String::as_str))
 }
 
-/// Whether a service mounts a volume. An anonymous volume of several replicas ends in the number of a slot.
 fn mounts(spec: &ServiceSpec, volume: &str) -> bool {
+    has_source(spec, volume) || mounts_for_a_slot(spec, volume)
+}
+
+/// Whether a volume is an anonymous one of a service with several replicas. Those after the first slot end in its number.
+fn mounts_for_a_slot(spec: &ServiceSpec, volume: &str) -> bool {
     let without_slot = match volume.rsplit_once('-') {
         Some((name, slot)) if slot.parse::<u64>().is_ok() => name,
         Some(_) | None => volume,
     };
 
-    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
-    let sources = BTreeSet::from_iter(mounts.map(|mount| mount.source.as_str()));
-    let with_slot_suffix = |name: &str| format!("{name}{SLOT_SUFFIX}");
+    [volume, without_slot].iter().any(|name| has_source(spec, &format!("{name}{SLOT_SUFFIX}")))
+}
 
-    sources.contains(volume)
-        || sources.contains(with_slot_suffix(volume).as_str())
-        || sources.contains(with_slot_suffix(without_slot).as_str())
+fn has_source(spec: &ServiceSpec, source: &str) -> bool {
+    let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| mount.source == source)
 }
 
 #[cfg(test)]

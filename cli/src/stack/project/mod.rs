@@ -100,7 +100,9 @@ pub(super) async fn prepare(
     }
 
     let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
-    Box::pin(images.build(stack)).await?;
+    if !options.skips_builds {
+        Box::pin(images.build(stack)).await?;
+    }
     Box::pin(images.find_named(stack, deployed, options)).await?;
     Box::pin(images.fill(stack, &plan.fills, running)).await?;
     for stored in &images.used {

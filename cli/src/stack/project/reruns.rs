@@ -16,7 +16,7 @@ use protocol::{
 use rollout::{ended::has_ended, mounts::MountPlan};
 use swarm_client::{
     Client, Error,
-    object::{service::name, task::is_wanted},
+    object::{service, task::is_wanted},
 };
 use tonic::Code;
 
@@ -38,7 +38,7 @@ pub(super) async fn request(
 ) -> Result<(), Error> {
     for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
         let name = spec.name().to_owned();
-        let Some(service) = deployed.services.iter().find(|one| self::name(one) == name) else {
+        let Some(service) = deployed.services.iter().find(|one| service::name(one) == name) else {
             continue;
         };
 
@@ -70,8 +70,9 @@ pub(super) async fn request(
         }
 
         text::report_line(format!("{name}: gets new tasks ({cause})"));
-        let counter = service.spec.iter().flat_map(|spec| &spec.task).map(|task| task.force_update);
-        spec.task.get_or_insert_default().force_update = counter.max().unwrap_or_default() + 1;
+        let deployed_task = service.spec.as_ref().and_then(|deployed| deployed.task.as_ref());
+        let counter = deployed_task.map_or(0, |task| task.force_update);
+        spec.task.get_or_insert_default().force_update = counter + 1;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ mod deployed;
 mod home;
 mod rewrite;
 mod sources;
+mod warnings;
 
 use std::{
     collections::BTreeMap,
@@ -33,6 +34,8 @@ pub struct ProjectFolder<'p> {
     pub path: &'p Path,
     /// The relative paths by which the files name the sources of bind mounts, by their absolute paths.
     pub relative_sources: &'p BTreeMap<String, String>,
+    /// The services of the files that this deployment leaves out. They share sources and ports with the others.
+    pub unselected: Vec<&'p ServiceSpec>,
     /// What this machine has at the source of each bind mount, by its absolute path.
     pub files: BTreeMap<String, FileFacts>,
 }
@@ -105,11 +108,12 @@ pub fn plan(
     cluster: &ClusterSnapshot<'_>,
 ) -> Result<MountPlan, MountRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
+    let all = [&wanted[..], &project.unselected].concat();
     let mut planner = MountPlanner {
         project,
         cluster,
-        sources: Sources::new(project, &wanted, &cluster.deployed),
-        shares_loopback: home::shares_loopback(&wanted),
+        sources: Sources::new(project, &all, &cluster.deployed),
+        shares_loopback: home::shares_loopback(&all),
         plan: MountPlan { places: cluster.places.clone(), ..MountPlan::default() },
     };
 
@@ -122,10 +126,11 @@ pub fn plan(
         planner.warn_of_replaced_sources(spec);
     }
     planner.warn_of_sources_inside_volumes();
+    planner.warn_of_sources_apart_from_their_data();
     Ok(planner.plan)
 }
 
-/// A plan while the services are added to it. `home.rs` and `rewrite.rs` have its steps.
+/// A plan while the services are added to it. `home.rs`, `rewrite.rs` and `warnings.rs` have its steps.
 struct MountPlanner<'p> {
     project: &'p ProjectFolder<'p>,
     cluster: &'p ClusterSnapshot<'p>,

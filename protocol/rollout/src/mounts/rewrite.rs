@@ -96,15 +96,21 @@ impl MountPlanner<'_> {
         home.is_some() && home == self.cluster.local_node
     }
 
-    /// Lists the read-only sources of a local service. None is listed if a new task could get other data too: release
-    /// 0.3 has recorded writable paths with their links.
+    /// Lists the read-only sources of a local service. Release 0.3 has recorded writable paths with their links. With
+    /// such a path, a new task could get other data too, so there is a warning instead.
     fn note_followed_sources(&mut self, spec: &ServiceSpec) {
         let of_project = || bind_mounts(spec).filter(|mount| !self.sources.is_of_node(mount));
-        let has_data_behind_link = of_project().any(|mount| {
+        let data_behind_link = of_project().find(|mount| {
             let is_linked = self.project.files[&mount.source].resolved != mount.source;
             is_linked && self.recorded_place(mount).is_some_and(|place| place.path == mount.source)
         });
-        if has_data_behind_link {
+        if let Some(mount) = data_behind_link {
+            self.plan.warnings.push(format!(
+                "{}: {} contains a link, and each new task gets the data where that link leads by \
+                 then: while it leads to the data, run `up --reset-mounts` to record that place",
+                spec.name(),
+                mount.source
+            ));
             return;
         }
 
@@ -147,22 +153,19 @@ impl MountPlanner<'_> {
         service: &str,
         home: Option<&str>,
     ) -> Result<Replacement, String> {
-        let key = self.sources.key(mount);
-        let file = &self.project.files[&mount.source];
-
         match self.recorded_place(mount).cloned() {
             Some(place) if place.path.is_empty() => return Ok(Replacement::Volume),
-            Some(place) if !self.has_become_read_only(mount, &place, home) => {
-                return Ok(Replacement::Path(place));
+            Some(place) if self.has_writer(mount, &place) => return Ok(Replacement::Path(place)),
+            Some(place) => {
+                return Ok(Replacement::Path(
+                    self.place_without_writer(mount, place, service, home),
+                ));
             }
-            Some(place) => self.plan.warnings.push(format!(
-                "{service}: {key} is read-only, and so follows this folder: what tasks have written \
-                 earlier stays in {}",
-                place.path
-            )),
             None => {}
         }
 
+        let key = self.sources.key(mount);
+        let file = &self.project.files[&mount.source];
         let is_writable = self.sources.is_writable(mount);
         if self.is_local(home) || self.sources.is_of_node(mount) {
             // A link such as `current` may later lead to another release, and data must not follow it.
@@ -181,14 +184,39 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Whether a source leaves its recorded place in an earlier checkout, because no service writes to it any more.
-    fn has_become_read_only(&self, mount: &Mount, place: &MountPlace, home: Option<&str>) -> bool {
-        let has_writer =
-            self.sources.is_writable(mount) || self.sources.is_written_by_others(&place.path);
+    fn has_writer(&self, mount: &Mount, place: &MountPlace) -> bool {
+        self.sources.is_writable(mount) || self.sources.is_written_by_others(&place.path)
+    }
+
+    /// Returns the path for a source that was writable once. It follows a new checkout on its node, and otherwise stays
+    /// as it is deployed. Its record remains for the case that it becomes writable again.
+    fn place_without_writer(
+        &mut self,
+        mount: &Mount,
+        recorded: MountPlace,
+        service: &str,
+        home: Option<&str>,
+    ) -> MountPlace {
+        let deployed =
+            self.cluster.deployed.get(service).into_iter().flat_map(|service| &service.mounts);
+        let mut binds = deployed.filter(|old| old.r#type() == Type::Bind && old.readonly);
+        let present = binds.find(|old| old.target == mount.target).map(|old| &old.source);
+        let present = present.unwrap_or(&recorded.path).clone();
+
         let exists_here =
             self.is_local(home) && self.project.files[&mount.source].kind != FileKind::Absent;
+        if !exists_here || self.is_source_of(mount, &present) {
+            return MountPlace { path: present, ..recorded };
+        }
 
-        !has_writer && exists_here && !self.is_source_of(mount, &place.path)
+        if present == recorded.path {
+            self.plan.warnings.push(format!(
+                "{service}: {} is read-only, and so follows this folder: what tasks have written \
+                 earlier stays in {present}",
+                self.sources.key(mount)
+            ));
+        }
+        MountPlace { path: mount.source.clone(), ..recorded }
     }
 
     /// Whether a path is the source of a mount, with or without its links.
@@ -211,9 +239,9 @@ impl MountPlanner<'_> {
         let is_on_this_machine = self.is_local(home) || self.sources.is_of_node(&mount);
         if !is_on_this_machine || !self.is_source_of(&mount, &path) {
             let node = home.map_or("its nodes".to_owned(), |home| self.node_name(home));
+            let advice = if mount.readonly { "" } else { "if no task writes to it, add :ro; " };
             self.plan.warnings.push(format!(
-                "{name}: {key} is still {path} on {node}, and not the one here: if no task writes \
-                 to it, add :ro; {RESET_ADVICE}"
+                "{name}: {key} is still {path} on {node}, and not the one here: {advice}{RESET_ADVICE}"
             ));
         }
         if home.is_none() {
@@ -274,39 +302,5 @@ impl MountPlanner<'_> {
             secret,
             target: mount.target,
         });
-    }
-
-    /// Warns if a writable target of a deployed service gets another source.
-    pub(super) fn warn_of_replaced_sources(&mut self, spec: &ServiceSpec) {
-        let Some(deployed) = self.cluster.deployed.get(spec.name()) else { return };
-
-        for MountChange { old, new } in deployed.replaced_by(spec) {
-            // Every deployment warns of the local volumes that it leaves, and a template cannot be compared.
-            let is_covered = old.binds() || new.source.contains("{{");
-            if old.source != new.source && !is_covered {
-                self.plan.warnings.push(format!(
-                    "{}: {} was {:?} and becomes {:?}: no data is copied",
-                    spec.name(),
-                    new.target,
-                    old.source,
-                    new.source
-                ));
-            }
-        }
-    }
-
-    /// Warns of sources inside a folder that has become a volume, because the two no longer share their files.
-    pub(super) fn warn_of_sources_inside_volumes(&mut self) {
-        for (source, key) in &self.sources.keys {
-            let Some(parent) = Path::new(source).parent() else { continue };
-
-            let outer = self.plan.fills.iter().find(|(_, folder)| parent.starts_with(folder));
-            if let Some((volume, _)) = outer {
-                self.plan.warnings.push(format!(
-                    "{key} is separate from its copy in volume {volume}: changes in one do not \
-                     show in the other"
-                ));
-            }
-        }
     }
 }

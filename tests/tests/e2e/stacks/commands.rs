@@ -24,7 +24,6 @@ services:
     <<: *process
     command: sh HERE/server.sh web 1
     depends_on:
-      db: {condition: service_started}
       migrate: {condition: service_completed_successfully}
   report:
     <<: *process
@@ -128,6 +127,9 @@ fn only_the_named_service_gets_new_tasks(project: &Project<'_>) {
 
     project.run("up --force-recreate --no-deps web");
     project.assert_events("web-stops web-starts");
+
+    project.run("run --rm migrate");
+    project.assert_events("migration");
 }
 
 #[test]

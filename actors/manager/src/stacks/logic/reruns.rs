@@ -4,26 +4,34 @@
 //! gets a revision from every deployment. Such a *rerun* is no new release: a rollback must pass over it, and it must
 //! not push releases out of the history. The ID of its content is that of the release, a dot, and a new ID.
 
+use std::collections::BTreeMap;
+
 use protocol::{
     id::Id,
     swarm::{StackContent, StackRevision},
+    wire::ServiceSpec,
 };
+
+use super::content;
 
 /// Separates the two parts of the content ID of a rerun.
 const SEPARATOR: char = '.';
 
-/// Whether two contents differ at most in their counters of forced updates.
+/// Whether the specs of two contents differ at most in their counters of forced updates. Their order and dependencies
+/// do not count, because a deployment of some services changes these for the others.
 pub(super) fn is_same_release(one: &StackContent, other: &StackContent) -> bool {
-    without_counters(one) == without_counters(other)
+    one.payload_ids == other.payload_ids && without_counters(one) == without_counters(other)
 }
 
-fn without_counters(content: &StackContent) -> StackContent {
-    let mut content = content.clone();
-    let specs = content.services.iter_mut().filter_map(|service| service.spec.as_mut());
-    for task in specs.filter_map(|spec| spec.task.as_mut()) {
-        task.force_update = 0;
+/// Returns the specs of a content by name, each with the counter 0.
+fn without_counters(content: &StackContent) -> BTreeMap<&str, ServiceSpec> {
+    let mut specs = BTreeMap::new();
+    for spec in content::specs(content) {
+        let mut comparable = spec.clone();
+        comparable.task.get_or_insert_default().force_update = 0;
+        specs.insert(spec.name(), comparable);
     }
-    content
+    specs
 }
 
 /// Returns the content ID for a rerun of `earlier`.

@@ -75,8 +75,8 @@ impl LocalImage {
 pub(super) enum DeployedImage {
     /// The service is new, or has had another name for its image.
     Nothing,
-    /// A digest of a registry.
-    Registry { pinned: String },
+    /// A digest of a registry, since about this time.
+    Registry { pinned: String, since: i64 },
     /// An image that was built or pushed.
     Cluster(PinnedImage),
     /// Whatever its nodes have under that name. If all tasks run, `running_since` is the creation of the oldest one.
@@ -98,19 +98,28 @@ impl DeployedImage {
             return Self::Cluster(PinnedImage { image: pinned, platforms });
         }
         if pinned.contains('@') {
-            return Self::Registry { pinned };
+            let with_image = tasks.iter().filter(|task| {
+                task.service_id == service.id && image(task.spec.as_ref()) == pinned
+            });
+            let last_update = service.meta.and_then(|meta| meta.updated_at).unwrap_or_default();
+            let since = with_image.filter_map(created_at).min().unwrap_or(last_update.seconds);
+            return Self::Registry { pinned, since };
         }
 
         let mut own = tasks.iter().filter(|task| task.service_id == service.id && is_wanted(task));
-        let oldest = own.clone().filter_map(|task| Some(task.meta?.created_at?.seconds)).min();
+        let oldest = own.clone().filter_map(created_at).min();
         Self::Unpinned { running_since: oldest.filter(|_| own.all(is_running)) }
     }
 
     /// Whether this is the registry's image with the digest of another reference.
     pub(super) fn has_digest_of(&self, other: &str) -> bool {
-        let Self::Registry { pinned } = self else { return false };
+        let Self::Registry { pinned, .. } = self else { return false };
         ImageReference::of(pinned).digest == ImageReference::of(other).digest
     }
+}
+
+fn created_at(task: &Task) -> Option<i64> {
+    Some(task.meta?.created_at?.seconds)
 }
 
 /// The image that a service gets.
@@ -118,6 +127,8 @@ impl DeployedImage {
 pub(super) enum ImageChoice<'c> {
     /// The name is resolved, or keeps its digest, as that of any other service.
     AsNamed,
+    /// As [`Self::AsNamed`], because the local build is older than the deployed digest.
+    NewerThanLocal,
     Deployed(&'c PinnedImage),
     Local(&'c LocalImage),
 }
@@ -148,6 +159,10 @@ pub(super) fn choose<'c>(
         (None, _) => as_named,
         // A failed look-up never replaces a registry's digest.
         (Some(_), DeployedImage::Registry { .. }) if follows_tag => as_named,
+        // A forgotten image on a laptop must not downgrade a service.
+        (Some(build), DeployedImage::Registry { since, .. }) if build.named_at < *since => {
+            ImagePlan { asks_registry: false, choice: ImageChoice::NewerThanLocal }
+        }
         // Release 0.3 has deployed the name, and no build has followed. A push would replace the tasks for nothing.
         (Some(build), DeployedImage::Unpinned { running_since: Some(since) })
             if build.named_at < *since =>

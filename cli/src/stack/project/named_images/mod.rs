@@ -18,6 +18,7 @@ use protocol::{
 };
 use swarm_client::{
     Error,
+    image::PinnedImage,
     object::{service::name, task::image},
 };
 use tonic::Code;
@@ -66,6 +67,10 @@ impl ProjectImages<'_> {
             if resolution == ImageResolution::Changed && stack.pulled_always.contains(spec.name()) {
                 resolution = ImageResolution::Always;
             }
+            // With `--no-build`, the registry's image of the same name must not replace a deployed build.
+            if resolution == ImageResolution::Changed && stack.builds.contains_key(spec.name()) {
+                resolution = ImageResolution::Never;
+            }
 
             let found =
                 Box::pin(self.find_one(spec, local_images.get(&named), &running, resolution));
@@ -96,17 +101,28 @@ impl ProjectImages<'_> {
         }
 
         let ImagePlan { asks_registry, choice } = logic::choose(build, deployed, resolution);
-        if asks_registry && let Ok(found) = pinning::look_up(self.client, spec).await {
-            found.apply(spec);
-            return Ok(());
+        if asks_registry {
+            match pinning::look_up(self.client, spec).await {
+                Ok(found) => {
+                    found.apply(spec);
+                    return Ok(());
+                }
+                Err(error) if resolution == ImageResolution::Always => {
+                    text::warn_line(format!("cannot look up {named}: {error}"));
+                }
+                // Most names of local builds are in no registry.
+                Err(_) => {}
+            }
         }
 
         match choice {
             ImageChoice::AsNamed => {}
-            ImageChoice::Deployed(pinned) => {
-                text::report_line(format!("{}: keeps the deployed build of {named}", spec.name()));
-                pinned.apply(spec);
-            }
+            ImageChoice::NewerThanLocal => text::warn_line(format!(
+                "{}: the local image {named} is not used, because the registry's was deployed \
+                 later: to use it, run `docker tag {named} {named}` and deploy again",
+                spec.name()
+            )),
+            ImageChoice::Deployed(pinned) => self.keep_deployed(pinned, spec),
             ImageChoice::Local(build) => {
                 text::report_line(format!("{}: {named} is the image of this machine", spec.name()));
                 let platform = build.platform.clone();
@@ -169,6 +185,20 @@ impl ProjectImages<'_> {
             Err(error) if error.has_code(Code::NotFound) => true,
             Err(_) => !matches!(deployed, DeployedImage::Registry { .. }),
         }
+    }
+
+    /// Lets a service keep its build. An admin learns if a deployer has made it.
+    fn keep_deployed(&self, pinned: &PinnedImage, spec: &mut ServiceSpec) {
+        let line =
+            format!("{}: keeps the deployed build of {}", spec.name(), image(spec.task.as_ref()));
+        let stored = self.pusher.stored.iter().find(|stored| stored.pinned() == pinned.image);
+        if stored.is_some_and(|stored| !stored.is_from_admin) {
+            text::warn_line(format!("{line}, which a deployer has pushed"));
+        } else {
+            text::report_line(line);
+        }
+
+        pinned.apply(spec);
     }
 
     fn assign_by_name(&mut self, stored: &StoredImage, spec: &mut ServiceSpec) {

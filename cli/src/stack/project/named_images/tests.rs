@@ -20,7 +20,7 @@ fn registry_or(choice: ImageChoice<'_>) -> ImagePlan<'_> {
 }
 
 fn of_registry() -> DeployedImage {
-    DeployedImage::Registry { pinned: "app:latest@sha256:1".into() }
+    DeployedImage::Registry { pinned: "app:latest@sha256:1".into(), since: 50 }
 }
 
 #[test]
@@ -56,6 +56,13 @@ fn local_build_is_pushed_without_asking_the_registry() {
     for deployed in [DeployedImage::Nothing, of_registry()] {
         assert_eq!(choose(Some(&build), &deployed, Changed), only(ImageChoice::Local(&build)));
     }
+}
+
+#[test]
+fn older_local_image_does_not_replace_the_digest_of_a_registry() {
+    let deployed = DeployedImage::Registry { pinned: "app:latest@sha256:1".into(), since: 101 };
+
+    assert_eq!(choose(Some(&build()), &deployed, Changed), only(ImageChoice::NewerThanLocal));
 }
 
 #[test]

@@ -1,0 +1,65 @@
+//! Warns where services will not see the files that the user expects.
+
+use std::path::Path;
+
+use protocol::wire::ServiceSpec;
+
+use super::{MountPlanner, deployed::MountChange};
+
+impl MountPlanner<'_> {
+    /// Warns if a writable target of a deployed service gets another source.
+    pub(super) fn warn_of_replaced_sources(&mut self, spec: &ServiceSpec) {
+        let Some(deployed) = self.cluster.deployed.get(spec.name()) else { return };
+
+        for MountChange { old, new } in deployed.replaced_by(spec) {
+            // Every deployment warns of the local volumes that it leaves, and a template cannot be compared.
+            let is_covered = old.binds() || new.source.contains("{{");
+            if old.source != new.source && !is_covered {
+                self.plan.warnings.push(format!(
+                    "{}: {} was {:?} and becomes {:?}: no data is copied",
+                    spec.name(),
+                    new.target,
+                    old.source,
+                    new.source
+                ));
+            }
+        }
+    }
+
+    /// Warns of sources inside a folder that has become a volume, because the two no longer share their files.
+    pub(super) fn warn_of_sources_inside_volumes(&mut self) {
+        for (source, key) in &self.sources.keys {
+            let Some(parent) = Path::new(source).parent() else { continue };
+
+            let outer = self.plan.fills.iter().find(|(_, folder)| parent.starts_with(folder));
+            if let Some((volume, _)) = outer {
+                self.plan.warnings.push(format!(
+                    "{key} is separate from its copy in volume {volume}: changes in one do not \
+                     show in the other"
+                ));
+            }
+        }
+    }
+
+    /// Warns of read-only sources that follow this checkout, while the writable folder around them stays in another.
+    pub(super) fn warn_of_sources_apart_from_their_data(&mut self) {
+        for source in self.plan.followed_sources.values().flatten() {
+            let source_text = source.display().to_string();
+            let resolved = Path::new(&self.project.files[&source_text].resolved);
+
+            for (outer, outer_key) in &self.sources.keys {
+                let Some(place) = self.plan.places.paths.get(outer_key) else { continue };
+                let is_inside = source.parent().is_some_and(|parent| parent.starts_with(outer));
+                let is_apart =
+                    !source.starts_with(&place.path) && !resolved.starts_with(&place.path);
+                if is_inside && is_apart {
+                    self.plan.warnings.push(format!(
+                        "{} follows this folder, but {outer_key} stays in {}: to read what tasks \
+                         write there, mount {outer_key} itself",
+                        self.sources.keys[&source_text], place.path
+                    ));
+                }
+            }
+        }
+    }
+}
