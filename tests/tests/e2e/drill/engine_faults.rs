@@ -49,10 +49,10 @@ impl Round {
 
     pub(super) fn hang_engine(&mut self, host: usize) -> Result<(), Finding> {
         self.cluster.hosts.engines[host].signal(Signal::SIGSTOP);
-        self.observe_update_on(host)?;
+        self.observe_new_task_on(host)?;
 
         self.cluster.hosts.engines[host].signal(Signal::SIGCONT);
-        Ok(())
+        self.scale_web(1)
     }
 
     /// Fills the small file system that has the images and volumes of an engine.
@@ -62,30 +62,28 @@ impl Round {
         let mut zeros = io::repeat(0).take(SMALL_DISK_BYTES);
         let error = io::copy(&mut zeros, &mut filler).expect_err("the engine has a small disk");
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-        self.observe_update_on(host)?;
+        self.observe_new_task_on(host)?;
 
         fs::remove_file(path).expect("the file exists");
-        Ok(())
+        self.scale_web(1)
     }
 
     /// Sends a new task of the web service to a broken engine, and checks that it does not wait there for a repair.
-    fn observe_update_on(&mut self, host: usize) -> Result<(), Finding> {
+    fn observe_new_task_on(&mut self, host: usize) -> Result<(), Finding> {
         let deadline = now() + RETURN_TIMEOUT;
         let earlier_tasks = self.cluster.web_tasks();
         let is_new = |task: &Value| earlier_tasks.iter().all(|earlier| earlier["id"] != task["id"]);
 
-        // With stop-first, the update would rightly wait for a hung engine to stop the old task.
-        let update =
-            format!("service update {WEB_SERVICE} --force --update-order start-first --detach");
+        // An update would rightly wait for a hung engine to stop the old task, so the new one is a second replica.
         self.change_other_nodes(host, "pause")?;
-        self.cluster.run(&update)?;
+        self.scale_web(2)?;
         self.observe_fault(TASK_INTERVAL, None)?;
         self.change_other_nodes(host, "activate")?;
         self.keep_observing(FAULT_DURATION)?;
 
         while !self.cluster.web_tasks().iter().any(|task| is_new(task) && has_run_or_failed(task)) {
             if now() > deadline {
-                return Err(Finding::StalledUpdate { host });
+                return Err(Finding::StalledTask { host });
             }
             self.keep_observing(TASK_INTERVAL)?;
         }
@@ -96,6 +94,10 @@ impl Round {
             return Err(Finding::NoService { reason });
         }
         Ok(())
+    }
+
+    fn scale_web(&self, replicas: u64) -> Result<(), Finding> {
+        self.cluster.run(&format!("service scale {WEB_SERVICE}={replicas} --detach")).map(drop)
     }
 
     /// Runs `node pause` or `node activate` for all hosts but one.

@@ -9,7 +9,7 @@ pub(super) enum Finding {
     DamagedDump { reason: String },
     NoService { reason: String },
     UnreportedOutage { reason: String },
-    StalledUpdate { host: usize },
+    StalledTask { host: usize },
     UselessRemedy { line: String },
     FailedCommand { line: String, output: String },
     Panic,
@@ -29,7 +29,7 @@ impl fmt::Display for Finding {
             }
             Self::NoService { reason } => format!("the service does not return: {reason}"),
             Self::UnreportedOutage { reason } => format!("requests keep failing, but {reason}"),
-            Self::StalledUpdate { host } => {
+            Self::StalledTask { host } => {
                 format!("the new task of the web service does not leave the engine of h{host}")
             }
             Self::UselessRemedy { line } => format!("the remedy `{line}` does not help"),
