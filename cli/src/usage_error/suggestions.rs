@@ -83,6 +83,6 @@ fn commands(word: &str, typed: &ParsedCommand<'_>) -> Vec<String> {
     let names: Vec<_> = typed.command.get_subcommands().filter_map(nearest_name).collect();
     // A word that differs in more than half of its letters is no typing error.
     let least = names.iter().map(|(distance, _)| *distance).min().unwrap_or_default();
-    let is_nearest = |distance: usize| distance == least && distance <= (word.len() / 2).max(1);
+    let is_nearest = |distance: usize| distance == least && distance <= word.len().div_ceil(2);
     names.into_iter().filter(|(distance, _)| is_nearest(*distance)).map(|(_, name)| name).collect()
 }

@@ -304,7 +304,7 @@ fn a_mistake_points_to_the_help_of_its_command() {
     for (line, expected) in [
         ("service create --x", "See 'swarmctl service create --help'."),
         ("svc inspect missing", "See 'swarmctl service inspect --help'."),
-        ("bogus", "See 'swarmctl --help'."),
+        ("frobnicate", "See 'swarmctl --help'."),
     ] {
         let output = daemon.run_words(&line.split_whitespace().collect::<Vec<_>>());
         let said = String::from_utf8_lossy(&output.stderr);

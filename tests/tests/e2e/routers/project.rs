@@ -74,8 +74,10 @@ fn project_is_built_and_keeps_its_names_files_and_data() {
     names_files_and_settings_are_those_of_compose(&hosts);
     only_ports_on_loopback_are_private(&hosts);
     task_gets_the_reply_to_a_datagram_from_its_published_port(&hosts);
-    // A second `up` changes none of the three services.
-    assert_eq!(hosts.up_as_deployer(folder).matches("Keeping service").count(), 3);
+    // A second `up` runs `once` again, and changes neither of the other services.
+    let second = hosts.up_as_deployer(folder);
+    assert_has(&second, "Updating service shop_once");
+    assert_eq!(second.matches("Keeping service").count(), 2);
 
     new_image_keeps_the_data_and_can_be_rolled_back(&hosts, folder);
 

@@ -5,7 +5,10 @@
 use std::fs;
 
 use super::{Project, assert_has};
-use crate::daemon::{Daemon, eventually};
+use crate::{
+    daemon::{Daemon, eventually},
+    volumes::await_output,
+};
 
 const FILE: &str = r#"
 name: shop
@@ -17,7 +20,7 @@ services:
     <<: *process
     command: sh HERE/server.sh db 0
   migrate:
-    <<: *process
+    image: host
     command: sh HERE/migrate.sh
     depends_on: [db]
   web:
@@ -26,7 +29,7 @@ services:
     depends_on:
       migrate: {condition: service_completed_successfully}
   report:
-    <<: *process
+    image: host
     command: sh -c 'echo report >>HERE/reports'
     x-swarm: {schedule: "@yearly"}
 "#;
@@ -55,6 +58,7 @@ impl Project<'_> {
 #[test]
 fn project_follows_the_commands_of_compose() {
     let manager = Daemon::start();
+    await_output(&manager, "node ls", "READY");
     let project = Project::new(&manager);
     project.write("compose.yml", FILE);
     project.write("server.sh", SERVER);
@@ -135,6 +139,7 @@ fn only_the_named_service_gets_new_tasks(project: &Project<'_>) {
 #[test]
 fn up_runs_a_service_again_that_has_exited() {
     let manager = Daemon::start();
+    await_output(&manager, "node ls", "READY");
     let project = Project::new(&manager);
     let service = "{image: host, command: sh -c 'echo ran >>HERE/events'}";
     project.write("compose.yml", &format!("{{name: once, services: {{a: {service}}}}}"));
