@@ -86,8 +86,12 @@ fn worker_describes_a_network_as_the_manager_does(manager: &IdleNode, worker: &I
 
     assert_eq!(worker.docker(&format!("ps --format {{{{.Names}}}} -f network={id}")), "client");
     assert_eq!(worker.docker("network ls -q --no-trunc -f label=a=b"), id);
-    let events = worker.docker(&format!("events --since 1h --until 0s -f network={id}"));
-    assert_has(&events, &format!("network connect {id}"));
+
+    // The docker CLI rounds `--until` down to a second, which hides the events of the present one.
+    eventually("the event of the connection", || {
+        let events = worker.docker(&format!("events --since 1h --until 0s -f network={id}"));
+        if events.contains(&format!("network connect {id}")) { Ok(()) } else { Err(events) }
+    });
 }
 
 fn containers_show_their_aliases_and_overlay_addresses(manager: &IdleNode, worker: &IdleNode) {
