@@ -56,10 +56,15 @@ pub(super) async fn request(
         };
 
         if !has_leader_with_reruns(nodes) {
-            text::warn_line(format!(
+            let problem = format!(
                 "{name} needs new tasks ({cause}), but the leader is too old for that: upgrade the \
                  managers, or run `swarmctl service update --force {name}`"
-            ));
+            );
+            // Without the flag, the deployment still does all that it did under release 0.3.
+            if recreated.contains(&name) {
+                return Err(Error::Failed(problem));
+            }
+            text::warn_line(problem);
             continue;
         }
         if !recreated.contains(&name) && !may_change(client, service).await? {
