@@ -96,8 +96,8 @@ pub(super) fn gpus(devices: &CdiDevices) -> Vec<&str> {
     gpus
 }
 
-/// Adds the GPUs and the other CDI devices of a task to the request for its container. An engine that knows
-/// CDI needs only their names. For any other engine, this daemon applies the CDI files itself.
+/// Adds the GPUs and the other CDI devices of a task to the request for its container. An engine that reads
+/// the CDI files needs only their names. For any other engine, this daemon applies the CDI files itself.
 pub(super) async fn pass_devices(
     engine: &Engine,
     task: &Task,
@@ -109,8 +109,7 @@ pub(super) async fn pass_devices(
     }
 
     let info = read(engine, |docker| answers::get(docker, "/info")).await?;
-    let engine_knows_cdi = texts(&info["CDISpecDirs"]).next().is_some();
-    if !engine_knows_cdi {
+    if !reads_the_same_files(&info) {
         return apply_devices(&names, body);
     }
 
@@ -121,6 +120,15 @@ pub(super) async fn pass_devices(
     };
     body.host_config.get_or_insert_default().device_requests = Some(vec![request]);
     Ok(())
+}
+
+/// Whether an engine knows CDI, and reads the folders that the operator has named for this daemon, if any.
+fn reads_the_same_files(info: &Value) -> bool {
+    let of_engine = Vec::from_iter(texts(&info["CDISpecDirs"]).map(Path::new));
+    let named = env::var_os(FOLDERS_VARIABLE);
+
+    let mut own_folders = named.iter().flat_map(env::split_paths);
+    !of_engine.is_empty() && own_folders.all(|folder| of_engine.contains(&folder.as_path()))
 }
 
 /// Returns the CDI devices that the spec of a task names, then the GPUs for its flag `gpus`.
@@ -176,7 +184,9 @@ fn apply_devices(names: &[String], body: &mut ContainerCreateBody) -> Result<(),
 /// refused, because the Engine API cannot express them.
 fn apply_edits(edits: &Value, body: &mut ContainerCreateBody) -> Result<(), &'static str> {
     if items(&edits["hooks"]).next().is_some() {
-        return Err("has hooks, which need an engine with CDI: upgrade Docker Engine to 28.2");
+        return Err(
+            "has hooks, which need an engine that reads its CDI file: upgrade Docker Engine to 28.2",
+        );
     }
 
     let variables = texts(&edits["env"]).map(str::to_owned);
