@@ -221,8 +221,8 @@ async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), E
     };
 
     let mut nodes = NodeNames::default();
-    nodes.request(client, [task.node_id.as_str()]).await;
     if let Format::Template(template) = output.format {
+        nodes.request(client, [task.node_id.as_str()]).await;
         return template.print([template_object(task, &nodes)]);
     }
 
@@ -232,7 +232,7 @@ async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), E
     let is_global = !client.global_services(std::slice::from_ref(&task)).await?.is_empty();
     parents.retain(|other| !task.service_id.is_empty() || other.id == task.id);
     parents.retain(|other| Instance::of(other, is_global) == Instance::of(&task, is_global));
-    nodes.request(client, parents.iter().map(|parent| &*parent.node_id)).await;
+    nodes.request(client, parents.iter().chain([&task]).map(|shown| &*shown.node_id)).await;
 
     if output.format == Format::Json {
         let parents: Vec<_> = parents.iter().map(|parent| task_json(parent, &nodes)).collect();
