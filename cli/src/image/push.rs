@@ -34,6 +34,10 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// How many restarts pass between two lines about their reason.
 const RESTARTS_PER_REPORT: u32 = 10;
 
+/// How long a command waits for the first node of a new cluster to describe itself, and how often it asks.
+const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(15);
+const DESCRIPTION_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Runs slow work on another thread, so that the connection to the manager can still answer pings.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
@@ -58,6 +62,19 @@ pub(crate) fn platform_of(node: &Node) -> Option<Platform> {
     Some(Platform { os: reported.os.clone(), architecture: architecture.to_owned() })
 }
 
+/// Returns all nodes once one of them has a platform, or the wait is over. A new cluster answers a moment before its
+/// first node has described itself.
+async fn described_nodes(client: &mut Client) -> Result<Vec<Node>, Error> {
+    let deadline = Instant::now() + DESCRIPTION_TIMEOUT;
+    loop {
+        let nodes = client.all_nodes().await?;
+        if nodes.iter().any(|node| platform_of(node).is_some()) || Instant::now() >= deadline {
+            return Ok(nodes);
+        }
+        sleep(DESCRIPTION_INTERVAL).await;
+    }
+}
+
 /// What pushes need to know about the cluster.
 pub(crate) struct Pusher {
     pub(crate) nodes: Vec<Node>,
@@ -72,7 +89,7 @@ impl Pusher {
     /// is that of the oldest node, so that it does not change when other nodes join.
     pub(crate) async fn new(client: &mut Client, is_quiet: bool) -> Result<Self, Error> {
         let stored = client.stored_images(ImageRequest::default()).await?.images;
-        let mut nodes = client.all_nodes().await?;
+        let mut nodes = described_nodes(client).await?;
 
         nodes.sort_by_key(|node| {
             let created = node.meta?.created_at?;

@@ -5,10 +5,7 @@
 use std::fs;
 
 use super::{Project, assert_has};
-use crate::{
-    daemon::{Daemon, eventually},
-    volumes::await_output,
-};
+use crate::daemon::{Daemon, eventually};
 
 const FILE: &str = r#"
 name: shop
@@ -58,7 +55,6 @@ impl Project<'_> {
 #[test]
 fn project_follows_the_commands_of_compose() {
     let manager = Daemon::start();
-    await_output(&manager, "node ls", "READY");
     let project = Project::new(&manager);
     project.write("compose.yml", FILE);
     project.write("server.sh", SERVER);
@@ -139,7 +135,6 @@ fn only_the_named_service_gets_new_tasks(project: &Project<'_>) {
 #[test]
 fn up_runs_a_service_again_that_has_exited() {
     let manager = Daemon::start();
-    await_output(&manager, "node ls", "READY");
     let project = Project::new(&manager);
     let service = "{image: host, command: sh -c 'echo ran >>HERE/events'}";
     project.write("compose.yml", &format!("{{name: once, services: {{a: {service}}}}}"));
