@@ -53,6 +53,9 @@ pub(super) async fn run(
     client.check_reads_values().await?;
     let tasks = objects::tasks(client, &services).await?;
 
+    if !keys.is_empty() {
+        services.iter().try_for_each(check_not_scheduled)?;
+    }
     services.retain(|service| !is_left_to_its_schedule(service, transition));
     if transition == Transition::Stop {
         services.retain(|service| !is_finished_job(service, &tasks));
@@ -99,6 +102,19 @@ fn is_finished_job(service: &Service, tasks: &[Task]) -> bool {
     spec_of(service).is_job() && has_ended(service, tasks) && !tasks.iter().any(is_delayed)
 }
 
+/// Fails for a scheduled job that the user has named, because the command would do nothing with it.
+fn check_not_scheduled(service: &Service) -> Result<(), Error> {
+    if !spec_of(service).has_schedule() {
+        return Ok(());
+    }
+
+    let name = name(service);
+    Err(Error::Failed(format!(
+        "nothing was changed, because {name} is a scheduled job: run it with `swarmctl service run \
+         {name}`, or pause it with `swarmctl service update {name} --schedule-paused true`"
+    )))
+}
+
 /// Whether a service is a scheduled job, which these commands leave alone. `stop` says so.
 fn is_left_to_its_schedule(service: &Service, transition: Transition) -> bool {
     let is_scheduled = spec_of(service).has_schedule();
@@ -127,7 +143,7 @@ fn check_can_stop(service: &Service) -> Result<(), Error> {
 
     let name = name(service);
     Err(Error::Failed(format!(
-        "nothing was stopped, because {name} is {kind} and cannot be: name the other services, or \
+        "nothing was stopped, because {name} is {kind}: name the other services, or \
          remove it with `swarmctl service rm {name}` until the next `up`"
     )))
 }

@@ -122,6 +122,8 @@ fn stop_and_start_follow_the_dependencies(project: &Project<'_>) {
 }
 
 fn only_the_named_service_gets_new_tasks(project: &Project<'_>) {
+    assert_has(&project.error_of("restart report"), "is a scheduled job");
+
     project.run("restart db");
     project.assert_events("db-stops db-starts");
 
