@@ -3,7 +3,7 @@
 //! A row is one random byte that stands for a write to a database. A tracked volume is a volume
 //! whose rows are also recorded outside the disks, so that a lost row is noticed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use actors::{
     bindings::{MAIN, VolumeUser, binding},
@@ -55,6 +55,7 @@ impl DataWorld {
 
         self.check_writers();
         self.check_slots();
+        self.list_users();
         self.write_row();
 
         // After managers have crashed, the newest remaining view can be older than the last move of
@@ -77,6 +78,20 @@ impl DataWorld {
                     assert!(singletons.insert(slot), "DATA-3: {slot} runs on {}", self.hosts(slot));
                 }
             }
+        }
+    }
+
+    /// Tells each disk which tasks have its volumes open, for its answers to the leader.
+    fn list_users(&self) {
+        for node in self.nodes.values() {
+            let mut users = BTreeMap::<String, Vec<String>>::new();
+            for task in node.machine.running() {
+                for volume in self.processes.get(&task).iter().flat_map(|process| &process.volumes)
+                {
+                    users.entry(volume.clone()).or_default().push(task.to_string());
+                }
+            }
+            node.disk.users.replace(users);
         }
     }
 

@@ -51,6 +51,8 @@ pub struct VolumeDisk {
     pub is_hung: Rc<Cell<bool>>,
     /// Whether a container outside the cluster uses the volumes.
     pub has_outside_user: Rc<Cell<bool>>,
+    /// The IDs of the tasks whose processes have each volume open.
+    pub(super) users: Rc<RefCell<BTreeMap<String, Vec<String>>>>,
 }
 
 impl VolumeDisk {
@@ -155,7 +157,10 @@ impl NodeStorage for VolumeDisk {
     ) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)> {
         let outside_containers =
             if self.has_outside_user.get() { vec!["outsider".to_owned()] } else { Vec::new() };
+        let users = self.users.borrow();
         let describe = |name: &String| LocalVolume {
+            is_open: users.contains_key(name),
+            task_ids: users.get(name).cloned().unwrap_or_default(),
             name: name.clone(),
             identity: self.identities.borrow().get(name).cloned(),
             can_be_marked: true,

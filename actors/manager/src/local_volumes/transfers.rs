@@ -33,6 +33,9 @@ use crate::control::Error;
 /// How often a transfer looks whether the tasks have ended.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How often a transfer asks a node whether its tasks have ended.
+const NODE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// How often a transfer looks whether it has stalled or was interrupted.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -92,12 +95,27 @@ impl VolumeCalls {
         let began = Instant::now();
         loop {
             match transfer::stop_progress(&self.store.view(), group, began.elapsed()) {
-                StopProgress::Ended => return Ok(()),
+                StopProgress::Ended => return self.wait_for_unknown_tasks(group).await,
                 StopProgress::NodeDown => return Err(refused("its node is down")),
                 StopProgress::InGracePeriod => lease.renew(),
                 StopProgress::Waiting => {}
             }
             sleep(STOP_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the node of a group has stopped its tasks that the store does not know, such as those from before a
+    /// restore of the managers. The node itself refuses the transfer while any other user has a volume open.
+    async fn wait_for_unknown_tasks(&self, group: &VolumeGroup) -> Result<(), Error> {
+        loop {
+            let copies = self.find(&group.node, &group.volumes).await?;
+
+            let view = self.store.view();
+            let is_unknown = |id: &String| view.task(&id.as_str().into()).is_none();
+            if !copies.iter().any(|copy| copy.is_open && copy.task_ids.iter().any(is_unknown)) {
+                return Ok(());
+            }
+            sleep(NODE_POLL_INTERVAL).await;
         }
     }
 

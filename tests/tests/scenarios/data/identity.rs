@@ -161,6 +161,12 @@ fn restored_manager_follows_a_move_whose_source_was_never_marked() {
     });
 }
 
+/// The restored managers do not know the task that still writes to the volume on `w1`.
+#[test]
+fn move_after_a_restore_waits_for_the_task_from_before_it() {
+    assert_eq!(Story::Copies.failure(759_538_111_690), None);
+}
+
 /// Restores a backup from before a move to `w2`, while that worker is off.
 async fn restore_without_the_newest_copy(world: &mut DataWorld) {
     let backup = world.view();
