@@ -12,6 +12,9 @@ use crate::{
 /// The feature of a leader whose rollouts run a service again if the client raises its counter of forced updates.
 pub const RERUNS_FEATURE: &str = "reruns";
 
+/// The label of a secret that carries a sent file. Those of release 0.3 lack it.
+pub const SENT_FILE_LABEL: &str = "swarm.sent-file";
+
 /// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
 /// its settings for updates.
 const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";

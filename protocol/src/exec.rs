@@ -2,6 +2,9 @@
 
 use crate::swarm::{ExecInput, ExecOutput, ExecStart, exec_input::Input, exec_output::Output};
 
+/// The feature of nodes that apply the user, the directory and the variables of a command.
+pub const SETTINGS_FEATURE: &str = "exec-settings";
+
 /// The most bytes of input or output in one message.
 pub const DATA_BYTES_MAX: usize = 32 << 10;
 
@@ -12,6 +15,11 @@ pub const SESSIONS_MAX: usize = 128;
 pub const QUESTIONS_MAX: usize = 256;
 
 impl ExecStart {
+    /// Whether the command has a user, a directory or variables of its own.
+    pub fn has_settings(&self) -> bool {
+        !(self.user.is_empty() && self.directory.is_empty() && self.env.is_empty())
+    }
+
     /// The program, for logs. Users also pass a whole command line as the program, or `PASSWORD=…`.
     pub fn program(&self) -> &str {
         let first = self.command.first().and_then(|it| it.split_whitespace().next());

@@ -8,6 +8,8 @@ use std::{cell::LazyCell, collections::BTreeSet};
 use crate::{
     cluster_image,
     compose_project::RERUNS_FEATURE,
+    container_option::NETWORK_OF,
+    exec, sent_folder,
     settings::{CLUSTER, RELEASED_LEVEL, SERVICE, Setting},
     swarm::RunStreams,
     wire::{ContainerSpec, Node, NodeDescription, ServiceSpec, TaskSpec},
@@ -20,7 +22,15 @@ pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 4] = [cluster_image::FEATURE, RERUNS_FEATURE, RunStreams::FEATURE, "stacks"];
+const OTHERS: [&str; 7] = [
+    cluster_image::FEATURE,
+    exec::SETTINGS_FEATURE,
+    NETWORK_OF,
+    RERUNS_FEATURE,
+    RunStreams::FEATURE,
+    sent_folder::FEATURE,
+    "stacks",
+];
 
 /// The features of this release, separated by commas.
 pub fn own() -> String {
@@ -59,6 +69,9 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
     }
     if task.container().is_some_and(|container| container.cluster_images().next().is_some()) {
         features.push(cluster_image::FEATURE);
+    }
+    if task.instructions().network_owner().is_some() {
+        features.push(NETWORK_OF);
     }
     let run_streams = task.container().and_then(ContainerSpec::run_streams);
     if run_streams.is_some_and(RunStreams::needs_feature) {

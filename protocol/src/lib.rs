@@ -4,6 +4,7 @@
 pub mod address;
 pub mod cluster_image;
 mod codec;
+pub mod compose_container;
 pub mod compose_project;
 pub mod condition;
 pub mod constraint;
@@ -30,6 +31,7 @@ pub mod raftpb;
 pub mod reason;
 pub mod restore;
 pub mod rpc;
+pub mod sent_folder;
 mod service_status;
 pub mod settings;
 mod spec;

@@ -4,7 +4,10 @@
 
 use super::{
     encoding::EncodedOptions,
-    table::{FILL_VOLUME, KEEP_IMAGE_VOLUMES, ON, OWN_NAMES, PORT_ADDRESS, SHARE_VOLUMES, UNPACK},
+    table::{
+        FILL_VOLUME, KEEP_IMAGE_VOLUMES, NETWORK_OF, ON, OWN_NAMES, PORT_ADDRESS, SHARE_VOLUMES,
+        UNPACK,
+    },
 };
 use crate::{
     cluster_image,
@@ -24,10 +27,12 @@ const ANY_PORT: u32 = 0;
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Instruction<'a> {
-    /// A volume gets its first content from an image of the cluster.
+    /// A volume gets its content from an image of the cluster.
     FillVolume { volume: &'a str, image: &'a str },
     /// The volumes that the image declares outlast the task.
     KeepImageVolumes,
+    /// The container has the network of the container of another service on its node.
+    NetworkOf { service: &'a str },
     /// In the container, the names of its service resolve to the container itself.
     OwnNames,
     /// A port in host mode listens only on one IP address of its node.
@@ -87,6 +92,11 @@ impl<'a> Instructions<'a> {
         self.0.contains(KEEP_IMAGE_VOLUMES)
     }
 
+    /// Returns the name of the service whose container shares its network with this one.
+    pub fn network_owner(self) -> Option<&'a str> {
+        self.0.values(NETWORK_OF).next()
+    }
+
     /// Whether, in the container, the names of its service resolve to the container itself.
     pub fn has_own_names(self) -> bool {
         self.0.contains(OWN_NAMES)
@@ -134,6 +144,7 @@ impl ContainerSpec {
                 self.add_option(FILL_VOLUME, &format!("{volume}={image}"))
             }
             Instruction::KeepImageVolumes => self.add_option(KEEP_IMAGE_VOLUMES, ON),
+            Instruction::NetworkOf { service } => self.add_option(NETWORK_OF, service),
             Instruction::OwnNames => self.add_option(OWN_NAMES, ON),
             Instruction::PortAddress { port, address } => {
                 self.add_option(PORT_ADDRESS, &format!("{}={address}", port.address_key()))

@@ -24,7 +24,7 @@ pub use self::{
     },
     table::{
         ContainerOption, DEVICE, DOMAIN_NAME, FILL_VOLUME, GPUS, KEEP_IMAGE_VOLUMES, NETWORK,
-        OPTIONS, OWN_NAMES, OptionKind, PORT_ADDRESS, SHARE_VOLUMES, UNPACK,
+        NETWORK_OF, OPTIONS, OWN_NAMES, OptionKind, PORT_ADDRESS, SHARE_VOLUMES, UNPACK,
     },
 };
 

@@ -18,6 +18,8 @@ pub const PORT_ADDRESS: &str = "port-address";
 pub const FILL_VOLUME: &str = "fill-volume";
 /// The instruction with the target of a secret that is a packed file or folder.
 pub const UNPACK: &str = "unpack";
+/// The instruction with the name of a service on the same node, whose container shares its network with this one.
+pub const NETWORK_OF: &str = "network-of";
 /// The instruction that resolves the names of a service, in each container, to that container.
 pub const OWN_NAMES: &str = "own-names";
 /// The instruction that lets the volumes which an image declares outlast the task.
@@ -134,6 +136,7 @@ pub const OPTIONS: &[ContainerOption] = &[
         .for_admins(),
     option(KEEP_IMAGE_VOLUMES, Switch),
     option(NETWORK, Word(&[NO_NETWORK])).in_engine("NetworkMode"),
+    option(NETWORK_OF, Text).for_admins(),
     option("oom-kill-disable", Switch)
         .in_compose("oom_kill_disable")
         .in_engine("OomKillDisable")

@@ -136,7 +136,7 @@ fn remove_service_settings(container: &mut ContainerSpec) {
     container.remove_option(KEEP_IMAGE_VOLUMES);
     container.remove_option(PORT_ADDRESS);
     container.hostname.clear();
-    container.labels.clear();
+    container.keep_only_mount_labels();
     container.tty = false;
     container.open_stdin = false;
 

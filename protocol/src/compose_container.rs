@@ -1,0 +1,121 @@
+//! The labels that make the container of a project look like one of Docker Compose.
+//!
+//! Besides Compose's own labels, some tell the node what a spec has no field for. They are no options of the container,
+//! because release 0.3 would refuse those. Their prefix is not `swarm.`, which only admins may use.
+
+use std::collections::BTreeMap;
+
+use crate::wire::{ContainerSpec, Task};
+
+/// The label with the number of a container among the replicas. The node adds it.
+pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";
+
+/// Compose takes only the containers with this label for its own, so ours never have it.
+pub const CONFIG_HASH_LABEL: &str = "com.docker.compose.config-hash";
+
+/// How the status of a task begins whose `container_name` another container has.
+pub const NAME_TAKEN: &str = "its container_name is taken";
+
+const PROJECT_LABEL: &str = "com.docker.compose.project";
+const SERVICE_KEY_LABEL: &str = "com.docker.compose.service";
+const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
+
+const OWN_PREFIX: &str = "swarmctl.";
+const CONTAINER_NAME_LABEL: &str = "swarmctl.container-name";
+const EXPOSE_LABEL: &str = "swarmctl.expose";
+/// The target of a mount follows.
+const MOUNT_OPTIONS_PREFIX: &str = "swarmctl.mount-options.";
+
+impl ContainerSpec {
+    /// Adds Compose's labels, unless the files have given them other values.
+    pub fn label_as_compose(&mut self, project: &str, service: &str) {
+        for (key, value) in
+            [(PROJECT_LABEL, project), (SERVICE_KEY_LABEL, service), (ONE_OFF_LABEL, "False")]
+        {
+            self.labels.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+        }
+    }
+
+    /// Whether the container has Compose's labels. Those of a project that release 0.3 has deployed lack them.
+    pub fn is_labelled_as_compose(&self) -> bool {
+        self.labels.contains_key(ONE_OFF_LABEL)
+    }
+
+    /// Whether the container has a name, exposed ports or options of mounts in its labels.
+    pub fn has_labelled_settings(&self) -> bool {
+        self.labels.keys().any(|key| key.starts_with(OWN_PREFIX))
+    }
+
+    /// Removes the labels of this module, except for those that `other` has.
+    pub fn remove_compose_labels_except(&mut self, other: &BTreeMap<String, String>) {
+        self.labels.retain(|key, _| {
+            let is_of_compose = [PROJECT_LABEL, SERVICE_KEY_LABEL, ONE_OFF_LABEL].contains(&&**key);
+            let is_of_module = is_of_compose || key.starts_with(OWN_PREFIX);
+            !is_of_module || other.contains_key(key)
+        });
+    }
+
+    /// Removes all labels but the options of mounts, which a run needs as its service does.
+    pub(crate) fn keep_only_mount_labels(&mut self) {
+        self.labels.retain(|key, _| key.starts_with(MOUNT_OPTIONS_PREFIX));
+    }
+
+    /// Sets the name that the container of the current task has in its engine.
+    pub fn set_container_name(&mut self, name: &str) {
+        self.labels.insert(CONTAINER_NAME_LABEL.to_owned(), name.to_owned());
+    }
+
+    /// Sets the ports of `expose`, such as `80/tcp`.
+    pub fn set_exposed_ports(&mut self, ports: &[String]) {
+        if !ports.is_empty() {
+            self.labels.insert(EXPOSE_LABEL.to_owned(), ports.join(","));
+        }
+    }
+
+    /// Returns the ports of `expose`.
+    pub fn exposed_ports(&self) -> impl Iterator<Item = &str> {
+        self.labels.get(EXPOSE_LABEL).into_iter().flat_map(|ports| ports.split(','))
+    }
+
+    /// Sets options of a mount as `docker run` has them: the owner of a tmpfs, or `z` for a bind mount.
+    pub fn set_mount_options(&mut self, target: &str, options: &[&str]) {
+        if !options.is_empty() {
+            self.labels.insert(format!("{MOUNT_OPTIONS_PREFIX}{target}"), options.join(","));
+        }
+    }
+
+    /// Returns those options. Any client can have written them, so the caller takes only the ones that it knows.
+    pub fn mount_options(&self, target: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let options = self.labels.get(&format!("{MOUNT_OPTIONS_PREFIX}{target}"));
+        options.into_iter().flat_map(|options| options.split(','))
+    }
+}
+
+/// Whether an engine accepts a name for a container, and nodes do not need it for those that fill volumes.
+pub fn is_container_name(name: &str) -> bool {
+    name.len() > 1
+        && !name.starts_with("swarm-fill-")
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || "_.-".contains(character))
+}
+
+/// Whether a label can carry an option of a tmpfs. Deployers may write such labels, so `dev` and `suid` are not among them.
+pub fn is_labelled_tmpfs_option(option: &str) -> bool {
+    match option.split_once('=') {
+        Some(("uid" | "gid" | "nr_inodes", number)) => {
+            !number.is_empty() && number.bytes().all(|digit| digit.is_ascii_digit())
+        }
+        Some(_) => false,
+        None => matches!(option, "exec" | "noatime" | "nodiratime" | "relatime"),
+    }
+}
+
+impl Task {
+    /// Returns the `container_name` of the task's service. Among several replicas, only the first has it.
+    pub fn container_name(&self) -> Option<&str> {
+        let name = self.container()?.labels.get(CONTAINER_NAME_LABEL)?;
+        (self.slot <= 1 && is_container_name(name)).then_some(name)
+    }
+}
