@@ -24,8 +24,9 @@ pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
 /// endpoint or a task spec that differs only in form is kept as it runs, so that no task is replaced needlessly.
 pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
-    let mut before = canonical(running);
-    let mut after = canonical(&wanted);
+    postpone_compose_labels(running, &mut wanted);
+    let before = canonical(running);
+    let after = canonical(&wanted);
     if before == after {
         return None;
     }
@@ -34,11 +35,9 @@ pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<Service
         wanted.endpoint.clone_from(&running.endpoint);
     }
 
-    // A change of registry credentials alone replaces no running task, so the task specs are compared without them.
-    let take_credentials = |spec: &mut ServiceSpec| spec.container_mut()?.pull_options.take();
-    take_credentials(&mut before);
-    let new_credentials = take_credentials(&mut after);
-    if before.task == after.task {
+    if has_same_tasks(running, &wanted) {
+        let new_credentials =
+            after.container().and_then(|container| container.pull_options.clone());
         wanted.task.clone_from(&running.task);
         if let Some(container) = wanted.container_mut() {
             container.pull_options = new_credentials;
@@ -70,6 +69,36 @@ fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     }
     // A higher counter asks for new tasks. A lower one is that of a file or of an earlier revision.
     new_task.force_update = new_task.force_update.max(old_task.force_update);
+}
+
+/// Leaves out Compose's labels if they are the only change of tasks that release 0.3 has deployed. They arrive with the
+/// next change.
+fn postpone_compose_labels(running: &ServiceSpec, wanted: &mut ServiceSpec) {
+    let Some(old) = running.container() else { return };
+    let gains_labels = wanted.container().is_some_and(ContainerSpec::is_labelled_as_compose);
+    if old.is_labelled_as_compose() || !gains_labels {
+        return;
+    }
+
+    let mut unlabelled = wanted.clone();
+    if let Some(container) = unlabelled.container_mut() {
+        container.remove_compose_labels_except(&old.labels);
+    }
+    if has_same_tasks(running, &unlabelled) {
+        *wanted = unlabelled;
+    }
+}
+
+/// Whether two specs describe the same tasks. A change of registry credentials alone replaces no running task.
+pub fn has_same_tasks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let [one, other] = [one, other].map(|spec| {
+        let mut spec = canonical(spec);
+        if let Some(container) = spec.container_mut() {
+            container.pull_options = None;
+        }
+        spec.task
+    });
+    one == other
 }
 
 /// Whether `running` is the image `wanted` pinned to a digest, as `nginx:1@sha256:HEX` is for `nginx:1` and for itself.

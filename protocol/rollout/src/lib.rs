@@ -6,6 +6,7 @@ pub mod convergence;
 pub mod ended;
 pub mod mounts;
 pub mod object;
+pub mod payload;
 pub mod planner;
 pub mod second_writer;
 

@@ -3,4 +3,4 @@
 mod calls;
 pub mod versions;
 
-pub use self::calls::PayloadKind;
+pub use rollout::payload::PayloadKind;

@@ -19,6 +19,8 @@ pub struct DeployedMounts {
     pub is_compose: bool,
     /// Whether a named volume, or one that its image declares, binds the service to its node.
     pub is_bound: bool,
+    /// Whether a constraint names the ID of its node.
+    pub is_pinned: bool,
 }
 
 impl DeployedMounts {
@@ -38,6 +40,7 @@ impl DeployedMounts {
             node_id: only_node.map(ToString::to_string),
             is_compose: spec.label(COMPOSE_LABEL).is_some(),
             is_bound: is_bound_by_image || mounts.iter().any(Mount::binds),
+            is_pinned: spec.constraints().iter().any(|rule| rule.starts_with("node.id==")),
             mounts,
         })
     }

@@ -55,7 +55,7 @@ fn is_spread(spec: &ServiceSpec) -> bool {
     is_global(spec) || has_placed_replicas
 }
 
-fn is_active(node: &Node) -> bool {
+pub(super) fn is_active(node: &Node) -> bool {
     let availability = node.spec.as_ref().map(|spec| spec.availability());
     !node::is_down(node) && availability == Some(Availability::Active)
 }
@@ -63,11 +63,29 @@ fn is_active(node: &Node) -> bool {
 impl MountPlanner<'_> {
     /// Whether a service has anything that could tie it to a node.
     pub(super) fn may_need_home(&self, spec: &ServiceSpec) -> bool {
-        has_port_address(spec) || bind_mounts(spec).next().is_some() || self.uses_loopback(spec)
+        has_port_address(spec)
+            || bind_mounts(spec).next().is_some()
+            || self.uses_loopback(spec)
+            || self.network_group(spec).is_some()
+            || self.runs_beside_traefik(spec)
+    }
+
+    /// Says why a service has a home, as the end of a sentence.
+    pub(super) fn reason_for_home(&self, spec: &ServiceSpec) -> &'static str {
+        if self.network_group(spec).is_some() {
+            "with the services that share its network"
+        } else if self.runs_beside_traefik(spec) {
+            "because Traefik sees only the containers of its own node"
+        } else {
+            "because of its bind mounts or port addresses"
+        }
     }
 
     /// Returns the node that a service must run on; `None` if any will do.
     pub(super) fn home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
+        if let Some(group) = self.network_group(spec) {
+            return self.home_of_group(group).map(Some);
+        }
         if let Some(recorded) = self.recorded_home(spec)? {
             return Ok(Some(recorded));
         }
@@ -75,7 +93,9 @@ impl MountPlanner<'_> {
             return Ok(None);
         }
 
-        let needs_node = self.has_new_data_on_node(spec) || self.uses_loopback(spec);
+        let needs_node = self.has_new_data_on_node(spec)
+            || self.uses_loopback(spec)
+            || self.runs_beside_traefik(spec);
         let deployed = self.cluster.deployed.get(spec.name()).filter(|service| service.is_bound);
         let node_of_volumes = deployed.and_then(|service| service.node_id.as_deref());
         if needs_node && let Some(node_id) = node_of_volumes {
@@ -99,7 +119,7 @@ impl MountPlanner<'_> {
     }
 
     /// Returns the node that earlier deployments have recorded for a service or its mounts. Fails if there are two.
-    fn recorded_home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
+    pub(super) fn recorded_home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
         let places = bind_mounts(spec).filter_map(|mount| self.recorded_place(mount));
         let of_service = self.plan.places.services.get(spec.name());
 

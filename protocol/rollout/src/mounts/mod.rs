@@ -9,6 +9,7 @@ mod deployed;
 mod home;
 mod rewrite;
 mod sources;
+mod together;
 mod warnings;
 
 use std::{
@@ -25,7 +26,8 @@ use self::sources::Sources;
 pub use self::{deployed::DeployedMounts, home::can_run, sources::bind_mounts};
 
 /// The way out that errors and warnings about places name.
-const RESET_ADVICE: &str = "--reset-mounts chooses anew, and leaves the data where it is";
+const RESET_ADVICE: &str =
+    "--reset-mounts chooses the places again, and leaves the data where it is";
 
 /// A project on the machine that deploys it.
 pub struct ProjectFolder<'p> {
@@ -64,6 +66,8 @@ pub struct ClusterSnapshot<'c> {
     pub local_node: Option<&'c str>,
     /// What earlier deployments have recorded.
     pub places: StackPlaces,
+    /// Whether the user has asked to choose all places again, so that `places` is empty.
+    pub resets_places: bool,
     /// The services that the stack has, by name.
     pub deployed: BTreeMap<String, DeployedMounts>,
 }
@@ -73,14 +77,21 @@ pub struct ClusterSnapshot<'c> {
 pub struct MountPlan {
     /// The record to store for later deployments.
     pub places: StackPlaces,
-    /// The folder from which each volume is filled, by the name of the volume.
-    pub fills: BTreeMap<String, PathBuf>,
+    /// The folder that each volume stands for, by the name of the volume.
+    pub fills: BTreeMap<String, SentFolder>,
     pub sent_files: Vec<SentFile>,
     /// The read-only sources that services mount from the project's folder, by the name of the service. Running
     /// containers do not notice if a link in such a path leads to another release.
     pub followed_sources: BTreeMap<String, Vec<PathBuf>>,
     pub notes: Vec<String>,
     pub warnings: Vec<String>,
+}
+
+/// A writable folder that reaches its services as a volume.
+#[derive(Debug)]
+pub struct SentFolder {
+    pub key: String,
+    pub source: PathBuf,
 }
 
 /// A file or folder that reaches a service as a secret. The plan has removed its mount.
@@ -114,6 +125,7 @@ pub fn plan(
         cluster,
         sources: Sources::new(project, &all, &cluster.deployed),
         shares_loopback: home::shares_loopback(&all),
+        network_groups: together::network_groups(&all),
         plan: MountPlan { places: cluster.places.clone(), ..MountPlan::default() },
     };
 
@@ -127,15 +139,20 @@ pub fn plan(
     }
     planner.warn_of_sources_inside_volumes();
     planner.warn_of_sources_apart_from_their_data();
+
+    let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));
+    planner.warn_of_services_apart_from_traefik(&planned);
     Ok(planner.plan)
 }
 
-/// A plan while the services are added to it. `home.rs`, `rewrite.rs` and `warnings.rs` have its steps.
+/// A plan while the services are added to it. The other files of this folder have its steps.
 struct MountPlanner<'p> {
     project: &'p ProjectFolder<'p>,
     cluster: &'p ClusterSnapshot<'p>,
     sources: Sources,
     /// Whether a service on the network of its node may use a port of another service on loopback.
     shares_loopback: bool,
+    /// The services that share a network, with the specs that they have in the files.
+    network_groups: Vec<Vec<ServiceSpec>>,
     plan: MountPlan,
 }

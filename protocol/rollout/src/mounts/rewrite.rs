@@ -15,7 +15,7 @@ use protocol::{
 };
 
 use super::{
-    FileKind, MountPlanner, RESET_ADVICE, SentFile, bind_mounts, deployed::MountChange,
+    FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder, bind_mounts, deployed::MountChange,
     home::is_global,
 };
 use crate::NAMESPACE_LABEL;
@@ -58,6 +58,7 @@ impl MountPlanner<'_> {
 
         let name = spec.name().to_owned();
         let home = self.home(spec)?;
+        let reason = self.reason_for_home(spec);
         self.plan.places.services.insert(name.clone(), home.clone().unwrap_or_default());
         if self.is_local(home.as_deref()) {
             self.note_followed_sources(spec);
@@ -83,8 +84,7 @@ impl MountPlanner<'_> {
 
         self.check_home(spec, &home)?;
         let node = self.node_name(&home);
-        let note = format!("{name}: runs on {node}, because of its bind mounts or port addresses");
-        self.plan.notes.push(note);
+        self.plan.notes.push(format!("{name}: runs on {node}, {reason}"));
 
         let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
         placement.constraints.push(format!("node.id=={home}"));
@@ -257,11 +257,9 @@ impl MountPlanner<'_> {
         let key = self.sources.key(&mount);
         let volume = volume_name(stack, key.trim_start_matches("./"));
 
-        self.plan.notes.push(format!(
-            "{}: {key} is volume {volume}, which is filled once: later changes here do not reach it",
-            spec.name()
-        ));
-        self.plan.fills.insert(volume.clone(), PathBuf::from(&mount.source));
+        self.plan.notes.push(format!("{}: {key} is volume {volume}", spec.name()));
+        let folder = SentFolder { key: key.to_owned(), source: PathBuf::from(&mount.source) };
+        self.plan.fills.insert(volume.clone(), folder);
 
         let has_policy = spec.task.as_ref().is_some_and(|task| task.sticky() != Sticky::Default);
         if !is_global(spec) && !has_policy {

@@ -31,7 +31,8 @@ impl MountPlanner<'_> {
         for (source, key) in &self.sources.keys {
             let Some(parent) = Path::new(source).parent() else { continue };
 
-            let outer = self.plan.fills.iter().find(|(_, folder)| parent.starts_with(folder));
+            let outer =
+                self.plan.fills.iter().find(|(_, folder)| parent.starts_with(&folder.source));
             if let Some((volume, _)) = outer {
                 self.plan.warnings.push(format!(
                     "{key} is separate from its copy in volume {volume}: changes in one do not \

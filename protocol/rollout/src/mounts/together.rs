@@ -1,0 +1,129 @@
+//! Keeps services on one node that need each other there: those that share a network, and Traefik with the containers
+//! that it finds through the socket of its engine.
+
+use std::collections::BTreeSet;
+
+use protocol::{docker_api::is_engine_socket, wire::ServiceSpec};
+
+use super::{MountPlanner, RESET_ADVICE, can_run, home::is_active};
+
+/// Returns the services among `specs` that share a network with another one, in groups.
+pub(super) fn network_groups(specs: &[&ServiceSpec]) -> Vec<Vec<ServiceSpec>> {
+    let mut groups = Vec::new();
+    for owner in specs {
+        let joiners = specs.iter().filter(|spec| network_owner(spec) == Some(owner.name()));
+        let mut group = Vec::from_iter(joiners.map(|spec| (*spec).clone()));
+        if !group.is_empty() {
+            group.push((*owner).clone());
+            groups.push(group);
+        }
+    }
+    groups
+}
+
+fn network_owner(spec: &ServiceSpec) -> Option<&str> {
+    spec.container()?.instructions().network_owner()
+}
+
+/// Whether Traefik routes to a service by the labels of its containers, and not by those of the service.
+fn has_traefik_labels(spec: &ServiceSpec) -> bool {
+    let Some(container) = spec.container() else { return false };
+
+    let is_excluded = container.labels.get("traefik.enable").is_some_and(|value| value == "false");
+    !is_excluded && container.labels.keys().any(|key| key.starts_with("traefik."))
+}
+
+/// Whether a service is Traefik with the socket of its engine, and is not told to ask the cluster instead.
+fn is_traefik(spec: &ServiceSpec) -> bool {
+    let Some(container) = spec.container() else { return false };
+
+    let mut settings = container.args.iter().chain(&container.command).chain(&container.env);
+    let asks_cluster = settings.any(|setting| {
+        let setting = setting.to_lowercase().replace('_', ".");
+        setting.contains("providers.swarm") || setting.contains("swarmmode")
+    });
+    container.image.contains("traefik")
+        && container.mounts.iter().any(is_engine_socket)
+        && !asks_cluster
+}
+
+impl MountPlanner<'_> {
+    /// Returns the services that share the network of a service, with that service.
+    pub(super) fn network_group(&self, spec: &ServiceSpec) -> Option<&[ServiceSpec]> {
+        let is_member =
+            |group: &&Vec<ServiceSpec>| group.iter().any(|one| one.name() == spec.name());
+        self.network_groups.iter().find(is_member).map(Vec::as_slice)
+    }
+
+    /// Returns the node for services that share a network. Fails if their data is on different nodes.
+    pub(super) fn home_of_group(&self, group: &[ServiceSpec]) -> Result<String, String> {
+        let mut homes = BTreeSet::new();
+        for member in group {
+            homes.extend(self.recorded_home(member)?.or_else(|| self.fixed_node(member)));
+        }
+        if homes.len() > 1 {
+            let nodes = Vec::from_iter(homes.iter().map(|home| self.node_name(home)));
+            return Err(format!(
+                "it shares its network with other services, but they are tied to {}: bring their \
+                 volumes to one node with `swarmctl volume move`; {RESET_ADVICE}",
+                nodes.join(" and ")
+            ));
+        }
+        if let Some(home) = homes.pop_first() {
+            return Ok(home);
+        }
+
+        let nodes = self.cluster.nodes.iter();
+        let suitable = nodes
+            .filter(|node| is_active(node) && group.iter().all(|member| can_run(node, member)));
+        // Among equal keys, the first and so the oldest node wins.
+        match suitable.min_by_key(|node| Some(node.id.as_str()) != self.cluster.local_node) {
+            Some(node) => Ok(node.id.clone()),
+            None => Err("it shares its network with other services, and no active node has an \
+                         engine, the devices and the constraints of all: add one"
+                .into()),
+        }
+    }
+
+    /// Returns the node of a deployed service that this deployment cannot take elsewhere.
+    fn fixed_node(&self, spec: &ServiceSpec) -> Option<String> {
+        let deployed = self.cluster.deployed.get(spec.name())?;
+        let is_left_out = self.project.unselected.iter().any(|other| other.name() == spec.name());
+        deployed.node_id.clone().filter(|_| deployed.is_bound || is_left_out)
+    }
+
+    /// Whether a service has a home so that Traefik finds it. A deployed one gets none, because that would replace its
+    /// tasks, and neither does one with volumes, whose data may be on another node.
+    pub(super) fn runs_beside_traefik(&self, spec: &ServiceSpec) -> bool {
+        let has_volumes =
+            spec.task.as_ref().is_some_and(|task| task.binding_mounts().next().is_some());
+        let has_record =
+            self.plan.places.services.get(spec.name()).is_some_and(|home| !home.is_empty());
+
+        let may_have_home = match self.cluster.deployed.get(spec.name()) {
+            Some(deployed) if !self.cluster.resets_places => deployed.is_pinned && has_record,
+            Some(_) | None => has_record || !has_volumes,
+        };
+        (has_traefik_labels(spec) || is_traefik(spec)) && may_have_home
+    }
+
+    /// Warns if Traefik may not see the containers of services with its labels.
+    pub(super) fn warn_of_services_apart_from_traefik(&mut self, specs: &[&ServiceSpec]) {
+        let labelled = Vec::from_iter(specs.iter().filter(|spec| has_traefik_labels(spec)));
+        let members = labelled.iter().copied().chain(specs.iter().filter(|spec| is_traefik(spec)));
+
+        let home_of = |spec: &&ServiceSpec| self.plan.places.services.get(spec.name()).cloned();
+        let homes = BTreeSet::from_iter(members.map(|spec| home_of(spec).unwrap_or_default()));
+        let is_together = homes.len() == 1 && !homes.contains("");
+        if labelled.is_empty() || is_together || self.cluster.nodes.len() == 1 {
+            return;
+        }
+
+        let names = Vec::from_iter(labelled.iter().map(|spec| spec.name()));
+        self.plan.warnings.push(format!(
+            "{}: Traefik sees only the containers of its own node, and answers 404 for others: give \
+             it and these services the same `node.hostname` constraint, or use `x-swarm: {{http: …}}`",
+            names.join(", ")
+        ));
+    }
+}
