@@ -1,0 +1,151 @@
+//! Brings the changes of a folder that `swarmctl up` has sent into the volume that stands for it
+//! (`docs/internals/design/sent-folders.md`).
+//!
+//! A *version* is the listing of an image with the folder's content. A *conflict* is a path of a version at which tasks
+//! have written something else. A volume with a conflict holds data, and stays as it is.
+
+mod change;
+mod layer;
+mod logic;
+mod record;
+#[cfg(test)]
+mod tests;
+mod volume_files;
+
+use std::{io, path::PathBuf, time::SystemTime};
+
+use actors_agent::agent::traits::{ExecutorError, StorageError};
+use protocol::swarm::{CompareFolderRequest, FolderComparison, folder_comparison::State};
+use tokio::task::spawn_blocking;
+
+pub(crate) use self::logic::TaskWish;
+use self::{
+    change::VolumeFolder,
+    layer::Layer,
+    logic::{Need, describe_conflicts},
+};
+use crate::{
+    EngineAddress, NodeEngine,
+    answers::{self, keys, text},
+    confinement::Confinement,
+    engine::EngineError,
+    read,
+};
+
+/// The largest image that a starting task downloads only to recognize the content of its volume. A deployment has
+/// larger ones compared, because no task waits for that.
+const RECOGNIZED_AT_START_BYTES_MAX: u64 = 256 << 20;
+
+/// How many deployed images of one request are compared with a volume.
+const CANDIDATES_MAX: usize = 4;
+
+/// What the engine has under the name of a volume.
+enum FoundVolume {
+    Absent,
+    /// This daemon cannot write to its files.
+    Unreachable,
+    Folder(VolumeFolder),
+}
+
+/// Answers the question of a deployment, and records which image it announces.
+pub(crate) async fn compare(
+    node: &NodeEngine,
+    request: CompareFolderRequest,
+) -> Result<FolderComparison, StorageError> {
+    let failed = |error: &dyn std::fmt::Display| StorageError(error.to_string());
+    let folder = match find(node, &request.volume).await.map_err(|error| failed(&error))? {
+        FoundVolume::Absent => {
+            return Ok(FolderComparison { state: State::Absent.into(), ..Default::default() });
+        }
+        FoundVolume::Unreachable => {
+            return Err(failed(&"its swarmd cannot reach the files of the engine's volumes"));
+        }
+        FoundVolume::Folder(folder) => folder,
+    };
+
+    for image in request.deployed_images.iter().take(CANDIDATES_MAX) {
+        recognize(node, &folder, image, u64::MAX).await;
+    }
+    let comparison = blocking(&folder, move |folder| folder.compare(&request, unix_seconds()));
+    comparison.await.map_err(|error| failed(&error))
+}
+
+/// Gives a volume the content that a starting task asks for. Returns a remark for the task's status if the volume
+/// holds data, and so stays as it is.
+pub(crate) async fn update(
+    node: &NodeEngine,
+    volume: &str,
+    wish: TaskWish,
+    confinement: Confinement,
+) -> Result<Option<String>, ExecutorError> {
+    let FoundVolume::Folder(folder) = find(node, volume).await? else { return Ok(None) };
+    let failed = |error: io::Error| {
+        ExecutorError::Temporary(format!("cannot update volume {volume}: {error}"))
+    };
+
+    recognize(node, &folder, &wish.image, RECOGNIZED_AT_START_BYTES_MAX).await;
+    let record = blocking(&folder, VolumeFolder::record).await.map_err(failed)?;
+    if logic::need(&record, &wish, unix_seconds()) == Need::Nothing {
+        // Only a later rollback needs the wish, so a full disk does not hold up the task.
+        blocking(&folder, move |folder| folder.note_wish(&wish)).await.ok();
+        return Ok(None);
+    }
+
+    let download = Layer::download(&node.config.images, &wish.image, folder.beside(), u64::MAX);
+    let layer = download.await.map_err(failed)?;
+    let change =
+        move |folder: &VolumeFolder| folder.change(&wish, &layer, &confinement, unix_seconds());
+    match blocking(&folder, change).await {
+        Ok(conflicts) => Ok(describe_conflicts(volume, &conflicts)),
+        // The daemon of a rootless engine may not touch the files of other users, and waiting would not change that.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Ok(Some(format!("volume {volume} has not got all its files: {error}")))
+        }
+        Err(error) => Err(failed(error)),
+    }
+}
+
+/// Starts the record of a volume that has the content of an image. That covers new volumes, those of release 0.3, and
+/// those that were moved or restored. After a failure, the volume counts as data until the next attempt.
+async fn recognize(node: &NodeEngine, folder: &VolumeFolder, image: &str, bytes_max: u64) {
+    let attempt = async {
+        let record = blocking(folder, VolumeFolder::record).await?;
+        if !logic::may_recognize(&record, image) {
+            return Ok(());
+        }
+
+        let layer = Layer::download(&node.config.images, image, folder.beside(), bytes_max).await?;
+        let image = image.to_owned();
+        blocking(folder, move |folder| folder.recognize(&image, &layer)).await
+    };
+    if let Err(error) = attempt.await {
+        tracing::info!(image, %error, "content of a volume not recognized");
+    }
+}
+
+async fn find(node: &NodeEngine, volume: &str) -> Result<FoundVolume, EngineError> {
+    let target = format!("/volumes/{volume}");
+    let found = match read(&node.engine, |docker| answers::get(docker, &target)).await {
+        Err(error) if error.is_not_found() => return Ok(FoundVolume::Absent),
+        found => found?,
+    };
+
+    let data = PathBuf::from(text(&found["Mountpoint"]));
+    let is_plain = found["Driver"] == "local" && keys(&found["Options"]).next().is_none();
+    let is_here = matches!(node.config.engine, EngineAddress::Unix(_)) && data.is_dir();
+    let folder = VolumeFolder::at(data).filter(|_| is_plain && is_here);
+    Ok(folder.map_or(FoundVolume::Unreachable, FoundVolume::Folder))
+}
+
+/// Works on the files of a volume on another thread. The work goes on if the caller is dropped.
+async fn blocking<T: Send + 'static>(
+    folder: &VolumeFolder,
+    work: impl FnOnce(&VolumeFolder) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let folder = folder.clone();
+    spawn_blocking(move || work(&folder)).await?
+}
+
+fn unix_seconds() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}

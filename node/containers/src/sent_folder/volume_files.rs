@@ -1,0 +1,208 @@
+//! Reads and writes the files of a volume. Running tasks can put links anywhere in it, so no step follows one.
+
+use std::{
+    ffi::OsStr,
+    fs::{self, File, Permissions},
+    io::{self, Read},
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::{
+            ffi::OsStrExt,
+            fs::{MetadataExt, PermissionsExt},
+        },
+    },
+    path::{Path, PathBuf},
+};
+
+use protocol::swarm::ListedEntry;
+use rustix::{
+    fs::{
+        AtFlags, CWD, Gid, Mode, OFlags, Uid, chownat, mkdirat, openat, readlinkat, renameat,
+        symlinkat, syncfs, unlinkat,
+    },
+    io::Errno,
+};
+
+use super::{layer::hash_of, logic::FoundEntry};
+use crate::confinement::HostOwner;
+
+/// The name of a file until it is complete. It is in the folder of the file, to get that folder's SELinux label.
+const UNFINISHED_NAME: &str = ".swarm-unfinished";
+
+const FOLDER_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+
+/// The permissions that sent files can have. The set-ID bits are not among them.
+const PERMISSIONS: u32 = 0o1777;
+
+/// The directory of a volume.
+pub(super) struct VolumeFiles(OwnedFd);
+
+/// A name in an open folder of a volume.
+struct NamedEntry<'p> {
+    folder: OwnedFd,
+    name: &'p OsStr,
+}
+
+/// The owner and the permissions of something new.
+#[derive(Clone, Copy)]
+pub(super) struct NewAccess {
+    pub(super) owner: HostOwner,
+    pub(super) mode: u32,
+}
+
+impl VolumeFiles {
+    pub(super) fn open(directory: &Path) -> io::Result<Self> {
+        Ok(Self(openat(CWD, directory, FOLDER_FLAGS, Mode::empty())?))
+    }
+
+    /// Says what the volume has at a path. Below a file or a link, there is nothing.
+    pub(super) fn find(&self, path: &[u8]) -> io::Result<FoundEntry> {
+        let handle = match self.entry(path).and_then(|entry| entry.handle()) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(FoundEntry::Absent),
+            handle => handle?,
+        };
+
+        let metadata = handle.metadata()?;
+        let listed = if metadata.is_file() {
+            let hash = hash_of(File::open(path_of(&handle))?)?;
+            ListedEntry::file(path, hash.as_ref(), metadata.mode())
+        } else if metadata.is_dir() {
+            ListedEntry::folder(path, metadata.mode())
+        } else if metadata.is_symlink() {
+            ListedEntry::link(path, readlinkat(&handle, "", Vec::new())?.as_bytes())
+        } else {
+            return Ok(FoundEntry::Special);
+        };
+        Ok(FoundEntry::Listed(listed))
+    }
+
+    /// Replaces or creates a file in one step. It keeps the owner of the file that it replaces, which the entry point
+    /// of an image may have chosen.
+    pub(super) fn write_file(
+        &self,
+        path: &[u8],
+        mut data: impl Read,
+        access: NewAccess,
+    ) -> io::Result<()> {
+        let entry = self.entry(path)?;
+        let replaced = entry.handle().ok().and_then(|handle| handle.metadata().ok());
+        let owner =
+            replaced.map_or(access.owner, |old| HostOwner { uid: old.uid(), gid: old.gid() });
+
+        let unfinished = entry.unfinished()?;
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mut file = File::from(openat(&entry.folder, UNFINISHED_NAME, flags, Mode::RUSR)?);
+        io::copy(&mut data, &mut file)?;
+        unfinished.set_owner(owner);
+        file.set_permissions(Permissions::from_mode(access.mode & PERMISSIONS))?;
+        // After a power loss, an incomplete file would look like one that a task has written.
+        file.sync_data()?;
+
+        unfinished.rename_to(&entry)
+    }
+
+    /// Replaces or creates a symbolic link in one step.
+    pub(super) fn write_link(
+        &self,
+        path: &[u8],
+        target: &[u8],
+        owner: HostOwner,
+    ) -> io::Result<()> {
+        let entry = self.entry(path)?;
+        let unfinished = entry.unfinished()?;
+
+        symlinkat(target, &entry.folder, UNFINISHED_NAME)?;
+        unfinished.set_owner(owner);
+        unfinished.rename_to(&entry)
+    }
+
+    pub(super) fn create_folder(&self, path: &[u8], access: NewAccess) -> io::Result<()> {
+        let entry = self.entry(path)?;
+        mkdirat(&entry.folder, entry.name, Mode::RWXU)?;
+        entry.set_owner(access.owner);
+        self.set_mode(path, access.mode)
+    }
+
+    /// Sets the permissions of a file or folder.
+    pub(super) fn set_mode(&self, path: &[u8], mode: u32) -> io::Result<()> {
+        let handle = self.entry(path)?.handle()?;
+        if handle.metadata()?.is_symlink() {
+            return Ok(());
+        }
+        fs::set_permissions(path_of(&handle), Permissions::from_mode(mode & PERMISSIONS))
+    }
+
+    /// Removes a file or a link.
+    pub(super) fn remove_file(&self, path: &[u8]) -> io::Result<()> {
+        let entry = self.entry(path)?;
+        Ok(unlinkat(&entry.folder, entry.name, AtFlags::empty())?)
+    }
+
+    /// Removes a folder unless it has content, and returns whether it is gone.
+    pub(super) fn remove_empty_folder(&self, path: &[u8]) -> io::Result<bool> {
+        let entry = self.entry(path)?;
+        match unlinkat(&entry.folder, entry.name, AtFlags::REMOVEDIR) {
+            Err(Errno::NOTEMPTY | Errno::BUSY) => Ok(false),
+            removed => Ok(removed.map(|()| true)?),
+        }
+    }
+
+    /// Moves something out of the volume, to the same path below `folder`.
+    pub(super) fn set_aside(&self, path: &[u8], folder: &Path) -> io::Result<()> {
+        let target = folder.join(OsStr::from_bytes(path));
+        fs::create_dir_all(target.parent().unwrap_or(folder))?;
+
+        let entry = self.entry(path)?;
+        Ok(renameat(&entry.folder, entry.name, CWD, target)?)
+    }
+
+    /// Waits until all changes are on the disk.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        Ok(syncfs(&self.0)?)
+    }
+
+    /// Opens the folder of a path that only descends, one name at a time.
+    fn entry<'p>(&self, path: &'p [u8]) -> Result<NamedEntry<'p>, Errno> {
+        let mut names = Path::new(OsStr::from_bytes(path)).iter();
+        let name = names.next_back().ok_or(Errno::INVAL)?;
+
+        let mut folder = openat(&self.0, ".", FOLDER_FLAGS, Mode::empty())?;
+        for inner in names {
+            folder = openat(&folder, inner, FOLDER_FLAGS, Mode::empty())?;
+        }
+        Ok(NamedEntry { folder, name })
+    }
+}
+
+impl NamedEntry<'_> {
+    /// Returns a handle that names the entry without opening it, which could block or have effects for a device.
+    fn handle(&self) -> Result<File, Errno> {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        openat(&self.folder, self.name, flags, Mode::empty()).map(File::from)
+    }
+
+    /// Returns the free name beside this one for something unfinished.
+    fn unfinished(&self) -> io::Result<NamedEntry<'static>> {
+        match unlinkat(&self.folder, UNFINISHED_NAME, AtFlags::empty()) {
+            Ok(()) | Err(Errno::NOENT) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(NamedEntry { folder: self.folder.try_clone()?, name: UNFINISHED_NAME.as_ref() })
+    }
+
+    /// Only root can give a file away. For the daemon of a rootless engine, its own files are those of root.
+    fn set_owner(&self, owner: HostOwner) {
+        let uid = Some(Uid::from_raw(owner.uid));
+        let gid = Some(Gid::from_raw(owner.gid));
+        chownat(&self.folder, self.name, uid, gid, AtFlags::SYMLINK_NOFOLLOW).ok();
+    }
+
+    fn rename_to(&self, target: &NamedEntry<'_>) -> io::Result<()> {
+        Ok(renameat(&self.folder, self.name, &target.folder, target.name)?)
+    }
+}
+
+/// Returns a path that leads to what a handle names, whatever happens to its name.
+fn path_of(handle: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", handle.as_raw_fd()).into()
+}
