@@ -4,9 +4,10 @@
 use std::{fs, ops::Range};
 
 use actors_agent::agent::traits::ExecutorError;
-use bollard::models::{ContainerCreateBody, Mount};
+use bollard::models::{ContainerCreateBody, Mount, MountType};
 use nix::unistd::geteuid;
 use node_task_inputs::payloads::PayloadFile;
+use protocol::wire::ContainerSpec;
 use serde_json::Value;
 
 use super::{
@@ -17,6 +18,8 @@ use super::{
 
 /// The permission for all users to read a file.
 const READ_BY_ALL: u32 = 0o004;
+
+const ROOT_ID: u32 = 0;
 
 /// The security options of an engine.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +36,7 @@ pub(super) struct Confinement {
 struct IdRanges(Vec<Range<u32>>);
 
 /// The owner of a file, as the machine sees it.
+#[derive(Clone, Copy)]
 pub(super) struct HostOwner {
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -86,9 +90,47 @@ impl Confinement {
 
     /// Returns who the root of a container is on the machine; `None` without `userns-remap`.
     pub(super) fn remapped_root(&self) -> Option<HostOwner> {
-        const ROOT_ID: u32 = 0;
         let (users, groups) = self.remapping.as_ref()?;
         Some(HostOwner { uid: users.on_host(ROOT_ID)?, gid: groups.on_host(ROOT_ID)? })
+    }
+
+    /// Returns who a user of a container is on the machine. An ID that containers cannot have becomes that of their
+    /// root.
+    pub(super) fn host_owner(&self, uid: u64, gid: u64) -> HostOwner {
+        let valid =
+            |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX).unwrap_or(ROOT_ID);
+        let Some((users, groups)) = &self.remapping else {
+            return HostOwner { uid: valid(uid), gid: valid(gid) };
+        };
+
+        let on_host = |ranges: &IdRanges, id| {
+            ranges.on_host(valid(id)).or(ranges.on_host(ROOT_ID)).unwrap_or(ROOT_ID)
+        };
+        HostOwner { uid: on_host(users, uid), gid: on_host(groups, gid) }
+    }
+
+    /// Has the engine label the sources of the bind mounts with the option `z` or `Z`. Without SELinux, these options
+    /// have no effect.
+    pub(super) fn label_bind_mounts(
+        &self,
+        container: &ContainerSpec,
+        body: &mut ContainerCreateBody,
+    ) -> Result<(), ExecutorError> {
+        if !self.has_selinux {
+            return Ok(());
+        }
+
+        let host = body.host_config.get_or_insert_default();
+        for mount in host.mounts.take().unwrap_or_default() {
+            let is_bind = mount.typ == Some(MountType::BIND);
+            match selinux_option(container, mount.target.as_deref().unwrap_or_default()) {
+                Some(option) if is_bind => {
+                    host.binds.get_or_insert_default().push(labelled_bind(mount, option)?);
+                }
+                Some(_) | None => host.mounts.get_or_insert_default().push(mount),
+            }
+        }
+        Ok(())
     }
 
     /// Adds the mounts of files that belong to this container alone.
@@ -103,19 +145,34 @@ impl Confinement {
             return Ok(());
         }
 
-        // Only this notation has `Z`, with which the engine labels a file for the container.
-        for Mount { source, target, read_only, .. } in files {
-            let paths = [source, target].map(Option::unwrap_or_default);
-            if let Some(path) = paths.iter().find(|path| path.contains(':')) {
-                return Err(ExecutorError::Failed(format!(
-                    "the engine cannot label {path} for SELinux: choose a path without a colon"
-                )));
-            }
-            let mode = if read_only == Some(true) { "ro" } else { "rw" };
-            host.binds.get_or_insert_default().push(format!("{}:{mode},Z", paths.join(":")));
+        for file in files {
+            host.binds.get_or_insert_default().push(labelled_bind(file, "Z")?);
         }
         Ok(())
     }
+}
+
+/// Returns the option `z` or `Z` of the mount at a target.
+pub(super) fn selinux_option<'c>(container: &'c ContainerSpec, target: &str) -> Option<&'c str> {
+    container.mount_options(target).find(|option| matches!(*option, "z" | "Z"))
+}
+
+/// Writes a bind mount in the only notation that has `z` and `Z`. With these, the engine labels the source for all
+/// containers or for this one.
+fn labelled_bind(mount: Mount, option: &str) -> Result<String, ExecutorError> {
+    let paths = [mount.source, mount.target].map(Option::unwrap_or_default);
+    if let Some(path) = paths.iter().find(|path| path.contains(':')) {
+        return Err(ExecutorError::Failed(format!(
+            "the engine cannot label {path} for SELinux: choose a path without a colon"
+        )));
+    }
+
+    let mode = if mount.read_only == Some(true) { "ro" } else { "rw" };
+    let mut bind = format!("{}:{mode},{option}", paths.join(":"));
+    if let Some(propagation) = mount.bind_options.and_then(|options| options.propagation) {
+        bind += &format!(",{propagation}");
+    }
+    Ok(bind)
 }
 
 impl IdRanges {
@@ -192,6 +249,33 @@ mod tests {
         let error =
             confinement.mount_files(&mut ContainerCreateBody::default(), files).unwrap_err();
         assert!(error.to_string().starts_with("the engine cannot label /b:rw"), "{error}");
+    }
+
+    #[test]
+    fn bind_mount_with_z_is_labelled_only_under_selinux() {
+        let mut container = ContainerSpec::default();
+        container.set_mount_options("/shared", &["z"]);
+        let bind = |target: &str| Mount {
+            typ: Some(MountType::BIND),
+            source: Some("/srv".to_owned()),
+            target: Some(target.to_owned()),
+            ..Mount::default()
+        };
+
+        for (has_selinux, binds, mounts) in
+            [(true, vec!["/srv:/shared:rw,z"], 1), (false, vec![], 2)]
+        {
+            let mut body = ContainerCreateBody::default();
+            body.host_config.get_or_insert_default().mounts =
+                Some(vec![bind("/shared"), bind("/plain")]);
+
+            let confinement = Confinement { has_selinux, ..Confinement::default() };
+            confinement.label_bind_mounts(&container, &mut body).unwrap();
+
+            let host = body.host_config.unwrap();
+            assert_eq!(host.binds.unwrap_or_default(), binds);
+            assert_eq!(host.mounts.unwrap().len(), mounts);
+        }
     }
 
     proptest! {

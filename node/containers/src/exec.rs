@@ -144,8 +144,11 @@ async fn start_command(
     Ok(StartedCommand { frames, input, processes })
 }
 
-/// The engine adds the user, the environment and the directory of the container.
+/// The engine adds the environment of the container, and its user and directory unless the client names others.
 fn config(start: ExecStart) -> ExecConfig {
+    let mut env = Vec::from_iter(start.terminal.map(|_| format!("TERM={}", start.term)));
+    env.extend(start.env);
+
     ExecConfig {
         attach_stdin: Some(true),
         attach_stdout: Some(true),
@@ -153,7 +156,9 @@ fn config(start: ExecStart) -> ExecConfig {
         tty: Some(start.terminal.is_some()),
         console_size: start.terminal.map(|size| vec![size.rows as usize, size.columns as usize]),
         detach_keys: Some(DETACH_KEYS.to_owned()),
-        env: start.terminal.map(|_| vec![format!("TERM={}", start.term)]),
+        env: (!env.is_empty()).then_some(env),
+        user: Some(start.user).filter(|user| !user.is_empty()),
+        working_dir: Some(start.directory).filter(|directory| !directory.is_empty()),
         cmd: Some(start.command),
         ..ExecConfig::default()
     }

@@ -41,6 +41,7 @@ mod pull_error;
 mod pull_progress;
 mod pulled_images;
 mod records;
+mod sent_folder;
 pub mod socket_keeper;
 mod stop_guard;
 #[cfg(test)]

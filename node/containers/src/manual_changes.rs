@@ -20,8 +20,9 @@ pub(super) const PAUSED: &str = "the container is paused: continue it with `dock
 pub(super) struct ChangeableSettings {
     pub(super) is_paused: bool,
     pub(super) has_restart_policy: bool,
-    /// Its name, if it was created with another one.
-    new_name: Option<String>,
+    pub(super) name: String,
+    /// Whether it was created with another name.
+    is_renamed: bool,
     /// The names of its networks, if the engine lists them.
     pub(super) networks: Option<BTreeSet<String>>,
     memory: Option<i64>,
@@ -44,7 +45,8 @@ impl ChangeableSettings {
         Self {
             is_paused: container["State"]["Status"] == "paused",
             has_restart_policy: !matches!(text(&host["RestartPolicy"]["Name"]), "" | "no"),
-            new_name: names.filter(|(now, first)| now != first).map(|(now, _)| now.to_owned()),
+            name: name.unwrap_or_default().to_owned(),
+            is_renamed: names.is_some_and(|(now, first)| now != first),
             networks: networks.map(|networks| networks.keys().cloned().collect()),
             memory: limit("Memory"),
             memory_reservation: limit("MemoryReservation"),
@@ -74,8 +76,10 @@ impl ChangeableSettings {
         node: &wire::NodeDescription,
         has_ingress: bool,
     ) -> String {
-        let mut changes =
-            Vec::from_iter(self.new_name.iter().map(|name| format!("renamed to {name}")));
+        let mut changes = Vec::new();
+        if self.is_renamed && task.container_name() != Some(&self.name) {
+            changes.push(format!("renamed to {}", self.name));
+        }
         if let Some((wanted, found)) = self.networks(task, has_ingress) {
             changes.extend(found.difference(&wanted).map(|name| format!("connected to {name}")));
         }
@@ -108,7 +112,8 @@ impl ChangeableSettings {
         task: &wire::Task,
         has_ingress: bool,
     ) -> Option<(BTreeSet<String>, BTreeSet<String>)> {
-        let mut found = self.networks.clone().filter(|_| !joins_host(task))?;
+        let has_own_network = !joins_host(task) && task.instructions().network_owner().is_none();
+        let mut found = self.networks.clone().filter(|_| has_own_network)?;
         let wanted = network_names(task, has_ingress);
         // Podman has another name for the default network.
         if wanted.contains("bridge") && found.remove("podman") {

@@ -51,6 +51,7 @@ const CHECK_OUTPUT_CHARACTERS_MAX: usize = 500;
 #[derive(Clone, Debug)]
 pub(super) struct ObservedContainer {
     pub(super) phase: ContainerPhase,
+    pub(super) created: Option<OffsetDateTime>,
     /// When it started and ended, in seconds since 1970.
     pub(super) lifetime: Option<RangeInclusive<i64>>,
     pub(super) has_health_check: bool,
@@ -63,6 +64,10 @@ pub(super) struct ObservedContainer {
     pub(super) status: wire::ContainerStatus,
     pub(super) ports: Option<wire::PortStatus>,
     pub(super) settings: ChangeableSettings,
+    /// The user of its process, from its spec or its image.
+    pub(super) user: String,
+    /// The ID of the container whose network it shares.
+    pub(super) network_owner: Option<String>,
 }
 
 /// What a container does.
@@ -163,6 +168,7 @@ impl ObservedContainer {
         let number =
             |name: &str| state[name].as_i64().and_then(|number| i32::try_from(number).ok());
 
+        let network_mode = text(&container["HostConfig"]["NetworkMode"]);
         let ingress = config["Labels"][INGRESS_LABEL].as_str().map(str::to_owned);
         let mut ports = port_status(&container["NetworkSettings"]["Ports"]);
         if let Some(address) = &ingress {
@@ -170,6 +176,7 @@ impl ObservedContainer {
         }
 
         Self {
+            created: OffsetDateTime::parse(text(&container["Created"]), &Rfc3339).ok(),
             lifetime: lifetime(state),
             has_ingress: ingress.is_some(),
             phase: phase(state, failures),
@@ -184,6 +191,8 @@ impl ObservedContainer {
             },
             ports,
             settings: ChangeableSettings::new(container),
+            user: text(&config["User"]).to_owned(),
+            network_owner: network_mode.strip_prefix("container:").map(str::to_owned),
         }
     }
 }
@@ -192,12 +201,21 @@ impl ObservedContainer {
 fn declared_volumes(container: &Value) -> DeclaredVolumes {
     let paths = DeclaredVolumes::new(answers::keys(&container["Config"]["Volumes"])).paths;
     let is_mounted = |path: &str| {
-        let mut mounts = items(&container["HostConfig"]["Mounts"]);
-        mounts.any(|mount| Path::new(text(&mount["Target"])) == Path::new(path))
+        let mounts = items(&container["HostConfig"]["Mounts"]);
+        let mut targets =
+            mounts.map(|mount| text(&mount["Target"])).chain(short_mount_targets(container));
+        targets.any(|target| Path::new(target) == Path::new(path))
     };
 
     let anonymous_paths = paths.iter().filter(|path| !is_mounted(path)).cloned().collect();
     DeclaredVolumes { paths, anonymous_paths }
+}
+
+/// Returns the targets of the mounts that a container has in the notations of `--volume` and `--tmpfs`.
+fn short_mount_targets(container: &Value) -> impl Iterator<Item = &str> {
+    let host = &container["HostConfig"];
+    let of_binds = answers::texts(&host["Binds"]).filter_map(|bind| bind.split(':').nth(1));
+    of_binds.chain(answers::keys(&host["Tmpfs"]).map(String::as_str))
 }
 
 fn ignore_missing(result: Result<(), EngineError>) -> Result<(), EngineError> {

@@ -40,7 +40,7 @@ pub(super) fn redirect(task: &Task, mounts: &mut [Mount]) {
     for mount in mounts {
         let Mount { source: Some(source), target: Some(target), .. } = mount else { continue };
         if task.instructions().is_packed(target) {
-            *source = format!("{source}.{UNPACKED_EXTENSION}/{TOP_ENTRY}");
+            *source = content_of(Path::new(source)).to_string_lossy().into_owned();
         }
     }
 }
@@ -59,6 +59,11 @@ pub(super) fn unpack_all(
         unpack(&folder.join(&file.path), &mut budget).map_err(failed)?;
     }
     Ok(())
+}
+
+/// Returns the unpacked file or folder of the secret at a path.
+pub(super) fn content_of(secret: &Path) -> PathBuf {
+    secret.with_extension(UNPACKED_EXTENSION).join(TOP_ENTRY)
 }
 
 /// How much the secrets of one task may still unpack. Their folder is in memory.

@@ -13,7 +13,7 @@ use bollard::{
     models::VolumeCreateRequest,
     query_parameters::{ListContainersOptions, RemoveVolumeOptions},
 };
-use protocol::swarm::LocalVolume;
+use protocol::swarm::{CompareFolderRequest, FolderComparison, LocalVolume};
 use serde_json::Value;
 
 use super::{
@@ -21,7 +21,7 @@ use super::{
     answers::{self, items, pairs, text},
     engine::EngineError,
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
-    read,
+    read, sent_folder,
 };
 use crate::kind::{ENGINE, ExecutorKind};
 
@@ -100,6 +100,14 @@ impl EngineVolumes {
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(failed(&error)),
         }
+    }
+
+    /// Compares a volume with the folder that a deployment sends. The caller has checked the name.
+    pub async fn compare_folder(
+        &self,
+        request: CompareFolderRequest,
+    ) -> Result<FolderComparison, StorageError> {
+        Box::pin(sent_folder::compare(&self.node, request)).await
     }
 
     /// Whether the engine gets no containers from this node, because it is in swarm mode.

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// How often to look at a container without an event, so that a lost one is not missed for ever.
-const LOOK_INTERVAL: Duration = Duration::from_secs(300);
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The error of a task whose container has exited with 0 because its engine stopped.
 const ENGINE_STOPPED: &str = "task: interrupted by a stop of its Docker engine";
@@ -67,13 +67,14 @@ impl TaskContainer {
         }
     }
 
-    /// Waits until the container has lost one of its overlay networks or its API socket, and returns the error.
+    /// Waits until the container has lost one of its networks or its API socket, and returns the error.
     async fn lost_connection(&self, container: &ObservedContainer) -> ExecutorError {
         let overlays = self.overlays();
         tokio::select! {
             biased;
             error = overlays.disconnection(container) => error,
             error = self.api_socket.loss() => error,
+            error = Box::pin(self.loss_of_shared_network(container)) => error,
         }
     }
 
@@ -113,12 +114,18 @@ impl TaskContainer {
         }
         self.overlays().set_name_sources(Some(container)).await;
         container.remove_restart_policy(&self.node.engine).await;
+        let name_remark = Box::pin(self.claim_name(container)).await;
         if is_starting {
             let paused = ExecutorError::Temporary(PAUSED.to_owned());
             return if settings.is_paused { Err(paused) } else { Ok(()) };
         }
         let node = self.node.description().await.unwrap_or_default();
-        let changes = settings.describe(&self.task, &node, has_ingress);
+        let mut remarks = vec![settings.describe(&self.task, &node, has_ingress)];
+        remarks.extend(name_remark);
+        remarks.extend(self.folder_remarks.borrow().iter().cloned());
+        remarks.retain(|remark| !remark.is_empty());
+
+        let changes = remarks.join("; ");
         match self.shown.replace(Some(changes.clone())) {
             Some(shown) if shown == changes => Ok(()),
             Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),

@@ -65,9 +65,13 @@ impl TaskContainer {
         let image = read(&self.node.engine, |docker| answers::get(docker, &target)).await;
         let image = image.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
 
-        let mounts = plan.body.host_config.get_or_insert_default().mounts.get_or_insert_default();
+        let host = plan.body.host_config.get_or_insert_default();
+        let in_memory =
+            Vec::from_iter(host.tmpfs.iter().flatten().map(|(target, _)| target.clone()));
+        let mounts = host.mounts.get_or_insert_default();
         for path in answers::keys(&image["Config"]["Volumes"]).chain(known_paths) {
-            let mut targets = mounts.iter().filter_map(|mount| mount.target.as_deref());
+            let mut targets =
+                mounts.iter().filter_map(|mount| mount.target.as_ref()).chain(&in_memory);
             let is_mounted = targets.any(|target| Path::new(target) == Path::new(path));
             if path.starts_with('/') && !is_mounted {
                 mounts.push(self.image_volume_mount(path));

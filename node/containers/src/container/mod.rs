@@ -1,12 +1,15 @@
 //! The steps of one task's container. The engine keeps all state: each step first looks at what
 //! exists, so it can be repeated after any interruption.
 
+mod container_name;
 mod creation;
 mod follow;
 mod image_volumes;
 mod liveness;
 mod mount_sources;
 mod name_files;
+mod sent_files;
+mod shared_network;
 mod stray_writers;
 mod streams;
 mod volume_fill;
@@ -63,6 +66,8 @@ pub(super) struct TaskContainer {
     confinement: RefCell<Option<Confinement>>,
     /// The manual changes that the task's status shows. Unknown if an earlier daemon has started it.
     shown: RefCell<Option<String>>,
+    /// Says which sent folders have not got the version of this task.
+    folder_remarks: RefCell<Vec<String>>,
     /// Keeps the container stopped before the start of the task and after its end.
     guard: RefCell<Option<StopGuard>>,
     api_socket: SocketMount,
@@ -82,6 +87,7 @@ impl TaskContainer {
         Self {
             process: watch::Sender::new(process),
             history: RefCell::default(),
+            folder_remarks: RefCell::default(),
             completion_deadline: Cell::default(),
             api_socket: SocketMount::new(&node.config, &task),
             node,
@@ -147,6 +153,8 @@ impl TaskContainer {
 
         Box::pin(self.mount_own_files(&mut plan)).await?;
         Box::pin(self.name_image_volumes(&mut plan, volume_paths)).await?;
+        Box::pin(self.label_bind_mounts(&mut plan)).await?;
+        Box::pin(self.share_network(&mut plan)).await?;
 
         match self.create(&plan, networks).await {
             // An image of the cluster leaves the engine with its last task, which may have been
@@ -189,10 +197,13 @@ impl TaskContainer {
 
             let routers = self.overlays().routers(Some(&container)).await?;
             let plan = self.plan(&routers).await?;
-            let id = container.status.container_id;
+            let id = container.status.container_id.clone();
 
             // A reboot deletes the files.
             self.write_files(&plan).await?;
+            Box::pin(self.hand_over_private_files(&container, &plan)).await?;
+            Box::pin(self.update_sent_folders()).await?;
+            Box::pin(self.claim_name(&container)).await;
             Box::pin(self.write_hosts(&id, &plan.body)).await?;
             self.overlays().set_name_sources(None).await;
 

@@ -1,4 +1,4 @@
-//! What the mounts of a container need first: folders of the node, and the content of volumes.
+//! What the mounts of a container need first: folders of the node, their labels, and the content of volumes.
 
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
@@ -7,7 +7,7 @@ use bollard::models::Mount;
 use tokio::task::spawn_blocking;
 
 use super::{TaskContainer, volume_fill::VolumeFiller};
-use crate::{EngineAddress, plan::ContainerPlan};
+use crate::{EngineAddress, confinement::selinux_option, plan::ContainerPlan};
 
 /// The minor version of the API from which an engine creates the source of a bind mount itself.
 const CREATES_FOLDERS_SINCE: usize = 42;
@@ -35,6 +35,18 @@ impl TaskContainer {
             }
         }
         Ok(())
+    }
+
+    /// Has an engine with SELinux label the sources of the bind mounts that ask for it.
+    pub(super) async fn label_bind_mounts(
+        &self,
+        plan: &mut ContainerPlan,
+    ) -> Result<(), ExecutorError> {
+        let Some(container) = self.task.container() else { return Ok(()) };
+        if container.mounts.iter().all(|mount| selinux_option(container, &mount.target).is_none()) {
+            return Ok(());
+        }
+        self.confinement().await?.label_bind_mounts(container, &mut plan.body)
     }
 
     /// Whether this daemon has to create the missing source of a bind mount, because the engine is

@@ -1,6 +1,7 @@
 //! Translates a task into what the Engine API needs for its container, without access to an engine.
 
 mod api_version;
+mod compose;
 mod health_check;
 mod mounts;
 mod networks;
@@ -64,6 +65,8 @@ pub(super) const NODE_LABEL: &str = "com.docker.swarm.node.id";
 pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
 /// The label with the name with which a container was created.
 pub(super) const NAME_LABEL: &str = "com.docker.swarm.task.name";
+/// The label with the name of the service of a container.
+pub(super) const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 /// The label with the ID that a network has in its cluster.
 pub const NETWORK_LABEL: &str = "swarm.network.id";
 /// The label that tells the containers and networks of this executor from those of the engine's own
@@ -117,7 +120,6 @@ pub(super) fn container_plan(
     let context = Context::of_task(task, node);
     let container = expand_container(container, &context)?;
     let mounts = mounts(&container.mounts)?;
-    check_mounts(&mounts, version)?;
 
     let mut networks = container_networks(task, routers)?;
     if version >= NAMES_INTERFACES_SINCE {
@@ -142,10 +144,14 @@ pub(super) fn container_plan(
         }),
         ..container_config(task, &container, &context)
     };
-    if let (Some(server), Some(host)) = (networks.name_server, &mut body.host_config) {
+    let host = body.host_config.get_or_insert_default();
+    if let Some(server) = networks.name_server {
         // The resolver forwards to the servers of the spec.
         host.dns = Some(vec![server.to_string()]);
     }
+    compose::pass_tmpfs_options(&container, host);
+    check_mounts(host.mounts.as_deref().unwrap_or_default(), version)?;
+    compose::describe(task, &container, &mut body);
     options::apply(&container, &mut body).map_err(UnsupportedContainer::Option)?;
 
     let labels = body.labels.get_or_insert_default();
@@ -223,7 +229,7 @@ fn labels(
         ("com.docker.swarm.task", ""),
         (NAME_LABEL, &*context.task_name),
         ("com.docker.swarm.service.id", &*task.service_id),
-        ("com.docker.swarm.service.name", &*context.service_name),
+        (SERVICE_LABEL, &*context.service_name),
     ];
     labels.extend(ours.map(|(name, value)| (name.to_owned(), value.to_owned())));
     labels

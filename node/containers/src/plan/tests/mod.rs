@@ -1,5 +1,6 @@
 //! Tests of the plan. They compare the JSON that engines get.
 
+mod compose;
 mod container;
 mod host;
 mod networks;

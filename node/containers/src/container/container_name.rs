@@ -1,0 +1,108 @@
+//! Gives the container of a task the `container_name` of its service.
+//!
+//! Each container is created under the name of its task, because earlier ones stay for their logs. It then takes the
+//! name from the earlier container that has it, and never from one of another stack or another program.
+
+use bollard::{Docker, query_parameters::RenameContainerOptionsBuilder};
+use protocol::compose_container::NAME_TAKEN;
+use serde_json::Value;
+
+use super::TaskContainer;
+use crate::{
+    CALL_TIMEOUT,
+    answers::{self, text},
+    engine::EngineError,
+    observed_container::{ContainerPhase, ObservedContainer},
+    plan::{NAME_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, SERVICE_LABEL},
+    read,
+};
+
+const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// What a container can do about another one that has its name.
+enum NameClaim {
+    /// The other one gets back the name with which it was created.
+    Take,
+    /// The other one is of the same service, and is the current one.
+    Wait,
+    Refused,
+}
+
+impl TaskContainer {
+    /// Renames the container if its name is due. Returns a remark for the task's status if it cannot have the name. The
+    /// task runs all the same, and its name resolves in its networks.
+    pub(super) async fn claim_name(&self, own: &ObservedContainer) -> Option<String> {
+        let name = self.task.container_name().filter(|name| own.settings.name != *name)?;
+
+        match self.try_claim(own, name).await {
+            Ok(NameClaim::Take | NameClaim::Wait) => None,
+            Ok(NameClaim::Refused) => Some(format!(
+                "{NAME_TAKEN}: run `docker rename {name} {name}-old` on its node, and restart the service"
+            )),
+            Err(error) => {
+                tracing::warn!(task_id = self.task.id, name, %error, "container not renamed");
+                None
+            }
+        }
+    }
+
+    async fn try_claim(
+        &self,
+        own: &ObservedContainer,
+        name: &str,
+    ) -> Result<NameClaim, EngineError> {
+        if let Some(holder) = self.holder_of(name).await? {
+            let claim = self.claim_against(own, &holder);
+            if !matches!(claim, NameClaim::Take) {
+                return Ok(claim);
+            }
+            self.rename(text(&holder["Id"]), text(&holder["Config"]["Labels"][NAME_LABEL])).await?;
+        }
+
+        self.rename(&own.status.container_id, name).await?;
+        Ok(NameClaim::Take)
+    }
+
+    /// Inspects the container with a name.
+    async fn holder_of(&self, name: &str) -> Result<Option<Value>, EngineError> {
+        let target = format!("/containers/{name}/json");
+        match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
+            // A name such as `db` also finds a container whose ID begins with it.
+            Ok(found) => {
+                Ok((text(&found["Name"]).trim_start_matches('/') == name).then_some(found))
+            }
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn claim_against(&self, own: &ObservedContainer, holder: &Value) -> NameClaim {
+        let labels = &holder["Config"]["Labels"];
+        let is_ours =
+            labels[OWNER_LABEL] == OWNER && labels[NODE_LABEL] == self.node.config.node_id;
+        let own_stack =
+            self.task.container().and_then(|container| container.labels.get(STACK_LABEL));
+        if !is_ours || labels[STACK_LABEL].as_str() != own_stack.map(String::as_str) {
+            return NameClaim::Refused;
+        }
+
+        let holder = ObservedContainer::new(holder);
+        if !holder.is_running() {
+            return NameClaim::Take;
+        }
+        let service = self.task.service_annotations.as_ref().map_or("", |service| &service.name);
+        if labels[SERVICE_LABEL] != service {
+            return NameClaim::Refused;
+        }
+
+        // In the order start-first, the name passes on when the new task is healthy.
+        let succeeds_holder = own.phase == ContainerPhase::Running && own.created > holder.created;
+        if succeeds_holder { NameClaim::Take } else { NameClaim::Wait }
+    }
+
+    async fn rename(&self, id: &str, name: &str) -> Result<(), EngineError> {
+        let options = RenameContainerOptionsBuilder::new().name(name).build();
+        let rename = |docker: Docker| async move { docker.rename_container(id, options).await };
+        self.node.engine.call(CALL_TIMEOUT, rename).await
+    }
+}

@@ -1,0 +1,72 @@
+//! `network_mode: service:NAME`: a container in the network of another service's container, its *owner*.
+//!
+//! The container waits for its owner, and fails when that ends. It never gets another network, through which its
+//! traffic could bypass a VPN.
+
+use std::future::pending;
+
+use actors_agent::agent::traits::ExecutorError;
+use bollard::query_parameters::ListContainersOptions;
+use tokio::time::timeout;
+
+use super::{TaskContainer, follow::LOOK_INTERVAL};
+use crate::{
+    answers::{self, text},
+    cleanup::own_labels,
+    observed_container::{ContainerPhase, ObservedContainer},
+    plan::{ContainerPlan, SERVICE_LABEL},
+    read,
+};
+
+impl TaskContainer {
+    /// Puts a new container into the network of its owner, if it has one.
+    pub(super) async fn share_network(
+        &self,
+        plan: &mut ContainerPlan,
+    ) -> Result<(), ExecutorError> {
+        let Some(service) = self.task.instructions().network_owner() else { return Ok(()) };
+
+        let mut labels = own_labels(&self.node.config.node_id);
+        labels.push(format!("{SERVICE_LABEL}={service}"));
+        let filters = Some([("label".to_owned(), labels)].into());
+        let options = ListContainersOptions { filters, ..Default::default() };
+        // The engine lists only running containers, the newest first.
+        let running =
+            read(&self.node.engine, |docker| answers::list_containers(docker, options)).await?;
+
+        if let Some(id) = running.first().map(|owner| text(&owner["Id"]))
+            && let Some(owner) = ObservedContainer::look(&self.node.engine, id).await?
+            && owner.phase == ContainerPhase::Running
+        {
+            plan.body.host_config.get_or_insert_default().network_mode =
+                Some(format!("container:{id}"));
+            return Ok(());
+        }
+        Err(ExecutorError::Temporary(format!(
+            "waiting for {service} to run on this node, because it shares its network"
+        )))
+    }
+
+    /// Waits until the owner of a container's network has ended, and returns the error.
+    pub(super) async fn loss_of_shared_network(
+        &self,
+        container: &ObservedContainer,
+    ) -> ExecutorError {
+        let Some(id) = &container.network_owner else { return pending().await };
+
+        let mut events = self.node.events.subscribe(id);
+        loop {
+            timeout(LOOK_INTERVAL, events.changed()).await.ok();
+            match ObservedContainer::look(&self.node.engine, id).await {
+                Ok(Some(owner)) if owner.is_running() => {}
+                Ok(_) => break,
+                Err(_) => self.node.await_engine().await,
+            }
+        }
+
+        let service = self.task.instructions().network_owner().unwrap_or_default();
+        ExecutorError::Failed(format!(
+            "the container has lost its network with the task of {service}"
+        ))
+    }
+}
