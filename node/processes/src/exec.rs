@@ -64,6 +64,12 @@ impl TaskExec {
         start: ExecStart,
         streams: ExecStreams,
     ) -> Result<i32, ExecutorError> {
+        if start.has_settings() {
+            let text =
+                "--user, --workdir and --env need a container: use `env` or `su` in the command";
+            return Err(ExecutorError::Failed(text.to_owned()));
+        }
+
         let failed = |error: io::Error| ExecutorError::Failed(format!("exec failed: {error}"));
         node_shim::main_process(&self.directory)
             .map_err(failed)?

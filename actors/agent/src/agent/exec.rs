@@ -173,6 +173,7 @@ async fn pass_inputs(
                 | Input::GetUsage(_)
                 | Input::GetProxy(_)
                 | Input::MarkCopy(_)
+                | Input::CompareFolder(_)
                 | Input::Transfer(_)
                 | Input::Archive(_),
             )

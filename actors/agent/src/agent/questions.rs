@@ -65,6 +65,13 @@ async fn answer(
             }
             result
         }
+        Input::CompareFolder(request) => match storage.compare_folder(request).await {
+            Ok(comparison) => {
+                output.send(Output::Folder(comparison).into()).await.ok();
+                Ok(())
+            }
+            Err(error) => Err(error),
+        },
         Input::MarkCopy(request) => storage.mark_copy(request).await,
         Input::RemoveVolume(request) => storage.remove_local(request).await,
         Input::Transfer(request) => {

@@ -10,6 +10,7 @@ mod logic;
 mod mover;
 mod moves;
 mod outside_users;
+mod sent_folders;
 mod surveyor;
 #[cfg(test)]
 mod tests;

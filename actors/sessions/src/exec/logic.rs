@@ -29,7 +29,8 @@ pub(super) fn node_of(view: &View, start: &ExecStart) -> Result<NodeId, Error> {
     if start.encoded_len() > START_BYTES_MAX {
         return Err(Error::CommandTooLarge(start.encoded_len()));
     }
-    if start.command.iter().chain([&start.term]).any(|word| word.contains('\0')) {
+    let settings = start.env.iter().chain([&start.term, &start.user, &start.directory]);
+    if start.command.iter().chain(settings).any(|word| word.contains('\0')) {
         return Err(Error::NulCharacter);
     }
     check_switch(view)?;

@@ -5,9 +5,10 @@ use std::convert::Infallible;
 use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
-        ArchivePart, GetUsageRequest, ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume,
-        MarkCopyRequest, NodeUsage, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer,
-        exec_input::Input, exec_output::Output, volume_transfer::Action,
+        ArchivePart, CompareFolderRequest, FolderComparison, GetUsageRequest,
+        ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeUsage,
+        ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input,
+        exec_output::Output, volume_transfer::Action,
     },
 };
 
@@ -94,6 +95,14 @@ impl NodeRequest for MarkCopyRequest {
 
     fn decode(_: Output) -> Option<Infallible> {
         None
+    }
+}
+
+impl NodeRequest for CompareFolderRequest {
+    response!(Folder(FolderComparison));
+
+    fn encode(self) -> Input {
+        Input::CompareFolder(self)
     }
 }
 

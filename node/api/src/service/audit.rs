@@ -89,6 +89,7 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "Stacks/Rollback"
         | "Stacks/Forget"
         | "HttpRoutes/RenewHost"
+        | "SentFolders/CompareFolder"
         | "VolumeMoves/CancelMove"
         | "ClusterImages/CommitPush"
         | "ClusterImages/RemoveImage"

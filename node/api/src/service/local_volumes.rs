@@ -1,5 +1,5 @@
-//! `swarm.v1.LocalVolumes`, `VolumeData` and `VolumeMoves`: lists, removes, moves, exports and imports the volumes
-//! on the disks of nodes, and warns of missing data. It also changes bindings,
+//! `swarm.v1.LocalVolumes`, `VolumeData`, `VolumeMoves` and `SentFolders`: lists, compares, removes, moves, exports and
+//! imports the volumes on the disks of nodes, and warns of missing data. It also changes bindings,
 //! which tie a volume to the node that has its data.
 
 use actors_manager::{
@@ -9,10 +9,11 @@ use actors_manager::{
 use actors_sessions::node_calls::NodeCallError;
 use futures_util::{StreamExt, TryFutureExt, stream};
 use protocol::swarm::{
-    ArchivePart, BindVolumeRequest, CancelMoveRequest, ExportVolumeRequest, FollowMoveRequest,
-    ImportVolumeRequest, ListLocalVolumesRequest, ListLocalVolumesResponse,
-    ListVolumeWarningsRequest, ListVolumeWarningsResponse, MoveProgress, RemoveLocalVolumeRequest,
-    RemoveLocalVolumeResponse, VolumeChange, local_volumes_server::LocalVolumes,
+    ArchivePart, BindVolumeRequest, CancelMoveRequest, CompareFolderRequest, CompareFolderResponse,
+    ExportVolumeRequest, FollowMoveRequest, ImportVolumeRequest, ListLocalVolumesRequest,
+    ListLocalVolumesResponse, ListVolumeWarningsRequest, ListVolumeWarningsResponse, MoveProgress,
+    RemoveLocalVolumeRequest, RemoveLocalVolumeResponse, VolumeChange,
+    local_volumes_server::LocalVolumes, sent_folders_server::SentFolders,
     volume_data_server::VolumeData, volume_moves_server::VolumeMoves,
 };
 use rand::{SeedableRng, rngs::StdRng};
@@ -210,5 +211,16 @@ impl VolumeMoves for LocalVolumeService {
         request: Request<CancelMoveRequest>,
     ) -> Result<Response<VolumeChange>, Status> {
         changed(self.calls().await?.cancel_move(request.into_inner()).await)
+    }
+}
+
+#[tonic::async_trait]
+impl SentFolders for LocalVolumeService {
+    async fn compare_folder(
+        &self,
+        request: Request<CompareFolderRequest>,
+    ) -> Result<Response<CompareFolderResponse>, Status> {
+        let comparison = self.calls().await?.compare_folder(request.into_inner()).await;
+        Ok(Response::new(checked(comparison)?))
     }
 }

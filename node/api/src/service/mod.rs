@@ -63,8 +63,9 @@ use protocol::{
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
         local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
         permissions_server::PermissionsServer, replication_server::ReplicationServer,
-        stacks_server::StacksServer, summaries_server::SummariesServer,
-        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
+        sent_folders_server::SentFoldersServer, stacks_server::StacksServer,
+        summaries_server::SummariesServer, updates_server::UpdatesServer,
+        usage_server::UsageServer, viewer_server::ViewerServer,
         volume_backups_server::VolumeBackupsServer, volume_data_server::VolumeDataServer,
         volume_moves_server::VolumeMovesServer,
     },
@@ -216,6 +217,7 @@ impl Services {
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
         let volume_backups = VolumeBackupsServer::new(volumes.clone());
         let volume_data = VolumeDataServer::new(volumes.clone());
+        let sent_folders = SentFoldersServer::new(volumes.clone());
         let volume_moves = VolumeMovesServer::new(volumes.clone());
         let volumes = LocalVolumesServer::new(volumes);
         let viewer = ViewerServer::new(ViewerService {
@@ -260,6 +262,7 @@ impl Services {
             )
             .add_service(limited!(volume_backups).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(volume_moves))
+            .add_service(limited!(sent_folders))
             .add_service(limited!(volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(volume_data.max_decoding_message_size(EXEC_BYTES_MAX))
             // Assignments have no limit: a node opens the stream again until it has received them.

@@ -18,10 +18,10 @@ use actors_agent::agent::traits::{NodeStorage, StorageError, StorageFuture, Tran
 use actors_runtime::csi::PluginError;
 use futures_util::future::LocalBoxFuture;
 use protocol::{
-    local_volume::{DOCKER, PROCESS},
+    local_volume::{DOCKER, PROCESS, is_name},
     swarm::{
-        ArchivePart, CopyReport, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest,
-        RemoveLocalVolumeRequest, VolumeTransfer,
+        ArchivePart, CompareFolderRequest, CopyReport, FolderComparison, ListLocalVolumesRequest,
+        LocalVolume, MarkCopyRequest, RemoveLocalVolumeRequest, VolumeTransfer,
     },
     wire::VolumeAssignment,
 };
@@ -213,6 +213,15 @@ impl NodeStorage for NodeVolumes {
     fn mark_copy(&self, request: MarkCopyRequest) -> StorageFuture<()> {
         let volumes = self.clone();
         Box::pin(async move { volumes.mark(request).await })
+    }
+
+    fn compare_folder(&self, request: CompareFolderRequest) -> StorageFuture<FolderComparison> {
+        let containers = self.containers.clone().filter(|_| is_name(&request.volume));
+        Box::pin(async move {
+            let missing =
+                || StorageError(format!("it has no volume {} of containers", request.volume));
+            containers.ok_or_else(missing)?.compare_folder(request).await
+        })
     }
 
     fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()> {

@@ -6,8 +6,9 @@ use actors_runtime::csi::PluginError;
 use futures_util::future::LocalBoxFuture;
 use protocol::{
     swarm::{
-        ArchivePart, CopyReport, ExecOutput, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest,
-        RemoveLocalVolumeRequest, VolumeTransfer, exec_output::Output,
+        ArchivePart, CompareFolderRequest, CopyReport, ExecOutput, FolderComparison,
+        ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, RemoveLocalVolumeRequest,
+        VolumeTransfer, exec_output::Output,
     },
     wire::VolumeAssignment,
 };
@@ -47,6 +48,11 @@ pub trait NodeStorage: 'static {
 
     /// Durably gives a local volume an identity, unless it has a later one. The identity ends with the content.
     fn mark_copy(&self, request: MarkCopyRequest) -> StorageFuture<()>;
+
+    /// Compares a volume with the folder that `swarmctl up` has sent into it. By default, the node cannot tell.
+    fn compare_folder(&self, _: CompareFolderRequest) -> StorageFuture<FolderComparison> {
+        Box::pin(async { Ok(FolderComparison::default()) })
+    }
 
     /// Deletes a local volume with its data, unless a task uses it.
     fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()>;

@@ -9,6 +9,7 @@ mod observe;
 pub(crate) mod pins;
 pub mod read;
 mod reruns;
+pub(super) mod restored_folders;
 mod restored_specs;
 mod revisions;
 pub mod rights;

@@ -1,5 +1,5 @@
-//! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, and sends no service
-//! back to a lost node. The stored revision stays as it is. Adapting it again halfway through the rollback, as a new
+//! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, sends no service
+//! back to a lost node, and restores sent folders. The stored revision stays as it is. Adapting it again halfway through the rollback, as a new
 //! leader does, gives the same specs.
 
 use actors_placement::succession::is_required_by_default;
@@ -11,7 +11,10 @@ use protocol::{
     writers::enforce_stop_first,
 };
 
-use super::pins::{move_pin, pinned_node};
+use super::{
+    pins::{move_pin, pinned_node},
+    restored_folders,
+};
 
 /// Changes the specs of a revision into those that a rollback to it writes.
 pub(super) fn adapt(view: &View, content: &mut StackContent) {
@@ -24,6 +27,7 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
             keep_moved_pin(view, running, spec);
         }
     }
+    restored_folders::request(view, content);
 }
 
 /// Gives an earlier spec the pin of the running service, if `volume restore` has moved that pin off a lost node.

@@ -129,3 +129,39 @@ fn stack_rollback_undoes_a_pin_that_an_operator_has_changed() {
 
     assert_eq!(rig.web().spec.constraints(), ["node.id==first"]);
 }
+
+/// Returns a spec that names a version of the sent folder in the volume `code`.
+fn with_folder(name: &str, version: &str) -> ServiceSpec {
+    let mut spec = web_spec("same");
+    spec.annotations.as_mut().unwrap().name = name.into();
+
+    let image = &format!("swarm.invalid/files/code:{version}");
+    let fill = protocol::container_option::Instruction::FillVolume { volume: "code", image };
+    spec.container_mut().unwrap().add_instruction(fill).unwrap();
+    spec
+}
+
+#[test]
+fn rollback_restores_a_folder_that_only_another_service_has_changed() {
+    let mut rig = StackRig::new();
+    for (id, spec) in [("web", with_folder("a_web", "1")), ("job", with_folder("a_migrate", "2"))] {
+        let valid = ValidService::checked_before(spec);
+        rig.write(|tx, _| service::create(tx, id.into(), &valid, NOW)).unwrap();
+    }
+    let restored = |rig: &StackRig, version| {
+        let services =
+            vec![StackService { spec: Some(with_folder("a_web", version)), ..Default::default() }];
+        let mut content = protocol::swarm::StackContent { services, ..Default::default() };
+        crate::stacks::logic::restored_folders::request(&rig.view, &mut content);
+        content.services.remove(0).spec.unwrap()
+    };
+
+    let spec = restored(&rig, "1");
+    assert_eq!(spec.task.as_ref().unwrap().force_update, 1);
+    assert!(spec.label(protocol::sent_folder::RESTORATION_LABEL).is_some());
+
+    // A service whose own image changes gets new tasks anyway.
+    let spec = restored(&rig, "0");
+    assert_eq!(spec.task, with_folder("a_web", "0").task);
+    assert!(spec.label(protocol::sent_folder::RESTORATION_LABEL).is_some());
+}

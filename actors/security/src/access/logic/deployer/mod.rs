@@ -76,6 +76,11 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
         "/docker.swarmkit.v1.Control/RemoveTask" => {
             task(&decode::<wire::RemoveTaskRequest>(message)?.task_id, view)
         }
+        "/swarm.v1.SentFolders/CompareFolder" => {
+            let volume = decode::<swarm::CompareFolderRequest>(message)?.volume;
+            let is_of_admin = SharedVolumes::of(view).contains(&volume);
+            refuse_unless(!is_of_admin, "change a volume of a service that only admins may change")
+        }
         "/swarm.v1.Exec/Run" => match decode::<swarm::ExecInput>(message)?.input {
             Some(Input::Start(start)) => task(&start.task_id, view),
             _ => Err(Error::incomplete()),

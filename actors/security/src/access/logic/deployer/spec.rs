@@ -53,7 +53,7 @@ impl<'a> SharedVolumes<'a> {
 
     /// Whether a service with access to its nodes may use the volume with this name. A deployer must not
     /// mount such a volume, because that service might run what the deployer writes there.
-    fn contains(&self, name: &str) -> bool {
+    pub(super) fn contains(&self, name: &str) -> bool {
         let Some(view) = self.view else { return false };
         if owner_of_image_volume(name, view).is_some_and(|owner| has_node_access(&owner.spec, view))
         {
