@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt::{self, Write},
-    rc::Rc,
+    sync::Arc,
 };
 
 /// The maximum length of a message. It can quote a value of any size.
@@ -17,12 +17,12 @@ pub(crate) type Result<T> = std::result::Result<T, Diagnostic>;
 /// A position in a file, and the key that stands there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    pub(crate) file: Rc<str>,
+    pub(crate) file: Arc<str>,
     /// Counts from one. Zero stands for the whole file.
     pub(crate) line: usize,
     pub(crate) column: usize,
     /// The path from the top of the file: `services.web.ports[0]`.
-    pub(crate) key: Rc<str>,
+    pub(crate) key: Arc<str>,
 }
 
 impl Place {

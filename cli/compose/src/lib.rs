@@ -2,7 +2,7 @@
 //!
 //! `yaml` parses a file into a tree whose nodes know their positions. `load` interpolates variables,
 //! expands short forms, and merges several files into one tree. `convert` turns that into specs.
-//! `docs/reference/compose.md` describes every key.
+//! `plan` decides what a deployment writes. `docs/reference/compose.md` describes every key.
 
 mod bind_mounts;
 mod context;
@@ -11,6 +11,7 @@ mod diagnostic;
 mod encoding;
 mod load;
 pub mod notation;
+pub mod plan;
 mod selection;
 #[cfg(test)]
 mod tests;

@@ -64,7 +64,7 @@ impl Trial {
         nodes: &[NodeProfile],
         seed: u64,
     ) -> Result<Impacts> {
-        let stack = deployment.request.name.clone();
+        let stack = deployment.stack.name.clone();
         let mut world = World::with_nodes(nodes, seed).await;
         // The invariant checkers understand only some settings of a spec, so a user's compose file
         // could make them report false violations.

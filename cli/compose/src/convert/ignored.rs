@@ -57,7 +57,7 @@ const IGNORED: &[(&[&str], &str)] = &[
 ];
 
 /// The keys that `swarmctl up` applies although no container option stands for them.
-const APPLIED_BY_UP: [&str; 4] = ["container_name", "gpus", "links", "volumes_from"];
+const APPLIED_BY_UP: [&str; 5] = ["container_name", "expose", "gpus", "links", "volumes_from"];
 
 /// The keys that `swarmctl up` refuses, because a project would not work without their effect.
 const REFUSED_BY_UP: [&str; 7] = [
@@ -102,10 +102,5 @@ fn is_applied_by_up(key: &str) -> bool {
 
 /// Whether a Compose project gets what a key asks for, although its spec has no field for the key.
 fn is_fulfilled_anyway(key: &str, field: Field<'_>) -> bool {
-    match key {
-        // Services on a network reach all ports of each other.
-        "expose" => true,
-        "pull_policy" => field.text().is_ok_and(|policy| PULL_POLICIES.contains(&&*policy)),
-        _ => false,
-    }
+    key == "pull_policy" && field.text().is_ok_and(|policy| PULL_POLICIES.contains(&&*policy))
 }

@@ -17,6 +17,7 @@ mod rewrite;
 mod scope;
 mod service;
 mod settings;
+mod shared_network;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -91,6 +92,8 @@ pub struct PayloadSet {
 /// A service of a stack.
 #[derive(Clone, Debug)]
 pub struct StackService {
+    /// Its key under `services`.
+    pub key: String,
     pub place: Place,
     pub spec: ServiceSpec,
     /// The full names of the services that it waits for.
@@ -135,6 +138,9 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         converted.insert(&**key, spec);
     }
     ports::check_conflicts(services, &converted, &mut scope);
+    if scope.context.is_compose {
+        shared_network::check(services, &converted, &mut scope);
+    }
     let services = order::sorted(services, converted, &mut scope)?;
 
     let (mut networks, external_networks) = networks::definitions(&mut scope)?;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use protocol::compose_container::is_labelled_tmpfs_option;
 use protocol::wire::{
-    Driver, Mount,
+    ContainerSpec, Driver, Mount,
     mount::{
         BindOptions, Consistency, TmpfsOptions, Type, VolumeOptions, bind_options::Propagation,
     },
@@ -38,8 +39,12 @@ const PROPAGATIONS: [(&str, Propagation); 6] = [
     ("slave", Propagation::Slave),
 ];
 
-/// Returns the mounts of `volumes` and `tmpfs`.
-pub(super) fn convert(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) -> Result<Vec<Mount>> {
+/// Gives a container the mounts of `volumes` and `tmpfs`.
+pub(super) fn add(
+    keys: &mut Keys<'_>,
+    container: &mut ContainerSpec,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<()> {
     let mut mounts: Vec<Mount> = Vec::new();
     let mut targets = BTreeSet::new();
 
@@ -52,21 +57,34 @@ pub(super) fn convert(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) -> Re
         } else if is_repeated {
             scope.refuse(&item.place, format!("{} is mounted twice: remove one", mount.target));
         }
+        if scope.context.is_compose && mount.r#type() == Type::Bind {
+            let selinux = Field(item.get("bind").and_then(|bind| bind.get("selinux")));
+            let option = selinux.choice(&[("", ""), ("z", "z"), ("Z", "Z")])?;
+            if !option.is_empty() {
+                container.set_mount_options(&mount.target, &[option]);
+            }
+        }
         mounts.push(mount);
     }
 
     for item in keys.take("tmpfs").list()? {
-        let mount = short_tmpfs(item, scope)?;
+        let mount = short_tmpfs(item, container, scope)?;
         match targets.insert(mount.target.clone()) {
             true => mounts.push(mount),
             false => scope.ignore(Field(Some(item)), "another mount has this target"),
         }
     }
-    Ok(mounts)
+    container.mounts = mounts;
+    Ok(())
 }
 
-/// Parses `PATH[:OPTIONS]`, without the options that a spec cannot have.
-fn short_tmpfs(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
+/// Parses `PATH[:OPTIONS]`. The options that a mount cannot have become a label of a project's container, and are ignored
+/// in a stack.
+fn short_tmpfs(
+    item: &Node,
+    container: &mut ContainerSpec,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<Mount> {
     let text = item.text()?;
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let options = options.to_lowercase();
@@ -76,15 +94,15 @@ fn short_tmpfs(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
     };
     // Engines set these two on every tmpfs.
     let options = options.split(',').filter(|option| !matches!(*option, "nosuid" | "nodev"));
-    let (known, others): (Vec<_>, Vec<_>) = options.partition(is_known);
+    let (known, mut others): (Vec<_>, Vec<_>) = options.partition(is_known);
 
-    // `uid=` and `gid=` cannot be applied, so the tmpfs belongs to root. A mode that was meant for another owner
-    // could then lock out the user of the container.
-    let sets_owner = others.iter().any(|option| option.contains("id="));
-    let sets_mode = known.iter().any(|option| option.starts_with("mode"));
-    if scope.context.is_compose && sets_owner && sets_mode {
-        scope.refuse(&item.place, "a tmpfs belongs to root: remove uid, gid and mode");
-    } else if !others.is_empty() {
+    if scope.context.is_compose {
+        let mut labelled = [&known[..], &others].concat();
+        labelled.retain(|option| is_labelled_tmpfs_option(option));
+        container.set_mount_options(target, &labelled);
+        others.retain(|option| !labelled.contains(option));
+    }
+    if !others.is_empty() {
         scope.warn(item, format!("these options are ignored: {}", others.join(", ")));
     }
 
@@ -162,7 +180,9 @@ fn tmpfs_options(options: &Node) -> Result<TmpfsOptions> {
 fn bind_options(options: &Node, scope: &mut StackScope<'_, '_>) -> Result<BindOptions> {
     let [propagation, create, recursive, selinux] =
         options.fields(["propagation", "create_host_path", "recursive", "selinux"])?;
-    scope.ignore(selinux, "files keep their SELinux labels");
+    if !scope.context.is_compose {
+        scope.ignore(selinux, "files keep their SELinux labels");
+    }
     let words = ["enabled", "disabled", "writable", "readonly"];
     let recursive = recursive.choice(&words.map(|word| (word, word)))?;
     Ok(BindOptions {

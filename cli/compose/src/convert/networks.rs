@@ -86,11 +86,11 @@ pub(super) fn attachments(
 /// Returns why a service of a Compose project cannot have its `network_mode`, if it cannot. The caller has already
 /// accepted `host` without `networks`. No mode can be combined with the key `networks`.
 fn network_mode_refusal(mode: &str, has_networks: bool, service: &Node) -> Option<&'static str> {
-    if has_networks || !matches!(mode, "none" | "bridge" | "default") {
-        Some(
-            "a container cannot share the network of another, which may be on another node: use \
-             `networks`, or one of host, bridge and none",
-        )
+    if mode.starts_with("service:") {
+        // `shared_network.rs` checks this mode.
+        None
+    } else if has_networks || !matches!(mode, "none" | "bridge" | "default") {
+        Some("use either `networks`, or one of host, bridge, none and service:NAME")
     } else if service.get("links").is_some() {
         Some("`links` need a network of the project: remove this key from both services")
     } else if mode == "none" && service.get("ports").is_some() {

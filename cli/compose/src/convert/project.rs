@@ -1,24 +1,40 @@
 //! Gives each service of a Compose project the behaviour that Compose provides by default. Also refuses a fixed
 //! address that two tasks would need at once.
 
+use std::collections::BTreeSet;
+
 use protocol::{
+    compose_container::is_container_name,
     compose_project::label_progress_deadline,
     container_option::Instruction,
     image::is_host,
     swarm::Sticky,
     wire::{
-        RestartPolicy, ServiceSpec, TaskSpec, restart_policy::RestartCondition, service_spec::Mode,
+        ContainerSpec, RestartPolicy, ServiceSpec, TaskSpec, restart_policy::RestartCondition,
+        service_spec::Mode,
     },
 };
 
-use super::options;
-use crate::{diagnostic::Result, tree::Node};
+use super::{options, scope::StackScope, shared_network};
+use crate::{
+    diagnostic::Result,
+    notation::port,
+    tree::{Field, Node},
+};
 
 /// The label of services whose files were read as Compose does.
 pub const COMPOSE_LABEL: &str = protocol::writers::COMPOSE_LABEL;
 
+/// The most ports in `expose`. They are all in one label.
+const EXPOSED_PORTS_MAX: usize = 1000;
+
 /// Completes the spec of a service so that it behaves as its container would under Compose.
-pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Result<ServiceSpec> {
+pub(super) fn complete(
+    key: &str,
+    service: &Node,
+    mut spec: ServiceSpec,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<ServiceSpec> {
     check_fixed_address(service, &spec)?;
 
     let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -51,13 +67,59 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
     // Inside the container, the names of its service resolve to the container itself.
     add(Instruction::OwnNames);
     if stays_with_volumes {
-        add(Instruction::ShareVolumes { stack });
+        add(Instruction::ShareVolumes { stack: scope.name });
     }
     if service.text_of("network_mode") == "none" {
         container.disable_network();
     }
+    if let Some(owner) = shared_network::owner_key(service) {
+        let service = &scope.service_name(owner);
+        container
+            .add_instruction(Instruction::NetworkOf { service })
+            .map_err(|why| scope.root.error(why))?;
+    }
+    add_labels(key, service, container, scope)?;
     keep_image_volumes(&mut spec);
     Ok(spec)
+}
+
+/// Adds the labels that give a container the labels, the name and the exposed ports that it has under Compose.
+fn add_labels(
+    key: &str,
+    service: &Node,
+    container: &mut ContainerSpec,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<()> {
+    container.label_as_compose(scope.name, key);
+
+    let name = Field(service.get("container_name"));
+    match &*name.text()? {
+        "" => {}
+        valid if is_container_name(valid) => container.set_container_name(valid),
+        _ => scope.ignore(name, "the name of a container has letters, digits, `_`, `.` and `-`"),
+    }
+
+    let mut exposed = BTreeSet::new();
+    for item in Field(service.get("expose")).one_or_more() {
+        let Ok(ports) = port::ranges(item.text()?) else {
+            scope.ignore(Field(Some(item)), "use PORT[-PORT][/PROTOCOL]");
+            continue;
+        };
+        exposed.extend(ports.iter().map(|port| (port.target_port, port.protocol())));
+    }
+    if exposed.len() > EXPOSED_PORTS_MAX {
+        let instead = format!(
+            "it has more than {EXPOSED_PORTS_MAX} ports; services reach all ports of each other"
+        );
+        scope.ignore(Field(service.get("expose")), &instead);
+        exposed.clear();
+    }
+
+    let names = exposed
+        .iter()
+        .map(|(port, protocol)| format!("{port}/{}", protocol.as_str_name().to_lowercase()));
+    container.set_exposed_ports(&Vec::from_iter(names));
+    Ok(())
 }
 
 /// Lets the tasks of a service hand on the volumes that the image declares, as Compose does. That excludes jobs,

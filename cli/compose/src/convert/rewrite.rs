@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::container_option::volume_name;
 
+use super::shared_network::owner_key;
 use crate::{
     context::{Context, NESTING_MAX},
     diagnostic::Result,
@@ -21,7 +22,7 @@ pub const SLOT_SUFFIX: &str = r#"{{if ne .Task.Slot "1"}}-{{.Task.Slot}}{{end}}"
 /// The aliases that `links` give to services, by the key of the linked service.
 type LinkAliases = BTreeMap<String, Vec<Node>>;
 
-/// Expresses `links`, `volumes_from`, container names and anonymous volumes as dependencies, aliases and
+/// Expresses `links`, shared networks, `volumes_from`, container names and anonymous volumes as dependencies, aliases and
 /// named volumes, so that a project can be converted like a stack.
 pub(super) fn resolve_references(
     root: &mut Node,
@@ -35,6 +36,9 @@ pub(super) fn resolve_references(
     for (key, service) in services.iter_mut() {
         new_volumes.extend(name_anonymous_volumes(key, service));
         resolve_links(service, &mut link_aliases)?;
+        if let Some(owner) = owner_key(service).map(str::to_owned) {
+            declare(service, "depends_on", &owner);
+        }
     }
 
     // Only now does every volume have a name by which another service can share it.

@@ -35,7 +35,7 @@ pub(super) fn convert(
     let is_process = image.0.is_some_and(|image| image.as_text().is_some_and(is_host));
 
     let mut container = container::convert(&mut keys, scope)?;
-    container.mounts = mounts::convert(&mut keys, scope)?;
+    mounts::add(&mut keys, &mut container, scope)?;
     payloads::add_references(&mut keys, &mut container, scope)?;
     let (networks, is_on_host) = networks::attachments(key, node, &mut keys, is_process, scope)?;
     let resources = resources::convert(&mut keys, &mut deploy, &mut container, scope)?;
@@ -79,7 +79,7 @@ pub(super) fn convert(
     spec.endpoint = Some(endpoint);
     spec.annotations = Some(annotations);
     settings::add(node, &mut spec, scope)?;
-    if scope.context.is_compose { project::complete(node, scope.name, spec) } else { Ok(spec) }
+    if scope.context.is_compose { project::complete(key, node, spec, scope) } else { Ok(spec) }
 }
 
 fn log_driver(logging: &Node) -> Result<Driver> {

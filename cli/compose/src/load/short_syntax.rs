@@ -82,6 +82,7 @@ pub(super) fn volume(item: &Node, context: &mut Context<'_>) -> Result<Node> {
     let kind = if is_bind { "bind" } else { "volume" };
     let mut long = item.with_fields([("type", kind), ("source", source), ("target", target)]);
     let keys = long.as_map_mut().expect("it was built as a mapping");
+    let mut bind_options = Vec::new();
     for option in options.split(',').filter(|option| !option.is_empty()) {
         context.count(&item.place, 1, 0)?;
         let (key, value) = match option {
@@ -89,10 +90,15 @@ pub(super) fn volume(item: &Node, context: &mut Context<'_>) -> Result<Node> {
             "rw" => ("read_only", item.with_text("false")),
             "nocopy" if !is_bind => ("volume", item.with_fields([("nocopy", "true")])),
             _ if is_bind && PROPAGATIONS.contains(&option) => {
-                ("bind", item.with_fields([("propagation", option)]))
+                bind_options.push(("propagation", option));
+                continue;
+            }
+            "z" | "Z" if context.is_compose && is_bind => {
+                bind_options.push(("selinux", option));
+                continue;
             }
             // These options ask for SELinux labels, which engines give to volumes anyway.
-            "z" | "Z" if context.is_compose && !is_bind => continue,
+            "z" | "Z" if context.is_compose => continue,
             // These options have an effect only on macOS.
             "cached" | "delegated" | "consistent" if context.is_compose => continue,
             "z" | "Z" => {
@@ -107,6 +113,14 @@ pub(super) fn volume(item: &Node, context: &mut Context<'_>) -> Result<Node> {
             }
         };
         keys.insert(key.to_owned(), value);
+    }
+
+    if !bind_options.is_empty() {
+        let mut bind = item.with_fields([]);
+        for (key, value) in bind_options {
+            bind.insert(key, item.with_text(value));
+        }
+        keys.insert("bind".to_owned(), bind);
     }
     Ok(long)
 }

@@ -78,11 +78,13 @@ impl Cluster {
             is_bound: self.earlier_mount.as_ref().is_some_and(Mount::binds),
             node_id: Some("n2".into()),
             is_compose: false,
+            is_pinned: false,
         };
         let plan = stack.plan_mounts(&ClusterSnapshot {
             nodes: &["n1", "n2"].map(node),
             local_node: from,
             places: self.places.clone(),
+            resets_places: false,
             deployed: [("p_a".into(), deployed)].into(),
         })?;
 
@@ -252,4 +254,43 @@ fn service_that_cannot_get_its_mounts_is_refused() {
         let refusal = Cluster::default().plan(checkout(keys).path(), from).err().unwrap();
         assert!(refusal.to_string().contains(expected), "{refusal}");
     }
+}
+
+/// Plans a new project from a laptop, and returns the constraints of its services with the warnings.
+fn placement(services: &str, places: StackPlaces) -> Result<String, Diagnostic> {
+    let folder = checkout("");
+    fs::write(folder.path().join("compose.yml"), format!("services: {{{services}}}")).unwrap();
+    let Planned { stack, plan } =
+        Cluster { places, ..Default::default() }.plan(folder.path(), LAPTOP)?;
+
+    let constraints = stack.services.iter().map(|service| service.spec.constraints().join("+"));
+    Ok(Vec::from_iter(constraints.chain(plan.warnings)).join(" "))
+}
+
+fn with_homes(homes: &[(&str, &str)]) -> StackPlaces {
+    let services = homes.iter().map(|(service, node)| (service.to_string(), node.to_string()));
+    StackPlaces { services: services.collect(), ..Default::default() }
+}
+
+#[test]
+fn services_that_share_a_network_run_on_the_node_to_which_one_is_tied() {
+    let services = "app: {image: a, network_mode: 'service:vpn'}, vpn: {image: v}, z: {image: z}";
+    let planned = |homes| placement(services, with_homes(homes));
+
+    assert_eq!(planned(&[]).unwrap(), "node.id==n1 node.id==n1 ");
+    assert_eq!(planned(&[("p_app", "n2")]).unwrap(), "node.id==n2 node.id==n2 ");
+
+    let error = planned(&[("p_app", "n2"), ("p_vpn", "n1")]).unwrap_err();
+    assert!(error.to_string().contains("tied to n1 and n2"), "{error}");
+}
+
+#[test]
+fn traefik_runs_beside_the_containers_with_its_labels_or_gets_a_warning() {
+    let services = "proxy: {image: traefik, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}, \
+                    web: {image: w, labels: [traefik.enable=true]}";
+
+    assert_eq!(placement(services, with_homes(&[])).unwrap(), "node.id==n1 node.id==n1");
+
+    let apart = placement(services, with_homes(&[("p_web", "n2")])).unwrap();
+    assert!(apart.contains("p_web: Traefik sees only the containers of its own node"), "{apart}");
 }

@@ -71,7 +71,9 @@ fn folder_outside_any_project_is_refused_with_advice() {
 #[test]
 fn unsupported_or_invalid_value_is_refused_with_its_key() {
     for keys in [
-        "network_mode: 'service:b'",
+        "network_mode: 'container:b'",
+        "network_mode: 'service:b', ports: ['80:80']",
+        "network_mode: 'service:b', scale: 2",
         "pid: 'service:b'",
         "ipc: 'container:b'",
         "volumes_from: ['container:b']",
@@ -126,4 +128,25 @@ fn fixed_address_of_two_replicas_is_refused() {
 fn fixed_address_outside_the_subnet_is_refused() {
     // The project's subnet is 10.9.0.0/24.
     assert!(project_with_address("10.8.0.2", 1).error().contains("must be in a `subnet`"));
+}
+
+#[test]
+fn container_gets_the_labels_the_name_and_the_exposed_ports_of_compose() {
+    let container = project("container_name: my.app, expose: [80-81, 53/udp]").container();
+
+    assert_eq!(container.labels["com.docker.compose.project"], "app");
+    assert_eq!(container.labels["com.docker.compose.service"], "a");
+    assert_eq!(container.labels["swarmctl.container-name"], "my.app");
+    assert_eq!(Vec::from_iter(container.exposed_ports()), ["53/udp", "80/tcp", "81/tcp"]);
+}
+
+#[test]
+fn owner_of_a_tmpfs_and_selinux_options_reach_the_node_without_a_warning() {
+    let folder = project("tmpfs: '/run:uid=7,mode=700,exec', volumes: ['./a:/a:ro,z,rslave']");
+    let container = folder.container();
+
+    assert_eq!(Vec::from_iter(container.mount_options("/run")), ["exec", "uid=7"]);
+    assert_eq!(Vec::from_iter(container.mount_options("/a")), ["z"]);
+    assert_eq!(container.mounts[0].bind_options.unwrap().propagation().as_str_name(), "RSLAVE");
+    assert_eq!(folder.warnings(), [""; 0]);
 }

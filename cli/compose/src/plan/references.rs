@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use protocol::wire::{ServiceSpec, privileges::credential_spec::Source};
-use swarm_client::payload::PayloadKind;
+use rollout::payload::PayloadKind;
 
 /// The version of a secret or config that services get.
 #[derive(Clone, Debug)]
-pub(super) struct PayloadVersion {
+pub struct PayloadVersion {
     /// Empty until it is created.
-    pub(super) id: String,
-    pub(super) name: String,
+    pub id: String,
+    pub name: String,
 }
 
 /// The objects that the names in compose files stand for.
 #[derive(Debug, Default)]
-pub(super) struct StackReferences {
+pub struct StackReferences {
     /// The IDs of the networks that exist.
     pub(super) networks: BTreeMap<String, String>,
     secrets: BTreeMap<String, PayloadVersion>,
@@ -23,7 +23,13 @@ pub(super) struct StackReferences {
 }
 
 impl StackReferences {
-    pub(super) fn add(&mut self, kind: PayloadKind, name: &str, version: PayloadVersion) {
+    /// Records the ID of a network that was just created.
+    pub fn add_network(&mut self, name: String, id: String) {
+        self.networks.insert(name, id);
+    }
+
+    /// Records the version that services get for the name of a secret or config.
+    pub fn add(&mut self, kind: PayloadKind, name: &str, version: PayloadVersion) {
         let versions = match kind {
             PayloadKind::Secret => &mut self.secrets,
             PayloadKind::Config => &mut self.configs,
@@ -32,7 +38,7 @@ impl StackReferences {
     }
 
     /// Returns the IDs of all secrets and configs of the files, including those that no service uses.
-    pub(super) fn payload_ids(&self) -> Vec<String> {
+    pub fn payload_ids(&self) -> Vec<String> {
         let versions = self.secrets.values().chain(self.configs.values());
         versions.map(|version| version.id.clone()).collect()
     }
@@ -69,7 +75,7 @@ impl StackReferences {
 }
 
 /// Removes the references to secrets and configs that do not exist yet, so that a manager can check the rest.
-pub(super) fn remove_unresolved(spec: &mut ServiceSpec) {
+pub fn remove_unresolved(spec: &mut ServiceSpec) {
     let Some(container) = spec.container_mut() else { return };
     container.secrets.retain(|secret| !secret.secret_id.is_empty());
     container.configs.retain(|config| !config.config_id.is_empty());

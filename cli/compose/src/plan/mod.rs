@@ -1,0 +1,188 @@
+//! Decides what a deployment writes, from a stack and a snapshot of the cluster. `swarmctl` and the simulator both use
+//! this plan. Secrets and configs are together called payloads.
+
+mod networks;
+mod payloads;
+mod references;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+};
+
+use protocol::wire::{Annotations, Network, NetworkSpec, Secret, Service, ServiceSpec};
+use rollout::{NAMESPACE_LABEL, compare, payload::PayloadKind};
+
+pub use self::{
+    networks::KeptNetwork,
+    payloads::PayloadWrite,
+    references::{PayloadVersion, StackReferences, remove_unresolved},
+};
+use crate::{Declared, Diagnostic, Stack, StackService};
+
+/// What a plan needs to know about the cluster.
+#[derive(Default)]
+pub struct StackSnapshot {
+    /// All networks, by name.
+    pub networks: BTreeMap<String, Network>,
+    pub secrets: PresentPayloads,
+    pub configs: PresentPayloads,
+    /// The services of the stack, by name.
+    pub services: BTreeMap<String, Service>,
+}
+
+/// The secrets or the configs of a cluster.
+#[derive(Default)]
+pub struct PresentPayloads {
+    /// All of them. Without a new one to create, the versions of those that the stack names are enough.
+    pub objects: Vec<Secret>,
+    /// The IDs of the newest versions that have the data of the files. Managers return no data of secrets.
+    pub unchanged_ids: BTreeSet<String>,
+}
+
+/// What a deployment writes, in this order.
+#[derive(Default)]
+pub struct StackPlan {
+    /// The services that are no longer in the files, if the deployment removes them.
+    pub pruned: Vec<Service>,
+    pub networks: Vec<Declared<NetworkSpec>>,
+    pub payloads: Vec<(PayloadKind, PayloadWrite)>,
+    pub services: Vec<PlannedService>,
+    /// The objects that exist. The caller adds those that it creates.
+    pub references: StackReferences,
+    pub kept_networks: Vec<KeptNetwork>,
+    /// The names of the services that are no longer in the files, and stay.
+    pub orphans: Vec<String>,
+}
+
+/// What becomes of the services that are no longer in the files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Orphans {
+    Pruned,
+    Kept,
+}
+
+/// A service of the files.
+pub struct PlannedService {
+    pub wanted: StackService,
+    pub running: Option<Service>,
+    /// The spec to write, without the IDs of objects that do not exist yet. None if nothing changes.
+    pub spec: Option<ServiceSpec>,
+}
+
+impl PlannedService {
+    pub fn name(&self) -> &str {
+        self.wanted.spec.name()
+    }
+
+    pub fn running_spec(&self) -> Option<&ServiceSpec> {
+        self.running.as_ref()?.spec.as_ref()
+    }
+
+    fn keeps_tasks(&self) -> bool {
+        let Some(running) = self.running_spec() else { return false };
+        self.spec.as_ref().is_none_or(|new| compare::has_same_tasks(running, new))
+    }
+}
+
+impl StackPlan {
+    /// Plans the deployment of a stack. Fails for the first object that cannot be written.
+    pub fn new(stack: Stack, cluster: StackSnapshot, orphans: Orphans) -> Result<Self, Diagnostic> {
+        let mut plan = Self::default();
+        plan.add_networks(&stack, cluster.networks)?;
+        plan.add_payloads(PayloadKind::Secret, stack.secrets, &stack.name, &cluster.secrets)?;
+        plan.add_payloads(PayloadKind::Config, stack.configs, &stack.name, &cluster.configs)?;
+
+        // The services of inactive profiles are neither updated nor pruned.
+        let mut running = cluster.services;
+        running.retain(|name, _| !stack.inactive_services.contains(name));
+        for wanted in stack.services {
+            let present = running.remove(wanted.spec.name());
+            plan.add_service(wanted, present)?;
+        }
+
+        match orphans {
+            Orphans::Pruned => plan.pruned = running.into_values().collect(),
+            Orphans::Kept => plan.orphans = running.into_keys().collect(),
+        }
+        Ok(plan)
+    }
+
+    /// The services with the specs that they will have, without secrets and configs that do not exist yet.
+    pub fn messages(&self) -> Vec<protocol::swarm::StackService> {
+        let message = |service: &PlannedService| {
+            let changed = self.changed_spec(service);
+            let mut spec = changed.or_else(|| service.running_spec().cloned()).unwrap_or_default();
+            remove_unresolved(&mut spec);
+            service.wanted.message(spec)
+        };
+        self.services.iter().map(message).collect()
+    }
+
+    fn add_service(
+        &mut self,
+        wanted: StackService,
+        running: Option<Service>,
+    ) -> Result<(), Diagnostic> {
+        let mut service = PlannedService { wanted, running, spec: None };
+        check_mode(&service)?;
+
+        // A container loses its network with the container that it shares it with.
+        if self.replaces_network_owner(&service.wanted.spec)
+            && let Some(deployed) = service.running_spec().and_then(|spec| spec.task.as_ref())
+        {
+            service.wanted.spec.task.get_or_insert_default().force_update =
+                deployed.force_update + 1;
+        }
+
+        service.spec = self.changed_spec(&service);
+        self.services.push(service);
+        Ok(())
+    }
+
+    /// Whether a service shares the network of one that gets new tasks. That one is planned first.
+    fn replaces_network_owner(&self, spec: &ServiceSpec) -> bool {
+        let owner = spec.container().and_then(|container| container.instructions().network_owner());
+        let Some(owner) = owner else { return false };
+        self.services.iter().any(|service| service.name() == owner && !service.keeps_tasks())
+    }
+
+    /// Returns the spec that a service gets with the objects that are known now; none if it has it.
+    fn changed_spec(&self, service: &PlannedService) -> Option<ServiceSpec> {
+        let spec = self.references.resolve(&service.wanted.spec);
+        match service.running_spec() {
+            Some(running) => compare::updated(running, spec),
+            None => Some(spec),
+        }
+    }
+}
+
+fn check_mode(service: &PlannedService) -> Result<(), Diagnostic> {
+    let mode = |spec: &ServiceSpec| spec.mode.as_ref().map(discriminant);
+    if service.running_spec().is_none_or(|running| mode(running) == mode(&service.wanted.spec)) {
+        return Ok(());
+    }
+
+    Err(service.wanted.place.diagnostic(format!(
+        "the mode of a service cannot change: run `swarmctl service rm {}` first",
+        service.name()
+    )))
+}
+
+/// Whether an object has the label of a stack.
+pub fn is_of_stack(annotations: Option<&Annotations>, stack: &str) -> bool {
+    let label = annotations.and_then(|annotations| annotations.labels.get(NAMESPACE_LABEL));
+    label.is_some_and(|label| label == stack)
+}
+
+fn name_in(annotations: Option<&Annotations>) -> &str {
+    annotations.map_or("", |annotations| &annotations.name)
+}
+
+fn describe_name_conflict(noun: &str, name: &str) -> String {
+    format!(
+        "the {noun} {name} exists outside this stack: add `external: true` to use it, or rename it"
+    )
+}

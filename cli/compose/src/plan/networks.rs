@@ -1,0 +1,78 @@
+//! Which networks a deployment creates.
+
+use std::collections::BTreeMap;
+
+use ipnet::IpNet;
+use protocol::wire::{Network, NetworkSpec};
+
+use super::{StackPlan, describe_name_conflict, is_of_stack, name_in};
+use crate::{Declared, Diagnostic, Stack, overlay_subnets};
+
+/// A network of the files that exists. It keeps its settings, because a network cannot change.
+pub struct KeptNetwork {
+    pub declared: Declared<NetworkSpec>,
+    pub present: NetworkSpec,
+}
+
+impl StackPlan {
+    pub(super) fn add_networks(
+        &mut self,
+        stack: &Stack,
+        present: BTreeMap<String, Network>,
+    ) -> Result<(), Diagnostic> {
+        for Declared { place, value: name } in &stack.external_networks {
+            if !present.contains_key(name) {
+                return Err(place.diagnostic(format!(
+                    "the external network does not exist: create it with `swarmctl network create --name {name}`"
+                )));
+            }
+        }
+
+        // Managers compare names without regard to case.
+        let by_lowercase: BTreeMap<_, _> =
+            present.iter().map(|(name, network)| (name.to_lowercase(), network)).collect();
+        for network in &stack.networks {
+            let name = name_in(network.value.annotations.as_ref());
+            let found =
+                by_lowercase.get(&name.to_lowercase()).and_then(|found| found.spec.as_ref());
+            let Some(spec) = found else {
+                check_subnets(network, &present)?;
+                self.networks.push(network.clone());
+                continue;
+            };
+
+            if !present.contains_key(name) || !is_of_stack(spec.annotations.as_ref(), &stack.name) {
+                return Err(network.place.diagnostic(describe_name_conflict("network", name)));
+            }
+            self.kept_networks
+                .push(KeptNetwork { declared: network.clone(), present: spec.clone() });
+        }
+
+        // A network that names no subnet could otherwise get the one that a later network names.
+        self.networks.sort_by_key(|network| overlay_subnets(&network.value).next().is_none());
+        self.references.networks =
+            present.into_iter().map(|(name, network)| (name, network.id)).collect();
+        Ok(())
+    }
+}
+
+/// Checks that the subnets of a new network are free. Managers would accept it, but never allocate it.
+pub(super) fn check_subnets(
+    new: &Declared<NetworkSpec>,
+    present: &BTreeMap<String, Network>,
+) -> Result<(), Diagnostic> {
+    for subnet in overlay_subnets(&new.value) {
+        let overlaps = |taken: &IpNet| taken.contains(&subnet) || subnet.contains(taken);
+
+        for (name, network) in present {
+            let configs = network.ipam.iter().flat_map(|ipam| &ipam.configs);
+            let mut subnets = configs.filter_map(|config| config.subnet.parse().ok());
+            if let Some(taken) = subnets.find(overlaps) {
+                return Err(new.place.diagnostic(format!(
+                    "the subnet {subnet} overlaps with {taken} of the network {name}: change it"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
