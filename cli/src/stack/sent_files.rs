@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use compose::Stack;
 use protocol::{
+    compose_project::SENT_FILE_LABEL,
     swarm::ListUnusedRequest,
     wire::{Secret, SecretSpec, list_secrets_request::Filters},
 };
@@ -18,9 +19,6 @@ use tonic::Code;
 
 use super::objects;
 use crate::annotations;
-
-/// The label of a secret that carries a sent file. Those of release 0.3 lack it.
-pub(super) const SENT_FILE_LABEL: &str = "swarm.sent-file";
 
 /// Removes the unused versions of a project's sent files.
 pub(super) async fn remove_unused(client: &mut Client, stack: &Stack) -> Result<(), Error> {

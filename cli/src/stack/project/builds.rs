@@ -1,15 +1,11 @@
 //! Builds the images of a project, packs the folders that fill its volumes, and pushes both to the cluster.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, path::Path};
 
 use compose::{Build, Declared, Stack};
 use protocol::{
-    container_option::Instruction,
     swarm::StoredImage,
-    wire::{ContainerSpec, Platform, Service, ServiceSpec},
+    wire::{Platform, ServiceSpec},
 };
 use rollout::mounts::can_run;
 use swarm_client::{Client, Error, image::PinnedImage};
@@ -159,44 +155,8 @@ impl<'p> ProjectImages<'p> {
         }))
     }
 
-    /// Tells the services from which image each volume is filled. `folders` has the source of each volume. A volume
-    /// that a deployed service mounts keeps what that service names for it.
-    pub(super) async fn fill(
-        &mut self,
-        stack: &mut Stack,
-        folders: &BTreeMap<String, PathBuf>,
-        running: &[Service],
-    ) -> Result<(), Error> {
-        for (volume, folder) in folders {
-            let mounts_volume = |container: &ContainerSpec| {
-                container.mounts.iter().any(|mount| mount.source == *volume)
-            };
-            let specs = stack.services.iter_mut().map(|service| &mut service.spec);
-            let users =
-                Vec::from_iter(specs.filter(|spec| spec.container().is_some_and(mounts_volume)));
-
-            let mut deployed =
-                running.iter().filter_map(|service| service.spec.as_ref()?.container());
-            let image = match deployed.find(|container| mounts_volume(container)) {
-                Some(user) => user.instructions().fill_of(volume).map(|fill| fill.image.to_owned()),
-                None if folder.is_dir() => {
-                    let platform = self.platform(users[0]);
-                    Some(Box::pin(self.push_folder(volume, folder, platform)).await?)
-                }
-                None => None,
-            };
-            let Some(image) = &image else { continue };
-
-            for container in users.into_iter().filter_map(ServiceSpec::container_mut) {
-                let fill = Instruction::FillVolume { volume, image };
-                container.add_instruction(fill).map_err(Error::Failed)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Stores a folder as an image, and returns its reference.
-    async fn push_folder(
+    pub(super) async fn push_folder(
         &mut self,
         volume: &str,
         folder: &Path,

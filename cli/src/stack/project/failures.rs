@@ -1,12 +1,14 @@
-//! Shows the last output of the tasks that have kept a deployment from succeeding.
+//! Shows what the tasks of a deployment report: the last output of those that have kept it from succeeding, and names that
+//! their containers could not get.
 
 use protocol::{
+    compose_container::NAME_TAKEN,
     objects::unix_nanos,
     wire::{Task, TaskState},
 };
 use swarm_client::{
     Client, Error,
-    object::task::{created, failure, service_name, state},
+    object::task::{created, failure, is_running, service_name, state},
 };
 
 use crate::{logs, stack::objects, text};
@@ -14,6 +16,19 @@ use crate::{logs, stack::objects, text};
 /// How many lines of a task are shown, and of how many services.
 const LINES_MAX: u32 = 15;
 const SERVICES_MAX: usize = 3;
+
+/// Warns of each running task whose `container_name` another container has.
+pub(crate) async fn warn_of_taken_names(client: &mut Client, stack: &str) -> Result<(), Error> {
+    let services = objects::services(client, stack).await?;
+
+    for task in objects::tasks(client, &services).await?.iter().filter(|task| is_running(task)) {
+        let remarks = task.status.iter().flat_map(|status| status.err.split("; "));
+        for remark in remarks.filter(|remark| remark.starts_with(NAME_TAKEN)) {
+            text::warn_line(format!("{}: {remark}", service_name(task)));
+        }
+    }
+    Ok(())
+}
 
 /// Prints the cause and the last lines for each service that has a failed or unhealthy task of the deployment which
 /// began at `since`, in nanoseconds of the leader's clock.

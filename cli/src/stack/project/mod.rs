@@ -11,6 +11,9 @@ mod pulled;
 mod renamed;
 mod reruns;
 mod sent;
+mod sent_folders;
+
+use std::path::PathBuf;
 
 use clap::Args;
 use compose::{COMPOSE_LABEL, Stack};
@@ -21,17 +24,17 @@ use protocol::{
 use rollout::mounts::{ClusterSnapshot, DeployedMounts, MountPlan};
 use swarm_client::{Client, Error, object::service::name};
 
-use self::named_images::Deployed;
 pub(super) use self::{
     builds::ProjectImages,
-    failures::show_failed_tasks,
+    failures::{show_failed_tasks, warn_of_taken_names},
     image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal},
     pulled::PulledServices,
 };
+use self::{named_images::Deployed, sent_folders::SentFolders};
 use super::{deploy::DeployOptions, objects, one_writer, rights};
 use crate::{image::push::Pusher, text};
 
-#[derive(Args, Clone, Copy)]
+#[derive(Args)]
 pub(super) struct MountFlags {
     /// Send the files that a Compose project mounts, even from a node
     #[arg(long)]
@@ -39,6 +42,18 @@ pub(super) struct MountFlags {
     /// Forget where a Compose project has had its bind mounts; data stays where it is
     #[arg(long)]
     reset_mounts: bool,
+    /// Send a writable folder, such as ./conf, even over the files that tasks have changed
+    #[arg(long, value_name = "FOLDER", conflicts_with = "rollback_on_failure")]
+    overwrite: Vec<PathBuf>,
+}
+
+/// What remains to be done for a project with and after its rollout.
+#[derive(Default)]
+pub(super) struct PreparedProject {
+    /// The places to store, if they change.
+    pub(super) places: Option<StackPlaces>,
+    pub(super) image_volumes: ImageVolumes,
+    pub(super) sent_folders: SentFolders,
 }
 
 /// Whether a service is from `swarmctl up`.
@@ -63,23 +78,25 @@ pub(super) fn check_reading(stack: &Stack, running: &[Service]) -> Result<(), Er
     )))
 }
 
-/// Rewrites the specs of a project, and returns the places to store if they change. A dry run builds, and sends nothing.
+/// Rewrites the specs of a project. A dry run builds, and sends nothing.
 pub(super) async fn prepare(
     client: &mut Client,
     stack: &mut Stack,
     running: &[Service],
     stored: Option<StackPlaces>,
     options: &DeployOptions,
-    image_volumes: &mut ImageVolumes,
-) -> Result<Option<StackPlaces>, Error> {
+) -> Result<PreparedProject, Error> {
     let prunes = options.prune == Some(true);
     if stack.project_folder.is_none() {
-        if options.mounts.send_files || options.mounts.reset_mounts {
-            return Err(Error::usage("--send-files and --reset-mounts need --compose"));
+        let MountFlags { send_files, reset_mounts, overwrite } = &options.mounts;
+        if *send_files || *reset_mounts || !overwrite.is_empty() {
+            return Err(Error::usage(
+                "--send-files, --reset-mounts and --overwrite need --compose",
+            ));
         }
         Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
         Box::pin(external_volumes::warn(client, stack)).await;
-        return Ok(None);
+        return Ok(PreparedProject::default());
     }
 
     Box::pin(external_volumes::check(client, stack)).await?;
@@ -88,7 +105,8 @@ pub(super) async fn prepare(
     let deployed = Deployed { services: running, tasks: &tasks };
 
     let stored = stored.unwrap_or_default();
-    let plan = plan_mounts(client, stack, deployed, &pusher.nodes, &stored, options.mounts)?;
+    let plan = plan_mounts(client, stack, deployed, &pusher.nodes, &stored, &options.mounts)?;
+    let mut sent_folders = SentFolders::new(&plan, options)?;
 
     // The mounts are final now, and no image has been pushed yet.
     Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
@@ -104,7 +122,9 @@ pub(super) async fn prepare(
         Box::pin(images.build(stack)).await?;
     }
     Box::pin(images.find_named(stack, deployed, options)).await?;
-    Box::pin(images.fill(stack, &plan.fills, running)).await?;
+    Box::pin(sent_folders.send(&mut images, stack, &plan, running)).await?;
+
+    let mut image_volumes = ImageVolumes::default();
     for stored in &images.used {
         image_volumes.add_image(stored);
     }
@@ -113,10 +133,15 @@ pub(super) async fn prepare(
     // A build can take minutes, in which tasks may have ended.
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
-    Box::pin(reruns::request(client, stack, deployed, &pusher.nodes, &plan, &options.recreated))
-        .await?;
+    let causes = reruns::RerunCauses {
+        plan: &plan,
+        recreated: &options.recreated,
+        with_changed_folders: &sent_folders.services_without_new_image,
+    };
+    Box::pin(reruns::request(client, stack, deployed, &pusher.nodes, causes)).await?;
 
-    Ok(Some(plan.places).filter(|places| *places != stored))
+    let places = Some(plan.places).filter(|places| *places != stored);
+    Ok(PreparedProject { places, image_volumes, sent_folders })
 }
 
 /// Replaces the bind mounts of a project, packs the files to send, and prints what becomes of each mount.
@@ -126,7 +151,7 @@ fn plan_mounts(
     deployed: Deployed<'_>,
     nodes: &[Node],
     stored: &StackPlaces,
-    flags: MountFlags,
+    flags: &MountFlags,
 ) -> Result<MountPlan, Error> {
     let has_folder = client.is_local() && !flags.send_files && !client.node_id.is_empty();
     let mounts_of =
@@ -135,6 +160,7 @@ fn plan_mounts(
         nodes,
         local_node: has_folder.then_some(client.node_id.as_str()),
         places: if flags.reset_mounts { StackPlaces::default() } else { stored.clone() },
+        resets_places: flags.reset_mounts,
         deployed: deployed.services.iter().filter_map(mounts_of).collect(),
     })?;
     sent::add_secrets(stack, &plan.sent_files)?;

@@ -3,21 +3,34 @@
 use std::{
     fs::{self, File, Metadata},
     io::{self, BufWriter, Read, Write},
-    os::unix::fs::MetadataExt,
-    path::Path,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::{Path, PathBuf},
 };
 
 use compose::SECRET_BYTES_MAX;
 use flate2::{Compression, write::GzEncoder};
+use prost::Message;
 use protocol::{
-    cluster_image::FILL_FOLDER,
+    cluster_image::{self, FILL_FOLDER},
     container_option::{UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES},
+    sent_folder::ENTRIES_MAX,
+    swarm::{FolderListing, ListedEntry},
     wire::{FileTarget, Platform},
 };
+use ring::digest::{Context, Digest, SHA256, digest};
 use swarm_client::error::reason;
 use tar::{Builder, Header};
 
 use crate::image::archive::{ImageArchive, scratch_file};
+
+/// The permission for all users to read a file.
+const READ_BY_ALL: u32 = 0o004;
+
+/// What a folder contains, as a node compares it with a volume.
+pub(super) struct FolderContent {
+    pub(super) digest: String,
+    pub(super) has_files: bool,
+}
 
 /// The data of a secret.
 pub(super) struct SecretFile {
@@ -25,11 +38,13 @@ pub(super) struct SecretFile {
     pub(super) is_packed: bool,
     /// Without a name.
     pub(super) file: FileTarget,
+    /// The first file or folder that not everyone may read, and that belongs to the user of this command.
+    pub(super) private_path: Option<PathBuf>,
 }
 
 /// The owner and the mode of something read-only. They differ between checkouts, and count only if not everyone can read.
 fn access(found: &Metadata) -> [u32; 3] {
-    match found.mode() & 0o004 {
+    match found.mode() & READ_BY_ALL {
         0 => [found.uid(), found.gid(), found.mode() & 0o750],
         _ => [0, 0, if found.mode() & 0o100 == 0 { 0o644 } else { 0o755 }],
     }
@@ -53,76 +68,166 @@ pub(super) fn secret(path: &Path) -> io::Result<SecretFile> {
     let found = path.metadata().map_err(unreadable(path))?;
     let [uid, gid, mode] = access(&found);
     let file = FileTarget { name: String::new(), uid: uid.to_string(), gid: gid.to_string(), mode };
+    let private_path = first_private_path(path)?;
     if found.is_file() && (1..=SECRET_BYTES_MAX as u64).contains(&found.len()) {
-        return Ok(SecretFile {
-            data: fs::read(path).map_err(unreadable(path))?,
-            is_packed: false,
-            file,
-        });
+        let data = fs::read(path).map_err(unreadable(path))?;
+        return Ok(SecretFile { data, is_packed: false, file, private_path });
     }
+
     let mut left = UNPACKED_BYTES_MAX;
+    let normalize = |header: &mut Header, found: &Metadata| {
+        let [uid, gid, mode] = access(found);
+        header.set_uid(uid.into());
+        header.set_gid(gid.into());
+        header.set_mode(mode);
+        header.set_mtime(0);
+        left = left.checked_sub(header.size()? + UNPACKED_ENTRY_BYTES).ok_or_else(too_large)?;
+        Ok(())
+    };
     let data =
-        archive(path, GzEncoder::new(Vec::new(), Compression::default()), |header, found| {
-            let [uid, gid, mode] = access(found);
-            header.set_uid(uid.into());
-            header.set_gid(gid.into());
-            header.set_mode(mode);
-            header.set_mtime(0);
-            left = left.checked_sub(header.size()? + UNPACKED_ENTRY_BYTES).ok_or_else(too_large)?;
-            Ok(())
-        })?
-        .finish()?;
+        archive(path, GzEncoder::new(Vec::new(), Compression::default()), normalize)?.finish()?;
     if data.len() > SECRET_BYTES_MAX {
         return Err(unreadable(path)(too_large()));
     }
-    Ok(SecretFile { data, is_packed: true, file })
+    Ok(SecretFile { data, is_packed: true, file, private_path })
+}
+
+/// A private file of another owner was given to the user that needs it.
+fn first_private_path(top: &Path) -> io::Result<Option<PathBuf>> {
+    let own_id = rustix::process::geteuid().as_raw();
+
+    let mut first = None;
+    walk(top, |entry| {
+        if entry.metadata.mode() & READ_BY_ALL == 0 && entry.metadata.uid() == own_id {
+            first.get_or_insert_with(|| entry.path.clone());
+        }
+        Ok(())
+    })?;
+    Ok(first)
 }
 
 /// An image with a folder as it is.
 pub(super) fn image(folder: &Path, platform: &Platform) -> io::Result<ImageArchive> {
-    ImageArchive::of_layer(
-        archive(folder, BufWriter::new(scratch_file()?), |_, _| Ok(()))?.into_inner()?,
-        platform,
-    )
+    let layer = archive(folder, BufWriter::new(scratch_file()?), |_, _| Ok(()))?;
+    ImageArchive::of_layer(layer.into_inner()?, platform)
 }
 
+/// Reads a folder without packing it.
+pub(super) fn content(folder: &Path) -> io::Result<FolderContent> {
+    let mut entries = Vec::new();
+    walk(folder, |entry| {
+        let name =
+            entry.name.strip_prefix(FILL_FOLDER).unwrap_or(&entry.name).as_os_str().as_bytes();
+        if name.is_empty() {
+            return Ok(());
+        }
+        if entries.len() == ENTRIES_MAX {
+            return Err(io::Error::other(format!(
+                "a sent folder has at most {ENTRIES_MAX} files: copy it into the image, or use a named volume"
+            )));
+        }
+
+        let mode = entry.metadata.mode();
+        entries.push(if entry.metadata.is_symlink() {
+            ListedEntry::link(name, entry.path.read_link()?.as_os_str().as_bytes())
+        } else if entry.metadata.is_file() {
+            ListedEntry::file(name, hash_of(&entry.path)?.as_ref(), mode)
+        } else {
+            ListedEntry::folder(name, mode)
+        });
+        Ok(())
+    })?;
+
+    let listing = FolderListing::new(entries);
+    let digest = cluster_image::digest(digest(&SHA256, &listing.encode_to_vec()).as_ref());
+    Ok(FolderContent { digest, has_files: listing.has_files() })
+}
+
+fn hash_of(path: &Path) -> io::Result<Digest> {
+    let mut file = File::open(path)?;
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = vec![0; 64 << 10];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hash.finish()),
+            length => hash.update(&buffer[..length]),
+        }
+    }
+}
+
+/// Writes a tar archive whose top entry is a file or folder. `edit` can change each header.
 fn archive<W: Write>(
     top: &Path,
     output: W,
     mut edit: impl FnMut(&mut Header, &Metadata) -> io::Result<()>,
 ) -> io::Result<W> {
-    let (mut archive, mut open) =
-        (Builder::new(output), vec![(top.canonicalize()?, Path::new(FILL_FOLDER).to_owned())]);
-    while let Some((path, name)) = open.pop() {
-        let mut add = || {
-            let (found, mut header) = (path.symlink_metadata()?, Header::new_gnu());
-            header.set_metadata(&found);
-            edit(&mut header, &found)?;
-            if found.is_symlink() {
-                archive.append_link(&mut header, &name, path.read_link()?)
-            } else if found.is_file() {
-                let mut data = File::open(&path)?.take(found.len());
-                archive.append_data(&mut header, &name, &mut data)?;
-                (data.limit() == 0)
-                    .then_some(())
-                    .ok_or_else(|| io::Error::other("it has just changed"))
-            } else if found.is_dir() {
-                let mut names = path
-                    .read_dir()?
-                    .map(|it| Ok(it?.file_name()))
-                    .collect::<io::Result<Vec<_>>>()?;
-                names.sort();
-                open.extend(names.iter().rev().map(|it| (path.join(it), name.join(it))));
-                archive.append_data(&mut header, &name, io::empty())
-            } else {
-                Err(io::Error::other(
-                    "it is a socket, a pipe or a device; remove it, or run this command on a manager, without a context",
-                ))
-            }
-        };
-        add().map_err(unreadable(&path))?;
-    }
+    let mut archive = Builder::new(output);
+    walk(top, |WalkedEntry { path, name, metadata }| {
+        let mut header = Header::new_gnu();
+        header.set_metadata(metadata);
+        edit(&mut header, metadata)?;
+
+        if metadata.is_symlink() {
+            return archive.append_link(&mut header, name, path.read_link()?);
+        }
+        if metadata.is_dir() {
+            return archive.append_data(&mut header, name, io::empty());
+        }
+
+        let mut data = File::open(path)?.take(metadata.len());
+        archive.append_data(&mut header, name, &mut data)?;
+        if data.limit() > 0 {
+            return Err(io::Error::other("it has just changed"));
+        }
+        Ok(())
+    })?;
     archive.into_inner()
+}
+
+/// A file, a folder or a symbolic link.
+struct WalkedEntry {
+    path: PathBuf,
+    /// Its path in an archive.
+    name: PathBuf,
+    metadata: Metadata,
+}
+
+/// Visits a file or folder and all that is in it, each folder before its content, in the order of the names.
+fn walk(top: &Path, mut visit: impl FnMut(&WalkedEntry) -> io::Result<()>) -> io::Result<()> {
+    let mut open = vec![(top.canonicalize()?, PathBuf::from(FILL_FOLDER))];
+    while let Some((path, name)) = open.pop() {
+        let metadata = path.symlink_metadata().map_err(unreadable(&path))?;
+        let entry = WalkedEntry { path, name, metadata };
+
+        let names = check_kind(&entry.metadata)
+            .and_then(|()| visit(&entry))
+            .and_then(|()| names_in(&entry));
+        for inner in names.map_err(unreadable(&entry.path))?.iter().rev() {
+            open.push((entry.path.join(inner), entry.name.join(inner)));
+        }
+    }
+    Ok(())
+}
+
+fn check_kind(metadata: &Metadata) -> io::Result<()> {
+    if metadata.is_file() || metadata.is_dir() || metadata.is_symlink() {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "it is a socket, a pipe or a device; remove it, or run this command on a manager, without a context",
+    ))
+}
+
+/// Returns the sorted names in a folder, and none for anything else.
+fn names_in(entry: &WalkedEntry) -> io::Result<Vec<PathBuf>> {
+    let mut names = Vec::new();
+    if entry.metadata.is_dir() {
+        for inner in entry.path.read_dir()? {
+            names.push(inner?.file_name().into());
+        }
+    }
+    names.sort();
+    Ok(names)
 }
 
 #[cfg(test)]

@@ -26,16 +26,26 @@ use crate::{
     text,
 };
 
-/// Raises the counter of forced updates in each spec that needs new tasks. `recreated` are the names of the services
-/// for which the user has asked that.
+/// What can give a service new tasks, apart from the end of its present ones.
+#[derive(Clone, Copy)]
+pub(super) struct RerunCauses<'c> {
+    pub(super) plan: &'c MountPlan,
+    /// The names of the services for which the user has asked that.
+    pub(super) recreated: &'c BTreeSet<String>,
+    /// The names of the services whose specs already name the image that their sent folder is to get.
+    pub(super) with_changed_folders: &'c BTreeSet<String>,
+}
+
+/// Raises the counter of forced updates in each spec that needs new tasks.
 pub(super) async fn request(
     client: &Client,
     stack: &mut Stack,
     deployed: Deployed<'_>,
     nodes: &[Node],
-    plan: &MountPlan,
-    recreated: &BTreeSet<String>,
+    causes: RerunCauses<'_>,
 ) -> Result<(), Error> {
+    let RerunCauses { plan, recreated, with_changed_folders } = causes;
+
     for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
         let name = spec.name().to_owned();
         let Some(service) = deployed.services.iter().find(|one| service::name(one) == name) else {
@@ -44,11 +54,16 @@ pub(super) async fn request(
 
         let followed = plan.followed_sources.get(&name).map_or(&[][..], Vec::as_slice);
         let cause = if spec.has_schedule() {
+            if recreated.contains(&name) {
+                text::report_line(format!("{name}: keeps its schedule; each run gets a new task"));
+            }
             continue;
         } else if recreated.contains(&name) {
             "--force-recreate"
         } else if has_ended(service, deployed.tasks) {
             "it has ended"
+        } else if with_changed_folders.contains(&name) {
+            "a sent folder differs from its volume"
         } else if mounts_earlier_release(service, deployed.tasks, followed) {
             "a link in the path of its files has changed"
         } else {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
+    compose_project::SENT_FILE_LABEL,
     container_option::Instruction,
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
 };
@@ -11,7 +12,7 @@ use rollout::mounts::SentFile;
 use swarm_client::Error;
 
 use super::pack::{self, SecretFile};
-use crate::stack::sent_files::SENT_FILE_LABEL;
+use crate::text;
 
 /// Adds a secret for each sent file to a stack. Services that mount the same file share its secret.
 pub(super) fn add_secrets(stack: &mut Stack, sent_files: &[SentFile]) -> Result<(), Error> {
@@ -21,9 +22,18 @@ pub(super) fn add_secrets(stack: &mut Stack, sent_files: &[SentFile]) -> Result<
         let StackService { spec, place, .. } = service.expect("the plan has got only these");
 
         let packed = pack::secret(&sent.source).map_err(|error| place.diagnostic(error))?;
-        let SecretFile { data, is_packed, file } = packed;
+        let SecretFile { data, is_packed, file, private_path } = packed;
 
         let container = spec.container_mut().expect("every service of a stack has one");
+        // The node gives such a file to the user of the container, but cannot know of a later change of user.
+        if let Some(path) = private_path.filter(|_| container.user.is_empty()) {
+            text::warn_line(format!(
+                "{}: not everyone may read {}: if its program changes from root to another user, \
+                 run `chmod a+rX` on it, or set `user`",
+                sent.service,
+                path.display()
+            ));
+        }
         if is_packed {
             let unpack = Instruction::Unpack { target: &sent.target };
             container.add_instruction(unpack).map_err(|error| place.diagnostic(error))?;
