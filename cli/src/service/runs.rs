@@ -56,7 +56,7 @@ pub(crate) struct RunFlags {
     #[arg(long)]
     pub(crate) entrypoint: Option<String>,
     /// Further environment variable (NAME=VALUE)
-    #[arg(short, long, value_parser = parse_variable)]
+    #[arg(short, long, value_parser = crate::value::assignment)]
     pub(crate) env: Vec<String>,
     /// Image [default: that of the service]
     #[arg(long)]
@@ -81,14 +81,6 @@ impl RunFlags {
             variables.push(format!("TERM={}", terminal::kind()));
         }
         variables
-    }
-}
-
-/// Accepts a value of `--env` if it has the form `NAME=VALUE`.
-pub(crate) fn parse_variable(text: &str) -> Result<String, &'static str> {
-    match text.split_once('=') {
-        Some((name, _)) if !name.is_empty() => Ok(text.to_owned()),
-        Some(_) | None => Err("use NAME=VALUE"),
     }
 }
 

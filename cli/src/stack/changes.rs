@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use compose::plan::{PayloadWrite, PlannedService, StackPlan};
 use protocol::wire::ServiceSpec;
 use rollout::compare::canonical;
 use serde::Serialize;
@@ -13,7 +14,6 @@ use swarm_client::{
     payload::versions,
 };
 
-use super::plan::{PayloadWrite, PlannedService, StackPlan};
 use crate::{
     annotations,
     output::{Format, json},

@@ -20,7 +20,11 @@ use swarm_client::{
 use tonic::Code;
 
 use super::{
-    deployment::Deployment, files::ComposeFiles, images::ImageResolution, objects, project,
+    deployment::Deployment,
+    files::ComposeFiles,
+    images::ImageResolution,
+    objects,
+    project::{self, PreparedProject},
 };
 use crate::{connection::Connection, left_volumes, service::ApplyOptions, text, value};
 
@@ -74,6 +78,9 @@ pub(super) struct DeployOptions {
     /// The names of the services that `up --force-recreate` gives new tasks.
     #[arg(skip)]
     pub(super) recreated: BTreeSet<String>,
+    /// The names of the services that `up --renew-anon-volumes` gives empty anonymous volumes.
+    #[arg(skip)]
+    pub(super) renewed: BTreeSet<String>,
 }
 
 impl DeployOptions {
@@ -120,10 +127,8 @@ pub(super) async fn deploy_stack(
         stack.pulled_always.extend(pulled.names.iter().cloned());
     }
 
-    let mut image_volumes = project::ImageVolumes::default();
-    let preparation =
-        project::prepare(client, &mut stack, &running, stored.places, &flags, &mut image_volumes);
-    let places = Box::pin(preparation).await?;
+    let preparation = project::prepare(client, &mut stack, &running, stored.places, &flags);
+    let PreparedProject { places, image_volumes, sent_folders } = Box::pin(preparation).await?;
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&spec_warnings::of_stack(client, &specs).await);
@@ -142,6 +147,14 @@ pub(super) async fn deploy_stack(
     // An empty volume may be the cause of a failed rollout.
     let is_complete = outcome.is_ok() && manner.wait_unless_detached().is_some();
     Box::pin(report_image_volumes(client, image_volumes, &name, is_complete)).await;
+    if is_complete {
+        Box::pin(sent_folders.confirm(client)).await;
+    } else if outcome.is_err() {
+        Box::pin(sent_folders.withdraw_overwriting(client)).await;
+    }
+    if is_complete && is_compose {
+        within(POLL_TIMEOUT, Box::pin(project::warn_of_taken_names(client, &name))).await.ok();
+    }
 
     if outcome.is_ok() {
         return pulled.forget(&names);

@@ -6,7 +6,10 @@
 
 use std::{mem, time::Duration};
 
-use compose::{Place, Stack};
+use compose::{
+    Place, Stack,
+    plan::{Orphans, PayloadVersion, PayloadWrite, PlannedService, StackPlan},
+};
 use protocol::{
     swarm::{
         DeployStackRequest, DeploymentTicket, ListUnusedRequest, RolloutOptions, StackPlaces,
@@ -29,9 +32,7 @@ use super::{
     deploy::DeployOptions,
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
-    plan::{PayloadWrite, PlannedService, StackPlan},
-    references::PayloadVersion,
-    rights, sent_files, service_warnings,
+    plan, renewal, rights, sent_files, service_warnings,
 };
 use crate::{annotations, output::Format, text};
 
@@ -84,12 +85,26 @@ impl Deployment {
         let manner = self.flags.manner;
         if manner.dry_run {
             Box::pin(self.checked_plan(client)).await?;
+            if !self.flags.renewed.is_empty() {
+                text::warn_line("--dry-run does not show which volumes -V empties");
+            }
             if self.flags.prune_secrets {
                 text::warn_line("--dry-run does not show what --prune-secrets removes");
             }
         } else {
             self.warn_of_unawaited_dependencies();
-            Box::pin(self.roll_out(client)).await?;
+            if !self.flags.renewed.is_empty() {
+                // No service stops for a deployment that would be refused.
+                Box::pin(self.checked_plan(client)).await?;
+                Box::pin(renewal::set_aside(client, &self.stack, &self.flags.renewed)).await?;
+            }
+            let outcome = Box::pin(self.roll_out(client)).await;
+            if outcome.is_err() && !self.flags.renewed.is_empty() {
+                text::warn_line(
+                    "the services that -V has stopped start with the next `up` that reaches them",
+                );
+            }
+            outcome?;
             if self.flags.prune_secrets {
                 self.prune_payloads(client).await?;
             }
@@ -194,8 +209,8 @@ impl Deployment {
     /// a ticket, the leader checks the whole stack in one call; without a ticket, each service is checked
     /// separately.
     async fn checked_plan(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
-        let planning =
-            StackPlan::new(client, self.stack.clone(), self.request.prune, self.image_resolution());
+        let orphans = if self.request.prune { Orphans::Pruned } else { Orphans::Kept };
+        let planning = plan::plan(client, self.stack.clone(), orphans, self.image_resolution());
         let plan = Box::pin(planning).await?;
 
         if self.request.ticket.is_some()
@@ -206,7 +221,7 @@ impl Deployment {
         // The check above may have dropped the ticket.
         if self.request.ticket.is_none() {
             self.refuse_revision_flags("this manager or its leader stores none")?;
-            plan.check_each(client).await?;
+            plan::check_each(client, &plan).await?;
         }
         Box::pin(rights::check_plan(client, &plan)).await?;
 
@@ -304,7 +319,7 @@ impl Deployment {
             let answer = answer.map_err(|status| with_place(&network.place, status.into()))?;
 
             let created = answer.into_inner().network.unwrap_or_default();
-            plan.references.networks.insert(name, created.id);
+            plan.references.add_network(name, created.id);
         }
         Ok(())
     }

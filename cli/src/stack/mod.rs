@@ -12,14 +12,15 @@ mod objects;
 mod one_writer;
 mod plan;
 mod project;
-mod references;
 mod remove;
+mod renewal;
 mod revisions;
 mod rights;
 mod sent_files;
 mod service_warnings;
 #[cfg(test)]
 mod tests;
+mod transition;
 
 use std::collections::BTreeMap;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use compose::NAMESPACE_LABEL;
+use compose::{NAMESPACE_LABEL, plan::is_of_stack};
 use protocol::wire::{
-    Annotations, ListNetworksRequest, ListServicesRequest, Network, Service, Task,
-    list_networks_request, list_services_request, list_tasks_request,
+    ListNetworksRequest, ListServicesRequest, Network, Service, Task, list_networks_request,
+    list_services_request, list_tasks_request,
 };
 use swarm_client::{Client, Error, object::service::name};
 
@@ -25,12 +25,6 @@ pub(super) fn listed(mut names: Vec<&str>) -> String {
 /// The filter for the objects of a stack. For managers, an empty name matches every stack.
 pub(super) fn label(stack: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())])
-}
-
-pub(super) fn is_of_stack(annotations: Option<&Annotations>, stack: &str) -> bool {
-    annotations
-        .and_then(|annotations| annotations.labels.get(NAMESPACE_LABEL))
-        .is_some_and(|label| label == stack)
 }
 
 /// Returns the services of a stack, sorted by name.

@@ -1,6 +1,9 @@
 //! Checks the operator's right to all writes of a deployment or a removal, before the first of them.
 
-use compose::Stack;
+use compose::{
+    Stack,
+    plan::{PayloadWrite, StackPlan, remove_unresolved},
+};
 use protocol::{
     swarm::{ForgetStackRequest, IntendedCall, PlanRequest},
     wire::{
@@ -11,11 +14,7 @@ use protocol::{
 use swarm_client::{Client, Error, object::service::name, payload::PayloadKind};
 use tonic::Code;
 
-use super::{
-    objects,
-    plan::{PayloadWrite, StackPlan},
-    references,
-};
+use super::objects;
 use crate::permissions::{self, GuardedKind, control_call};
 
 /// Fails unless the operator may remove the revisions and all objects of these stacks.
@@ -59,7 +58,7 @@ pub(super) async fn check_plan(client: &Client, plan: &StackPlan) -> Result<(), 
     for service in &plan.services {
         let (Some(running), Some(spec)) = (&service.running, &service.spec) else { continue };
         let mut checked = spec.clone();
-        references::remove_unresolved(&mut checked);
+        remove_unresolved(&mut checked);
         if checked != *spec {
             calls.push(GuardedKind::Service.removal(running.id.clone()));
         }

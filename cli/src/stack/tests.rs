@@ -1,20 +1,10 @@
-//! Tests of the comparison with running services, of references, and of the checks of a plan.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Tests of the comparison with running services, and of the messages about a deployment.
 
 use compose::{Options, Stack};
-use protocol::wire::{
-    IpamConfig, IpamOptions, Network, Platform, Secret, Service, ServiceSpec,
-    container_spec::PullOptions, privileges::credential_spec::Source,
-};
+use protocol::wire::{Platform, ServiceSpec, container_spec::PullOptions};
 use rollout::compare::updated;
-use swarm_client::payload::{PayloadKind, versions};
 
-use super::{
-    plan,
-    references::{PayloadVersion, StackReferences, remove_unresolved},
-    service_warnings::{is_networked, warning_lines},
-};
+use super::service_warnings::{is_networked, warning_lines};
 
 const KEYS: &str = "image: web, ports: ['80:80', '81:81'], healthcheck: {test: 'true'}, \
                     volumes: ['/b:/b', {type: bind, source: /a, target: /a, bind: {}, consistency: cached}], \
@@ -91,73 +81,8 @@ fn credentials_stay_for_the_same_registry_and_new_ones_change_nothing_else() {
 }
 
 #[test]
-fn references_get_the_ids_of_objects_that_exist() {
-    let wanted = spec("image: x, configs: [c], credential_spec: {config: c}");
-    let mut references = StackReferences::default();
-    references.networks.insert("demo_default".to_owned(), "n1".to_owned());
-    let mut resolve = |id: &str| {
-        let version = PayloadVersion { id: id.to_owned(), name: "demo_c.2".to_owned() };
-        references.add(PayloadKind::Config, "demo_c", version);
-        let mut spec = references.resolve(&wanted);
-        assert_eq!(spec.task.as_ref().unwrap().networks[0].target, "n1");
-        remove_unresolved(&mut spec);
-        let container = spec.container_mut().unwrap().clone();
-        let configs =
-            container.configs.iter().map(|one| format!("{} {}", one.config_id, one.config_name));
-        (
-            configs.collect::<Vec<_>>(),
-            container.privileges.unwrap().credential_spec.and_then(|one| one.source),
-        )
-    };
-    assert_eq!(resolve(""), (Vec::new(), None));
-    assert_eq!(
-        resolve("c2"),
-        (vec!["c2 demo_c.2".to_owned(); 2], Some(Source::Config("c2".to_owned())))
-    );
-}
-
-#[test]
 fn message_names_ten_services() {
     assert_eq!(super::objects::listed(vec!["a"; 12]), "a, a, a, a, a, a, a, a, a, a and 2 more");
-}
-
-#[test]
-fn service_of_an_inactive_profile_is_not_pruned() {
-    let running = || vec![Service { spec: Some(spec("image: x")), ..Service::default() }];
-    let inactive = stack("services: {a: {image: x, profiles: [debug]}}").inactive_services;
-    assert!(plan::without_inactive(running(), &inactive).is_empty());
-    assert!(plan::without_inactive(running(), &BTreeSet::new()).contains_key("demo_a"));
-}
-
-#[test]
-fn subnet_of_an_existing_network_is_refused() {
-    let stack = stack(
-        "services: {a: {image: x}}\nnetworks: {default: {ipam: {config: [{subnet: 10.9.1.0/24}]}}}",
-    );
-    let check = |subnet: &str| {
-        let configs = vec![IpamConfig { subnet: subnet.to_owned(), ..IpamConfig::default() }];
-        let ipam = Some(IpamOptions { configs, driver: None });
-        let present = BTreeMap::from([("n".to_owned(), Network { ipam, ..Network::default() })]);
-        plan::check_subnets(&stack.networks[0], &present).is_ok()
-    };
-    assert!(!check("10.9.0.0/16") && !check("10.9.1.128/25") && check("10.9.2.0/24"));
-}
-
-#[test]
-fn secret_with_the_name_of_another_one_or_of_its_version_is_refused() {
-    let declared = |keys: &str| {
-        stack(&format!("services: {{}}\nsecrets: {{s: {{content: x, {keys}}}}}"))
-            .secrets
-            .own
-            .remove(0)
-    };
-    let present = |keys: &str| [Secret { spec: Some(declared(keys).value), ..Secret::default() }];
-    let (kind, new) = (PayloadKind::Secret, declared("name: k.2"));
-    assert!(plan::check_new_names(kind, &[&new], &present("name: K.2")).is_err());
-    assert!(plan::check_new_names(kind, &[&new], &present("name: k")).is_ok());
-    let version = present(&format!("name: k.2, labels: {{{}: k}}", versions::SHARED_NAME));
-    assert!(plan::check_not_a_version(kind, &new, &version).is_err());
-    assert!(plan::check_not_a_version(kind, &new, &present("name: k.2")).is_ok());
 }
 
 #[test]

@@ -35,3 +35,11 @@ pub(crate) use registry::registry_auth;
 pub(crate) use removal::{dropped_warning, remove, remove_labels};
 pub(crate) use resource::{generic_resources, ulimit};
 pub(crate) use security::{add_security_option, credential_spec};
+
+/// Accepts a value of `--env` if it has the form `NAME=VALUE`.
+pub(crate) fn assignment(text: &str) -> Result<String, &'static str> {
+    match text.split_once('=') {
+        Some((name, _)) if !name.is_empty() => Ok(text.to_owned()),
+        Some(_) | None => Err("use NAME=VALUE"),
+    }
+}

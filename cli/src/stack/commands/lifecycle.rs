@@ -1,19 +1,13 @@
 //! `stop`, `start` and `restart`: updates of a project's services in the order of their dependencies.
-//!
-//! A stopped service has no replicas, and a label with the number that it had.
 
 use std::time::Duration;
 
-use protocol::wire::{Service, ServiceSpec, Task, TaskState, UpdateServiceRequest};
+use protocol::wire::Service;
 use rollout::ended::has_ended;
 use swarm_client::{
     Client, Error,
     convergence::{ServiceWaits, Stage},
-    object::{
-        mode::{is_global, scale_spec},
-        service::name,
-    },
-    retry::retry_on_conflict,
+    object::service::name,
 };
 use tokio::time::timeout;
 
@@ -21,22 +15,17 @@ use super::{order::DependencyGraph, target::DeployedProject};
 use crate::{
     connection::Connection,
     permissions::GuardedKind,
-    stack::{files::ProjectFiles, objects, remove::await_stopped},
+    stack::{
+        files::ProjectFiles,
+        objects,
+        remove::await_stopped,
+        transition::{Transition, check_can_stop, is_finished_job, spec_of, write},
+    },
     text,
 };
 
-/// The label of a stopped service, with the replicas that `start` restores.
-const STOPPED_LABEL: &str = "swarm.stack.stopped-replicas";
-
 /// How long the services of one level may take to run.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Transition {
-    Stop,
-    Start,
-    Restart,
-}
 
 /// Stops, starts or restarts the services with these keys, or all. Each level is complete before the next begins.
 pub(super) async fn run(
@@ -91,17 +80,6 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn spec_of(service: &Service) -> &ServiceSpec {
-    service.spec.as_ref().expect("a service of a stack has a spec with its label")
-}
-
-/// Whether a service is a job that runs nothing, and will not run anything again by itself.
-fn is_finished_job(service: &Service, tasks: &[Task]) -> bool {
-    let is_delayed =
-        |task: &Task| task.service_id == service.id && task.desired_state() < TaskState::Running;
-    spec_of(service).is_job() && has_ended(service, tasks) && !tasks.iter().any(is_delayed)
-}
-
 /// Fails for a scheduled job that the user has named, because the command would do nothing with it.
 fn check_not_scheduled(service: &Service) -> Result<(), Error> {
     if !spec_of(service).has_schedule() {
@@ -128,86 +106,6 @@ fn is_left_to_its_schedule(service: &Service, transition: Transition) -> bool {
     is_scheduled
 }
 
-/// Fails for a service whose number of tasks the user does not set.
-fn check_can_stop(service: &Service) -> Result<(), Error> {
-    let spec = spec_of(service);
-    let kind = if spec.is_job() {
-        "a job that has not completed"
-    } else if is_global(service) {
-        "global"
-    } else if spec.is_autoscaled() {
-        "autoscaled"
-    } else {
-        return Ok(());
-    };
-
-    let name = name(service);
-    Err(Error::Failed(format!(
-        "nothing was stopped, because {name} is {kind}: name the other services, or \
-         remove it with `swarmctl service rm {name}` until the next `up`"
-    )))
-}
-
-/// Writes the change of one service. Returns the new version of its spec, or `None` if it needs no change.
-async fn write(
-    client: &mut Client,
-    service: &Service,
-    transition: Transition,
-    has_ended: bool,
-) -> Result<Option<u64>, Error> {
-    let attempt = async || {
-        let present = client.service(&service.id).await?;
-        let spec = changed_spec(spec_of(&present), transition, has_ended);
-        if spec == *spec_of(&present) {
-            return Ok(None);
-        }
-
-        let request = UpdateServiceRequest {
-            service_id: present.id,
-            service_version: present.meta.and_then(|meta| meta.version),
-            spec: Some(spec),
-            ..Default::default()
-        };
-        let written = client.control.update_service(request).await?.into_inner().service;
-        Ok(Some(written.and_then(|written| written.spec_version).unwrap_or_default().index))
-    };
-    let written = Box::pin(retry_on_conflict(attempt)).await?;
-
-    let verb = match transition {
-        _ if written.is_none() => "Keeping",
-        Transition::Stop => "Stopping",
-        Transition::Start => "Starting",
-        Transition::Restart => "Restarting",
-    };
-    text::print_line(format!("{verb} service {}", name(service)))?;
-    Ok(written)
-}
-
-/// Returns the spec of a service after a transition.
-fn changed_spec(present: &ServiceSpec, transition: Transition, has_ended: bool) -> ServiceSpec {
-    let mut spec = present.clone();
-    let replicas = spec.replicas();
-    let labels = &mut spec.annotations.get_or_insert_default().labels;
-
-    // Scaling fails only for services that `check_can_stop` refuses, or that have changed since.
-    if transition == Transition::Stop {
-        if let Some(replicas @ 1..) = replicas {
-            labels.insert(STOPPED_LABEL.to_owned(), replicas.to_string());
-            scale_spec(&mut spec, 0).ok();
-        }
-        return spec;
-    }
-
-    // A service that was scaled since its stop keeps that number.
-    let stopped_replicas = labels.remove(STOPPED_LABEL).and_then(|text| text.parse().ok());
-    if let Some(stopped_replicas) = stopped_replicas.filter(|_| replicas == Some(0)) {
-        scale_spec(&mut spec, stopped_replicas).ok();
-    } else if transition == Transition::Restart || has_ended {
-        spec.task.get_or_insert_default().force_update += 1;
-    }
-    spec
-}
-
 async fn await_running(client: &mut Client, mut waits: ServiceWaits) -> Result<(), Error> {
     let wait = async {
         while waits.status().is_some() {
@@ -224,50 +122,4 @@ async fn await_running(client: &mut Client, mut waits: ServiceWaits) -> Result<(
         START_TIMEOUT.as_secs(),
         waits.status().unwrap_or_default()
     )))
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::wire::{Annotations, ReplicatedService, TaskSpec, service_spec::Mode};
-
-    use super::*;
-
-    fn spec(replicas: u64) -> ServiceSpec {
-        ServiceSpec {
-            annotations: Some(Annotations::default()),
-            task: Some(TaskSpec::default()),
-            mode: Some(Mode::Replicated(ReplicatedService { replicas })),
-            ..Default::default()
-        }
-    }
-
-    fn after(spec: &ServiceSpec, transition: Transition) -> ServiceSpec {
-        changed_spec(spec, transition, false)
-    }
-
-    #[test]
-    fn start_and_restart_restore_the_replicas_after_two_stops() {
-        let stopped = after(&after(&spec(3), Transition::Stop), Transition::Stop);
-
-        assert_eq!(stopped.replicas(), Some(0));
-        assert_eq!(after(&stopped, Transition::Start), spec(3));
-        assert_eq!(after(&stopped, Transition::Restart), spec(3));
-    }
-
-    #[test]
-    fn start_keeps_replicas_that_were_set_after_the_stop() {
-        let mut scaled = after(&spec(3), Transition::Stop);
-        scale_spec(&mut scaled, 1).unwrap();
-
-        assert_eq!(after(&scaled, Transition::Start), spec(1));
-    }
-
-    #[test]
-    fn start_replaces_tasks_only_if_they_have_ended() {
-        let counter = |has_ended| {
-            changed_spec(&spec(1), Transition::Start, has_ended).task.unwrap().force_update
-        };
-
-        assert_eq!([false, true].map(counter), [0, 1]);
-    }
 }

@@ -14,8 +14,8 @@ use clap::{Args, Subcommand};
 use protocol::wire::TaskState;
 use swarm_client::{Error, object::task::states};
 
-use self::{lifecycle::Transition, target::DeployedProject};
-use super::files::ProjectFiles;
+use self::target::DeployedProject;
+use super::{files::ProjectFiles, transition::Transition};
 use crate::{
     connection::Connection,
     task::{self, ps::PsOptions},

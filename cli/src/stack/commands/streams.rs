@@ -3,9 +3,13 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use protocol::wire::Task;
+use protocol::{
+    exec::SETTINGS_FEATURE,
+    features,
+    wire::{ListNodesRequest, Task},
+};
 use swarm_client::{
-    Error,
+    Client, Error,
     object::task::{created, is_running, is_wanted},
 };
 
@@ -15,7 +19,8 @@ use crate::{
     logs::{self, LogFlags},
     service::runs::{self, RunFlags},
     stack::{files::ProjectFiles, objects},
-    task::exec::{self, ExecArguments, StreamFlags},
+    task::exec::{self, CommandSettings, ExecArguments, StreamFlags},
+    value,
 };
 
 /// `swarmctl logs`.
@@ -32,6 +37,8 @@ pub(crate) struct ProjectLogs {
 pub(crate) struct ExecInProject {
     #[command(flatten)]
     streams: ComposeStreams,
+    #[command(flatten)]
+    settings: CommandSettings,
     /// Slot of the task [default: the lowest that runs]
     #[arg(long, value_name = "SLOT")]
     index: Option<u64>,
@@ -55,7 +62,7 @@ pub(crate) struct RunInProject {
     #[arg(long)]
     entrypoint: Option<String>,
     /// Further environment variable (NAME=VALUE)
-    #[arg(short, long, value_parser = runs::parse_variable)]
+    #[arg(short, long, value_parser = value::assignment)]
     env: Vec<String>,
     /// Has no effect: the cluster removes finished runs by itself
     #[arg(long)]
@@ -136,9 +143,30 @@ pub(super) async fn exec(
         )));
     };
 
+    if flags.settings != CommandSettings::default() {
+        check_applies_settings(&mut project.client, &task.node_id).await?;
+    }
+
+    let streams = flags.streams.flags();
     let arguments =
-        ExecArguments { streams: flags.streams.flags(), task: task.id.clone(), command };
+        ExecArguments { streams, settings: flags.settings, task: task.id.clone(), command };
     Box::pin(exec::run(project.client.channel, &arguments)).await
+}
+
+/// Fails if the node of a task or a manager would drop the settings of a command, and so run it as another user.
+async fn check_applies_settings(client: &mut Client, node_id: &str) -> Result<(), Error> {
+    let nodes = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
+
+    for node in nodes.iter().filter(|node| node.id == node_id || node.manager_status.is_some()) {
+        let description = node.description.clone().unwrap_or_default();
+        if !features::contains(description.features(), SETTINGS_FEATURE) {
+            return Err(Error::Failed(format!(
+                "--user, --workdir and --env need swarmd 0.4.0 on node {}: upgrade it",
+                description.hostname
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Runs a command in a new task, and ends this process with its exit code.

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
-use compose::{Dependencies, project_service_name};
+use compose::{Dependencies, StackService};
 use swarm_client::Error;
 
 use super::ServiceKeys;
@@ -36,6 +36,9 @@ pub(crate) struct UpProject {
     /// Replace the tasks even if nothing has changed
     #[arg(long)]
     force_recreate: bool,
+    /// Give the services empty anonymous volumes, and keep the data as the volumes NAME.before-ID
+    #[arg(short = 'V', long, conflicts_with = "rollback_on_failure")]
+    renew_anon_volumes: bool,
     /// When to look for newer versions of images [default: missing]
     #[arg(long, value_enum, conflicts_with = "resolve_image")]
     pull: Option<PullPolicy>,
@@ -92,13 +95,14 @@ pub(super) async fn run(
 
     let mut options = flags.options;
     options.skips_builds = flags.no_build;
+    // As in Compose, the dependencies of named services keep their tasks.
+    let is_named = |service: &&StackService| keys.is_empty() || keys.contains(&service.key);
+    let named = stack.services.iter().filter(is_named).map(|service| &service.spec);
     if flags.force_recreate {
-        // As in Compose, the dependencies of named services keep their tasks.
-        let is_named = |service: &str| {
-            keys.is_empty() || keys.iter().any(|key| project_service_name(&name, key) == service)
-        };
-        let names = stack.services.iter().map(|service| service.spec.name());
-        options.recreated = names.filter(|name| is_named(name)).map(str::to_owned).collect();
+        options.recreated = named.clone().map(|spec| spec.name().to_owned()).collect();
+    }
+    if flags.renew_anon_volumes {
+        options.renewed = named.map(|spec| spec.name().to_owned()).collect();
     }
     options.pull = flags.pull.map(|policy| match policy {
         PullPolicy::Always => ImageResolution::Always,

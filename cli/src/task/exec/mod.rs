@@ -29,7 +29,7 @@ use tonic::{Code, Status, transport::Channel};
 use self::terminal::RawMode;
 use crate::{
     signals::{CaughtSignal, Signals},
-    text,
+    text, value,
 };
 
 /// The exit code of a process that SIGPIPE ends.
@@ -71,11 +71,28 @@ impl StreamFlags {
     }
 }
 
+/// The flags with which a command differs from the program of its container.
+#[derive(Args, Clone, Default, PartialEq)]
+pub(crate) struct CommandSettings {
+    /// User of the command, as NAME or UID[:GID] [default: that of the container]
+    #[arg(short, long)]
+    user: Option<String>,
+    /// Working directory of the command [default: that of the container]
+    #[arg(short, long, value_name = "PATH")]
+    workdir: Option<String>,
+    /// Further environment variable (NAME=VALUE)
+    #[arg(short, long, value_parser = value::assignment)]
+    env: Vec<String>,
+}
+
 /// The arguments of `task exec`.
 #[derive(Args)]
 pub(crate) struct ExecArguments {
     #[command(flatten)]
     pub(crate) streams: StreamFlags,
+    /// Only `swarmctl exec` has these flags, because it knows the node of the task.
+    #[arg(skip)]
+    pub(crate) settings: CommandSettings,
     /// Task ID or name (web.1)
     pub(crate) task: String,
     /// The command and its arguments, after --
@@ -96,8 +113,12 @@ impl ExecArguments {
 /// Runs the command, and ends this process with its exit code. Returns only errors.
 pub(crate) async fn run(channel: Channel, arguments: &ExecArguments) -> Result<(), Error> {
     let signals = catch_signals()?;
+    let CommandSettings { user, workdir, env } = arguments.settings.clone();
     let start = ExecStart {
         command: arguments.command.clone(),
+        user: user.unwrap_or_default(),
+        directory: workdir.unwrap_or_default(),
+        env,
         ..arguments.streams.start(&arguments.task)
     };
     let (session, requests) = ExecSession::new(arguments.streams, start);
@@ -194,6 +215,7 @@ impl ExecSession {
                     | Output::Volume(_)
                     | Output::Usage(_)
                     | Output::Proxy(_)
+                    | Output::Folder(_)
                     | Output::Archive(_)
                     | Output::ByteCount(_),
                 )
