@@ -132,6 +132,16 @@ churn rounds='4':
 drill minutes seed='':
     SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e drill::database -- --nocapture
 
+# Random steps through Docker Compose and swarmctl: `just compare 30`. Needs root, Docker and SWARM_TEST_COMPOSE=PROGRAM.
+compare minutes seed='':
+    test -x "$SWARM_TEST_COMPOSE"
+    SWARM_COMPARE_MINUTES={{quote(minutes)}} SWARM_COMPARE_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e comparison:: -- --nocapture
+
+# The steps that a failed comparison has printed: `just compare-replay 'Context Write EditApp'`.
+compare-replay steps:
+    test -x "$SWARM_TEST_COMPOSE"
+    SWARM_COMPARE_STEPS={{quote(steps)}} cargo test -p tests --features engine --test e2e comparison:: -- --nocapture
+
 # The steps that a failed drill has printed: `just drill-replay 'Named Move(Other) Dump'`.
 drill-replay steps:
     SWARM_DRILL_STEPS={{quote(steps)}} cargo test -p tests --features engine --test e2e drill::database -- --nocapture

@@ -12,6 +12,7 @@ mod bench;
 mod checks;
 mod churn;
 mod commands;
+mod comparison;
 mod containers;
 mod csi_plugin;
 mod daemon;

@@ -53,7 +53,7 @@ fn database_keeps_its_rows_and_one_writer() {
 }
 
 /// Returns the number in an environment variable, unless the variable is absent or empty.
-fn number_in(variable: &str) -> Option<u64> {
+pub(crate) fn number_in(variable: &str) -> Option<u64> {
     let text = env::var(variable).ok().filter(|text| !text.is_empty())?;
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a whole number, not {text}")))
 }

@@ -1,0 +1,79 @@
+//! Takes the same steps through Docker Compose on one host and through `swarmctl` on two, and compares what a user then
+//! sees. `docs/internals/comparison.md` is its manual.
+
+#![expect(clippy::print_stderr, reason = "a comparison reports its steps as it takes them")]
+
+mod folder;
+mod round;
+mod side;
+mod steps;
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use rand::{RngCore, rngs::OsRng};
+
+use self::{round::Round, steps::Sequence};
+use crate::{daemon::now, drill::number_in};
+
+/// The sequences that run unless a variable asks for others.
+const FIXED_SEQUENCES: [&str; 2] = [
+    "Context Write EditApp EditSql EditImage RenewVolumes RestartEngines",
+    "Manager EditSource StopContainer MendMigration DownAndUp",
+];
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn project_behaves_as_under_compose() {
+    // `.ci/run` lists this test as skipped if it cannot install Compose.
+    let Some(compose) = env::var_os("SWARM_TEST_COMPOSE").map(PathBuf::from) else {
+        eprintln!("nothing compared: SWARM_TEST_COMPOSE names no program");
+        return;
+    };
+
+    let mut failures = Vec::new();
+    if let Some(minutes) = number_in("SWARM_COMPARE_MINUTES") {
+        let first = number_in("SWARM_COMPARE_SEED").unwrap_or_else(|| OsRng.next_u32().into());
+        let deadline = now() + Duration::from_secs(60 * minutes);
+        for seed in (first..).take_while(|_| now() < deadline) {
+            eprintln!("== seed {seed}");
+            failures.extend(run_round(&compose, &Sequence::draw(seed), Some(deadline)).err());
+        }
+    } else {
+        let asked = env::var("SWARM_COMPARE_STEPS").ok();
+        for text in asked.as_deref().map_or(FIXED_SEQUENCES.to_vec(), |text| vec![text]) {
+            let sequence = text.parse().unwrap_or_else(|error| panic!("{error}"));
+            failures.extend(run_round(&compose, &sequence, None).err());
+        }
+    }
+
+    assert!(failures.is_empty(), "swarmctl differs from Compose:\n\n{}", failures.join("\n\n"));
+}
+
+/// Runs a sequence on new hosts, and begins no step after the deadline. An error has the difference, and the command
+/// that replays the steps up to it.
+fn run_round(compose: &Path, sequence: &Sequence, deadline: Option<Instant>) -> Result<(), String> {
+    let mut round = Round::start(compose, sequence.origin);
+    let mut taken = Sequence { origin: sequence.origin, steps: Vec::new() };
+
+    let mut outcome = round.up();
+    for &step in &sequence.steps {
+        if outcome.is_err() || deadline.is_some_and(|deadline| now() > deadline) {
+            break;
+        }
+        eprintln!("== {step:?}");
+        taken.steps.push(step);
+        outcome = round.take(step);
+    }
+
+    let outcome = outcome
+        .map_err(|difference| format!("{difference}\nreplay: just compare-replay '{taken}'"));
+    match &outcome {
+        Ok(()) => eprintln!("== passed {} steps", taken.steps.len()),
+        Err(failure) => eprintln!("== failed: {failure}"),
+    }
+    outcome
+}
