@@ -1,70 +1,14 @@
 //! What a Compose project gets from the engine of the machine that deploys it, and what `down --volumes` deletes.
 
-use std::{fs, os::unix::fs::symlink, process::Stdio};
+use std::{fs, os::unix::fs::symlink};
 
 use serde_json::json;
-use tempfile::TempDir;
 
-use super::registry::{LOGIN, Registry};
-use crate::{
-    daemon::{Daemon, Place, eventually, swarmctl},
-    docker_engine::Engine,
-    volume_data::assert_has,
-    volumes::await_output,
+use super::{
+    project_machine::Machine,
+    registry::{LOGIN, Registry},
 };
-
-/// A manager with an engine, and a folder for the project `shop`, whose service is `web`.
-struct Machine {
-    manager: Daemon,
-    engine: Engine,
-    folder: TempDir,
-}
-
-impl Machine {
-    fn start() -> Self {
-        let engine = Engine::isolated();
-        let place =
-            Place { network: Some(engine.network()), engine: engine.host(), ..Place::here("m1") };
-        let mut manager = Daemon::at(place);
-        manager.launch();
-        await_output(&manager, "node ls", "READY");
-
-        Self { manager, engine, folder: TempDir::new().expect("a folder") }
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        let path = self.folder.path().join(name);
-        fs::create_dir_all(path.parent().expect("a folder")).expect("it can be created");
-        fs::write(path, text).expect("it can be written");
-    }
-
-    /// Writes a compose file in which `web` has these keys.
-    fn write_project(&self, name: &str, keys: &str) {
-        let quick = "stop_signal: SIGKILL, deploy: {update_config: {monitor: 1s}}";
-        let web = format!("{{command: sleep 1000, {quick}, {keys}}}");
-        let volumes = "{data: {}, kept: {external: true}}";
-        self.write(name, &format!("{{name: shop, services: {{web: {web}}}, volumes: {volumes}}}"));
-    }
-
-    /// Runs `swarmctl` in the folder, and returns both its outputs.
-    fn try_run(&self, line: &str) -> Result<String, String> {
-        let mut command = swarmctl(&self.manager.socket(), &Vec::from_iter(line.split(' ')));
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
-        command.env("DOCKER_HOST", self.engine.host());
-        for variable in ["DOCKER_CONFIG", "XDG_STATE_HOME"] {
-            command.env(variable, self.folder.path());
-        }
-
-        let output = command.output().expect("swarmctl starts");
-        let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-        if output.status.success() { Ok(text) } else { Err(text) }
-    }
-
-    #[track_caller]
-    fn run(&self, line: &str) -> String {
-        self.try_run(line).unwrap_or_else(|error| panic!("{line}: {error}"))
-    }
-}
+use crate::{daemon::eventually, volume_data::assert_has};
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]

@@ -1,0 +1,84 @@
+//! One machine on which tests deploy a Compose project.
+
+use std::{fs, process::Stdio};
+
+use tempfile::TempDir;
+
+use crate::{
+    daemon::{Daemon, Place, eventually, swarmctl},
+    docker_engine::{Engine, IMAGE},
+    volumes::await_output,
+};
+
+/// A manager with an engine, and a folder for the project `shop`, whose service is `web`.
+pub(super) struct Machine {
+    pub(super) manager: Daemon,
+    pub(super) engine: Engine,
+    pub(super) folder: TempDir,
+}
+
+impl Machine {
+    pub(super) fn start() -> Self {
+        let engine = Engine::isolated();
+        let place =
+            Place { network: Some(engine.network()), engine: engine.host(), ..Place::here("m1") };
+        let mut manager = Daemon::at(place);
+        manager.launch();
+        await_output(&manager, "node ls", "READY");
+
+        Self { manager, engine, folder: TempDir::new().expect("a folder") }
+    }
+
+    pub(super) fn write(&self, name: &str, text: &str) {
+        let path = self.folder.path().join(name);
+        fs::create_dir_all(path.parent().expect("a folder")).expect("it can be created");
+        fs::write(path, text).expect("it can be written");
+    }
+
+    /// Writes a compose file in which `web` has these keys.
+    pub(super) fn write_project(&self, name: &str, keys: &str) {
+        let quick = "stop_signal: SIGKILL, deploy: {update_config: {monitor: 1s}}";
+        let web = format!("{{command: sleep 1000, {quick}, {keys}}}");
+        let volumes = "{data: {}, kept: {external: true}}";
+        self.write(name, &format!("{{name: shop, services: {{web: {web}}}, volumes: {volumes}}}"));
+    }
+
+    /// Runs `swarmctl` in the folder, and returns both its outputs.
+    pub(super) fn try_run(&self, line: &str) -> Result<String, String> {
+        let mut command = swarmctl(&self.manager.socket(), &Vec::from_iter(line.split(' ')));
+        command.current_dir(self.folder.path()).stdin(Stdio::null());
+        command.env("DOCKER_HOST", self.engine.host());
+        for variable in ["DOCKER_CONFIG", "XDG_STATE_HOME"] {
+            command.env(variable, self.folder.path());
+        }
+
+        let output = command.output().expect("swarmctl starts");
+        let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Writes a compose file with these services. `*quick` has the keys of one that runs on and stops at once.
+    pub(super) fn write_services(&self, services: &str) {
+        let quick = format!(
+            "{{image: '{IMAGE}', stop_signal: SIGKILL, deploy: {{update_config: {{monitor: 1s}}}}}}"
+        );
+        self.write("compose.yml", &format!("{{name: shop, x-quick: &quick {quick}, volumes: {{data: }}, services: {{{services}}}}}"));
+    }
+
+    /// Returns the name of the running container of a service.
+    #[track_caller]
+    pub(super) fn container(&self, service: &str) -> String {
+        let name = format!("shop_{service}");
+        eventually("a container", || self.engine.running(&name)?.pop().ok_or_else(String::new))
+    }
+
+    #[track_caller]
+    pub(super) fn shell(&self, service: &str, script: &str) -> String {
+        self.engine.shell(&self.container(service), script)
+    }
+
+    #[track_caller]
+    pub(super) fn run(&self, line: &str) -> String {
+        self.try_run(line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    }
+}
