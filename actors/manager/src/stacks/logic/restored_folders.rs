@@ -60,7 +60,10 @@ fn changed_volumes(view: &View, revision: &StackContent) -> BTreeMap<String, u64
     for service in view.services() {
         for fill in fills(&service.spec).filter(|fill| !restored.contains(fill)) {
             let latest: &mut u64 = changed.entry(fill.volume.to_owned()).or_default();
-            *latest = service.spec_version.unwrap_or_default().max(*latest);
+            // The spec of a service that was never updated has no version of its own.
+            let version =
+                service.spec_version.filter(|version| *version > 0).unwrap_or(service.meta.version);
+            *latest = version.max(*latest);
         }
     }
     changed

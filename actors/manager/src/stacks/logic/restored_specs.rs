@@ -1,6 +1,6 @@
 //! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, sends no service
-//! back to a lost node, and restores sent folders. The stored revision stays as it is. Adapting it again halfway through the rollback, as a new
-//! leader does, gives the same specs.
+//! back to a lost node, and restores sent folders. The stored revision stays as it is. Adapting it again halfway
+//! through the rollback, as a new leader does, gives the same specs.
 
 use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
