@@ -134,7 +134,7 @@ fn fixed_address_outside_the_subnet_is_refused() {
 fn container_gets_the_labels_the_name_and_the_exposed_ports_of_compose() {
     let container = project("container_name: my.app, expose: [80-81, 53/udp]").container();
 
-    assert_eq!(container.labels["com.docker.compose.project"], "app");
+    assert_eq!(container.labels["com.docker.compose.project"], "demo");
     assert_eq!(container.labels["com.docker.compose.service"], "a");
     assert_eq!(container.labels["swarmctl.container-name"], "my.app");
     assert_eq!(Vec::from_iter(container.exposed_ports()), ["53/udp", "80/tcp", "81/tcp"]);
@@ -148,5 +148,6 @@ fn owner_of_a_tmpfs_and_selinux_options_reach_the_node_without_a_warning() {
     assert_eq!(Vec::from_iter(container.mount_options("/run")), ["exec", "uid=7"]);
     assert_eq!(Vec::from_iter(container.mount_options("/a")), ["z"]);
     assert_eq!(container.mounts[0].bind_options.unwrap().propagation().as_str_name(), "RSLAVE");
-    assert_eq!(folder.warnings(), [""; 0]);
+    // The tests deploy the project under another name, which has a warning of its own.
+    assert_eq!(folder.warnings(), project("").warnings());
 }
