@@ -10,7 +10,7 @@ use crate::{
     compose_project::RERUNS_FEATURE,
     container_option::NETWORK_OF,
     exec, sent_folder,
-    settings::{CLUSTER, RELEASED_LEVEL, SERVICE, Setting},
+    settings::{CLUSTER, RELEASED_LEVEL, SERVICE, SERVICE_PARTS, Setting},
     swarm::RunStreams,
     wire::{ContainerSpec, Node, NodeDescription, ServiceSpec, TaskSpec},
 };
@@ -36,6 +36,7 @@ const OTHERS: [&str; 7] = [
 pub fn own() -> String {
     let mut features = BTreeSet::from(OTHERS);
     features.extend(gated(SERVICE).map(|setting| setting.name));
+    features.extend(gated(SERVICE_PARTS).map(|setting| setting.name));
     features.extend(gated(CLUSTER).map(|setting| setting.name));
 
     Vec::from_iter(features).join(",")

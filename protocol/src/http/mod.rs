@@ -1,5 +1,7 @@
 //! HTTP routes, as clients, managers and proxies see them (`docs/internals/design/http.md`).
 
+pub mod authority;
+pub mod passwords;
 mod route;
 pub(crate) mod settings;
 mod table;
@@ -15,6 +17,12 @@ pub use self::{
 
 /// The name of the setting of services, and of the feature.
 pub const FEATURE: &str = "http";
+
+/// The feature of nodes that know the options of routes from release 0.4, such as `allow` and `auth`.
+pub const OPTIONS_FEATURE: &str = "http-options";
+
+/// The path at which every proxy answers a balancer's probe, for any host and without one.
+pub const PROBE_PATH: &str = "/.well-known/swarm-ready";
 
 /// The problem of a route without tasks.
 pub const NO_TASK: &str = "no task is running and healthy";

@@ -20,6 +20,8 @@ const LABEL_BYTES_MAX: usize = 63;
 const PATH_BYTES_MAX: usize = 256;
 const SECRET_NAME_BYTES_MAX: usize = 64;
 
+const ALLOWED_SUBNETS_MAX: usize = 256;
+
 const DEFAULT_TARGET: u32 = 80;
 const DEFAULT_TIMEOUT_MS: u32 = 60_000;
 
@@ -94,10 +96,10 @@ fn parse_tls(text: &str) -> Result<String, Invalid> {
     let names_secret = text.strip_prefix("secret:").is_some_and(is_secret_name);
     if text == "auto" {
         Ok(String::new())
-    } else if text == "off" || names_secret {
+    } else if text == "off" || text == "local" || names_secret {
         Ok(text.to_owned())
     } else {
-        Err("needs auto, off or secret:NAME for tls")
+        Err("needs auto, off, local or secret:NAME for tls")
     }
 }
 
@@ -112,6 +114,28 @@ fn parse_timeout_ms(text: &str) -> Result<u32, Invalid> {
         return Err(invalid);
     }
     u32::try_from(nanos / nanos_per_milli).map_err(|_| invalid)
+}
+
+fn parse_redirect(text: &str) -> Result<String, Invalid> {
+    let host = parse_host(text).ok().filter(|host| !host.starts_with('*'));
+    host.ok_or("needs a host name such as example.com for redirect, without a scheme or a path")
+}
+
+/// Parses subnets and addresses that spaces separate, and returns them as subnets.
+fn parse_allowed(text: &str) -> Result<Vec<String>, Invalid> {
+    let subnets: Option<Vec<_>> = text.split_whitespace().map(super::settings::subnet).collect();
+    match subnets {
+        Some(subnets) if (1..=ALLOWED_SUBNETS_MAX).contains(&subnets.len()) => {
+            Ok(subnets.iter().map(ToString::to_string).collect())
+        }
+        Some(_) | None => Err("needs 1 to 256 subnets for allow, such as \"10.0.0.0/8 192.0.2.7\""),
+    }
+}
+
+fn parse_auth(text: &str) -> Result<String, Invalid> {
+    let name = text.strip_prefix("secret:").filter(|name| is_secret_name(name));
+    name.map(str::to_owned)
+        .ok_or("needs secret:NAME for auth, with an htpasswd file in that secret")
 }
 
 /// Whether `pattern` is a wildcard that matches `host`. The star stands for exactly one label.
@@ -145,9 +169,8 @@ impl HttpRoute {
         for field in text.split(',') {
             let (key, value) = match field.split_once('=') {
                 Some(pair) => pair,
-                // `strip` is a switch and needs no value. Any other bare key gets an empty value for
-                // `set_field` to judge.
-                None if field == "strip" => (field, "true"),
+                // A switch needs no value. Any other bare key gets an empty value for `set_field` to judge.
+                None if matches!(field, "affinity" | "compress" | "strip") => (field, "true"),
                 None => (field, ""),
             };
             self.set_field(key, value)?;
@@ -158,6 +181,11 @@ impl HttpRoute {
 
         // A record without a host gets the same error as one with an invalid host.
         parse_host(&self.host)?;
+        if self.redirect == self.host {
+            return Err(
+                "needs another host for redirect; plain HTTP is redirected to HTTPS anyway",
+            );
+        }
         Ok(())
     }
 
@@ -175,9 +203,19 @@ impl HttpRoute {
             },
             "strip" => self.strip = value.parse().map_err(|_| "needs true or false for strip")?,
             "timeout" => self.timeout_ms = parse_timeout_ms(value)?,
+            "affinity" => {
+                self.affinity = value.parse().map_err(|_| "needs true or false for affinity")?
+            }
+            "compress" => {
+                self.compress = value.parse().map_err(|_| "needs true or false for compress")?
+            }
+            "redirect" => self.redirect = parse_redirect(value)?,
+            "allow" => self.allow = parse_allowed(value)?,
+            "auth" => self.auth_secret = parse_auth(value)?,
             _ => {
                 return Err(
-                    "has an unknown key: use host, path, target, tls, protocol, strip and timeout",
+                    "has an unknown key: use host, path, target, tls, protocol, strip, timeout, \
+                            affinity, compress, redirect, allow and auth; spaces separate the subnets of allow",
                 );
             }
         }
@@ -197,6 +235,49 @@ impl HttpRoute {
     /// Returns the name of the secret that holds the route's certificate.
     pub fn secret(&self) -> Option<&str> {
         self.tls.strip_prefix("secret:")
+    }
+
+    /// Returns the name of the secret with the route's htpasswd file.
+    pub fn password_secret(&self) -> Option<&str> {
+        Some(self.auth_secret.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// Returns the names of all secrets that the route uses.
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.secret().into_iter().chain(self.password_secret())
+    }
+
+    /// Whether only the local authority signs the route's certificate.
+    pub fn is_signed_locally(&self) -> bool {
+        self.tls == "local"
+    }
+
+    /// Whether the proxy answers all requests with a redirect.
+    pub fn is_redirect(&self) -> bool {
+        !self.redirect.is_empty()
+    }
+
+    /// Whether only some clients may use the route.
+    pub fn is_restricted(&self) -> bool {
+        !self.allow.is_empty() || !self.auth_secret.is_empty()
+    }
+
+    /// Whether the route needs the feature [`OPTIONS_FEATURE`](super::OPTIONS_FEATURE).
+    pub fn has_options(&self) -> bool {
+        self.affinity
+            || self.compress
+            || self.is_redirect()
+            || self.is_restricted()
+            || self.is_signed_locally()
+    }
+
+    /// Gives a route the options of another one that release 0.3 does not know.
+    pub(crate) fn take_options_of(&mut self, other: Self) {
+        self.affinity = other.affinity;
+        self.compress = other.compress;
+        self.redirect = other.redirect;
+        self.allow = other.allow;
+        self.auth_secret = other.auth_secret;
     }
 
     /// Whether two routes have the same host, path and TLS setting. Only these fields can conflict with
@@ -233,7 +314,20 @@ impl FromStr for HttpRoute {
 impl fmt::Display for HttpRoute {
     /// Writes the short form if it can express the route, and a record otherwise.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, path, target, tls, h2c, strip, timeout_ms } = self;
+        let Self {
+            host,
+            path,
+            target,
+            tls,
+            h2c,
+            strip,
+            timeout_ms,
+            affinity,
+            compress,
+            redirect,
+            allow,
+            auth_secret,
+        } = self;
 
         let mut options = String::new();
         if !tls.is_empty() {
@@ -247,6 +341,21 @@ impl fmt::Display for HttpRoute {
         }
         if *timeout_ms != DEFAULT_TIMEOUT_MS {
             options += &format!(",timeout={timeout_ms}ms");
+        }
+        if *affinity {
+            options += ",affinity=true";
+        }
+        if *compress {
+            options += ",compress=true";
+        }
+        if !redirect.is_empty() {
+            options += &format!(",redirect={redirect}");
+        }
+        if !allow.is_empty() {
+            options += &format!(",allow={}", allow.join(" "));
+        }
+        if !auth_secret.is_empty() {
+            options += &format!(",auth=secret:{auth_secret}");
         }
 
         if options.is_empty() {
@@ -263,7 +372,8 @@ impl ServiceSpec {
     /// Replaces the routes of the service. Any change of the task spec replaces the tasks, so the task
     /// spec gets only the set of target ports: a new host or path then leaves the tasks running.
     pub fn set_http(&mut self, routes: Vec<HttpRoute>) {
-        let targets = BTreeSet::from_iter(routes.iter().map(|route| route.target));
+        let forwarding = routes.iter().filter(|route| !route.is_redirect());
+        let targets = BTreeSet::from_iter(forwarding.map(|route| route.target));
         self.task.get_or_insert_default().http_targets = Vec::from_iter(targets);
         self.http = routes;
     }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::route::is_alphanumeric_or;
+use super::{authority, route::is_alphanumeric_or};
 use crate::{
     constraint::Constraint,
     objects::Node,
@@ -16,12 +16,7 @@ const DEFAULT_HTTPS_PORT: u16 = 443;
 
 /// Returns the URL of the ACME directory that a value of `--acme` names.
 pub(crate) fn directory(text: &str) -> Option<&str> {
-    match text {
-        "letsencrypt" => Some("https://acme-v02.api.letsencrypt.org/directory"),
-        "letsencrypt-staging" => Some("https://acme-staging-v02.api.letsencrypt.org/directory"),
-        url if is_plain_https_url(url) => Some(url),
-        _ => None,
-    }
+    authority::named_directory(text).or(is_plain_https_url(text).then_some(text))
 }
 
 /// Whether a text is an HTTPS URL without credentials, query or fragment.
@@ -60,24 +55,29 @@ pub(crate) fn constraint(text: &str) -> Option<Constraint> {
 
 /// Parses subnets and single addresses that commas separate.
 pub(crate) fn subnets(text: &str) -> Option<Vec<IpNet>> {
-    let parse_item = |item: &str| match item.parse::<IpAddr>() {
+    text.split(',').map(str::trim).map(subnet).collect()
+}
+
+/// Parses a subnet or a single address.
+pub(super) fn subnet(text: &str) -> Option<IpNet> {
+    match text.parse::<IpAddr>() {
         Ok(address) => Some(IpNet::from(address)),
-        Err(_) => item.parse().ok(),
-    };
-    text.split(',').map(str::trim).map(parse_item).collect()
+        Err(_) => text.parse().ok(),
+    }
 }
 
 impl HttpSettings {
     /// Returns the URL of the ACME directory that issues the certificate of `host`; `None` if the
     /// cluster's local authority issues it. Wildcards and names under `localhost` always get `None`,
-    /// because ACME challenges over HTTP or TLS cannot prove control of them.
+    /// because ACME challenges over HTTP or TLS cannot prove control of them. So do private names under a
+    /// public authority.
     pub fn directory_for(&self, host: &str) -> Option<&str> {
         let is_wildcard = host.starts_with('*');
         let is_local = host.rsplit('.').next() == Some("localhost");
         if is_wildcard || is_local {
             return None;
         }
-        directory(&self.acme)
+        directory(&self.acme).filter(|directory| !authority::refuses_private_name(directory, host))
     }
 
     /// Returns the ports for HTTP and HTTPS, in that order.

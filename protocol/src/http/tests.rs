@@ -92,3 +92,40 @@ proptest! {
         }
     }
 }
+
+const WITH_OPTIONS: &str = "host=a.test,target=80,tls=local,affinity=true,compress=true,\
+                            allow=10.0.0.0/8 192.0.2.7/32,auth=secret:staff";
+
+#[test]
+fn options_are_read_and_written() {
+    let text =
+        "host=a.test,affinity,compress,tls=local,auth=secret:staff,allow=10.0.0.0/8 192.0.2.7";
+
+    assert_eq!(read_routes(text).unwrap()[0].to_string(), WITH_OPTIONS);
+}
+
+#[test]
+fn invalid_options_are_refused() {
+    for option in
+        ["allow=", "allow=office", "auth=ann:pw", "redirect=https://b.test", "redirect=a.test"]
+    {
+        assert!(read_routes(&format!("host=a.test,{option}")).is_err(), "{option}");
+    }
+}
+
+#[test]
+fn client_of_release_0_3_does_not_lift_a_restriction() {
+    let with_routes = |text: &str| {
+        let mut spec = crate::wire::ServiceSpec::default();
+        spec.set_http(read_routes(text).unwrap());
+        spec
+    };
+    let route_after = |level| {
+        let mut sent = with_routes("host=a.test,tls=local");
+        crate::settings::resolve(Some(&with_routes(WITH_OPTIONS)), &mut sent, level).unwrap();
+        sent.http[0].to_string()
+    };
+
+    assert_eq!(route_after(2), WITH_OPTIONS);
+    assert_eq!(route_after(3), "host=a.test,target=80,tls=local");
+}

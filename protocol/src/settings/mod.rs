@@ -13,7 +13,7 @@ mod tests;
 mod values;
 
 pub use self::{
-    table::{CLUSTER, SERVICE},
+    table::{CLUSTER, SERVICE, SERVICE_PARTS},
     values::strategy,
 };
 use crate::wire::ServiceSpec;
@@ -90,6 +90,13 @@ impl<S> Setting<S> {
 }
 
 impl Setting<ServiceSpec> {
+    /// Copies the value of a stored spec, even if the sent one has a part of it.
+    fn restore(&self, stored: &ServiceSpec, sent: &mut ServiceSpec) {
+        if let Some(value) = self.get(stored) {
+            self.set(sent, &value).ok();
+        }
+    }
+
     /// Whether the setting is true or false, so that its flag needs no value. The table has no
     /// types, so this tries whether an empty spec accepts `true` and returns it unchanged.
     pub fn is_switch(&self) -> bool {
@@ -149,11 +156,27 @@ pub fn resolve(
 ) -> Result<(), String> {
     if let Some(stored) = stored {
         keep(SERVICE, stored, sent, level);
+        // Only a client of release 0.3 sends routes without their options. Older ones send no routes.
+        if level == LEVEL_OF_0_3 {
+            SERVICE_PARTS.iter().for_each(|part| part.restore(stored, sent));
+        }
     }
     for setting in SERVICE {
         setting.reconcile_with_label(stored, sent, level)?;
     }
 
+    // Such a client can still drop a restriction by rewriting the label of the routes.
+    if level == LEVEL_OF_0_3 && stored.is_some_and(|stored| lifts_restriction(stored, sent)) {
+        return Err("this swarmctl would remove allow or auth from a route: upgrade it".to_owned());
+    }
+
     sent.apply_default_mode();
     Ok(())
+}
+
+fn lifts_restriction(stored: &ServiceSpec, sent: &ServiceSpec) -> bool {
+    let mut restricted = stored.http.iter().filter(|route| route.is_restricted());
+    restricted.any(|before| {
+        sent.http.iter().any(|route| route.name() == before.name() && !route.is_restricted())
+    })
 }

@@ -142,6 +142,30 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
     ),
 ];
 
+/// The parts of settings that are newer than their setting. Each has a feature and is kept for older clients, but has no
+/// flag, key or label of its own.
+pub const SERVICE_PARTS: &[Setting<ServiceSpec>] = &[Setting::new(
+    http::OPTIONS_FEATURE,
+    LEVEL_OF_0_4,
+    |spec| {
+        let with_options = spec.http.iter().filter(|route| route.has_options());
+        non_empty(Vec::from_iter(with_options.map(ToString::to_string)).join(";"))
+    },
+    restore_route_options,
+)];
+
+/// Gives the routes of a spec the options of those in a text that have the same host and path.
+fn restore_route_options(spec: &mut ServiceSpec, text: &str) -> Result<(), &'static str> {
+    let mut routes = spec.http.clone();
+    for earlier in http::read_routes(text)? {
+        if let Some(route) = routes.iter_mut().find(|route| route.name() == earlier.name()) {
+            route.take_options_of(earlier);
+        }
+    }
+    spec.set_http(routes);
+    Ok(())
+}
+
 /// The maximum size of the value of an HTTP setting.
 const HTTP_VALUE_BYTES_MAX: usize = 16 << 10;
 
@@ -174,9 +198,12 @@ impl HttpValues {
 /// Declares a setting from its name, its field of `HttpSettings` and its [`HttpValues`].
 macro_rules! http_setting {
     ($name:literal, $field:ident, $values:expr) => {
+        http_setting!($name, $field, $values, LEVEL_OF_0_3)
+    };
+    ($name:literal, $field:ident, $values:expr, $level:expr) => {
         Setting::new(
             $name,
-            LEVEL_OF_0_3,
+            $level,
             |spec| non_empty(spec.http.as_ref()?.$field.clone()),
             |spec, text| {
                 spec.http.get_or_insert_default().$field = $values.parse(text)?;
@@ -314,6 +341,16 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
             is_valid: |text| text == "true",
             error: "must be true or false",
         }
+    ),
+    http_setting!(
+        "http-proxy-protocol",
+        proxy_protocol,
+        HttpValues {
+            default: "false",
+            is_valid: |text| text == "true",
+            error: "must be true or false"
+        },
+        LEVEL_OF_0_4
     ),
 ];
 

@@ -172,14 +172,25 @@ impl ServiceLoad {
         let old_errors = load.old_errors.min(load.old_requests);
         self.old_errors = self.old_errors.saturating_add(old_errors);
         self.old_requests = self.old_requests.saturating_add(load.old_requests);
+
+        let canary_rejections = load.canary_rejections.min(load.canary_requests);
+        self.canary_rejections = self.canary_rejections.saturating_add(canary_rejections);
+        let old_rejections = load.old_rejections.min(load.old_requests);
+        self.old_rejections = self.old_rejections.saturating_add(old_rejections);
     }
 
     /// Describes the errors of canaries and of old tasks, for people.
     pub fn comparison(&self) -> String {
         let Self { canary_requests, canary_errors, old_requests, old_errors, .. } = self;
-        format!(
+        let errors = format!(
             "{canary_errors} errors in {canary_requests} requests to canaries, \
              against {old_errors} in {old_requests} to old tasks"
-        )
+        );
+
+        let Self { canary_rejections, old_rejections, .. } = self;
+        if *canary_rejections == 0 {
+            return errors;
+        }
+        format!("{errors}, and {canary_rejections} answers with 4xx against {old_rejections}")
     }
 }
