@@ -31,7 +31,7 @@ use tokio::{task::LocalSet, time::timeout};
 
 use super::{
     logic::{
-        http::KeyFilter,
+        http::NodeFilter,
         listeners::{PortUsages, wanted_ports},
         table::{Route, RouteTable, apply_update, difference},
         task_ports::{TaskListener, TaskPort, task_ports},
@@ -318,7 +318,7 @@ fn only_selected_nodes_get_keys() {
     let selecting =
         |node: &str| HttpUpdate { complete: true, selected_nodes: vec![node.into()], ..partial() };
 
-    let mut filter = KeyFilter::new("own".into());
+    let mut filter = NodeFilter::new("own".into(), true);
     for (step, mut update, expected) in [
         ("before any selection", partial(), &without_keys),
         ("selected", selecting("own"), &with_keys),

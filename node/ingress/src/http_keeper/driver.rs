@@ -209,10 +209,28 @@ impl ProxyDriver {
         Ok(self.control()?.ask(command, &self.sockets)?.message)
     }
 
+    /// The same, but a proxy of another program gets no table with restricted routes. One of release 0.3 would serve
+    /// them to everyone (HTTP-8).
+    fn ask_safely(&self, command: &ProxyCommand) -> io::Result<ProxyReply> {
+        let services = command.table.iter().flat_map(|table| table.services.values());
+        if !services.flat_map(|service| &service.routes).any(|route| route.is_restricted()) {
+            return self.ask(command);
+        }
+
+        let first = self.ask(&ProxyCommand { table: None, ..command.clone() })?;
+        if logic::needs_replacement(&first, &program_identity(OWN_PROGRAM)) {
+            return Ok(first);
+        }
+
+        let reply = self.ask(command)?;
+        let access_log = [&first.access_log[..], &reply.access_log[..]].concat().into();
+        Ok(ProxyReply { access_log, ..reply })
+    }
+
     /// Sends a command to the running proxy. If no proxy answers, or the proxy runs another program
     /// than the daemon, as after an upgrade, a new proxy is started and gets the command.
     fn ask_or_replace(&mut self, command: &mut ProxyCommand) -> io::Result<ProxyReply> {
-        let reason = match self.ask(command) {
+        let reason = match self.ask_safely(command) {
             Ok(reply) if logic::needs_replacement(&reply, &program_identity(OWN_PROGRAM)) => {
                 // The old proxy finishes its connections, so the drains of these tasks must wait.
                 self.connected_to_replaced = reply.connected_tasks;

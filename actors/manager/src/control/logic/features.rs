@@ -9,7 +9,7 @@ use protocol::{
     cluster_image,
     features::{contains, gated},
     objects::Node,
-    settings::{CLUSTER, SERVICE, Setting},
+    settings::{CLUSTER, SERVICE, SERVICE_PARTS, Setting},
     swarm::StoredImage,
     wire::{NodeRole, ServiceSpec},
 };
@@ -69,7 +69,29 @@ pub fn check_manager(view: &View, id: &str, features: &str) -> Result<(), Error>
         )));
     }
 
-    check_keeps_settings(SERVICE, view, id, features)
+    check_keeps_settings(SERVICE, view, id, features)?;
+    check_keeps_settings(SERVICE_PARTS, view, id, features)?;
+    check_keeps_restrictions(view, id, features)
+}
+
+/// Refuses a new manager under which a rollback would bring back a route without its restriction (HTTP-8).
+fn check_keeps_restrictions(view: &View, id: &str, features: &str) -> Result<(), Error> {
+    if contains(features, protocol::http::OPTIONS_FEATURE) {
+        return Ok(());
+    }
+
+    for service in view.services() {
+        let history = service.history.iter().map(|entry| &entry.spec);
+        let mut routes = history.chain(&service.previous_spec).flat_map(|spec| &spec.http);
+        if routes.any(|route| route.is_restricted()) {
+            return Err(Error::FailedPrecondition(format!(
+                "node {id} cannot be a manager, because it would lose allow and auth of an earlier spec of \
+                 service {}: upgrade it first",
+                service.name()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a new manager that lacks the feature of a setting which a service or the cluster has.

@@ -1,6 +1,6 @@
 //! The checks that keep HTTP routes working. They refuse routes that conflict with others or are too many,
 //! published ports that the HTTP proxy needs, invalid HTTP settings of the cluster, and the removal of a route's
-//! TLS secret.
+//! secret.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use actors_state::store::View;
 use protocol::{
     http::ROUTES_MAX,
     objects::Secret,
-    settings::CLUSTER,
+    settings::{CLUSTER, SERVICE_PARTS},
     swarm::HttpRoute,
-    wire::{ClusterSpec, ServiceSpec, port_config::Protocol},
+    wire::{ClusterSpec, NetworkSpec, ServiceSpec, port_config::Protocol},
 };
 
-use super::payload::fallback;
+use super::{features::check_settings, payload::fallback};
 use crate::control::Error;
 
 /// Checks that the routes and ports in the new spec of a service conflict with no other service.
@@ -24,6 +24,14 @@ pub(super) fn check_service(
     before: Option<&ServiceSpec>,
     spec: &ServiceSpec,
 ) -> Result<(), Error> {
+    check_settings(view, SERVICE_PARTS, before, spec)?;
+    // A service that an earlier release has accepted like this can still be changed.
+    if let Some(reason) = unreachable_network(view, spec)
+        && before.is_none_or(|before| unreachable_network(view, before).is_none())
+    {
+        return Err(Error::invalid(format!("HTTP routes cannot reach a container {reason}")));
+    }
+
     let is_unchanged = match before {
         Some(before) => before.http == spec.http && before.ports() == spec.ports(),
         None => spec.http.is_empty() && spec.ports().is_empty(),
@@ -46,6 +54,24 @@ pub(super) fn check_service(
     }
     check_proxy_ports_free(others(), &proxy_ports, spec.name())?;
     check_routes_free(others(), spec)
+}
+
+/// Says why the containers of a service with routes cannot join the ingress network, through which proxies reach them.
+fn unreachable_network(view: &View, spec: &ServiceSpec) -> Option<&'static str> {
+    let task = spec.task.as_ref().filter(|task| task.is_proxied_container())?;
+
+    let mut networks =
+        task.networks.iter().filter_map(|wanted| view.network(&wanted.target.as_str().into()));
+    let is_host = |spec: &NetworkSpec| {
+        spec.driver_config.as_ref().is_some_and(|driver| driver.name == "host")
+    };
+    if networks.any(|network| network.body.spec.as_ref().is_some_and(is_host)) {
+        Some("on the network of its host: remove that network, or publish a port instead")
+    } else if task.engine_flags().is_network_disabled() {
+        Some("without a network: give it one")
+    } else {
+        None
+    }
 }
 
 /// Checks changed HTTP settings of the cluster: their values, and that their ports are free.
@@ -71,13 +97,13 @@ pub(super) fn check_cluster(view: &View, spec: &ClusterSpec) -> Result<(), Error
     check_proxy_ports_free(all_specs(view), &http.port_numbers(), routed.name())
 }
 
-/// Refuses to remove the last version of a secret that a route uses for TLS, or would use after an automatic rollback.
+/// Refuses to remove the last version of a secret that a route uses, or would use after an automatic rollback.
 /// Versions such as `cert.1` and `cert.2` share the name `cert`, and a route names only that, so any remaining version
 /// is enough.
 pub(super) fn check_secret_unused(view: &View, secret: &Secret) -> Result<(), Error> {
     let name = shared_name(secret);
     let uses_secret =
-        |spec: &ServiceSpec| spec.http.iter().any(|route| route.secret() == Some(name));
+        |spec: &ServiceSpec| spec.http.iter().flat_map(HttpRoute::secrets).any(|used| used == name);
     let user = view.services().find(|service| {
         uses_secret(&service.spec) || fallback(service).as_ref().is_some_and(uses_secret)
     });

@@ -2,7 +2,9 @@
 
 use std::{cell::LazyCell, collections::BTreeSet, slice};
 
-use actors_sessions::ingress::logic::http::{PEM_BYTES_MAX, newest_secrets, secret_pem};
+use actors_sessions::ingress::logic::http::{
+    PEM_BYTES_MAX, newest_secrets, password_file, secret_pem,
+};
 use actors_state::store::View;
 use protocol::{
     cluster_image,
@@ -29,7 +31,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), Error> {
     check_routes(spec)
 }
 
-/// Checks that each TLS secret of the routes holds a certificate. Secrets that the stored service already uses are
+/// Checks that each secret of the routes holds a certificate or an htpasswd file. Secrets that the stored service already uses are
 /// exempt, so that a bad new version of such a secret does not block other changes to the service.
 pub(super) fn check_certificates(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
     let stored = view.service_named(spec.name());
@@ -46,6 +48,15 @@ pub(super) fn check_certificates(view: &View, spec: &ServiceSpec) -> Result<(), 
                  of at most {} KiB",
                 PEM_BYTES_MAX / 1024
             )));
+        }
+    }
+
+    for name in spec.http.iter().filter_map(HttpRoute::password_secret) {
+        let was_named = stored_routes.iter().any(|route| route.password_secret() == Some(name));
+        if let Err(why) = password_file(secrets.get(name).copied())
+            && !was_named
+        {
+            return Err(Error::invalid(format!("the secret {name} for auth {why}")));
         }
     }
     Ok(())

@@ -147,11 +147,11 @@ fn payloads_of_services_and_tasks(view: &View) -> BTreeSet<String> {
     let mut ids: BTreeSet<_> =
         specs.filter_map(ServiceSpec::container).flat_map(payload_ids).collect();
 
-    // A route names its TLS secret without a version, and uses the newest.
+    // A route names a secret without a version, and uses the newest.
     let newest = newest_secrets(view);
     let routes = view.services().flat_map(|service| &service.spec.http);
-    let tls_secrets = routes.filter_map(|route| newest.get(route.secret()?));
-    ids.extend(tls_secrets.map(|secret| secret.id.to_string()));
+    let of_routes = routes.flat_map(|route| route.secrets()).filter_map(|name| newest.get(name));
+    ids.extend(of_routes.map(|secret| secret.id.to_string()));
 
     let tasks =
         view.tasks().filter(|task| is_wanted(task) || task.status.state <= TaskState::RUNNING);

@@ -249,7 +249,9 @@ impl Manager for RemoteDispatcherConnection {
     fn listen_routes(&self) -> ManagerStream<RouteUpdate> {
         let mut client = self.routes.clone();
         optional_messages(async move {
-            client.listen_routes(ListenRoutesRequest { with_http: true }).await
+            client
+                .listen_routes(ListenRoutesRequest { with_http: true, with_http_options: true })
+                .await
         })
     }
 

@@ -219,13 +219,13 @@ fn needs_admin(spec: &ServiceSpec, view: &View, volumes: &SharedVolumes<'_>) -> 
     check_service(spec, view, volumes).is_err()
 }
 
-/// Whether a route of a service that only admins may change could take its certificate from the
-/// secret `name`.
+/// Whether a route of a service that only admins may change could take its certificate or its passwords
+/// from the secret `name`.
 pub(super) fn is_certificate_of_admin(name: &str, view: &View) -> bool {
     let volumes = SharedVolumes::of(view);
     view.services().any(|service| {
-        let mut certificates = service.spec.http.iter().filter_map(HttpRoute::secret);
-        certificates.any(|certificate| can_be_version_of(name, certificate))
+        let mut secrets = service.spec.http.iter().flat_map(HttpRoute::secrets);
+        secrets.any(|secret| can_be_version_of(name, secret))
             && needs_admin(&service.spec, view, &volumes)
     })
 }

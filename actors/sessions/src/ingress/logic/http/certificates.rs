@@ -1,4 +1,4 @@
-//! The certificates and private keys of hosts, and which nodes get them.
+//! The certificates and private keys of hosts.
 //!
 //! A *host* is the domain name in an HTTP route, and not a machine.
 
@@ -7,9 +7,9 @@ use std::{cell::LazyCell, collections::BTreeMap, mem};
 use actors_state::store::View;
 use protocol::{
     defaults::SHARED_NAME_LABEL,
-    id::NodeId,
+    http::authority::is_staging,
     objects::Secret,
-    swarm::{HostCertificate, HttpHost, HttpRoute, HttpUpdate},
+    swarm::{HostCertificate, HttpHost, HttpRoute},
 };
 
 /// The size limit for a certificate chain with its private key. The chains and keys of all hosts must fit one message.
@@ -59,6 +59,18 @@ pub fn secret_pem(secret: &Secret) -> Option<String> {
     has_chain_and_key.then(|| text.into_owned())
 }
 
+/// Returns the wildcard host whose secret, if it has one, serves a route with `tls=auto`. A name that a wildcard has
+/// served keeps that certificate until it has a trusted one of its own.
+pub fn standing_in_wildcard(route: &HttpRoute, stored: &HostCertificate) -> Option<String> {
+    let is_trusted = !stored.issuer.is_empty() && !is_staging(&stored.issuer);
+    if is_trusted || route.is_signed_locally() {
+        return None;
+    }
+
+    let (_, parent) = route.host.split_once('.')?;
+    Some(format!("*.{parent}"))
+}
+
 /// Returns the certificate of each host that these routes serve over TLS. It comes from the secret that the
 /// route names, or else the cluster obtains it automatically. While an ACME order is open, the entry also has
 /// the challenge with which proxies prove control of the host. A missing certificate is empty.
@@ -69,48 +81,31 @@ pub(super) fn host_entries<'r>(
     // `newest_secrets` reads all secrets of the cluster, so it runs only if a route names a secret.
     let secrets = LazyCell::new(|| newest_secrets(view));
 
+    let secret_pem_of = |name| secrets.get(name).copied().and_then(secret_pem);
+    let routes: BTreeMap<_, _> =
+        routes.filter(|route| route.has_tls()).map(|route| (&*route.host, route)).collect();
+
     let mut hosts = BTreeMap::new();
-    for route in routes.filter(|route| route.has_tls()) {
-        let entry = if let Some(name) = route.secret() {
-            let pem = secrets.get(name).copied().and_then(secret_pem);
-            HttpHost { pem: pem.unwrap_or_default(), challenge: String::new() }
+    for (&host, route) in &routes {
+        let stored: HostCertificate = view.state(host).unwrap_or_default();
+        let mut entry = HttpHost::default();
+
+        if let Some(name) = route.secret() {
+            entry.pem = secret_pem_of(name).unwrap_or_default();
+            if stored.pem != entry.pem {
+                entry.earlier_pem = stored.pem;
+            }
         } else {
-            let HostCertificate { pem, order, .. } = view.state(&route.host).unwrap_or_default();
-            HttpHost { pem, challenge: order.unwrap_or_default().challenge }
-        };
-        hosts.insert(route.host.clone(), entry);
+            let of_wildcard =
+                standing_in_wildcard(route, &stored).and_then(|host| routes.get(&*host));
+
+            entry.pem = stored.pem;
+            if let Some(pem) = of_wildcard.and_then(|wildcard| secret_pem_of(wildcard.secret()?)) {
+                entry.earlier_pem = mem::replace(&mut entry.pem, pem);
+            }
+            entry.challenge = stored.order.unwrap_or_default().challenge;
+        }
+        hosts.insert(host.to_owned(), entry);
     }
     hosts
-}
-
-/// Keeps private keys out of the stream of a node that `--http-nodes` does not select (HTTP-7).
-pub(in crate::ingress) struct KeyFilter {
-    node: NodeId,
-    /// Only complete updates say which nodes are selected, so this holds until the next one.
-    is_selected: bool,
-}
-
-impl KeyFilter {
-    pub(in crate::ingress) fn new(node: NodeId) -> Self {
-        Self { node, is_selected: false }
-    }
-
-    /// Removes from an update what the node must not get. No node gets the list of selected nodes. A node that
-    /// `--http-nodes` does not select also loses the settings and the hosts, which have the private keys.
-    pub(in crate::ingress) fn apply(&mut self, update: &mut HttpUpdate) {
-        let selected_nodes = mem::take(&mut update.selected_nodes);
-        let table = update.changed.get_or_insert_default();
-
-        if update.complete {
-            let selects_all =
-                table.settings.as_ref().is_some_and(|settings| settings.nodes.is_empty());
-            self.is_selected =
-                selects_all || selected_nodes.iter().any(|id| id == self.node.as_str());
-        }
-
-        if !self.is_selected {
-            table.settings = None;
-            table.hosts.clear();
-        }
-    }
 }

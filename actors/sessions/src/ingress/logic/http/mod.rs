@@ -1,17 +1,18 @@
 //! The table for proxies that the leader derives from the store.
 
 mod certificates;
+mod node_filter;
 mod services;
 mod table;
 
 use actors_state::store::View;
 use protocol::swarm::HttpSettings;
 
-pub(in crate::ingress) use self::{certificates::KeyFilter, table::ClusterTable};
 pub use self::{
-    certificates::{PEM_BYTES_MAX, newest_secrets, secret_pem, shared_name},
-    services::serving_tasks,
+    certificates::{PEM_BYTES_MAX, newest_secrets, secret_pem, shared_name, standing_in_wildcard},
+    services::{password_file, serving_tasks},
 };
+pub(in crate::ingress) use self::{node_filter::NodeFilter, table::ClusterTable};
 
 /// Returns the cluster's settings for HTTP routes, or their defaults.
 pub fn settings(view: &View) -> HttpSettings {

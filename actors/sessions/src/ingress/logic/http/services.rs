@@ -3,17 +3,21 @@
 //! *Canaries* are tasks that try a new spec beside the old tasks; the service is *on trial* meanwhile. A *target* is
 //! the port of a task to which a route leads.
 
-use std::{collections::BTreeMap, iter};
+use std::{cell::LazyCell, collections::BTreeMap, iter, ptr};
 
+use actors_runtime::environment::stable_hash;
 use actors_state::store::View;
+use prost::Message;
 use protocol::{
-    objects::{Service, Task},
+    http::passwords,
+    objects::{Secret, Service, Task, TaskState},
     overlay::ipv4,
-    swarm::{HttpService, HttpTask},
-    wire::{self, ServiceSpec},
+    swarm::{HttpRoute, HttpService, HttpTask},
+    wire::{self, ContainerSpec, ServiceSpec, node_status::State},
     workload::{RolloutPhase, TaskRole},
 };
 
+use super::certificates::newest_secrets;
 use crate::ingress::logic::serving::{is_serving, relay_of};
 
 /// The `canary_iteration` of a service without canaries.
@@ -38,7 +42,50 @@ pub(super) fn service_entry(view: &View, service: &Service) -> HttpService {
         tasks,
         is_autoscaled: autoscale.is_some(),
         can_sleep: autoscale.is_some_and(|rules| rules.min == 0),
+        version: version(service, service.spec.container()),
+        lost_tasks: lost_tasks(view, service),
+        password_files: password_files(view, service),
     }
+}
+
+/// Returns a number that is equal for the tasks of a service that run the same program. New credentials for a registry
+/// replace no task, so they do not count. Visitors get the number in a cookie; the service's ID keeps them from
+/// guessing the rest of the spec by it.
+fn version(service: &Service, container: Option<&ContainerSpec>) -> u64 {
+    let container = ContainerSpec { pull_options: None, ..container.cloned().unwrap_or_default() };
+    stable_hash((service.id.as_str(), container.encode_to_vec()))
+}
+
+/// Returns the IDs of the tasks that were running when their node went down.
+fn lost_tasks(view: &View, service: &Service) -> Vec<String> {
+    let is_lost = |task: &Task| {
+        let is_down =
+            view.node(&task.node_id).is_none_or(|node| node.status.state() == State::Down);
+        is_down && task.status.state == TaskState::RUNNING
+    };
+    let tasks = view.tasks_of_service(&service.id);
+    tasks.filter(|task| is_lost(task)).map(|task| task.id.to_string()).collect()
+}
+
+/// Returns the htpasswd files of a service's routes. A route whose file is missing lets no one in.
+fn password_files(view: &View, service: &Service) -> BTreeMap<String, String> {
+    let secrets = LazyCell::new(|| newest_secrets(view));
+
+    let names = service.spec.http.iter().filter_map(HttpRoute::password_secret);
+    names
+        .filter_map(|name| Some((name.to_owned(), password_file(secrets.get(name).copied()).ok()?)))
+        .collect()
+}
+
+/// Returns the data of a secret if it is an htpasswd file, so that a route sends no other secret to the proxies. The error
+/// completes a sentence about the secret.
+pub fn password_file(secret: Option<&Secret>) -> Result<String, String> {
+    let spec = secret.and_then(|secret| secret.body.spec.as_ref());
+    let data =
+        &spec.ok_or("does not exist: create it from the output of `htpasswd -nB USER`")?.data;
+
+    passwords::read_file(data)?;
+    Ok(String::from_utf8_lossy(data).into_owned())
 }
 
 /// Returns the share of requests for canaries: the one in the spec, or else their share of the
@@ -60,13 +107,18 @@ fn canary_share(service: &Service, serving: &BTreeMap<String, HttpTask>) -> f64 
 /// Returns the tasks of a service that take requests, by their IDs.
 pub fn serving_tasks(view: &View, service: &Service) -> BTreeMap<String, HttpTask> {
     let mut tasks = BTreeMap::new();
+    // Most tasks share their spec, which is then hashed once.
+    let mut versions = BTreeMap::new();
     for task in view.tasks_of_service(&service.id) {
         let Some(address) = serving_address(view, task) else { continue };
+        let container = task.spec.container();
+        let known = versions.entry(container.map(ptr::from_ref));
         let entry = HttpTask {
             address,
             targets: task.spec.http_targets.clone(),
             earlier_targets: earlier_targets(service, task),
             is_canary: service.role_of(task) == TaskRole::Canary,
+            version: *known.or_insert_with(|| version(service, container)),
         };
         tasks.insert(task.id.to_string(), entry);
     }
@@ -106,7 +158,8 @@ fn earlier_targets(service: &Service, task: &Task) -> BTreeMap<String, u32> {
 
     match specs_newest_first(service).find(has_targets_of_task) {
         Some(spec) if spec.http != service.spec.http => {
-            spec.http.iter().map(|route| (route.name(), route.target)).collect()
+            let forwarding = spec.http.iter().filter(|route| !route.is_redirect());
+            forwarding.map(|route| (route.name(), route.target)).collect()
         }
         _ => BTreeMap::new(),
     }

@@ -7,7 +7,7 @@ use actors_state::store::{Changes, View, state_key};
 use protocol::{
     id::ServiceId,
     objects::Service,
-    swarm::{HostCertificate, HttpTable, HttpUpdate},
+    swarm::{HostCertificate, HttpService, HttpTable, HttpUpdate},
 };
 
 use super::{certificates::host_entries, services::service_entry, settings};
@@ -49,6 +49,14 @@ impl ClusterTable {
         }
         if changes_node_address(changes) {
             self.mark_all_entries();
+        }
+        if !changes.secrets.is_empty() {
+            let has_passwords = |entry: &HttpService| {
+                entry.routes.iter().any(|route| route.password_secret().is_some())
+            };
+            let with_passwords =
+                self.table.services.iter().filter(|(_, entry)| has_passwords(entry));
+            self.outdated_services.extend(with_passwords.map(|(id, _)| id.as_str().into()));
         }
 
         let changes_certificate =
