@@ -12,7 +12,13 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
 };
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::{
+    client::verify_server_name,
+    crypto::ring::default_provider,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    server::ParsedCertificate,
+    sign::CertifiedKey,
+};
 use time::{Duration, OffsetDateTime};
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
@@ -103,6 +109,23 @@ pub(crate) fn accept_chain(
             "the authority sent a chain that is too long, or not for this host and key",
         )),
     }
+}
+
+/// Returns the validity of a chain with its key, if it passes the checks of a proxy. The wildcard host `*.example.com`
+/// is checked as `any.example.com`.
+pub(crate) fn validity_of_secret(host: &str, pem: &str) -> Option<RangeInclusive<i64>> {
+    let chain: Vec<_> =
+        CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().ok()?;
+    let leaf = chain.first()?.clone();
+    let name = ServerName::try_from(host.replace('*', "any")).ok()?;
+    verify_server_name(&ParsedCertificate::try_from(&leaf).ok()?, &name).ok()?;
+
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?;
+    CertifiedKey::from_der(chain, key, &default_provider()).ok()?;
+
+    let (_, certificate) = parse_x509_certificate(&leaf).ok()?;
+    let validity = certificate.validity();
+    Some(validity.not_before.timestamp()..=validity.not_after.timestamp())
 }
 
 /// Returns the validity of the first certificate of a chain, if that certificate is for this host

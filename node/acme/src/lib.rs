@@ -39,6 +39,10 @@ impl HostAuthorities for AcmeClient {
         keys::sign(root, host, now).map_err(AcmeError::new)
     }
 
+    fn validity(&self, host: &str, pem: &str) -> Option<std::ops::RangeInclusive<i64>> {
+        keys::validity_of_secret(host, pem)
+    }
+
     /// Creates an account at the ACME authority, and returns the account's credentials as JSON.
     fn register<'a>(&'a self, account: &'a AcmeAccount) -> AcmeFuture<'a, String> {
         Box::pin(async {

@@ -117,12 +117,13 @@ impl Handler<StoreEvent> for CertificateKeeper {
     }
 }
 
-/// Whether the changes touch the cluster's settings, a service with routes, or a certificate.
+/// Whether the changes touch the cluster's settings, a secret, a service with routes, or a certificate.
 fn can_affect_plan(changes: &Changes) -> bool {
     let mut services =
         changes.services.values().flat_map(|change| change.before.iter().chain(&change.after));
 
     !changes.clusters.is_empty()
+        || !changes.secrets.is_empty()
         || services.any(|service| !service.spec.http.is_empty())
         || changes.resources.keys().any(|id| state_key::<HostCertificate>(id).is_some())
 }

@@ -7,11 +7,14 @@
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
-use actors_sessions::{ingress::logic::http::settings, node_calls::NodeCalls};
+use actors_sessions::{
+    ingress::logic::http::{newest_secrets, secret_pem, settings},
+    node_calls::NodeCalls,
+};
 use actors_state::store::Store;
 use protocol::{
     state::State,
-    swarm::{AcmeOrder, HostCertificate, HttpIssuer},
+    swarm::{AcmeOrder, HostCertificate, HttpIssuer, KeptCertificate},
 };
 use tokio::{
     sync::Mutex,
@@ -22,8 +25,9 @@ use super::{
     logic::{
         LOCAL_ISSUER_KEY,
         account::{account_key, record_order},
+        choice::{self, CertificateSource},
         listening_nodes,
-        plan::CertificateStep,
+        plan::{CertificateStep, secret_fingerprint},
         records::{self, SignedBy},
     },
     traits::{AcmeAccount, AcmeError, IssuedCertificate, SharedAuthorities},
@@ -64,6 +68,8 @@ impl StepRunner {
     /// pause it would repeat in a busy loop.
     pub(super) async fn run(self: Rc<Self>, host: String, step: CertificateStep) {
         let result = match step {
+            CertificateStep::ServeBest => self.change_certificates(&host, |_, _| {}).await,
+            CertificateStep::CopySecret => self.copy_secret(&host).await,
             CertificateStep::SignLocally => self.sign_locally(&host).await,
             CertificateStep::Order => self.attempt_order(&host).await,
             CertificateStep::AskForWindow => self.ask_for_window(&host).await,
@@ -99,16 +105,57 @@ impl StepRunner {
         written.await.map_err(AcmeError::new)
     }
 
+    /// Commits a change of a host's certificates, and serves the best one for the source that the host has by then.
+    async fn change_certificates(
+        &self,
+        host: &str,
+        change: impl FnOnce(&mut HostCertificate, i64) + Send + 'static,
+    ) -> Result<(), AcmeError> {
+        let host = host.to_owned();
+        let now = self.now();
+
+        let written = self.store.transact(move |tx| {
+            let mut stored = tx.state(&host).unwrap_or_default();
+            change(&mut stored, now);
+            let source = choice::source_of(tx, &host).unwrap_or(CertificateSource::Fallback);
+            choice::serve_best(&mut stored, &source, now);
+            tx.put_state(&host, &stored)
+        });
+        written.await.map_err(AcmeError::new)
+    }
+
     /// Stores a certificate of the local authority for a host.
     async fn sign_locally(&self, host: &str) -> Result<(), AcmeError> {
         let authority = self.local_authority().await?;
         let issued = self.authorities.sign(&authority, host, self.now())?;
 
-        self.change(host, |stored, now| {
+        self.change_certificates(host, |stored, now| {
             records::record_issued(stored, issued, SignedBy::Local, now)
         })
-        .await?;
-        Ok(())
+        .await
+    }
+
+    /// Copies the certificate in the secret of a host's route, if proxies can use it.
+    async fn copy_secret(&self, host: &str) -> Result<(), AcmeError> {
+        let view = self.store.view();
+        let Some(source) = choice::source_of(&view, host) else { return Ok(()) };
+        let issuer = source.issuer().unwrap_or_default().to_owned();
+        let Some(name) = choice::secret_of(&issuer) else { return Ok(()) };
+
+        let pem = newest_secrets(&view).get(name).copied().and_then(secret_pem).unwrap_or_default();
+        let validity = self.authorities.validity(host, &pem);
+        self.change_certificates(host, move |stored, now| {
+            stored.examined_secret = secret_fingerprint(&source, &pem);
+            if let Some(expires_at) =
+                validity.map(|validity| *validity.end()).filter(|end| *end > now)
+            {
+                choice::keep(
+                    stored,
+                    KeptCertificate { pem, issuer, expires_at, renew_at: expires_at },
+                );
+            }
+        })
+        .await
     }
 
     /// Returns the local authority, and creates it on its first use.
@@ -187,7 +234,7 @@ impl StepRunner {
         match result {
             Ok(issued) => {
                 let signer = SignedBy::Acme { directory: account.acme.directory };
-                self.change(host, |stored, now| {
+                self.change_certificates(host, |stored, now| {
                     records::record_issued(stored, issued, signer, now)
                 })
                 .await?;
@@ -237,9 +284,9 @@ impl StepRunner {
     ) -> Result<AcmeOrder, AcmeError> {
         self.change(&account.key, record_order).await?;
 
-        // Attempts alternate between the challenges HTTP-01 (port 80) and TLS-ALPN-01 (port 443), so that one reachable
-        // port is enough.
-        let is_alpn = stored.attempts.is_multiple_of(2);
+        // Each attempt begins with HTTP-01 (port 80), which also works behind a CDN. TLS-ALPN-01 (port 443) follows, so
+        // that one reachable port is enough.
+        let is_alpn = stored.continues_with_alpn;
         let is_renewal = stored.issuer == account.acme.directory;
         let replaces = is_renewal.then_some(stored.pem.as_str());
         let order = self.authorities.order(&account.acme, host, is_alpn, replaces).await?;

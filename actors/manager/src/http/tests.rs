@@ -230,3 +230,43 @@ fn new_certificate_delays_the_next_order_even_if_it_arrives_expired() {
         assert_eq!(CurrentAccount::default().attempt_at(&stored, DIRECTORY), NOW + next_order_in);
     }
 }
+
+/// Returns the minute and the challenge of each order of a host whose validations all fail, in the first two hours.
+fn orders_of_an_unreachable_host() -> Vec<String> {
+    let mut stored = HostCertificate::default();
+    let mut orders = Vec::new();
+    let mut now = NOW;
+    while now < NOW + 2 * HOUR {
+        records::begin_attempt(&mut stored, String::new(), now);
+        let is_alpn = stored.continues_with_alpn;
+        records::record_open_order(
+            &mut stored,
+            AcmeOrder { challenge: "a.b".into(), is_alpn, ..Default::default() },
+        );
+        orders.push(format!("{} {}", (now - NOW) / MINUTE, if is_alpn { "alpn" } else { "http" }));
+
+        let error = AcmeError { ends_order: true, ..AcmeError::new("refused") };
+        records::record_failure(&mut stored, &error, now);
+        now = stored.next_attempt_at;
+    }
+    orders
+}
+
+#[test]
+fn each_attempt_begins_with_http_and_an_hour_has_at_most_five_failures() {
+    assert_eq!(
+        orders_of_an_unreachable_host(),
+        ["0 http", "0 alpn", "5 http", "5 alpn", "60 http", "60 alpn", "75 http", "75 alpn"]
+    );
+}
+
+#[test]
+fn authority_without_http_challenges_gets_an_order_with_alpn() {
+    let mut stored = HostCertificate::default();
+    records::begin_attempt(&mut stored, String::new(), NOW);
+
+    let error = AcmeError { ends_order: true, ..AcmeError::new("it does not offer HTTP-01") };
+    records::record_failure(&mut stored, &error, NOW);
+
+    assert!(stored.continues_with_alpn);
+}

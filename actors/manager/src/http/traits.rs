@@ -62,6 +62,11 @@ pub trait HostAuthorities: Send + Sync {
     fn sign(&self, root: &HttpIssuer, host: &str, now: i64)
     -> Result<IssuedCertificate, AcmeError>;
 
+    /// Returns when a chain with its key, from a secret, is valid; `None` if it cannot serve the host.
+    fn validity(&self, _host: &str, _pem: &str) -> Option<RangeInclusive<i64>> {
+        None
+    }
+
     /// Creates an account, and returns its credentials.
     fn register<'a>(&'a self, account: &'a AcmeAccount) -> AcmeFuture<'a, String>;
 

@@ -3,7 +3,12 @@
 //! An order's URL is its index in the list of orders. The PEM text of an ordered certificate is
 //! just the time at which the certificate was issued.
 
-use std::{mem, ops::Range, sync::Arc, time::Duration};
+use std::{
+    mem,
+    ops::{Range, RangeInclusive},
+    sync::Arc,
+    time::Duration,
+};
 
 use actors::{
     environment::{
@@ -45,6 +50,7 @@ const LOSS_PROBABILITY: f64 = 0.1;
 /// An order that has reached the authority, even if the answer got lost.
 pub(super) struct FakeOrder {
     pub(super) host: String,
+    pub(super) directory: String,
     pub(super) created_at: i64,
     /// When the host was validated, with or without success.
     pub(super) validated_at: Option<i64>,
@@ -87,6 +93,11 @@ impl FakeAuthority {
         mem::take(&mut *self.orders.lock().await)
     }
 
+    /// Returns how many orders an authority has got.
+    pub(super) async fn count_orders(&self, directory: &str) -> usize {
+        self.orders.lock().await.iter().filter(|order| order.directory == directory).count()
+    }
+
     /// Simulates one trip over the network, of a call or of an answer. The trip takes time, and
     /// fails at random or while the authority is down. The test is notified first, so that it can
     /// stop the leader in the middle of an order.
@@ -100,10 +111,15 @@ impl FakeAuthority {
     }
 
     /// Records a new order, and returns its URL.
-    async fn record_order(&self, host: &str) -> String {
+    async fn record_order(&self, account: &AcmeAccount, host: &str) -> String {
         let mut orders = self.orders.lock().await;
         let url = orders.len().to_string();
-        orders.push(FakeOrder { host: host.into(), created_at: self.now(), validated_at: None });
+        orders.push(FakeOrder {
+            host: host.into(),
+            directory: account.directory.clone(),
+            created_at: self.now(),
+            validated_at: None,
+        });
         url
     }
 
@@ -127,6 +143,11 @@ impl HostAuthorities for FakeAuthority {
         Ok(IssuedCertificate { pem: "local".into(), validity: now..=now + LIFETIME })
     }
 
+    /// Takes every secret as valid for the whole run.
+    fn validity(&self, _: &str, _: &str) -> Option<RangeInclusive<i64>> {
+        Some(BEGINNING..=BEGINNING + 365 * DAY)
+    }
+
     /// Accepts any account and records nothing, because the tests count only orders. The call can still get lost.
     fn register<'a>(&'a self, _: &'a AcmeAccount) -> AcmeFuture<'a, String> {
         Box::pin(async {
@@ -139,14 +160,14 @@ impl HostAuthorities for FakeAuthority {
     /// the rate limits even if the leader never gets the answer.
     fn order<'a>(
         &'a self,
-        _: &'a AcmeAccount,
+        account: &'a AcmeAccount,
         host: &'a str,
         is_alpn: bool,
         _: Option<&'a str>,
     ) -> AcmeFuture<'a, AcmeOrder> {
         Box::pin(async move {
             self.travel().await?;
-            let url = self.record_order(host).await;
+            let url = self.record_order(account, host).await;
             self.travel().await?;
 
             Ok(AcmeOrder { url, is_alpn, challenge: "a.b".into(), ..Default::default() })

@@ -3,6 +3,7 @@
 //! exceeds a rate limit (HTTP-5), and that no certificate expires (HTTP-6).
 
 mod authority;
+mod sources;
 
 use std::{sync::Arc, time::Duration};
 

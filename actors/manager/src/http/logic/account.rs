@@ -6,7 +6,7 @@ use actors_runtime::environment::stable_hash;
 use actors_state::store::View;
 use protocol::swarm::{HostCertificate, HttpIssuer, HttpSettings};
 
-use super::{AT_ONCE, HOUR};
+use super::{AT_ONCE, HOUR, choice::of_issuer};
 
 /// Let's Encrypt allows an account 300 orders in three hours. This limit leaves a margin.
 const ORDERS_MAX: usize = 280;
@@ -36,8 +36,8 @@ impl CurrentAccount {
             return stored.next_attempt_at;
         }
 
-        // A certificate from another authority is replaced at once, and the back-off of another account does not apply.
-        let needed_at = if stored.issuer == directory { stored.renew_at } else { AT_ONCE };
+        // Without a certificate of this authority, one is needed at once. The back-off of another account does not apply.
+        let needed_at = of_issuer(stored, directory).map_or(AT_ONCE, |kept| kept.renew_at);
         let backoff_end = if made_last_attempt { stored.next_attempt_at } else { AT_ONCE };
         needed_at.max(backoff_end).max(self.next_order_at)
     }

@@ -1,14 +1,13 @@
 //! What the certificate of a host needs next, and when. Times are Unix seconds. All of them are stored, so a new
-//! leader keeps them. This file has what these decisions share: which hosts need an automatic certificate, and
+//! leader keeps them. This file has what these decisions share: times, and
 //! which nodes run an HTTP proxy.
 //!
 //! The *local authority* is the cluster's own signer for hosts, which browsers do not trust.
 
 pub(super) mod account;
+pub(super) mod choice;
 pub(super) mod plan;
 pub(super) mod records;
-
-use std::collections::BTreeSet;
 
 use actors_state::store::View;
 use protocol::{
@@ -33,19 +32,9 @@ const NEVER_ASK: i64 = 0;
 /// The key under which the local authority is stored.
 pub(super) const LOCAL_ISSUER_KEY: &str = "local";
 
-/// Whether an ACME authority has signed the certificate. Otherwise the local authority has, or the
-/// host has no certificate yet.
+/// Whether an ACME authority has signed the served certificate.
 pub(super) fn is_from_acme(stored: &HostCertificate) -> bool {
-    !stored.issuer.is_empty()
-}
-
-/// Returns the hosts of the routes with `tls=auto`, which is stored as an empty text.
-pub(super) fn automatic_hosts(view: &View) -> BTreeSet<&str> {
-    view.services()
-        .flat_map(|service| &service.spec.http)
-        .filter(|route| route.tls.is_empty())
-        .map(|route| route.host.as_str())
-        .collect()
+    choice::is_acme(&stored.issuer)
 }
 
 /// Whether the daemon of a node can serve HTTP routes. Docker engines and older releases do not report that feature.

@@ -3,13 +3,19 @@
 //! The *local authority* is the cluster's own signer for hosts, which browsers do not trust. A `directory` is the URL
 //! that identifies an ACME authority.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cell::LazyCell, collections::BTreeMap, time::Duration};
 
-use actors_sessions::ingress::logic::http::settings;
+use actors_runtime::environment::stable_hash;
+use actors_sessions::ingress::logic::http::{newest_secrets, secret_pem, settings};
 use actors_state::store::View;
 use protocol::swarm::HostCertificate;
 
-use super::{HOUR, MINUTE, NEVER_ASK, account::CurrentAccount, automatic_hosts, is_from_acme};
+use super::{
+    AT_ONCE, HOUR, MINUTE, NEVER_ASK,
+    account::CurrentAccount,
+    choice::{self, CertificateSource, LOCAL},
+    is_from_acme,
+};
 
 /// How many steps that call an ACME authority run at once.
 pub(in crate::http) const CALLS_MAX: usize = 4;
@@ -23,6 +29,10 @@ pub(in crate::http) const WAIT_MAX: i64 = 10 * MINUTE;
 /// What the loop can do for a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::http) enum CertificateStep {
+    /// Serve another certificate that the host has.
+    ServeBest,
+    /// Keep a copy of the certificate in a secret, so that it outlasts a change of the route.
+    CopySecret,
     /// Get a certificate from the local authority.
     SignLocally,
     /// Delete the certificate of a host without a route.
@@ -64,7 +74,7 @@ struct ScheduledStep {
     due_at: i64,
 }
 
-/// Returns the steps to start now, and the time until another becomes due. A host with a `tls=auto` route has its
+/// Returns the steps to start now, and the time until another becomes due. A host with a route has its
 /// certificate obtained or renewed; a stored certificate whose route is gone is eventually removed.
 pub(in crate::http) fn plan<'v>(
     view: &'v View,
@@ -73,18 +83,27 @@ pub(in crate::http) fn plan<'v>(
 ) -> CertificatePlan<'v> {
     let settings = settings(view);
     let account = CurrentAccount::of(view, &settings);
-    let routed_hosts = automatic_hosts(view);
+    let sources = choice::sources(view, &settings);
+    let secrets = LazyCell::new(|| newest_secrets(view));
     let stored_hosts = view.states::<HostCertificate>("").map(|(host, _)| host);
-    let unrouted_hosts = stored_hosts.filter(|host| !routed_hosts.contains(host));
+    let unrouted_hosts = stored_hosts.filter(|host| !sources.contains_key(host));
 
     let mut due = Vec::new();
     let mut later_times = Vec::new();
-    for host in routed_hosts.iter().copied().chain(unrouted_hosts) {
+    for host in sources.keys().copied().chain(unrouted_hosts) {
         let stored: HostCertificate = view.state(host).unwrap_or_default();
-        let schedule = if routed_hosts.contains(host) {
-            schedule_renewal(&stored, settings.directory_for(host), &account)
-        } else {
-            vec![schedule_removal(&stored)]
+        let schedule = match sources.get(host) {
+            Some(source @ CertificateSource::Secret { issuer }) => {
+                let secret = choice::secret_of(issuer).and_then(|name| secrets.get(name).copied());
+                schedule_copy(
+                    &stored,
+                    source,
+                    &secret.and_then(secret_pem).unwrap_or_default(),
+                    now,
+                )
+            }
+            Some(source) => schedule_renewal(&stored, source, &account, now),
+            None => vec![schedule_removal(&stored)],
         };
 
         if let Some(first) = schedule.iter().find(|step| step.due_at <= now) {
@@ -104,33 +123,69 @@ pub(in crate::http) fn plan<'v>(
 }
 
 /// Returns the steps that keep a routed host's certificate valid. If several are due, the first runs. Local signing
-/// comes first, so that the host has some certificate while an order is pending. `directory` is `None` if the host gets
-/// no ACME certificate.
+/// precedes an order, so that the host has some certificate meanwhile.
 fn schedule_renewal(
     stored: &HostCertificate,
-    directory: Option<&str>,
+    source: &CertificateSource,
     account: &CurrentAccount,
+    now: i64,
 ) -> Vec<ScheduledStep> {
-    // A local certificate is only a substitute, so it replaces an ACME certificate only when that has expired.
-    let sign_at = if is_from_acme(stored) { stored.expires_at } else { stored.renew_at };
-    let mut steps = vec![ScheduledStep { step: CertificateStep::SignLocally, due_at: sign_at }];
+    let mut steps = Vec::from_iter(schedule_change(stored, source, now));
 
-    let Some(directory) = directory else { return steps };
+    // Unless the route asks for it, a local certificate is only a substitute for one that has expired.
+    let sign_at = if *source == CertificateSource::Local || stored.issuer == LOCAL {
+        choice::of_issuer(stored, LOCAL).map_or(AT_ONCE, |local| local.renew_at)
+    } else {
+        stored.expires_at
+    };
+    steps.push(ScheduledStep { step: CertificateStep::SignLocally, due_at: sign_at });
+
+    let CertificateSource::Acme { directory } = source else { return steps };
     let order_at = account.attempt_at(stored, directory);
     steps.push(ScheduledStep { step: CertificateStep::Order, due_at: order_at });
 
-    if stored.issuer == directory && stored.ask_at != NEVER_ASK {
+    if stored.issuer == *directory && stored.ask_at != NEVER_ASK {
         steps.push(ScheduledStep { step: CertificateStep::AskForWindow, due_at: stored.ask_at });
     }
     steps
 }
 
-/// Schedules the removal of the stored certificate of a host without a route: when its ACME certificate expires, or
-/// else an hour after its back-off ends. If the route returns before then, the stored certificate or back-off saves an
-/// order, which would count against the rate limits of the authority.
+/// Returns the steps for a host whose route names a secret with this content.
+fn schedule_copy(
+    stored: &HostCertificate,
+    source: &CertificateSource,
+    pem: &str,
+    now: i64,
+) -> Vec<ScheduledStep> {
+    let mut steps = Vec::from_iter(schedule_change(stored, source, now));
+    if stored.examined_secret != secret_fingerprint(source, pem) {
+        steps.push(ScheduledStep { step: CertificateStep::CopySecret, due_at: AT_ONCE });
+    }
+    steps
+}
+
+/// Identifies a version of the secret of a source.
+pub(in crate::http) fn secret_fingerprint(source: &CertificateSource, pem: &str) -> u64 {
+    stable_hash((source.issuer(), pem))
+}
+
+/// Returns the step that changes to a better certificate, if the host has one.
+fn schedule_change(
+    stored: &HostCertificate,
+    source: &CertificateSource,
+    now: i64,
+) -> Option<ScheduledStep> {
+    let has_better = choice::best_issuer(stored, source, now) != stored.issuer;
+    has_better.then_some(ScheduledStep { step: CertificateStep::ServeBest, due_at: AT_ONCE })
+}
+
+/// Schedules the removal of the stored certificates of a host without a route: when the last one of an ACME authority
+/// expires, or else an hour after its back-off ends. If the route returns before then, the stored certificate or
+/// back-off saves an order, which would count against the rate limits of the authority.
 fn schedule_removal(stored: &HostCertificate) -> ScheduledStep {
+    let ordered = choice::all(stored).filter(|times| choice::is_acme(times.issuer));
     let due_at =
-        if is_from_acme(stored) { stored.expires_at } else { stored.next_attempt_at + HOUR };
+        ordered.map(|times| times.expires_at).max().unwrap_or(stored.next_attempt_at + HOUR);
     ScheduledStep { step: CertificateStep::Remove, due_at }
 }
 

@@ -7,9 +7,9 @@
 use std::ops::RangeInclusive;
 
 use actors_runtime::environment::stable_hash;
-use protocol::swarm::{AcmeOrder, HostCertificate};
+use protocol::swarm::{AcmeOrder, HostCertificate, KeptCertificate};
 
-use super::{AT_ONCE, DAY, HOUR, MINUTE, NEVER_ASK, is_from_acme};
+use super::{AT_ONCE, DAY, HOUR, MINUTE, NEVER_ASK, choice, is_from_acme};
 use crate::http::traits::{AcmeError, IssuedCertificate, RenewalWindow};
 
 /// How many attempts one order gets.
@@ -21,14 +21,37 @@ const ERROR_CHARS_MAX: usize = 500;
 /// The longest delay of an attempt that an authority can ask for.
 const RETRY_AFTER_MAX: i64 = 30 * DAY;
 
+/// How many validations of a host may fail in an hour. That is the limit of Let's Encrypt.
+const FAILED_VALIDATIONS_MAX: usize = 5;
+
+/// How many validations an attempt can have: one for each kind of challenge.
+pub(in crate::http) const VALIDATIONS_PER_ATTEMPT: usize = 2;
+
+/// The shortest time from an attempt whose validations have failed to the next one. DNS records rarely change faster.
+const VALIDATION_PAUSE: i64 = 5 * MINUTE;
+
 /// The authority that has signed a certificate.
 pub(in crate::http) enum SignedBy {
     Local,
     Acme { directory: String },
 }
 
-/// Returns the end of the back-off after the attempts so far. The delays keep a host below the five failed validations
-/// an hour that Let's Encrypt allows.
+/// How an authority validates a host: HTTP-01 on port 80, or TLS-ALPN-01 on port 443.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Challenge {
+    Http,
+    Alpn,
+}
+
+/// Returns from when a number of further validations may fail.
+pub(in crate::http) fn validations_allowed_at(stored: &HostCertificate, count: usize) -> i64 {
+    let mut newest_first = stored.failed_validations.iter().rev();
+    newest_first
+        .nth(FAILED_VALIDATIONS_MAX - count)
+        .map_or(AT_ONCE, |failed_at| failed_at + HOUR + 1)
+}
+
+/// Returns the end of the back-off after the attempts so far.
 fn retry_at(stored: &HostCertificate, now: i64) -> i64 {
     let delay = match stored.attempts {
         0 | 1 => MINUTE,
@@ -40,7 +63,7 @@ fn retry_at(stored: &HostCertificate, now: i64) -> i64 {
         _ if is_from_acme(stored) => ((stored.expires_at - now) / 4).clamp(HOUR, DAY),
         _ => DAY,
     };
-    now + delay
+    (now + delay).max(validations_allowed_at(stored, VALIDATIONS_PER_ATTEMPT))
 }
 
 /// Counts an attempt in advance, so that the attempt also counts if the leader is lost during it. The next leader then
@@ -51,12 +74,13 @@ pub(in crate::http) fn begin_attempt(stored: &mut HostCertificate, account_key: 
         stored.account_key = account_key;
         stored.attempts = 0;
         stored.order = None;
+        stored.continues_with_alpn = false;
     }
 
     let has_order = stored.order.is_some();
     // A recorded failure sets a back-off. An open order without a back-off is from an attempt that is already counted.
     let continues_interrupted_attempt = has_order && stored.next_attempt_at == AT_ONCE;
-    if !continues_interrupted_attempt {
+    if !continues_interrupted_attempt && !stored.continues_with_alpn {
         stored.attempts = stored.attempts.saturating_add(1);
     }
 
@@ -66,27 +90,55 @@ pub(in crate::http) fn begin_attempt(stored: &mut HostCertificate, account_key: 
 /// Stores a new order, so that proxies get its challenge and a new leader resumes it at once.
 pub(in crate::http) fn record_open_order(stored: &mut HostCertificate, order: AcmeOrder) {
     stored.order = Some(order);
+    stored.continues_with_alpn = false;
     stored.next_attempt_at = AT_ONCE;
 }
 
 /// Records a failed attempt, and schedules the next attempt. Drops the open order unless it is worth resuming.
 pub(in crate::http) fn record_failure(stored: &mut HostCertificate, error: &AcmeError, now: i64) {
-    stored.last_error = error.text.chars().take(ERROR_CHARS_MAX).collect();
+    let validation =
+        stored.order.as_ref().filter(|order| error.ends_order && !order.challenge.is_empty());
+    let failed_challenge =
+        validation.map(|order| if order.is_alpn { Challenge::Alpn } else { Challenge::Http });
+    if failed_challenge.is_some() {
+        stored.failed_validations.retain(|failed_at| failed_at + HOUR >= now);
+        stored.failed_validations.push(now);
+    }
 
-    let allowed_at = now + error.retry_after.min(RETRY_AFTER_MAX);
-    stored.next_attempt_at = retry_at(stored, now).max(allowed_at);
+    // The error of HTTP-01 is usually the one to correct, so it stays in front.
+    let text = match failed_challenge {
+        Some(Challenge::Alpn)
+            if stored.last_error != error.text && !stored.last_error.is_empty() =>
+        {
+            format!("{}; then with TLS-ALPN-01: {}", stored.last_error, error.text)
+        }
+        Some(Challenge::Alpn | Challenge::Http) | None => error.text.clone(),
+    };
+    stored.last_error = text.chars().take(ERROR_CHARS_MAX).collect();
+
+    // An order that is stuck must not keep the host from a new one. Some authorities never fail a validation, and some
+    // offer no HTTP-01, so that no order is stored at all.
+    let is_stuck = stored.order.as_ref().is_some_and(|order| order.failures + 1 >= RESUMPTIONS_MAX);
+    let has_used_alpn =
+        stored.order.as_ref().map_or(stored.continues_with_alpn, |order| order.is_alpn);
+    let gives_up_http = !has_used_alpn && (error.ends_order || is_stuck);
+    stored.continues_with_alpn =
+        gives_up_http && error.retry_after == 0 && validations_allowed_at(stored, 1) <= now;
+
+    let pause = if failed_challenge.is_some() { VALIDATION_PAUSE } else { 0 };
+    let allowed_at = now + error.retry_after.clamp(pause, RETRY_AFTER_MAX);
+    stored.next_attempt_at =
+        if stored.continues_with_alpn { now } else { retry_at(stored, now).max(allowed_at) };
 
     let Some(order) = &mut stored.order else { return };
     order.failures += 1;
-    // An order that is stuck must not keep the host from a new one.
-    let is_stuck = order.failures >= RESUMPTIONS_MAX;
     if error.ends_order || error.ends_account || is_stuck {
         stored.order = None;
     }
 }
 
 /// Stores a new certificate, to be renewed after two thirds of its lifetime. A local certificate
-/// only stands in, so it leaves the open order and the back-off as they are.
+/// only stands in, so it leaves the open order and the back-off as they are. The caller then chooses the one to serve.
 pub(in crate::http) fn record_issued(
     stored: &mut HostCertificate,
     issued: IssuedCertificate,
@@ -98,25 +150,23 @@ pub(in crate::http) fn record_issued(
     let expires_at = *issued.validity.end();
     let lifetime = expires_at - valid_from;
 
-    match signed_by {
-        SignedBy::Local => stored.issuer.clear(),
+    let issuer = match signed_by {
+        SignedBy::Local => choice::LOCAL.to_owned(),
         SignedBy::Acme { directory } => {
             // The next order waits for a pause. Otherwise orders would repeat without end if the authority suggests a
             // renewal time in the past, or if a wrong clock makes each new certificate look expired.
             let pause = if lifetime > 0 { (lifetime / 3).clamp(1, HOUR) } else { DAY };
-            *stored = HostCertificate {
-                issuer: directory,
-                account_key: stored.account_key.clone(),
-                ask_at: now,
-                next_attempt_at: now + pause,
-                ..Default::default()
-            };
+            stored.next_attempt_at = now + pause;
+            stored.ask_at = now;
+            stored.attempts = 0;
+            stored.order = None;
+            stored.last_error.clear();
+            directory
         }
-    }
+    };
 
-    stored.pem = issued.pem;
-    stored.expires_at = expires_at;
-    stored.renew_at = expires_at - lifetime / 3;
+    let renew_at = expires_at - lifetime / 3;
+    choice::keep(stored, KeptCertificate { pem: issued.pem, issuer, expires_at, renew_at });
 }
 
 /// Stores the authority's answer on when to renew (RFC 9773): moves the renewal into the suggested window, and sets the

@@ -2,11 +2,16 @@
 
 mod certificates;
 
-use actors_sessions::ingress::logic::http::{serving_tasks, settings};
+use std::collections::BTreeMap;
+
+use actors_sessions::ingress::logic::http::{
+    newest_secrets, password_file, serving_tasks, settings,
+};
 use actors_state::store::View;
 use protocol::{
-    http::NO_TASK,
-    objects::Service,
+    features,
+    http::{NO_TASK, OPTIONS_FEATURE},
+    objects::{Secret, Service},
     swarm::{
         HttpIssuer, HttpOverview, HttpRoute, HttpRouteStatus, HttpSettings, HttpTraffic,
         ProxyStatus, ServiceLoad,
@@ -38,7 +43,13 @@ pub fn overview(
     proxies: &[(String, ProxyStatus)],
     now: i64,
 ) -> HttpOverview {
-    let sources = OverviewSources { view, settings: settings(view), proxies, now };
+    let sources = OverviewSources {
+        view,
+        settings: settings(view),
+        secrets: newest_secrets(view),
+        proxies,
+        now,
+    };
     let local_authority: HttpIssuer = view.state(LOCAL_ISSUER_KEY).unwrap_or_default();
     let mut overview = HttpOverview { local_root: local_authority.root, ..Default::default() };
 
@@ -72,6 +83,7 @@ pub fn overview(
 struct OverviewSources<'a> {
     view: &'a View,
     settings: HttpSettings,
+    secrets: BTreeMap<&'a str, &'a Secret>,
     /// The name and the answer of each listening node.
     proxies: &'a [(String, ProxyStatus)],
     now: i64,
@@ -98,16 +110,22 @@ impl OverviewSources<'_> {
         };
 
         // A service that is autoscaled to zero has no task on purpose.
-        if serving_tasks == 0 && !service.spec.is_asleep() {
+        if serving_tasks == 0 && !service.spec.is_asleep() && !route.is_redirect() {
             status.problems.push(NO_TASK.to_owned());
         } else if let Some(problem) = self.connection_problem(route) {
             status.problems.push(problem);
         }
 
+        if let Some(name) = route.password_secret()
+            && let Err(why) = password_file(self.secrets.get(name).copied())
+        {
+            status.problems.push(format!("no one can log in, because the secret {name} {why}"));
+        }
+
         if let Some(secret) = route.secret() {
             self.add_secret_certificate(&mut status, route, secret);
         } else if route.has_tls() {
-            self.add_automatic_certificate(&mut status, &route.host);
+            self.add_automatic_certificate(&mut status, route);
         }
         status
     }
@@ -159,8 +177,18 @@ impl OverviewSources<'_> {
             if !proxy.error.is_empty() {
                 warnings.push(format!("HTTP on node {node}: {:.300}", proxy.error));
             }
+            if !proxy.untrusted_proxy.is_empty() {
+                warnings.push(format!(
+                    "HTTP on node {node}: {:.45} forwards HTTPS requests as plain HTTP, so its visitors \
+                     get a redirect loop; if it is your CDN or balancer, have it use HTTPS, or add it \
+                     to --http-trusted-proxies",
+                    proxy.untrusted_proxy
+                ));
+            }
         }
 
+        let mut routes = self.view.services().flat_map(|service| &service.spec.http);
+        let needs_options = routes.any(|route| route.is_restricted() || route.is_redirect());
         for node in self.view.nodes() {
             let Some(description) = &node.description else { continue };
             // `--http-nodes` includes this node, but it is a Docker engine or runs a release without the HTTP proxy.
@@ -170,6 +198,15 @@ impl OverviewSources<'_> {
                      --http-nodes",
                     description.hostname,
                     description.version()
+                ));
+            } else if self.settings.selects(node)
+                && needs_options
+                && !features::contains(description.features(), OPTIONS_FEATURE)
+            {
+                warnings.push(format!(
+                    "HTTP on node {:.64}: it answers 503 for the hosts with allow, auth or redirect; \
+                     upgrade it, or exclude it with --http-nodes",
+                    description.hostname
                 ));
             }
         }
