@@ -23,6 +23,19 @@ pub(crate) const BAD_BODY: ProxyAnswer =
 pub(crate) const SEVERAL_LENGTHS: ProxyAnswer =
     ProxyAnswer { status: StatusCode::BAD_REQUEST, text: "the request has several lengths\n" };
 
+pub(crate) const NO_PASSWORD: ProxyAnswer = ProxyAnswer {
+    status: StatusCode::UNAUTHORIZED,
+    text: "this route needs a user and a password\n",
+};
+
+pub(crate) const NOT_ALLOWED: ProxyAnswer =
+    ProxyAnswer { status: StatusCode::FORBIDDEN, text: "this route does not allow your address\n" };
+
+pub(crate) const TOO_MANY_LOGINS: ProxyAnswer = ProxyAnswer {
+    status: StatusCode::TOO_MANY_REQUESTS,
+    text: "too many passwords wait to be checked; try again\n",
+};
+
 pub(crate) const NO_ROUTE: ProxyAnswer =
     ProxyAnswer { status: StatusCode::NOT_FOUND, text: "no route for this host and path\n" };
 

@@ -50,21 +50,19 @@ impl RequestOrigin<'_> {
     /// Returns whether the client uses HTTPS, to this proxy or to a trusted proxy in front, which
     /// reports the scheme in `X-Forwarded-Proto`.
     pub(crate) fn is_secure(&self, headers: &HeaderMap) -> bool {
-        if self.scheme == ClientScheme::Https {
-            return true;
-        }
-        if !self.is_trusted {
-            return false;
-        }
-
-        // Each proxy on the way may append a scheme, so the first is that of the original client.
-        let first_hop = tokens(headers, FORWARDED_PROTO).next();
-        first_hop.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"https"))
+        self.scheme == ClientScheme::Https || (self.is_trusted && claims_https(headers))
     }
 }
 
+/// Returns whether a request says that its first hop had HTTPS.
+pub(crate) fn claims_https(headers: &HeaderMap) -> bool {
+    // Each proxy on the way may append a scheme, so the first is that of the original client.
+    let first_hop = tokens(headers, FORWARDED_PROTO).next();
+    first_hop.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"https"))
+}
+
 /// Returns the comma-separated items of all headers with a name.
-fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+pub(super) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     headers
         .get_all(name)
         .into_iter()
@@ -72,7 +70,7 @@ fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> 
         .map(<[u8]>::trim_ascii)
 }
 
-fn has_token(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
+pub(super) fn has_token(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     tokens(headers, name).any(|token| token.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
@@ -171,6 +169,13 @@ fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
 /// Removes the headers with which a client could pose as another client.
 pub(crate) fn remove_forwarding(headers: &mut HeaderMap) {
     remove_where(headers, is_forwarding);
+}
+
+/// Removes the headers from which some frameworks take the path, in place of the path whose restrictions were checked.
+pub(crate) fn remove_path_overrides(headers: &mut HeaderMap) {
+    remove_where(headers, |name| {
+        matches!(&*name.replace('_', "-"), "x-original-url" | "x-rewrite-url")
+    });
 }
 
 /// Removes the headers that concern one connection, and so must not reach the next hop.

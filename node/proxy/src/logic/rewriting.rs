@@ -9,7 +9,10 @@ use http::{
     uri::{PathAndQuery, Scheme},
 };
 
-use super::answers::{BAD_HOST, BAD_PATH, ProxyAnswer};
+use super::{
+    answers::{BAD_HOST, BAD_PATH, ProxyAnswer},
+    headers::ClientScheme,
+};
 
 const DEFAULT_TLS_PORT: u16 = 443;
 
@@ -26,6 +29,24 @@ pub(crate) fn https_location(host: &str, tls_port: u16, target: &PathAndQuery) -
         format!("https://{host}{target}")
     } else {
         format!("https://{host}:{tls_port}{target}")
+    }
+}
+
+/// Returns the URL of a request on another host. The scheme and the port in `authority` stay as the client has used them.
+pub(crate) fn location_on(
+    host: &str,
+    scheme: ClientScheme,
+    authority: &str,
+    target: &PathAndQuery,
+) -> String {
+    let scheme = match scheme {
+        ClientScheme::Http => "http",
+        ClientScheme::Https => "https",
+    };
+
+    match authority.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()) {
+        Some(port) => format!("{scheme}://{host}:{port}{target}"),
+        None => format!("{scheme}://{host}{target}"),
     }
 }
 

@@ -1,0 +1,59 @@
+//! Which responses are compressed, and their headers.
+
+use http::StatusCode;
+use proptest::prelude::*;
+
+use super::{any_headers, header_map};
+use crate::logic::compression::{accepts_gzip, is_compressible, mark_as_compressed};
+
+#[test]
+fn gzip_needs_a_weight_above_zero() {
+    for (codings, expected) in
+        [("br, GZIP", true), ("gzip; q=0.5", true), ("gzip;q=0.0", false), ("br", false)]
+    {
+        assert_eq!(
+            accepts_gzip(&header_map(&format!("accept-encoding: {codings}"))),
+            expected,
+            "{codings}"
+        );
+    }
+}
+
+#[test]
+fn only_whole_texts_are_compressed() {
+    for (status, headers, expected) in [
+        (200, "content-type: text/html; charset=utf-8", true),
+        (404, "content-type: image/svg+xml|content-length: 1024", true),
+        (200, "content-type: text/html|content-length: 1023", false),
+        (206, "content-type: text/html", false),
+        (304, "content-type: text/html", false),
+        (200, "content-type: text/html|content-encoding: br", false),
+        (200, "content-type: text/html|cache-control: public, no-transform", false),
+        (200, "content-type: text/event-stream", false),
+        (200, "content-type: application/grpc", false),
+        (200, "content-type: application/x-ndjson", false),
+        (200, "content-type: image/png", false),
+    ] {
+        let status = StatusCode::from_u16(status).unwrap();
+
+        assert_eq!(is_compressible(status, &header_map(headers)), expected, "{status} {headers}");
+    }
+}
+
+#[test]
+fn compressed_response_claims_nothing_about_the_original_bytes() {
+    let mut headers = header_map("etag: \"1\"|content-length: 2000|accept-ranges: bytes");
+
+    mark_as_compressed(&mut headers);
+
+    assert_eq!(headers, header_map("etag: W/\"1\"|content-encoding: gzip"));
+}
+
+proptest! {
+    #[test]
+    fn gzip_is_never_sent_unasked(headers in any_headers("accept-encoding", &["gz", "ip", ";", "q=", "0", "1", ","])) {
+        let names_gzip = format!("{headers:?}").to_lowercase().contains("gzip");
+
+        prop_assert!(names_gzip || !accepts_gzip(&headers));
+    }
+}

@@ -1,0 +1,43 @@
+//! Passwords against hashes that other programs have made.
+
+use proptest::prelude::*;
+use protocol::http::passwords::read_file;
+
+use super::{any_headers, header_map};
+use crate::logic::hashes::{Credentials, verify};
+
+const PASSWORD: &[u8] = b"a password of over sixteen bytes";
+
+/// The hashes of `PASSWORD`, from OpenSSL and libcrypt.
+const FILE: &str = "apache:$apr1$Zx9/k.Qa$ZXOgsMAPEA./RYBzpqZqW0
+                    sha1:{SHA}vrNjGoOJnmCae6lIQuG7SQsV5m0=
+                    bcrypt:$2y$04$abcdefghijklmnopqrstuudMlcP2ZaJaxscBuBYaIa1WRtvcIXBzK";
+
+#[test]
+fn each_kind_of_hash_accepts_only_its_password() {
+    let users = read_file(FILE.as_bytes()).unwrap();
+    assert_eq!(users.len(), 3);
+
+    for (user, hash) in users {
+        assert!(verify(PASSWORD, &hash), "{user}");
+        assert!(!verify(&PASSWORD[1..], &hash), "{user}");
+        assert!(!verify(b"", &hash), "{user}");
+    }
+}
+
+#[test]
+fn password_may_have_a_colon() {
+    let credentials = Credentials::read(&header_map("authorization: basic YW5uOmE6Yg==")).unwrap();
+
+    assert_eq!(credentials.user, "ann");
+    assert_eq!(credentials.password, b"a:b");
+}
+
+proptest! {
+    #[test]
+    fn no_authorization_panics(headers in any_headers("authorization", &["Basic ", "YW5u", "Og==", "OmE6", "=", " "])) {
+        if let Some(credentials) = Credentials::read(&headers) {
+            prop_assert!(!credentials.user.contains(':'));
+        }
+    }
+}
