@@ -12,17 +12,24 @@ use std::{
 };
 
 use tokio::{
+    io::AsyncReadExt,
     net::{TcpListener, TcpStream},
     sync::mpsc,
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use crate::{
     client::{HttpClient, SourceUsage},
     control::{RELAY, TLS},
-    logic::{headers::ClientScheme, limits::source_of},
+    logic::{
+        headers::ClientScheme,
+        limits::source_of,
+        proxy_protocol::{ConnectionStart, HEADER_BYTES_MAX, read_start},
+        timeouts::HEAD_TIMEOUT,
+    },
     state::ProxyState,
     traffic::GaugeUnit,
+    transport::detach,
 };
 
 /// How many accepted connections wait for a thread. Others wait in the kernel.
@@ -30,6 +37,9 @@ pub(crate) const QUEUE_MAX: usize = 256;
 
 /// The delay after a failed accept, which usually means that no descriptors are left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The pause before another look at a header of the PROXY protocol that has arrived in part.
+const HEADER_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 pub(crate) enum AcceptedPeer {
     Client(Arc<HttpClient>),
@@ -60,6 +70,9 @@ impl ConnectionAcceptor {
 
     /// Passes the connections of one listener to the serving threads in turn.
     pub(crate) async fn accept(self: Rc<Self>, socket_name: String, listener: TcpListener) {
+        let scheme =
+            if socket_name.starts_with(TLS) { ClientScheme::Https } else { ClientScheme::Http };
+
         for queue in self.queues.iter().cycle() {
             // Room in the queue is reserved before the accept, so that cancelling this future drops
             // no accepted connection.
@@ -74,10 +87,11 @@ impl ConnectionAcceptor {
             let ip = address.ip().to_canonical();
             let admitted = if socket_name == RELAY {
                 self.admit_node(ip, &socket)
-            } else if socket_name.starts_with(TLS) {
-                self.admit_client(ip, ClientScheme::Https)
+            } else if self.state.routing.load().takes_proxy_protocol_from(ip) {
+                detach(self.clone().admit_through_balancer(socket, ip, scheme, queue.clone()));
+                continue;
             } else {
-                self.admit_client(ip, ClientScheme::Http)
+                self.admit_client(ip, ip, scheme)
             };
 
             if let Some(peer) = admitted
@@ -86,6 +100,24 @@ impl ConnectionAcceptor {
                 room.send(AcceptedConnection { socket, peer });
             }
         }
+    }
+
+    /// Admits the client that a balancer names with the PROXY protocol, or the balancer itself if it names none. Returns
+    /// `None` if the connection is closed instead.
+    async fn admit_through_balancer(
+        self: Rc<Self>,
+        mut socket: TcpStream,
+        balancer: IpAddr,
+        scheme: ClientScheme,
+        queue: mpsc::Sender<AcceptedConnection>,
+    ) -> Option<()> {
+        // Until the client is known, the connection counts as one of the balancer.
+        let of_balancer = self.admit_client(balancer, balancer, scheme)?;
+        let client = timeout(HEAD_TIMEOUT, read_client(&mut socket, balancer)).await.ok()??;
+        drop(of_balancer);
+
+        let peer = self.admit_client(client, balancer, scheme)?;
+        queue.send(AcceptedConnection { socket: socket.into_std().ok()?, peer }).await.ok()
     }
 
     /// Admits a caller of the relay if the caller is a node of the cluster and the relay has room.
@@ -100,7 +132,7 @@ impl ConnectionAcceptor {
     /// Admits a client if its source has room. The source's connections count twice, alone and
     /// within `all_connections`, so a source gets at most half of what the other sources leave of
     /// the limit.
-    fn admit_client(&self, ip: IpAddr, scheme: ClientScheme) -> Option<AcceptedPeer> {
+    fn admit_client(&self, ip: IpAddr, peer: IpAddr, scheme: ClientScheme) -> Option<AcceptedPeer> {
         self.forget_unused_sources();
 
         let source = self.source_usage(ip);
@@ -108,7 +140,7 @@ impl ConnectionAcceptor {
         if source.connections.get() + all_connections.get() >= self.state.limit {
             return None;
         }
-        Some(AcceptedPeer::Client(HttpClient::new(ip, scheme, source, all_connections)))
+        Some(AcceptedPeer::Client(HttpClient::new(ip, peer, scheme, source, all_connections)))
     }
 
     /// Returns what the source of a client has in use. A trusted proxy, such as a load balancer in
@@ -127,6 +159,26 @@ impl ConnectionAcceptor {
         let mut sources = self.sources.borrow_mut();
         if sources.len() > 2 * self.state.connections.get() + QUEUE_MAX {
             sources.retain(|_, source| source.connections.get() > 0);
+        }
+    }
+}
+
+/// Takes a header of the PROXY protocol from a socket, and nothing that follows it. Returns the client, which is the
+/// balancer if no header names another one, or `None` if the connection is of no use.
+async fn read_client(socket: &mut TcpStream, balancer: IpAddr) -> Option<IpAddr> {
+    let mut start = [0; HEADER_BYTES_MAX];
+    loop {
+        let received = socket.peek(&mut start).await.ok().filter(|count| *count > 0)?;
+
+        match read_start(&start[..received]) {
+            ConnectionStart::Header { length, client } => {
+                socket.read_exact(&mut start[..length]).await.ok()?;
+                return Some(client.unwrap_or(balancer));
+            }
+            ConnectionStart::NoHeader => return Some(balancer),
+            // Another `peek` would return the same bytes at once.
+            ConnectionStart::Incomplete => sleep(HEADER_RETRY_DELAY).await,
+            ConnectionStart::Malformed => return None,
         }
     }
 }

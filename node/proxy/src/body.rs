@@ -10,13 +10,14 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
-use crate::exchange::HttpExchange;
+use crate::{exchange::HttpExchange, gzip::GzipBody};
 
 pub(crate) enum AnswerBody {
     /// The text of the proxy itself that remains to be sent.
     Own(Option<Bytes>),
     /// The body from a task. The exchange ends when the body is dropped.
     OfTask(Incoming, Box<HttpExchange>),
+    Compressed(Box<GzipBody<Self>>),
 }
 
 impl Body for AnswerBody {
@@ -32,6 +33,7 @@ impl Body for AnswerBody {
         let (body, exchange) = match self.get_mut() {
             Self::Own(text) => return Poll::Ready(text.take().map(Frame::data).map(Ok)),
             Self::OfTask(body, exchange) => (body, exchange),
+            Self::Compressed(body) => return body.poll_frame(cx),
         };
 
         // The body counts as waiting for the client only from one frame to the next poll, so that a
@@ -53,6 +55,7 @@ impl Body for AnswerBody {
         match self {
             Self::Own(text) => text.is_none(),
             Self::OfTask(body, _) => body.is_end_stream(),
+            Self::Compressed(_) => false,
         }
     }
 
@@ -62,6 +65,7 @@ impl Body for AnswerBody {
         match self {
             Self::Own(text) => SizeHint::with_exact(text.as_ref().map_or(0, Bytes::len) as u64),
             Self::OfTask(body, _) => body.size_hint(),
+            Self::Compressed(_) => SizeHint::default(),
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::logic::selection::TaskGroup;
 struct GroupCounters {
     requests: AtomicU64,
     errors: AtomicU64,
+    rejections: AtomicU64,
 }
 
 /// The requests since the canaries of one update iteration began.
@@ -60,6 +61,11 @@ impl CanaryCounters {
         self.of_group(group).errors.fetch_add(1, Relaxed);
     }
 
+    /// Counts that a request that has already been counted got a status from 400 to 499.
+    pub(crate) fn record_rejection(&self, group: TaskGroup) {
+        self.of_group(group).rejections.fetch_add(1, Relaxed);
+    }
+
     /// Counts a request that got no response. Other requests are counted when their response
     /// begins, so this one needs both counts.
     pub(crate) fn record_failed_request(&self, group: TaskGroup) {
@@ -74,6 +80,8 @@ impl CanaryCounters {
             canary_iteration: self.iteration,
             old_errors: self.old.errors.load(Relaxed),
             canary_errors: self.canary.errors.load(Relaxed),
+            old_rejections: self.old.rejections.load(Relaxed),
+            canary_rejections: self.canary.rejections.load(Relaxed),
             old_requests: self.old.requests.load(Relaxed),
             canary_requests: self.canary.requests.load(Relaxed),
             canary_attempts: self.canary_attempts.load(Relaxed),

@@ -38,6 +38,8 @@ pub(crate) struct SourceUsage {
 /// One connection of a client. Its socket and its requests record their progress here.
 pub(crate) struct HttpClient {
     pub(crate) ip: IpAddr,
+    /// The other end of the socket. It differs from `ip` if a balancer has named the client with the PROXY protocol.
+    pub(crate) peer: IpAddr,
     /// The IP as the value of `X-Forwarded-For`.
     pub(crate) address: HeaderValue,
     pub(crate) scheme: ClientScheme,
@@ -64,6 +66,7 @@ impl HttpClient {
     /// Creates a client that counts in its source and in `all_connections` until it is dropped.
     pub(crate) fn new(
         ip: IpAddr,
+        peer: IpAddr,
         scheme: ClientScheme,
         source: SourceUsage,
         all_connections: &Gauge,
@@ -71,6 +74,7 @@ impl HttpClient {
         Arc::new(Self {
             _counted: [all_connections.add(), source.connections.add()],
             ip,
+            peer,
             address: ip.to_string().try_into().expect("an IP is ASCII"),
             scheme,
             source,

@@ -31,7 +31,7 @@ use crate::{
     pool::ConnectionPool,
     request,
     state::ProxyState,
-    tls::ACME_PROTOCOL,
+    tls::{ACME_PROTOCOL, TlsSettings},
     transport::{HEAD_BYTES_MAX, STREAM_BYTES_MAX, ThreadExecutor},
 };
 
@@ -46,13 +46,15 @@ const HTTP2_PREFACE_START: [u8; 4] = *b"PRI ";
 /// that a connection needs only the memory of its own protocol.
 pub(crate) async fn serve(
     pool: Rc<ConnectionPool>,
-    tls: TlsAcceptor,
+    tls: TlsSettings,
     stream: ClientStream,
 ) -> io::Result<()> {
     let client = stream.client.clone();
     match client.scheme {
         ClientScheme::Https => {
-            let handshake = Box::pin(tls.accept(stream));
+            let is_trusted = pool.state.routing.load().trusts(client.peer);
+            let config = if is_trusted { tls.for_trusted_proxies } else { tls.for_clients };
+            let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
             let stream = Box::new(timeout(HEAD_TIMEOUT, handshake).await??);
 
             let (_, session) = stream.get_ref();

@@ -4,12 +4,13 @@
 //! tasks: the canaries, or the old tasks.
 
 use std::{
+    net::IpAddr,
     rc::Rc,
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use bytes::Bytes;
-use http::{Response, StatusCode, Version, request::Parts};
+use http::{HeaderValue, Response, StatusCode, Version, request::Parts};
 use http_body::Frame;
 use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -19,7 +20,12 @@ use crate::{
     canaries::CanaryCounters,
     client::HttpClient,
     load::OpenRequest,
-    logic::{headers::is_grpc_error, limits::RequestCounts, selection::TaskGroup},
+    logic::{
+        headers::is_grpc_error,
+        limits::RequestCounts,
+        selection::TaskGroup,
+        visitors::{Assignment, Visitor},
+    },
     pool::{BackendConnection, ConnectionPool},
     routing::ServedRoute,
     traffic::{Gauge, GaugeUnit},
@@ -34,6 +40,8 @@ pub(crate) struct RespondingTask {
     pub(crate) connection: BackendConnection,
     /// Counts the request in the load of the task.
     pub(crate) _load: GaugeUnit,
+    /// Counts the request in the load of an autoscaled service.
+    pub(crate) _autoscaling_load: Option<OpenRequest>,
 }
 
 pub(crate) struct HttpExchange {
@@ -42,14 +50,20 @@ pub(crate) struct HttpExchange {
     pub(crate) start: Instant,
     pub(crate) responder: Option<RespondingTask>,
     pub(crate) client: Arc<HttpClient>,
+    /// The address of the client behind any trusted proxies; `None` if they do not name it.
+    pub(crate) real_client: Option<IpAddr>,
     /// Set until the client has room for the next part of the response.
     pub(crate) waiting_for_client: Option<GaugeUnit>,
-    /// Counts the request in the load of an autoscaled service.
-    pub(crate) autoscaling_load: Option<OpenRequest>,
+    /// Keeps an autoscaled service from sleeping.
+    pub(crate) keeps_awake: Option<OpenRequest>,
+    /// Set if the route keeps visitors with a version or a task.
+    pub(crate) visitor: Option<Visitor>,
     /// The group of the task that has the request, while one has it.
     pub(crate) sent_to: Option<TaskGroup>,
     client_version: Version,
     has_failed: bool,
+    /// Whether the status is from 400 to 499.
+    is_rejected: bool,
     response_bytes: usize,
     log_line: Option<Value>,
     _counted: [GaugeUnit; 5],
@@ -79,11 +93,14 @@ impl HttpExchange {
             start: Instant::now(),
             responder: None,
             client: client.clone(),
+            real_client: None,
             waiting_for_client: None,
-            autoscaling_load: None,
+            keeps_awake: None,
+            visitor: None,
             sent_to: None,
             client_version,
             has_failed: false,
+            is_rejected: false,
             response_bytes: 0,
             log_line: None,
             _counted: gauges.map(Gauge::add),
@@ -112,13 +129,26 @@ impl HttpExchange {
     pub(crate) fn begin_log_line(&mut self, host: &str, request: &Parts) {
         self.log_line = Some(json!({
             "time": OffsetDateTime::now_utc().format(&Rfc3339).ok(),
-            "client": self.client.ip,
+            "client": self.real_client.unwrap_or(self.client.ip),
+            "peer": self.client.peer,
             // The precision cuts a text to that many characters.
             "method": format!("{:.LOGGED_METHOD_MAX$}", request.method.as_str()),
             "host": host,
             "path": format!("{:.LOGGED_PATH_MAX$}", request.uri.path()),
             "service": self.route.service.name,
         }));
+    }
+
+    /// Returns the cookie that leads the visitor back to the version or the task that responds, if it needs a new one.
+    pub(crate) fn new_cookie(&self) -> Option<HeaderValue> {
+        let visitor = self.visitor.as_ref()?;
+        let backend = &self.responder.as_ref()?.connection.backend;
+
+        let served = Assignment {
+            version: backend.key.version,
+            task: self.route.spec.affinity.then_some(backend.tag),
+        };
+        visitor.new_cookie(&self.route.service.cookie_name, served)
     }
 
     /// Records the status and the latency of a response, and whether the response reports a failure
@@ -130,6 +160,7 @@ impl HttpExchange {
             line["status"] = status.as_u16().into();
         }
 
+        self.is_rejected = status.is_client_error();
         self.has_failed =
             status >= StatusCode::INTERNAL_SERVER_ERROR || is_grpc_error(response.headers());
         response
@@ -163,6 +194,8 @@ impl HttpExchange {
         } else if self.has_failed {
             // The request itself was counted when the response began.
             counters.record_error(group);
+        } else if self.is_rejected {
+            counters.record_rejection(group);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A backend is a port of a task. The exchange holds the route and the counters of the request.
 
-use std::{future::pending, sync::Arc};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use http::{Request, Response, request::Parts};
 use http_body::Body;
@@ -14,7 +14,6 @@ use tokio::{
 
 use crate::{
     exchange::{HttpExchange, RespondingTask},
-    load::BusyTime,
     logic::{
         answers::{BAD_BODY, BROKEN, LATE, ProxyAnswer},
         headers::has_other_coding,
@@ -24,8 +23,12 @@ use crate::{
     pool::{BackendConnection, ConnectionReuse},
     routing::TaskBackend,
     search::{select_backend, wait_for_tasks},
+    state::ProxyState,
     upload::UploadBody,
 };
+
+/// How often a request that waits for a task checks whether the task's node is down.
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the response of a task. A request that may have reached a task is sent once more only if
 /// it is idempotent, has no body, and got no answer. If a task accepts no connection, nothing was
@@ -35,7 +38,8 @@ pub(crate) async fn forward(
     head: Parts,
     body: Incoming,
 ) -> Result<Response<Incoming>, ProxyAnswer> {
-    exchange.autoscaling_load = exchange.route.busy_time().map(BusyTime::begin);
+    let state = exchange.pool.state;
+    exchange.keeps_awake = exchange.route.activity().map(|activity| activity.open.begin());
     let mut delivery = Delivery::new(exchange);
     let mut request = delivery.first_request(head, body);
 
@@ -44,6 +48,8 @@ pub(crate) async fn forward(
         let load = backend.requests.add();
         let Some(mut connection) = delivery.connect(&backend).await else { continue };
 
+        let autoscaling_load =
+            delivery.exchange.route.activity().map(|activity| activity.at_tasks.begin());
         delivery.exchange.sent_to = Some(backend.key.group);
         let result = tokio::select! {
             biased;
@@ -52,6 +58,10 @@ pub(crate) async fn forward(
                 backend.record_failure("did not answer within the timeout of the route");
                 return Err(LATE);
             }
+            () = loss_of(&backend, state) => {
+                request = delivery.repeat_elsewhere(backend)?;
+                continue;
+            }
         };
 
         match result {
@@ -59,10 +69,24 @@ pub(crate) async fn forward(
             // `Transfer-Encoding`.
             Ok(response) if has_other_coding(response.headers()) => return Err(BROKEN),
             Ok(response) => {
-                delivery.record_success(RespondingTask { connection, _load: load });
+                delivery.record_success(RespondingTask {
+                    connection,
+                    _load: load,
+                    _autoscaling_load: autoscaling_load,
+                });
                 return Ok(response);
             }
             Err(failure) => request = delivery.prepare_retry(&connection, failure)?,
+        }
+    }
+}
+
+/// Resolves when the node of a task is marked as down. Such a node closes no connection, so nothing else would end the wait.
+async fn loss_of(backend: &TaskBackend, state: &ProxyState) {
+    loop {
+        sleep(LOSS_CHECK_INTERVAL).await;
+        if state.routing.load().is_lost(&backend.key.task) {
+            return;
         }
     }
 }
@@ -80,12 +104,14 @@ struct Delivery<'a> {
     reuse: ConnectionReuse,
     /// The time after the last pause or refusal. Most requests need not read the clock again.
     now: Instant,
+    search_start: Instant,
 }
 
 impl<'a> Delivery<'a> {
     fn new(exchange: &'a mut HttpExchange) -> Self {
         Self {
             now: exchange.start,
+            search_start: exchange.start,
             exchange,
             upload_end: None,
             spare_head: None,
@@ -117,12 +143,12 @@ impl<'a> Delivery<'a> {
     /// which ends the loop.
     async fn next_backend(&mut self) -> Result<Arc<TaskBackend>, ProxyAnswer> {
         loop {
-            let has_time = self.now - self.exchange.start < self.exchange.route.search_timeout();
+            let has_time = self.now - self.search_start < self.exchange.route.search_timeout();
             if has_time && let Some(backend) = select_backend(self.exchange, &self.tried) {
                 return Ok(backend);
             }
 
-            Box::pin(wait_for_tasks(self.exchange)).await?;
+            Box::pin(wait_for_tasks(self.exchange, self.search_start)).await?;
             self.tried.clear();
             self.now = Instant::now();
         }
@@ -189,6 +215,23 @@ impl<'a> Delivery<'a> {
         }
 
         self.exchange.responder = Some(task);
+    }
+
+    /// Gives up a task whose node is down, and returns the request for another task if repeating it is safe.
+    fn repeat_elsewhere(
+        &mut self,
+        lost: Arc<TaskBackend>,
+    ) -> Result<Request<UploadBody>, ProxyAnswer> {
+        // The loss of a node says nothing about the version that ran there.
+        self.exchange.sent_to = None;
+        self.tried.push(lost);
+        // The time at the lost task must not use up the time to find another one.
+        self.search_start = Instant::now();
+        self.now = self.search_start;
+
+        let head = self.spare_head.take().ok_or(BROKEN)?;
+        self.reuse = ConnectionReuse::OnlyFresh;
+        Ok(Request::from_parts(head, UploadBody::EMPTY))
     }
 
     /// Records a failed attempt, and returns the request for another attempt on a new connection. A

@@ -16,7 +16,6 @@ use tokio::{
     sync::mpsc,
     task::{JoinSet, LocalSet},
 };
-use tokio_rustls::TlsAcceptor;
 
 use crate::{
     acceptor::{AcceptedConnection, AcceptedPeer, ConnectionAcceptor, QUEUE_MAX},
@@ -25,7 +24,7 @@ use crate::{
     control::ProxySockets,
     pool::ConnectionPool,
     state::ProxyState,
-    tls,
+    tls::TlsSettings,
     transport::{configure, detach},
 };
 
@@ -77,13 +76,13 @@ impl ProxyListeners {
 fn start_serving_threads(
     state: &'static ProxyState,
 ) -> io::Result<Vec<mpsc::Sender<AcceptedConnection>>> {
-    let tls_config = tls::server_config(|host| state.routing.load().keys(host).cloned())?;
+    let tls = TlsSettings::new(move |host| state.routing.load().keys(host).cloned())?;
     let thread_count = thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
 
     let mut queues = Vec::new();
     for _ in 0..thread_count {
         let (queue, accepted) = mpsc::channel(QUEUE_MAX);
-        let tls = TlsAcceptor::from(tls_config.clone());
+        let tls = tls.clone();
         start_thread(async move || {
             let pool = ConnectionPool::new(state, state.limit / thread_count);
             serve(pool, tls, accepted).await;
@@ -128,7 +127,7 @@ async fn accept_on_newest_sockets(
 /// Serves each connection that the accepting thread passes to this thread.
 async fn serve(
     pool: Rc<ConnectionPool>,
-    tls: TlsAcceptor,
+    tls: TlsSettings,
     mut accepted: mpsc::Receiver<AcceptedConnection>,
 ) {
     let state = pool.state;

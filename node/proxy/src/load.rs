@@ -77,11 +77,21 @@ impl Drop for OpenRequest {
     }
 }
 
-/// One reading of a [`BusyTime`].
+/// The requests of an autoscaled service.
+#[derive(Clone, Default)]
+pub(crate) struct ServiceActivity {
+    /// All requests, also those that wait for a task. They wake the service and keep it awake.
+    pub(crate) open: BusyTime,
+    /// The requests that a task has. Only these are load: more tasks of a release that does not start would not help.
+    pub(crate) at_tasks: BusyTime,
+}
+
+/// One reading of a [`ServiceActivity`], in shifted times.
 #[derive(Clone, Copy)]
 struct BusySample {
     time: Instant,
-    shifted_sum: u64,
+    open: u64,
+    at_tasks: u64,
 }
 
 /// The recent readings of one service.
@@ -99,7 +109,7 @@ impl BusyHistory {
     /// Notes whether the service has been busy, and moves the window forward to `current`.
     fn record(&mut self, current: BusySample) {
         let newest = *self.samples.back().expect("a history has a sample");
-        if current.shifted_sum != newest.shifted_sum {
+        if current.open != newest.open {
             self.last_busy_at = current.time;
         }
 
@@ -115,7 +125,7 @@ impl BusyHistory {
     /// requests have taken, divided by the time that has passed.
     fn average_concurrency(&self, current: BusySample) -> f64 {
         let oldest = self.samples[0];
-        let shifted_growth = current.shifted_sum.wrapping_sub(oldest.shifted_sum).cast_signed();
+        let shifted_growth = current.at_tasks.wrapping_sub(oldest.at_tasks).cast_signed();
         // A request that ends during a reading can make the sum go back a little.
         let busy_micros = shifted_growth.max(0) >> COUNT_BITS;
 
@@ -135,14 +145,18 @@ impl RecentLoads {
     /// forgets the history of all other services.
     pub(crate) fn record<'s>(
         &mut self,
-        services: impl Iterator<Item = (&'s String, &'s BusyTime)>,
+        services: impl Iterator<Item = (&'s String, &'s ServiceActivity)>,
         loads: &mut BTreeMap<String, ServiceLoad>,
     ) {
         let mut earlier = std::mem::take(&mut self.histories);
         let now = Instant::now();
 
-        for (id, busy) in services {
-            let current = BusySample { time: now, shifted_sum: busy.shifted_sum() };
+        for (id, activity) in services {
+            let current = BusySample {
+                time: now,
+                open: activity.open.shifted_sum(),
+                at_tasks: activity.at_tasks.shifted_sum(),
+            };
             let mut history = earlier.remove(id).unwrap_or_else(|| BusyHistory::new(current));
             history.record(current);
 
@@ -162,7 +176,7 @@ mod tests {
 
     #[derive(Default)]
     struct SampledService {
-        busy: BusyTime,
+        activity: ServiceActivity,
         recent: RecentLoads,
         /// How many requests are open during the first half of each second.
         short_requests: usize,
@@ -173,11 +187,15 @@ mod tests {
         /// more than a window, with its load at that time. All requests have just ended.
         async fn after_busy_window() -> (Self, ServiceLoad) {
             let mut service = Self { short_requests: 4, ..Self::default() };
-            let _long_request = service.busy.begin();
+            let _long_request = service.begin_at_a_task();
             let load = service.load_after_seconds(40).await;
 
             service.short_requests = 0;
             (service, load)
+        }
+
+        fn begin_at_a_task(&self) -> [OpenRequest; 2] {
+            [self.activity.open.begin(), self.activity.at_tasks.begin()]
         }
 
         /// Takes a sample at the end of each second, and returns the last load.
@@ -185,12 +203,13 @@ mod tests {
             let id = "web".to_owned();
             let mut loads = BTreeMap::new();
             for _ in 0..seconds {
-                let requests = Vec::from_iter((0..self.short_requests).map(|_| self.busy.begin()));
+                let requests =
+                    Vec::from_iter((0..self.short_requests).map(|_| self.begin_at_a_task()));
                 advance(SAMPLE_INTERVAL / 2).await;
                 drop(requests);
                 advance(SAMPLE_INTERVAL / 2).await;
 
-                self.recent.record([(&id, &self.busy)].into_iter(), &mut loads);
+                self.recent.record([(&id, &self.activity)].into_iter(), &mut loads);
             }
             loads.remove(&id).unwrap()
         }
@@ -201,6 +220,17 @@ mod tests {
         let (_, load) = SampledService::after_busy_window().await;
 
         assert_eq!(load.concurrent, 3.0, "one request all the time, and four half of the time");
+        assert_eq!(load.idle_seconds, 0.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_request_keeps_a_service_awake_and_is_no_load() {
+        let mut service = SampledService::default();
+        let _waiting = service.activity.open.begin();
+
+        let load = service.load_after_seconds(40).await;
+
+        assert_eq!(load.concurrent, 0.0);
         assert_eq!(load.idle_seconds, 0.0);
     }
 

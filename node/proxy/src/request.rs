@@ -5,9 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use http::{
-    HeaderValue, Method, Request, Response, StatusCode, Version, header::CONNECTION, request::Parts,
-};
+use http::{HeaderValue, Method, Request, Response, Version, header::CONNECTION, request::Parts};
 use http_body::Body;
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 
@@ -17,24 +15,18 @@ use crate::{
     exchange::HttpExchange,
     forward::forward,
     logic::{
-        answers::{BAD_HOST, BAD_PATH, NO_ROUTE, OVERLOADED, ProxyAnswer},
-        headers::{self, FORWARDED_PREFIX, RequestOrigin},
-        matching::{RouteMatch, has_dot_segment, host_name},
-        rewriting::{self, BodyPresence},
+        answers::{NO_PASSWORD, ProxyAnswer},
+        compression::accepts_gzip,
+        hashes::Credentials,
+        headers,
+        limits::source_of,
+        rewriting::BodyPresence,
     },
+    passwords::PasswordFile,
+    plan::{RequestPlan, plan},
     pool::ConnectionPool,
-    response,
-    routing::Routing,
+    response::{self, ClientCoding},
 };
-
-const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
-
-enum RequestPlan {
-    /// The proxy answers by itself.
-    Answer(Response<AnswerBody>),
-    /// A task of the exchange's route gets the request.
-    Forward(Box<HttpExchange>),
-}
 
 /// A client's request to switch to another protocol, such as WebSocket.
 struct ClientUpgrade {
@@ -81,12 +73,8 @@ pub(crate) async fn answer(
     let mut response = match plan(pool, client, &mut head, presence) {
         Err(answer) => response::error(answer),
         Ok(RequestPlan::Answer(response)) => response,
-        Ok(RequestPlan::Forward(mut exchange)) => {
-            let upgrade = upgrade.and_then(|upgrade| upgrade.offer_to_task(&mut head));
-            match forward(&mut exchange, head, body).await {
-                Ok(response) => response::from_task(exchange, response, upgrade),
-                Err(answer) => exchange.record_response(response::error(answer)),
-            }
+        Ok(RequestPlan::Forward(exchange, password_files)) => {
+            ask_task(exchange, password_files, Request::from_parts(head, body), upgrade).await
         }
     };
 
@@ -100,82 +88,54 @@ pub(crate) async fn answer(
     response
 }
 
-/// Decides whether the proxy or a task answers a request. If a task answers, `head` is rewritten
-/// into the request that the task gets.
-fn plan(
-    pool: &Rc<ConnectionPool>,
-    client: &Arc<HttpClient>,
-    head: &mut Parts,
-    body: BodyPresence,
-) -> Result<RequestPlan, ProxyAnswer> {
-    let routing = pool.state.routing.load();
-    headers::check_supported(head)?;
-    let authority = headers::authority(head)?;
-    let host = authority.to_str().ok().and_then(host_name).ok_or(BAD_HOST)?;
-    if let Some(response) = answer_before_routing(&routing, &host, head) {
-        return Ok(RequestPlan::Answer(response));
+/// Checks the password of a request, if it needs one, and returns the response of a task.
+async fn ask_task(
+    mut exchange: Box<HttpExchange>,
+    password_files: Vec<Arc<PasswordFile>>,
+    request: Request<Incoming>,
+    upgrade: Option<ClientUpgrade>,
+) -> Response<AnswerBody> {
+    let (mut head, body) = request.into_parts();
+    let state = exchange.pool.state;
+    // The future is boxed, so that it does not enlarge that of every request.
+    if !password_files.is_empty()
+        && let Err(refusal) = Box::pin(check_password(&exchange, &password_files, &head)).await
+    {
+        return exchange.record_response(response::error(refusal));
     }
 
-    // From here on, the request counts for its route.
-    let RouteMatch { route, rest } = routing.index.find(&host, head.uri.path()).ok_or(NO_ROUTE)?;
-    let spec = &route.spec;
-    let mut exchange = HttpExchange::new(pool, client, route, head.version);
-    if routing.has_access_log {
-        exchange.begin_log_line(&host, head);
-    }
-
-    let origin = RequestOrigin {
-        address: &client.address,
-        is_trusted: routing.trusts(client.ip),
-        scheme: client.scheme,
+    let coding = exchange.route.spec.compress.then(|| client_coding(&head));
+    let upgrade = upgrade.and_then(|upgrade| upgrade.offer_to_task(&mut head));
+    let response = match forward(&mut exchange, head, body).await {
+        Ok(response) => response::from_task(exchange, response, upgrade),
+        Err(answer) => return exchange.record_response(response::error(answer)),
     };
-    let mut target = head.uri.path_and_query().ok_or(BAD_PATH)?.clone();
-    if spec.has_tls() && !origin.is_secure(&head.headers) {
-        let location = rewriting::https_location(&host, routing.tls_port, &target);
-        return Ok(RequestPlan::Answer(exchange.record_response(response::redirect(location)?)));
-    }
-    if !exchange.has_room() {
-        return Ok(RequestPlan::Answer(exchange.record_response(response::error(OVERLOADED))));
-    }
 
-    headers::forward(&mut head.headers, authority, &origin);
-    if spec.strip && !spec.path.is_empty() {
-        target = rewriting::stripped_target(rest, head.uri.query())?;
-        head.headers.insert(FORWARDED_PREFIX, spec.path.as_str().try_into().or(Err(BAD_PATH))?);
+    match coding {
+        Some(coding) => response::compress(response, coding, &state.encoders),
+        None => response,
     }
-    if spec.h2c {
-        rewriting::convert_to_http2(head, target)?;
-    } else {
-        rewriting::convert_to_http1(head, target, body);
-    }
-    Ok(RequestPlan::Forward(exchange))
 }
 
-/// Answers the requests that no route may get: `OPTIONS *`, unsafe paths, and ACME challenges.
-fn answer_before_routing(
-    routing: &Routing,
-    host: &str,
+async fn check_password(
+    exchange: &HttpExchange,
+    files: &[Arc<PasswordFile>],
     head: &Parts,
-) -> Option<Response<AnswerBody>> {
-    let path = head.uri.path();
-    if path == "*" && head.method == Method::OPTIONS {
-        return Some(response::empty(StatusCode::OK));
-    }
-    if !path.starts_with('/') || has_dot_segment(path) {
-        return Some(response::error(BAD_PATH));
-    }
+) -> Result<(), ProxyAnswer> {
+    let credentials = Credentials::read(&head.headers).ok_or(NO_PASSWORD)?;
+    let source = source_of(exchange.real_client.unwrap_or(exchange.client.ip));
 
-    let authorization = key_authorization(routing, host, path)?;
-    Some(response::text(StatusCode::OK, authorization))
+    for file in files {
+        file.check(&credentials, source, &exchange.pool.state.password_turns).await?;
+    }
+    Ok(())
 }
 
-/// Returns the answer to the HTTP-01 challenge of the host's open order, if `path` asks for it. A
-/// request for another token gets `None` and so goes to the service, which may order certificates
-/// itself.
-fn key_authorization(routing: &Routing, host: &str, path: &str) -> Option<String> {
-    let requested_token = path.strip_prefix(CHALLENGE_PATH)?;
-    let authorization = &routing.keys(host)?.source.challenge;
-    let (token, _thumbprint) = authorization.split_once('.')?;
-
-    (token == requested_token).then(|| authorization.clone())
+fn client_coding(head: &Parts) -> ClientCoding {
+    let gets_body = head.method != Method::HEAD;
+    if gets_body && accepts_gzip(&head.headers) {
+        ClientCoding::Gzip
+    } else {
+        ClientCoding::Identity
+    }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{
     HeaderValue, Response, StatusCode, Version,
-    header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, UPGRADE},
+    header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, SET_COOKIE, UPGRADE, WWW_AUTHENTICATE},
 };
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use hyper_util::rt::TokioIo;
@@ -11,10 +11,12 @@ use hyper_util::rt::TokioIo;
 use crate::{
     body::AnswerBody,
     exchange::HttpExchange,
+    gzip::{ENCODERS_MAX, GzipBody},
     logic::{
         answers::{BAD_PATH, BROKEN, ProxyAnswer},
-        headers,
+        compression, headers,
     },
+    traffic::Gauge,
     transport::detach,
     tunnel::tunnel,
 };
@@ -36,7 +38,12 @@ pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Answe
 
 /// Returns the response that tells a client why its request has failed.
 pub(crate) fn error(answer: ProxyAnswer) -> Response<AnswerBody> {
-    text(answer.status, answer.text)
+    let mut response = text(answer.status, answer.text);
+    if answer.status == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static(r#"Basic realm="Restricted", charset="UTF-8""#);
+        response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+    }
+    response
 }
 
 /// Returns a redirect with status 308, after which a client keeps its method and body.
@@ -55,6 +62,9 @@ pub(crate) fn from_task(
 ) -> Response<AnswerBody> {
     // The version that the task speaks must not decide the version that the client gets.
     *response.version_mut() = Version::HTTP_11;
+    if let Some(cookie) = exchange.new_cookie() {
+        response.headers_mut().append(SET_COOKIE, cookie);
+    }
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return switch_protocols(exchange, response, client_upgrade);
     }
@@ -67,6 +77,32 @@ pub(crate) fn from_task(
     }
 
     exchange.record_response(response).map(|body| AnswerBody::OfTask(body, exchange))
+}
+
+/// What a route with `compress` may do for a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientCoding {
+    Gzip,
+    Identity,
+}
+
+/// Compresses a response if it is a text, the client takes gzip, and the proxy has room for another encoder.
+pub(crate) fn compress(
+    mut response: Response<AnswerBody>,
+    coding: ClientCoding,
+    encoders: &Gauge,
+) -> Response<AnswerBody> {
+    if !compression::is_compressible(response.status(), response.headers()) {
+        return response;
+    }
+
+    compression::mark_as_negotiated(response.headers_mut());
+    if coding == ClientCoding::Identity || encoders.get() >= ENCODERS_MAX {
+        return response;
+    }
+
+    compression::mark_as_compressed(response.headers_mut());
+    response.map(|body| AnswerBody::Compressed(GzipBody::new(body, encoders.add())))
 }
 
 /// Passes on a task's switch of protocols, and joins both connections with a tunnel. A switch that

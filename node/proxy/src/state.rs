@@ -2,22 +2,36 @@
 
 use std::{
     io::Write,
+    net::IpAddr,
     os::unix::net::UnixStream,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
         mpsc::SyncSender,
     },
+    time::Duration,
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
-use crate::{logic::timeouts::ProxyPressure, relay::TaskRelay, routing::Routing, traffic::Gauge};
+use crate::{
+    logic::timeouts::ProxyPressure, passwords::Turns, relay::TaskRelay, routing::Routing,
+    traffic::Gauge,
+};
 
 /// The open files are divided among clients, requests, idle connections to tasks, both ends of
 /// the relay, and a reserve.
 const OPEN_FILES_SHARE: u64 = 6;
 const LIMIT_MAX: u64 = 65_536;
+
+/// How long the proxy reports a redirect loop.
+const LOOP_REPORT_TIME: Duration = Duration::from_secs(5 * 60);
+
+/// A request that came as plain HTTP, and claimed HTTPS without being from a trusted proxy.
+struct RedirectLoop {
+    sender: IpAddr,
+    time: Instant,
+}
 
 pub(crate) struct ProxyState {
     pub(crate) routing: ArcSwap<Routing>,
@@ -30,6 +44,10 @@ pub(crate) struct ProxyState {
     pub(crate) limit: usize,
     pub(crate) connections: Gauge,
     pub(crate) requests: Gauge,
+    /// The responses that are being compressed.
+    pub(crate) encoders: Gauge,
+    pub(crate) password_turns: Turns,
+    last_loop: ArcSwapOption<RedirectLoop>,
     /// Whether another proxy has the sockets, or no route is left.
     pub(crate) is_retiring: AtomicBool,
     /// Whether the proxy has been retiring for so long that its routes must take no new requests.
@@ -50,6 +68,9 @@ impl ProxyState {
             limit: (open_files_max / OPEN_FILES_SHARE).min(LIMIT_MAX) as usize,
             connections: Gauge::default(),
             requests: Gauge::default(),
+            encoders: Gauge::default(),
+            password_turns: Turns::default(),
+            last_loop: ArcSwapOption::empty(),
             is_retiring: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
             log,
@@ -67,6 +88,19 @@ impl ProxyState {
             has_many_requests: self.requests.get() > quarter_of_limit,
             is_retiring: self.is_retiring.load(Relaxed),
         }
+    }
+
+    /// Records that `sender` seems to be a proxy in front that is not trusted, so its visitors are redirected for ever.
+    pub(crate) fn record_redirect_loop(&self, sender: IpAddr) {
+        self.last_loop.store(Some(RedirectLoop { sender, time: Instant::now() }.into()));
+    }
+
+    /// Returns the sender of a recent redirect loop, unless it has become trusted.
+    pub(crate) fn untrusted_proxy(&self) -> Option<IpAddr> {
+        let last = self.last_loop.load_full()?;
+        let is_current =
+            last.time.elapsed() < LOOP_REPORT_TIME && !self.routing.load().trusts(last.sender);
+        is_current.then_some(last.sender)
     }
 
     /// Tells the daemon that a request waits for a service that is scaled to zero, by sending a

@@ -12,6 +12,7 @@ use rustls::{
     server::{ClientHello, ParsedCertificate, ResolvesServerCert},
     sign::CertifiedKey,
 };
+use time::OffsetDateTime;
 
 /// The protocol with which an authority asks for TLS-ALPN-01 (RFC 8737).
 pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
@@ -19,15 +20,25 @@ pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 /// The reasons why the certificate of a host cannot be used.
 const MALFORMED: &str =
     "it needs a certificate chain and an unencrypted private key in PEM, of at most 12 KiB";
+const EXPIRED: &str = "it has expired";
 const WRONG_HOST: &str = "its first certificate does not have the host among its alternative names";
 const WRONG_KEY: &str = "its key is not that of the certificate, \
                          or not RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519";
+
+/// The name in the certificate for a trusted proxy that asks for no host.
+const NO_HOST: &str = "swarm-proxy.invalid";
 
 #[derive(Clone)]
 pub(crate) struct ServedCertificate {
     key: Arc<CertifiedKey>,
     /// The end of its validity, in seconds since the Unix epoch.
     pub(crate) expires_at: i64,
+}
+
+impl ServedCertificate {
+    fn has_expired(&self) -> bool {
+        self.expires_at < OffsetDateTime::now_utc().unix_timestamp()
+    }
 }
 
 /// What the proxy presents in the handshakes for one host.
@@ -44,7 +55,7 @@ pub(crate) struct HostKeys {
 
 impl HostKeys {
     /// Reads the keys of a host, unless they are unchanged. If the new certificate is unusable, the
-    /// certificate from `before` stays, so that a mistake does not take the host offline.
+    /// earlier certificate stays, so that a mistake does not take the host offline.
     pub(crate) fn new(host: &str, source: HttpHost, before: Option<&Arc<Self>>) -> Arc<Self> {
         if let Some(before) = before
             && before.source == source
@@ -52,13 +63,16 @@ impl HostKeys {
             return before.clone();
         }
 
-        let mut keys = Self {
-            source,
-            certificate: before.and_then(|before| before.certificate.clone()),
-            error: None,
-            for_challenge: None,
-        };
+        // A proxy that has just started knows the earlier certificate only from the table.
+        let earlier = read_certificate(host, source.earlier_pem.as_bytes()).ok();
+        let earlier = earlier.or_else(|| before?.certificate.clone());
+        let is_earlier_valid = earlier.as_ref().is_some_and(|earlier| !earlier.has_expired());
+
+        let mut keys = Self { source, certificate: earlier, error: None, for_challenge: None };
         match read_certificate(host, keys.source.pem.as_bytes()) {
+            Ok(certificate) if certificate.has_expired() && is_earlier_valid => {
+                keys.error = Some(EXPIRED)
+            }
             Ok(certificate) => keys.certificate = Some(certificate),
             Err(error) => keys.error = Some(error),
         }
@@ -99,7 +113,10 @@ fn challenge_certificate(host: &str, challenge: &str) -> Option<Arc<CertifiedKey
     let proof = digest(&SHA256, challenge.as_bytes());
     let mut fields = rcgen::CertificateParams::new([host.to_owned()]).ok()?;
     fields.custom_extensions.push(rcgen::CustomExtension::new_acme_identifier(proof.as_ref()));
+    sign_by_itself(&fields)
+}
 
+fn sign_by_itself(fields: &rcgen::CertificateParams) -> Option<Arc<CertifiedKey>> {
     let key = rcgen::KeyPair::generate().ok()?;
     let certificate = fields.self_signed(&key).ok()?;
     let signer = any_supported_type(&PrivateKeyDer::Pkcs8(key.serialize_der().into())).ok()?;
@@ -108,6 +125,8 @@ fn challenge_certificate(host: &str, challenge: &str) -> Option<Arc<CertifiedKey
 
 struct KeyResolver<F> {
     keys_of_host: F,
+    /// The certificate for a handshake that names no host, if such a handshake is accepted.
+    fallback: Option<Arc<CertifiedKey>>,
 }
 
 impl<F> fmt::Debug for KeyResolver<F> {
@@ -121,8 +140,8 @@ impl<F: Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync> ResolvesServerCert for 
     /// Selects the certificate for a handshake. A certificate authority, which offers only the ACME
     /// protocol, gets the certificate that answers its TLS-ALPN-01 challenge.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let host = hello.server_name()?.trim_end_matches('.');
-        let keys = (self.keys_of_host)(host)?;
+        let Some(host) = hello.server_name() else { return self.fallback.clone() };
+        let keys = (self.keys_of_host)(host.trim_end_matches('.'))?;
 
         let is_challenge = hello.alpn().is_some_and(|protocols| protocols.eq([ACME_PROTOCOL]));
         if is_challenge {
@@ -132,16 +151,38 @@ impl<F: Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync> ResolvesServerCert for 
     }
 }
 
-/// Returns the TLS settings of all listeners. Each handshake calls `keys_of_host`, so a renewed
-/// certificate needs no new settings.
-pub(crate) fn server_config(
-    keys_of_host: impl Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync + 'static,
-) -> io::Result<Arc<ServerConfig>> {
+/// The TLS settings of all listeners.
+#[derive(Clone)]
+pub(crate) struct TlsSettings {
+    pub(crate) for_clients: Arc<ServerConfig>,
+    /// Balancers often name no host in their handshakes, and then check no certificate.
+    pub(crate) for_trusted_proxies: Arc<ServerConfig>,
+}
+
+impl TlsSettings {
+    /// Each handshake calls `keys_of_host`, so a renewed certificate needs no new settings.
+    pub(crate) fn new(
+        keys_of_host: impl Fn(&str) -> Option<Arc<HostKeys>> + Copy + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let fields =
+            rcgen::CertificateParams::new([NO_HOST.to_owned()]).map_err(io::Error::other)?;
+
+        Ok(Self {
+            for_clients: server_config(KeyResolver { keys_of_host, fallback: None })?,
+            for_trusted_proxies: server_config(KeyResolver {
+                keys_of_host,
+                fallback: sign_by_itself(&fields),
+            })?,
+        })
+    }
+}
+
+fn server_config(resolver: impl ResolvesServerCert + 'static) -> io::Result<Arc<ServerConfig>> {
     let mut config = ServerConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(KeyResolver { keys_of_host }));
+        .with_cert_resolver(Arc::new(resolver));
 
     config.alpn_protocols =
         [&b"h2"[..], b"http/1.1", b"http/1.0", ACME_PROTOCOL].map(Vec::from).into();
@@ -157,6 +198,23 @@ mod tests {
 
     fn table_entry(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> HttpHost {
         HttpHost { pem: certificate.pem() + &key.serialize_pem(), ..Default::default() }
+    }
+
+    #[test]
+    fn new_proxy_serves_the_earlier_certificate_in_place_of_an_expired_one() {
+        let earlier = rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap();
+        let mut fields = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
+        fields.not_after = rcgen::date_time_ymd(2001, 1, 1);
+        let expired = fields.self_signed(&earlier.signing_key).unwrap();
+        let entry = HttpHost {
+            earlier_pem: table_entry(&earlier.cert, &earlier.signing_key).pem,
+            ..table_entry(&expired, &earlier.signing_key)
+        };
+
+        let keys = HostKeys::new(HOST, entry, None);
+
+        assert_eq!(keys.error, Some(EXPIRED));
+        assert_eq!(&keys.certificate.as_ref().unwrap().key.cert[0], earlier.cert.der());
     }
 
     /// A wrong certificate, a wrong key or an empty entry in a later table must not take the host

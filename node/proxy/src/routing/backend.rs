@@ -19,7 +19,10 @@ use protocol::{
 use tokio::time::Instant;
 
 use crate::{
-    logic::selection::{Suitability, TaskGroup},
+    logic::{
+        selection::{Suitability, TaskGroup},
+        visitors::tag,
+    },
     traffic::Gauge,
 };
 
@@ -36,6 +39,7 @@ pub(crate) struct BackendKey {
     pub(crate) is_process: bool,
     pub(crate) is_h2c: bool,
     pub(crate) group: TaskGroup,
+    pub(crate) version: u64,
 }
 
 impl BackendKey {
@@ -59,6 +63,7 @@ impl BackendKey {
             is_process: relay.is_some(),
             is_h2c: route.h2c,
             group: if task.is_canary { TaskGroup::Canary } else { TaskGroup::Old },
+            version: task.version,
         })
     }
 }
@@ -71,6 +76,8 @@ struct BackendFailure {
 /// A port of a task.
 pub(crate) struct TaskBackend {
     pub(crate) key: BackendKey,
+    /// What stands for the task in cookies.
+    pub(crate) tag: u64,
     /// When the proxy has learnt of the backend.
     pub(crate) since: Instant,
     pub(crate) requests: Gauge,
@@ -83,6 +90,7 @@ pub(crate) struct TaskBackend {
 impl TaskBackend {
     pub(super) fn new(key: BackendKey) -> Arc<Self> {
         Arc::new(Self {
+            tag: tag(&key.task),
             key,
             since: Instant::now(),
             requests: Gauge::default(),
@@ -143,16 +151,14 @@ impl TaskBackend {
         self.failure.load().as_ref().map(|failure| failure.text.clone())
     }
 
-    /// Ranks the task for a request that is meant for the canaries or for the old tasks
-    /// (`wanted_group`). A recent failure only lowers the rank, so that the task is still tried
-    /// when no better one is left.
-    pub(crate) fn suitability(&self, wanted_group: TaskGroup) -> Suitability {
+    /// Ranks the task for a request, which is meant for a group of tasks: the canaries, the old tasks, or those of a
+    /// version. A recent failure only lowers the rank, so that the task is still tried when no better one is left.
+    pub(crate) fn suitability(&self, is_in_group: impl Fn(&BackendKey) -> bool) -> Suitability {
         if self.has_left.load(Relaxed) {
             return Suitability::Excluded;
         }
 
-        let is_in_group = self.key.group == wanted_group;
-        match (self.has_failed_recently(), is_in_group) {
+        match (self.has_failed_recently(), is_in_group(&self.key)) {
             (false, true) => Suitability::Preferred,
             (false, false) => Suitability::OtherGroup,
             (true, true) => Suitability::Failed,

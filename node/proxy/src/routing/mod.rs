@@ -5,6 +5,7 @@
 //! backend is a port of a task.
 
 mod backend;
+pub(crate) mod guard;
 mod route;
 
 use std::{
@@ -16,14 +17,21 @@ use std::{
 use ipnet::IpNet;
 use protocol::swarm::{HttpRoute, HttpService, HttpTable, HttpTask, HttpTraffic, ProxyStatus};
 
+pub(crate) use self::{
+    backend::{BackendKey, TaskBackend},
+    route::ServedRoute,
+};
 use self::{
-    backend::BackendKey,
+    guard::RouteGuard,
     route::{MeasuredService, RoutedService},
 };
-pub(crate) use self::{backend::TaskBackend, route::ServedRoute};
 use crate::{
     load::RecentLoads,
-    logic::matching::{RouteIndex, wildcard},
+    logic::{
+        matching::{RouteIndex, wildcard},
+        visitors::cookie_name,
+    },
+    passwords::PasswordFile,
     tls::HostKeys,
 };
 
@@ -37,9 +45,13 @@ pub(crate) struct Routing {
     services: BTreeMap<String, Arc<RoutedService>>,
     backends: BTreeMap<BackendKey, Arc<TaskBackend>>,
     tasks: BTreeSet<String>,
+    lost_tasks: BTreeSet<String>,
+    /// The htpasswd files by the name of their secret.
+    password_files: BTreeMap<String, Arc<PasswordFile>>,
     measured: BTreeMap<String, Arc<MeasuredService>>,
     hosts: BTreeMap<String, Arc<HostKeys>>,
     trusted: Vec<IpNet>,
+    has_proxy_protocol: bool,
 }
 
 /// The routes of a service that have the same key share one list of backends.
@@ -61,6 +73,7 @@ impl Routing {
             tls_port,
             has_access_log: !settings.access_log.is_empty(),
             trusted: settings.trusted_subnets(),
+            has_proxy_protocol: !settings.proxy_protocol.is_empty(),
             ..Self::default()
         };
 
@@ -70,8 +83,9 @@ impl Routing {
         }
         for (id, service) in table.services {
             routing.add_service(&id, &service, before);
-            routing.add_routes(&id, service.routes, &service.tasks, before);
+            routing.add_routes(&id, &service, before);
             routing.tasks.extend(service.tasks.into_keys());
+            routing.lost_tasks.extend(service.lost_tasks);
         }
 
         for (key, backend) in &before.backends {
@@ -92,6 +106,7 @@ impl Routing {
             None => Arc::new(RoutedService {
                 id: id.to_owned(),
                 name: service.name.clone(),
+                cookie_name: cookie_name(id),
                 ..Default::default()
             }),
         };
@@ -100,39 +115,64 @@ impl Routing {
 
     /// Adds the routes of a service, after `add_service` has added the service itself. A known
     /// route keeps its counters.
-    fn add_routes(
-        &mut self,
-        service_id: &str,
-        specs: Vec<HttpRoute>,
-        tasks: &BTreeMap<String, HttpTask>,
-        before: &Self,
-    ) {
+    fn add_routes(&mut self, service_id: &str, service: &HttpService, before: &Self) {
+        let guards = self.add_guards(service, before);
+        let versions = BTreeSet::from_iter(service.tasks.values().map(|task| task.version));
+
         // Routes with the same target port and protocol share one list of backends. While targets
         // change, the port of an old task depends on the route, so each route gets its own list.
-        let are_targets_changing = tasks.values().any(|task| !task.earlier_targets.is_empty());
+        let are_targets_changing =
+            service.tasks.values().any(|task| !task.earlier_targets.is_empty());
         let mut backend_lists = BTreeMap::new();
-
-        for spec in specs {
+        let mut backends_of = |routing: &mut Self, spec: &HttpRoute| {
             let list_key = BackendListKey {
                 target: spec.target,
                 is_h2c: spec.h2c,
                 route_name: are_targets_changing.then(|| spec.name()),
             };
-            let backends = backend_lists
-                .entry(list_key)
-                .or_insert_with(|| self.add_backends(&spec, tasks, before));
-            let counters = before.route(&spec, service_id).map(|known| known.counters.clone());
+            let list = backend_lists.entry(list_key);
+            list.or_insert_with(|| routing.add_backends(spec, &service.tasks, before)).clone()
+        };
 
-            let route = Arc::new(ServedRoute {
+        for spec in &service.routes {
+            let counters = before.route(spec, service_id).map(|known| known.counters.clone());
+            let mut route = ServedRoute {
                 measured: self.measured.get(service_id).cloned(),
-                spec,
+                spec: spec.clone(),
                 service: self.services[service_id].clone(),
-                backends: backends.clone(),
+                backends: backends_of(self, spec),
                 counters: counters.unwrap_or_default(),
-            });
-            self.index.insert(&route.spec.host, &route.spec.path, route.clone());
-            self.routes.insert(route.spec.name(), route);
+                guards: guards.clone(),
+                arriving_version: (versions.len() > 1).then_some(service.version),
+                for_websockets: None,
+            };
+            if spec.h2c {
+                let spec = HttpRoute { h2c: false, ..spec.clone() };
+                let backends = backends_of(self, &spec);
+                route.for_websockets =
+                    Some(Arc::new(ServedRoute { spec, backends, ..route.clone() }));
+            }
+
+            let route = Arc::new(route);
+            self.index.insert(&spec.host, &spec.path, route.clone());
+            self.routes.insert(spec.name(), route);
         }
+    }
+
+    /// Adds the htpasswd files of a service, and returns the guards of its restricted routes.
+    fn add_guards(&mut self, service: &HttpService, before: &Self) -> Arc<[RouteGuard]> {
+        let mut add_file = |name: &str| {
+            let text = service.password_files.get(name).map_or("", String::as_str);
+            let known = self.password_files.get(name).or(before.password_files.get(name));
+            let file = PasswordFile::new(text, known);
+            self.password_files.insert(name.to_owned(), file.clone());
+            file
+        };
+
+        let restricted = service.routes.iter().filter(|spec| spec.is_restricted());
+        restricted
+            .map(|spec| RouteGuard::new(spec, spec.password_secret().map(&mut add_file)))
+            .collect()
     }
 
     /// Adds and returns the backends of a route. A known backend is reused, so that it keeps its
@@ -160,6 +200,16 @@ impl Routing {
     /// Returns whether the table lists a task among those that take requests.
     pub(crate) fn has_task(&self, id: &str) -> bool {
         self.tasks.contains(id)
+    }
+
+    /// Returns whether the node of a task is marked as down.
+    pub(crate) fn is_lost(&self, task_id: &str) -> bool {
+        self.lost_tasks.contains(task_id)
+    }
+
+    /// Returns whether a peer may name the client of its connection with the PROXY protocol.
+    pub(crate) fn takes_proxy_protocol_from(&self, peer: IpAddr) -> bool {
+        self.has_proxy_protocol && self.trusts(peer)
     }
 
     /// Returns whether a client is a trusted proxy, whose forwarding headers count.
@@ -193,7 +243,7 @@ impl Routing {
         }
 
         let autoscaled =
-            self.measured.iter().filter_map(|(id, service)| Some((id, service.busy.as_ref()?)));
+            self.measured.iter().filter_map(|(id, service)| Some((id, service.activity.as_ref()?)));
         recent_loads.record(autoscaled, &mut status.loads);
     }
 

@@ -9,11 +9,14 @@ use std::{
 
 use protocol::swarm::{HttpRoute, HttpService};
 
-use super::TaskBackend;
+use super::{backend::TaskBackend, guard::RouteGuard};
 use crate::{
     canaries::CanaryCounters,
-    load::BusyTime,
-    logic::waiting::{SEARCH_TIMEOUT, WAKE_TIMEOUT},
+    load::ServiceActivity,
+    logic::{
+        selection::TaskGroup,
+        waiting::{SEARCH_TIMEOUT, WAKE_TIMEOUT},
+    },
     traffic::{Gauge, RouteCounters},
 };
 
@@ -22,6 +25,7 @@ use crate::{
 pub(crate) struct RoutedService {
     pub(crate) id: String,
     pub(crate) name: String,
+    pub(crate) cookie_name: String,
     pub(crate) requests: Gauge,
     /// The requests that wait for a task.
     pub(crate) waiting: Gauge,
@@ -32,7 +36,7 @@ pub(crate) struct MeasuredService {
     pub(crate) canaries: Option<Arc<CanaryCounters>>,
     pub(crate) canary_share: f64,
     /// Set if the service is autoscaled.
-    pub(super) busy: Option<BusyTime>,
+    pub(super) activity: Option<ServiceActivity>,
     can_sleep: bool,
     /// Whether the service can sleep and has no task.
     pub(crate) is_asleep: bool,
@@ -51,14 +55,14 @@ impl MeasuredService {
         }
 
         let earlier_canaries = before.and_then(|before| before.canaries.clone());
-        let earlier_busy = before.and_then(|before| before.busy.clone());
+        let earlier_activity = before.and_then(|before| before.activity.clone());
         let canaries = has_canaries
             .then(|| CanaryCounters::for_iteration(service.canary_iteration, earlier_canaries));
 
         Some(Arc::new(Self {
             canaries,
             canary_share: service.canary_share,
-            busy: service.is_autoscaled.then(|| earlier_busy.unwrap_or_default()),
+            activity: service.is_autoscaled.then(|| earlier_activity.unwrap_or_default()),
             can_sleep: service.can_sleep,
             is_asleep: service.can_sleep && service.tasks.is_empty(),
             is_demanded: AtomicBool::new(false),
@@ -67,23 +71,49 @@ impl MeasuredService {
 
     /// Returns whether requests wait for the service while it sleeps.
     pub(super) fn needs_waking(&self) -> bool {
-        self.is_asleep && self.busy.as_ref().is_some_and(BusyTime::has_open_requests)
+        self.is_asleep
+            && self.activity.as_ref().is_some_and(|activity| activity.open.has_open_requests())
     }
 }
 
 /// A route with its tasks, in one version of the table.
+#[derive(Clone)]
 pub(crate) struct ServedRoute {
     pub(crate) measured: Option<Arc<MeasuredService>>,
     pub(crate) spec: HttpRoute,
     pub(crate) service: Arc<RoutedService>,
     pub(crate) backends: Arc<[Arc<TaskBackend>]>,
     pub(crate) counters: Arc<RouteCounters>,
+    /// The restricted routes of the service, which may include this one.
+    pub(crate) guards: Arc<[RouteGuard]>,
+    /// The version of the service's spec, while its tasks have several versions.
+    pub(crate) arriving_version: Option<u64>,
+    /// For a route with `h2c`, the same route with HTTP/1.1, which a WebSocket needs.
+    pub(crate) for_websockets: Option<Arc<Self>>,
 }
 
 impl ServedRoute {
     /// Returns the measure of the service's load, if the service is autoscaled.
-    pub(crate) fn busy_time(&self) -> Option<&BusyTime> {
-        self.measured.as_ref()?.busy.as_ref()
+    pub(crate) fn activity(&self) -> Option<&ServiceActivity> {
+        self.measured.as_ref()?.activity.as_ref()
+    }
+
+    /// Returns the share of new visitors that the canaries get.
+    pub(crate) fn canary_share(&self) -> f64 {
+        self.measured.as_ref().map_or(0.0, |service| service.canary_share)
+    }
+
+    /// Returns whether a group of tasks gets any traffic. No cookie leads to a group that gets none.
+    pub(crate) fn has_share(&self, group: TaskGroup) -> bool {
+        match group {
+            TaskGroup::Old => self.canary_share() < 1.0,
+            TaskGroup::Canary => self.canary_share() > 0.0,
+        }
+    }
+
+    /// Returns whether the route reads and sets the cookie of visitors.
+    pub(crate) fn keeps_visitors(&self) -> bool {
+        self.spec.affinity || self.arriving_version.is_some()
     }
 
     /// Returns how long a task may take for the headers of a response, if the route limits that.
