@@ -94,14 +94,14 @@ fn listing(overview: &HttpOverview) -> Page {
     let mut table =
         Table::new(&["URL", "Service", "Target", "Tasks", "Certificate", "Expires", "Next Order"]);
     for status in &overview.routes {
-        let target_port = status.route.as_ref().map_or(0, |route| route.target);
-        let issuer = if status.issuer.is_empty() { "-" } else { &status.issuer };
+        let route = status.route.clone().unwrap_or_default();
+        let target = if route.is_redirect() { route.redirect } else { route.target.to_string() };
         table.row(&[
             &status.url,
             &status.service,
-            &target_port.to_string(),
+            &target,
             &status.serving_tasks.to_string(),
-            issuer,
+            &certificate_cell(status),
             &time_cell(status.expires_at),
             &time_cell(status.next_attempt_at),
         ]);
@@ -113,6 +113,20 @@ fn listing(overview: &HttpOverview) -> Page {
         page.paragraph(&Page::of_lines(problems));
     }
     page
+}
+
+/// Names the certificate that is served, and the one that is awaited in its place.
+fn certificate_cell(status: &protocol::swarm::HttpRouteStatus) -> String {
+    // The kind is enough for the usual case, and is all that a leader of release 0.3 reports.
+    let is_usual = status.awaited.is_empty() && !status.served.contains("staging");
+    let served = if is_usual { &status.issuer } else { &status.served };
+    let served = if served.is_empty() { "-" } else { served };
+
+    if status.awaited.is_empty() {
+        served.to_owned()
+    } else {
+        format!("{served}, awaits {}", status.awaited)
+    }
 }
 
 /// Formats a Unix time for a table. The leader sends 0 if there is no such time.

@@ -165,6 +165,19 @@ impl Client {
     }
 }
 
+/// Fails if a manager would drop the options of routes, and so serve a restricted route to everyone. A leader of this
+/// release refuses that itself.
+pub async fn check_route_options(
+    client: &Client,
+    specs: &[&ServiceSpec],
+) -> Result<(), crate::Error> {
+    let parts = protocol::settings::SERVICE_PARTS;
+    match client.lost_setting(parts, &ServiceSpec::default(), specs).await {
+        Some(reason) => Err(crate::Error::Failed(reason)),
+        None => Ok(()),
+    }
+}
+
 /// Returns all warnings for the services of a stack. The specs are compared with an empty one, so that every
 /// deployment repeats the warning about a setting that Docker or an older manager would drop.
 pub async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {

@@ -30,6 +30,10 @@ pub(super) struct HttpFlags {
     /// Clients whose forwarding headers are passed on [default: none]
     #[arg(long, value_name = "SUBNETS")]
     http_trusted_proxies: Option<String>,
+    /// Accept the PROXY protocol from the trusted proxies [default: false]
+    #[arg(long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    http_proxy_protocol: Option<String>,
     /// Write http-access.log in the state directory of each node [default: false]
     #[arg(long, value_name = "BOOL")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -61,6 +65,7 @@ impl HttpFlags {
             ("http-nodes", &self.http_nodes),
             ("http-trusted-proxies", &self.http_trusted_proxies),
             ("http-access-log", &self.http_access_log),
+            ("http-proxy-protocol", &self.http_proxy_protocol),
         ];
 
         for (name, text) in flags {

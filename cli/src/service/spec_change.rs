@@ -239,6 +239,7 @@ async fn write(
         text::warn_line(format!("service {}: {notice}", spec.name()));
     }
 
+    spec_warnings::check_route_options(client, &[&spec]).await?;
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
 

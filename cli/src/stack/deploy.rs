@@ -131,6 +131,7 @@ pub(super) async fn deploy_stack(
     let PreparedProject { places, image_volumes, sent_folders } = Box::pin(preparation).await?;
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
+    spec_warnings::check_route_options(client, &specs).await?;
     text::warn(&spec_warnings::of_stack(client, &specs).await);
     warn_of_left_volumes(&stack, &running);
 

@@ -94,16 +94,21 @@ fn text_pairs(mapping: &Mapping) -> Result<Vec<(String, String)>> {
     mapping.iter().map(|(key, value)| Ok((key.clone(), value.text()?.to_owned()))).collect()
 }
 
-/// Reads an HTTP route. If its TLS secret is defined in the compose files, the secret's key is replaced by its name
+/// Reads an HTTP route. If one of its secrets is defined in the compose files, the secret's key is replaced by its name
 /// in the cluster: `secret:cert` becomes `secret:shop_cert`. Any other name must be an existing secret, and stays.
 fn route(node: &Node, scope: &mut StackScope<'_, '_>) -> Result<HttpRoute> {
     let mut route: HttpRoute = route_text(node)?.parse().map_err(|why| node.error(why))?;
 
-    if let Some(key) = route.secret()
-        && let Some(secrets) = scope.root.get("secrets")
-        && secrets.get(key).is_some()
-    {
-        route.tls = format!("secret:{}", scope.resolve("secrets", key, node)?.name);
+    let mut name_in_cluster =
+        |key: &str| match scope.root.get("secrets").and_then(|secrets| secrets.get(key)) {
+            Some(_) => Ok(scope.resolve("secrets", key, node)?.name),
+            None => Ok(key.to_owned()),
+        };
+    if let Some(key) = route.secret() {
+        route.tls = format!("secret:{}", name_in_cluster(key)?);
+    }
+    if let Some(key) = route.password_secret() {
+        route.auth_secret = name_in_cluster(key)?;
     }
     Ok(route)
 }
@@ -112,7 +117,12 @@ fn route(node: &Node, scope: &mut StackScope<'_, '_>) -> Result<HttpRoute> {
 fn route_text(node: &Node) -> Result<String> {
     let Some(fields) = node.as_map() else { return Ok(node.text()?.to_owned()) };
 
-    let pairs: Vec<_> =
-        text_pairs(fields)?.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let mut pairs = Vec::new();
+    for (key, value) in fields {
+        // Only `allow` can have several values.
+        let words = if key == "allow" { value.one_or_more() } else { std::slice::from_ref(value) };
+        let words: Vec<_> = words.iter().map(Node::text).collect::<Result<_>>()?;
+        pairs.push(format!("{key}={}", words.join(" ")));
+    }
     Ok(pairs.join(","))
 }

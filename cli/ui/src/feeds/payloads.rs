@@ -62,7 +62,7 @@ fn users_by_reference(services: &[Service]) -> UsersByReference<'_> {
         let Some(container) = spec.container() else { continue };
         let secrets = container.secrets.iter().map(|secret| secret.secret_id.as_str());
         let configs = container.configs.iter().map(|config| config.config_id.as_str());
-        let certificates = spec.http.iter().filter_map(|route| route.secret());
+        let certificates = spec.http.iter().flat_map(|route| route.secrets());
 
         for reference in secrets.chain(configs).chain(certificates) {
             users.entry(reference).or_default().insert(spec.name().to_owned());
