@@ -1,9 +1,11 @@
 //! HTTP routes to processes, on one machine. In the messages of these tests, a `|` stands for the
 //! end of a line. A `backend` is a socket on which a test listens in the place of a task.
 
+mod balancers;
 mod connections;
 mod deployments;
 mod messages;
+mod options;
 mod workloads;
 
 use std::{
@@ -87,6 +89,11 @@ fn receive(backend: &TcpListener, end: &str) -> (TcpStream, String) {
 fn respond_and_close(backend: &TcpListener, response: &str) {
     let (mut server, _request) = receive(backend, END_OF_HEAD);
     send(&mut server, response);
+}
+
+/// Returns the value of a header in the head of a response.
+fn header_of<'h>(head: &'h str, name: &str) -> Option<&'h str> {
+    head.split('|').find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
 }
 
 /// A successful response over HTTPS.
