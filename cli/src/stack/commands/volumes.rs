@@ -9,7 +9,7 @@ use compose::{NAMESPACE_LABEL, SLOT_SUFFIX, Stack};
 use protocol::{
     image_volume::VolumeOwner,
     swarm::{LocalVolume, RemoveLocalVolumeRequest},
-    wire::{ListServicesRequest, Service, ServiceSpec},
+    wire::{ListServicesRequest, RemoveServiceRequest, Service, ServiceSpec},
 };
 use swarm_client::{Client, Error, object::service::name, resolve::NodeNames};
 use tokio::time::{Instant, sleep};
@@ -27,6 +27,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub(super) struct ProjectVolumes {
     copies: Vec<LocalVolume>,
+    /// The jobs of one-off runs that have ended. Their containers keep the volumes from being deleted.
+    ended_runs: Vec<Service>,
     nodes: NodeNames,
 }
 
@@ -55,6 +57,7 @@ impl ProjectVolumes {
         let all = client.control.list_services(ListServicesRequest::default()).await?;
         let all = all.into_inner().services;
         check_no_active_run(&all, &project.services)?;
+        let ended_runs = ended_runs(&all, &stack, &project.services);
 
         let mut others = Vec::from_iter(all.into_iter().filter_map(|service| service.spec));
         others.retain(|spec| spec.label(NAMESPACE_LABEL) != Some(&project.name));
@@ -69,7 +72,7 @@ impl ProjectVolumes {
         });
 
         let nodes = client.volume_nodes(&[], &copies).await;
-        let volumes = Self { copies, nodes };
+        let volumes = Self { copies, ended_runs, nodes };
         for copy in &volumes.copies {
             text::report_line(format!("To be deleted: {}", volumes.describe(copy)));
         }
@@ -96,8 +99,18 @@ impl ProjectVolumes {
 
     /// Deletes the copies. One that cannot be deleted does not stop the rest.
     pub(super) async fn delete(&self, client: &Client) -> Result<(), Error> {
-        let deadline = Instant::now() + RELEASE_TIMEOUT;
         let mut errors = Vec::new();
+        for job in &self.ended_runs {
+            text::print_line(format!("Removing service {}", name(job)))?;
+
+            let request = RemoveServiceRequest { service_id: job.id.clone() };
+            match client.control.clone().remove_service(request).await {
+                Err(status) if status.code() != Code::NotFound => errors.push(status.into()),
+                Ok(_) | Err(_) => {}
+            }
+        }
+
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
         for copy in &self.copies {
             let described = self.describe(copy);
             text::print_line(format!("Removing {described}"))?;
@@ -126,6 +139,26 @@ fn check_no_active_run(all: &[Service], of_project: &[Service]) -> Result<(), Er
         "nothing was removed, because the run {job} is active: wait for it, or run \
          `swarmctl service stop-run {job}`"
     )))
+}
+
+/// Returns the jobs of the project's one-off runs that have ended. After an earlier `down`, the service of a run is gone,
+/// and only the name of the job tells where it belongs.
+fn ended_runs(all: &[Service], stack: &Stack, of_project: &[Service]) -> Vec<Service> {
+    let is_ended_run = |job: &&Service| {
+        let Some(runs) = job.runs().filter(|runs| runs.is_one_off() && !runs.results.is_empty())
+        else {
+            return false;
+        };
+        let is_source = |service: &Service| service.id == runs.source_id;
+        if all.iter().any(is_source) {
+            return of_project.iter().any(is_source);
+        }
+
+        let source_name = name(job).rsplit_once("-run-").map(|(source, _)| source);
+        stack.services.iter().any(|service| Some(service.spec.name()) == source_name)
+    };
+
+    all.iter().filter(is_ended_run).cloned().collect()
 }
 
 /// Deletes a copy. A node refuses that until it has removed the containers of the removed services.

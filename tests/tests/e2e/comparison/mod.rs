@@ -22,7 +22,7 @@ use crate::{daemon::now, drill::number_in};
 /// The sequences that run unless a variable asks for others.
 const FIXED_SEQUENCES: [&str; 2] = [
     "Context Write EditApp EditSql EditImage RenewVolumes RestartEngines",
-    "Manager EditSource StopContainer MendMigration DownAndUp",
+    "Manager EditSource StopContainer MendMigration Run DownAndUp DownWithVolumes",
 ];
 
 #[test]
