@@ -27,9 +27,9 @@ use crate::{
     traffic::Gauge,
 };
 
-/// How many queues a file has, and how many requests wait in each.
+/// How many queues a file has, and how many requests wait in each. A page may ask for all its parts at once.
 const QUEUE_COUNT: usize = 64;
-const WAITING_MAX: usize = 16;
+const WAITING_MAX: usize = 100;
 
 /// How many logins a file remembers.
 const LOGINS_MAX: usize = 4096;

@@ -211,13 +211,16 @@ impl ProxyDriver {
 
     /// The same, but a proxy of another program gets no table with restricted routes. One of release 0.3 would serve
     /// them to everyone (HTTP-8).
-    fn ask_safely(&self, command: &ProxyCommand) -> io::Result<ProxyReply> {
-        let services = command.table.iter().flat_map(|table| table.services.values());
-        if !services.flat_map(|service| &service.routes).any(|route| route.is_restricted()) {
+    fn ask_safely(&self, command: &mut ProxyCommand) -> io::Result<ProxyReply> {
+        if !has_restrictions(command) {
             return self.ask(command);
         }
 
-        let first = self.ask(&ProxyCommand { table: None, ..command.clone() })?;
+        let table = command.table.take();
+        let first = self.ask(command);
+        command.table = table;
+
+        let first = first?;
         if logic::needs_replacement(&first, &program_identity(OWN_PROGRAM)) {
             return Ok(first);
         }
@@ -245,7 +248,14 @@ impl ProxyDriver {
 
         // A new proxy needs the table even if the table has not changed.
         command.table = self.table.borrow().clone();
-        let reply = self.control()?.replace(reason, command, &self.sockets)?;
+        let control = self.control()?;
+        let replaced = control.replace(reason, command, &self.sockets);
+        if replaced.is_err() && has_restrictions(command) {
+            // The old proxy may still serve a route that has since been restricted.
+            control.stop();
+        }
+
+        let reply = replaced?;
         tracing::info!("HTTP proxy started");
         Ok(reply)
     }
@@ -287,4 +297,9 @@ impl ProxyDriver {
             poll_interval: Some(POLL_INTERVAL),
         }
     }
+}
+
+fn has_restrictions(command: &ProxyCommand) -> bool {
+    let services = command.table.iter().flat_map(|table| table.services.values());
+    services.flat_map(|service| &service.routes).any(protocol::swarm::HttpRoute::is_restricted)
 }

@@ -22,7 +22,8 @@ impl LoosePath {
     /// Reads a path. Fails if a server could read it as leaving its prefix.
     fn read(path: &str) -> Result<Self, ProxyAnswer> {
         // Some letters, such as the long s, meet their ASCII form only in upper case.
-        let decoded = decode_completely(path)?.to_uppercase().to_lowercase();
+        // Java reads the dotted capital I as `i` too.
+        let decoded = decode_completely(path)?.replace('İ', "i").to_uppercase().to_lowercase();
 
         let mut segments = Vec::new();
         for segment in decoded.split(['/', '\\']) {
@@ -41,12 +42,20 @@ impl LoosePath {
         Ok(Self { segments })
     }
 
-    /// Reads a path in both orders that servers have: some decode it first, and some remove its parameters first.
-    fn readings(path: &str) -> Result<[Self; 2], ProxyAnswer> {
+    /// Returns the ways in which servers read a path. Some decode it first, and some remove its parameters first.
+    fn readings(path: &str) -> Result<Vec<Self>, ProxyAnswer> {
         let names = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
         let without_parameters = Vec::from_iter(names).join("/");
+        let mut readings = vec![Self::read(path)?, Self::read(&without_parameters)?];
 
-        Ok([Self::read(path)?, Self::read(&without_parameters)?])
+        // A parser of URLs, such as Node's, takes what follows two slashes for a host.
+        let trimmed = path.trim_start_matches(['/', '\\']);
+        if path.len() - trimmed.len() > 1
+            && let Some((_host, rest)) = trimmed.split_once(['/', '\\'])
+        {
+            readings.push(Self::read(rest)?);
+        }
+        Ok(readings)
     }
 
     fn starts_with(&self, prefix: &Self) -> bool {
@@ -90,9 +99,9 @@ impl RestrictedRoute {
 pub(crate) struct MatchedRequest<'a> {
     route: &'a HttpRoute,
     host: &'a str,
-    path: [LoosePath; 2],
+    path: Vec<LoosePath>,
     /// The path that the task gets, if the route strips its prefix.
-    stripped_path: Option<[LoosePath; 2]>,
+    stripped_path: Option<Vec<LoosePath>>,
 }
 
 impl<'a> MatchedRequest<'a> {
@@ -122,13 +131,13 @@ impl<'a> MatchedRequest<'a> {
         // A route with a longer path, such as `/admin/webhook`, is an exception that the operator has made.
         let is_exception = below.is_some_and(|below| below.starts_with('/'));
         let has_prefix =
-            |readings: &[LoosePath; 2]| readings.iter().any(|path| path.starts_with(prefix));
+            |readings: &[LoosePath]| readings.iter().any(|path| path.starts_with(prefix));
 
         // With a route that strips `/api`, the task gets `/admin` for `/api/admin`. A restriction of the whole host has
         // no path of its own that the task could confuse.
         let shares_paths = self.route.target == spec.target && !spec.strip && !spec.path.is_empty();
         let reaches_it_stripped =
-            shares_paths && self.stripped_path.as_ref().is_some_and(has_prefix);
+            shares_paths && self.stripped_path.as_deref().is_some_and(has_prefix);
 
         (has_prefix(&self.path) && !is_exception) || reaches_it_stripped
     }

@@ -45,6 +45,8 @@ fn other_spellings_of_a_restricted_path_are_restricted() {
         "/admin/hook/admin",
         "/;%2Fx/admin",
         "/admin.json",
+        "//x/admin",
+        "/adm%C4%B0n",
     ] {
         assert_eq!(needs_password("a.test", path), Ok(true), "{path}");
     }
