@@ -36,13 +36,6 @@ pub(in crate::http) enum SignedBy {
     Acme { directory: String },
 }
 
-/// How an authority validates a host: HTTP-01 on port 80, or TLS-ALPN-01 on port 443.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Challenge {
-    Http,
-    Alpn,
-}
-
 /// Returns from when a number of further validations may fail.
 pub(in crate::http) fn validations_allowed_at(stored: &HostCertificate, count: usize) -> i64 {
     let mut newest_first = stored.failed_validations.iter().rev();
@@ -96,36 +89,33 @@ pub(in crate::http) fn record_open_order(stored: &mut HostCertificate, order: Ac
 
 /// Records a failed attempt, and schedules the next attempt. Drops the open order unless it is worth resuming.
 pub(in crate::http) fn record_failure(stored: &mut HostCertificate, error: &AcmeError, now: i64) {
-    let validation =
-        stored.order.as_ref().filter(|order| error.ends_order && !order.challenge.is_empty());
-    let failed_challenge =
-        validation.map(|order| if order.is_alpn { Challenge::Alpn } else { Challenge::Http });
-    if failed_challenge.is_some() {
+    let order = stored.order.as_ref();
+    let has_used_alpn = order.map_or(stored.continues_with_alpn, |order| order.is_alpn);
+    // An order that is stuck must not keep the host from a new one.
+    let is_stuck = order.is_some_and(|order| order.failures + 1 >= RESUMPTIONS_MAX);
+
+    let has_failed_validation =
+        error.ends_order && order.is_some_and(|order| !order.challenge.is_empty());
+    if has_failed_validation {
         stored.failed_validations.retain(|failed_at| failed_at + HOUR >= now);
         stored.failed_validations.push(now);
     }
 
     // The error of HTTP-01 is usually the one to correct, so it stays in front.
-    let text = match failed_challenge {
-        Some(Challenge::Alpn)
-            if stored.last_error != error.text && !stored.last_error.is_empty() =>
-        {
-            format!("{}; then with TLS-ALPN-01: {}", stored.last_error, error.text)
-        }
-        Some(Challenge::Alpn | Challenge::Http) | None => error.text.clone(),
+    let ends_attempt = has_used_alpn && error.ends_order;
+    let text = if ends_attempt && !stored.last_error.is_empty() && stored.last_error != error.text {
+        format!("{}; then with TLS-ALPN-01: {}", stored.last_error, error.text)
+    } else {
+        error.text.clone()
     };
     stored.last_error = text.chars().take(ERROR_CHARS_MAX).collect();
 
-    // An order that is stuck must not keep the host from a new one. Some authorities never fail a validation, and some
-    // offer no HTTP-01, so that no order is stored at all.
-    let is_stuck = stored.order.as_ref().is_some_and(|order| order.failures + 1 >= RESUMPTIONS_MAX);
-    let has_used_alpn =
-        stored.order.as_ref().map_or(stored.continues_with_alpn, |order| order.is_alpn);
+    // Some authorities never fail a validation, and some offer no HTTP-01, so that no order is stored at all.
     let gives_up_http = !has_used_alpn && (error.ends_order || is_stuck);
     stored.continues_with_alpn =
         gives_up_http && error.retry_after == 0 && validations_allowed_at(stored, 1) <= now;
 
-    let pause = if failed_challenge.is_some() { VALIDATION_PAUSE } else { 0 };
+    let pause = if has_failed_validation || ends_attempt { VALIDATION_PAUSE } else { 0 };
     let allowed_at = now + error.retry_after.clamp(pause, RETRY_AFTER_MAX);
     stored.next_attempt_at =
         if stored.continues_with_alpn { now } else { retry_at(stored, now).max(allowed_at) };
