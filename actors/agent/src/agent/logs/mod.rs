@@ -30,6 +30,9 @@ const SUBSCRIPTIONS_MAX: usize = 256;
 /// has not read yet.
 const BYTES_PER_SECOND: u32 = 10 << 20;
 
+/// How far the subscriptions may be ahead of that rate. Even the shortest sleep lasts until the next tick of the timer.
+const BURST_TIME: Duration = Duration::from_millis(10);
+
 /// The delay before a manager that has failed to send subscriptions is asked again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -106,10 +109,14 @@ struct SharedRate(Rc<Cell<Instant>>);
 impl SharedRate {
     /// Waits as long as these bytes take, after all others that were sent before.
     async fn spend(&self, bytes: u64) {
-        let begin = self.0.get().max(Instant::now());
+        let now = Instant::now();
+        let begin = self.0.get().max(now);
         let end = begin + Duration::from_secs(bytes) / BYTES_PER_SECOND;
         self.0.set(end);
-        sleep_until(end).await;
+
+        if end > now + BURST_TIME {
+            sleep_until(end - BURST_TIME).await;
+        }
     }
 }
 

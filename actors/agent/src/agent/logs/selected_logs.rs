@@ -3,10 +3,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
+    time::Duration,
 };
 
 use futures_util::{
-    FutureExt, StreamExt,
+    StreamExt,
     stream::{LocalBoxStream, SelectAll},
 };
 use prost::Message;
@@ -14,16 +15,22 @@ use protocol::{
     id::TaskId,
     wire::{LogContext, LogSelector, LogSubscriptionOptions, PublishLogsMessage, Task},
 };
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 
 use super::{
     logic::{is_selected, log_options, skipped_lines},
-    task_log::{self, LogItem, LogSource, SentLogs, WantedLines},
+    task_log::{self, LogItem, LogPosition, LogSource, SentLogs, WantedLines},
 };
 use crate::agent::traits::{Controller, LogOptions};
 
 /// Lines are sent together until they have this size.
 const BATCH_BYTES: usize = 64 << 10;
+
+/// How long a line waits for others. An engine delivers its lines one by one, so the next one is never ready at once.
+const BATCH_TIME: Duration = Duration::from_millis(5);
 
 /// The controllers of the tasks of this node, for logs and exec. Clones share them.
 #[derive(Clone, Default)]
@@ -60,7 +67,18 @@ pub(super) struct SelectedLogs {
     /// The tasks whose log was opened. It may have ended.
     opened: BTreeSet<TaskId>,
     sent: SentLogs,
+    /// How far the logs were read at the end of the last batch.
+    returned: BTreeMap<TaskId, LogPosition>,
     logs: SelectAll<LocalBoxStream<'static, LogItem>>,
+}
+
+impl Drop for SelectedLogs {
+    /// Takes back the lines of an incomplete batch, so that the next session sends them.
+    fn drop(&mut self) {
+        for (task, position) in self.sent.borrow().iter() {
+            position.set(self.returned.get(task).copied().unwrap_or_default());
+        }
+    }
 }
 
 impl SelectedLogs {
@@ -73,7 +91,8 @@ impl SelectedLogs {
     ) -> Self {
         let wanted = log_options(&options);
         let (tasks, opened, logs) = (sources.0.subscribe(), BTreeSet::new(), SelectAll::new());
-        let mut selected = Self { selector, options, tasks, opened, sent, logs };
+        let returned = positions(&sent);
+        let mut selected = Self { selector, options, tasks, opened, sent, returned, logs };
         selected.open_tasks(wanted);
         selected
     }
@@ -90,14 +109,38 @@ impl SelectedLogs {
                     // All lines of a task that starts later are new.
                     self.open_tasks(LogOptions { tail: None, ..log_options(&self.options) });
                 }
-                lines = next_lines(&mut self.logs), if !self.logs.is_empty() => {
-                    if !lines.messages.is_empty() || !lines.warnings.is_empty() {
-                        return Some(lines);
+                item = self.logs.next(), if !self.logs.is_empty() => {
+                    if let Some(first) = item {
+                        return Some(self.complete_batch(first).await);
                     }
                 }
             }
         }
         None
+    }
+
+    /// Returns a line or a warning together with those that follow within a moment.
+    async fn complete_batch(&mut self, first: LogItem) -> PublishLogsMessage {
+        let deadline = Instant::now() + BATCH_TIME;
+        let mut batch = PublishLogsMessage::default();
+        let mut bytes = 0;
+
+        let mut next = Some(first);
+        while let Some(item) = next {
+            bytes += item.as_ref().map_or_else(String::len, Message::encoded_len);
+            match item {
+                Ok(line) => batch.messages.push(line),
+                Err(warning) => batch.warnings.push(warning),
+            }
+
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+            next = timeout_at(deadline, self.logs.next()).await.ok().flatten();
+        }
+
+        self.returned = positions(&self.sent);
+        batch
     }
 
     /// Opens the logs of selected tasks that are new.
@@ -124,20 +167,6 @@ impl SelectedLogs {
     }
 }
 
-/// Waits for a line or a warning, and returns it with those that can be read without waiting.
-async fn next_lines(logs: &mut SelectAll<LocalBoxStream<'static, LogItem>>) -> PublishLogsMessage {
-    let (mut lines, mut bytes) = (PublishLogsMessage::default(), 0);
-    let mut next = logs.next().await;
-    while let Some(item) = next {
-        bytes += item.as_ref().map_or_else(String::len, Message::encoded_len);
-        match item {
-            Ok(line) => lines.messages.push(line),
-            Err(warning) => lines.warnings.push(warning),
-        }
-        if bytes >= BATCH_BYTES {
-            break;
-        }
-        next = logs.next().now_or_never().flatten();
-    }
-    lines
+fn positions(sent: &SentLogs) -> BTreeMap<TaskId, LogPosition> {
+    sent.borrow().iter().map(|(task, position)| (task.clone(), position.get())).collect()
 }

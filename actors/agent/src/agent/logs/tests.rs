@@ -3,12 +3,13 @@
 use std::{future::ready, rc::Rc, time::Duration};
 
 use futures_util::{
+    FutureExt, StreamExt,
     future::LocalBoxFuture,
     stream::{self, LocalBoxStream},
 };
 use prost_types::Timestamp;
 use protocol::wire::{self, LogContext, LogSelector, LogStream, LogSubscriptionOptions};
-use tokio::time::timeout;
+use tokio::{task::yield_now, time::timeout};
 
 use super::{
     SelectedLogs, SentLogs, TaskControllers,
@@ -119,7 +120,8 @@ impl Controller for UnreliableTask {
         let lines = self.0.iter().filter(|line| !options.is_too_old(line.time)).take(3);
         let mut items: Vec<_> = lines.cloned().map(Ok).collect();
         items.push(Err(ExecutorError::Temporary("the engine restarts".to_owned())));
-        Box::pin(stream::iter(items))
+        // As from an engine, no line is ready before the reader has waited for it.
+        Box::pin(stream::iter(items).then(|item| yield_now().map(|()| item)))
     }
 }
 
@@ -148,4 +150,35 @@ async fn followed_log_continues_after_an_interruption() {
         }
         assert_eq!((read.as_str(), warnings), expected);
     }
+}
+
+/// Follows a task that has three lines.
+fn follow_three_lines(sent: &SentLogs) -> (SelectedLogs, TaskControllers) {
+    let line = LogLine { time: Timestamp::default(), stream: LogStream::Stdout, data: "a".into() };
+    let sources = TaskControllers::default();
+    let task = wire::Task { id: "t".to_owned(), ..wire::Task::default() };
+    sources.insert(&task, Rc::new(UnreliableTask(vec![line; 3])));
+
+    let selector = LogSelector { task_ids: vec!["t".to_owned()], ..LogSelector::default() };
+    let options = LogSubscriptionOptions { follow: true, ..LogSubscriptionOptions::default() };
+    (SelectedLogs::open(selector, options, &sources, sent.clone()), sources)
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_that_arrive_one_by_one_are_sent_together() {
+    let (mut logs, _sources) = follow_three_lines(&SentLogs::default());
+
+    assert_eq!(logs.next().await.unwrap().messages.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_session_sends_the_lines_of_an_incomplete_batch() {
+    let sent = SentLogs::default();
+    let (mut interrupted, _sources) = follow_three_lines(&sent);
+    timeout(Duration::from_millis(1), interrupted.next()).await.expect_err("the batch is open");
+    drop(interrupted);
+
+    let (mut logs, _sources) = follow_three_lines(&sent);
+
+    assert_eq!(logs.next().await.unwrap().messages.len(), 3);
 }
