@@ -32,6 +32,7 @@ mod text;
 mod top;
 mod ui;
 mod usage_error;
+mod user_state;
 mod value;
 mod volume;
 mod wait;

@@ -112,6 +112,11 @@ impl ImageArchive {
         Ok(Self { names: Vec::new(), platform, volumes, blobs })
     }
 
+    /// Returns the digests of the configuration and the layers.
+    pub(crate) fn digests(&self) -> impl Iterator<Item = &str> {
+        self.blobs.iter().map(|blob| blob.digest.as_str())
+    }
+
     /// Returns the digest of the configuration, which identifies the image with all its layers. The configuration
     /// is always the first blob.
     pub(crate) fn config_digest(&self) -> &str {

@@ -5,6 +5,7 @@ pub(crate) mod builder;
 mod file_range;
 mod listing;
 pub(crate) mod push;
+pub(crate) mod saved_images;
 mod tar_index;
 #[cfg(test)]
 mod tests;

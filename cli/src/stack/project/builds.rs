@@ -16,6 +16,7 @@ use crate::image::{
     archive::ImageArchive,
     builder::Builder,
     push::{Pusher, blocking, platform_name, platform_of},
+    saved_images::SavedImages,
     stored_name,
 };
 
@@ -117,16 +118,39 @@ impl<'p> ProjectImages<'p> {
         id: String,
         platform: Platform,
     ) -> Result<StoredImage, Error> {
+        let saved_images = SavedImages::of_user();
+        let known = match saved_images.as_ref().and_then(|saved| saved.blobs(&id, &platform)) {
+            Some(blobs) => self.with_blobs(&name, &blobs),
+            // A deployer can push the same configuration with other layers.
+            None => self.known(&name, &id).filter(|image| image.is_from_admin),
+        };
+
         // Saving reads all layers. The commit saves that work, and fails if the cluster has lost a layer.
-        if let Some(known) = self.known(&name, &id).filter(|_| !self.is_dry) {
+        if let Some(known) = known.filter(|_| !self.is_dry) {
             let untagged = StoredImage { tags: Vec::new(), ..known };
             if let Ok(stored) = self.client.images().commit_push(untagged).await {
                 return Ok(stored.into_inner());
             }
         }
 
-        let archive = blocking(move || builder.save(&id, &platform)).await?;
+        let save = move || {
+            let archive = builder.save(&id, &platform)?;
+            if let Some(saved) = saved_images
+                && archive.platform == platform
+            {
+                let blobs = Vec::from_iter(archive.digests());
+                // Without the record, the next command only saves the image again.
+                saved.remember(&id, &platform, &blobs).ok();
+            }
+            Ok(archive)
+        };
+        let archive = blocking(save).await?;
         self.push(name, &archive).await
+    }
+
+    fn with_blobs(&self, name: &str, digests: &[String]) -> Option<StoredImage> {
+        let mut versions = self.pusher.stored.iter().filter(|image| image.name == name);
+        versions.find(|image| image.blobs.iter().map(|blob| &blob.digest).eq(digests)).cloned()
     }
 
     /// Returns the stored image with this configuration. An admin's comes first, because a deployer can push the same

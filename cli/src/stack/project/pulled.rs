@@ -3,9 +3,11 @@
 //! As under Compose, a pull concerns only its own machine. In the cluster, the record would either change a service,
 //! or let a deployer decide what an admin's next deployment does.
 
-use std::{collections::BTreeSet, env, fs, io, path::PathBuf};
+use std::{collections::BTreeSet, fs, io, path::PathBuf};
 
 use swarm_client::{Client, Error, error::reason};
+
+use crate::user_state;
 
 /// The pulled services of one project in one cluster.
 #[derive(Default)]
@@ -60,9 +62,7 @@ impl PulledServices {
 
 /// Returns the folder with a project's records, one for each cluster.
 fn folder_of(stack: &str) -> Option<PathBuf> {
-    let variable = |name| env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
-    let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
-    Some(state?.join("swarmctl/pulled").join(stack))
+    Some(user_state::folder()?.join("pulled").join(stack))
 }
 
 fn failure(verb: &str, file: &std::path::Path, error: &io::Error) -> Error {
