@@ -2,6 +2,7 @@
 //! needs no runtime.
 
 pub mod address;
+pub mod bulk;
 pub mod cluster_image;
 mod codec;
 pub mod compose_container;

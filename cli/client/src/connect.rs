@@ -49,8 +49,10 @@ use crate::{
 /// The timeout of the TLS handshake. The manager is on the same machine.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 
-/// How often a manager on another machine is pinged, and how long it may take to answer.
+/// How often a manager on another machine is pinged, and how long it may take to answer. On a slow link, a ping waits
+/// behind the data of an upload.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum size of a response: a list of all objects is one message.
 pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
@@ -203,7 +205,8 @@ pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     mut config: ClientConfig,
 ) -> io::Result<TlsStream<S>> {
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    // Any command may push an image or import a volume, and no heartbeat shares its connection.
+    config.alpn_protocols = vec![protocol::bulk::PROTOCOL.to_vec(), b"h2".to_vec()];
     let name = ServerName::try_from("swarm-manager").map_err(io::Error::other)?;
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
@@ -227,7 +230,7 @@ async fn channel(
         Target::Socket(_) => endpoint,
         Target::Context(..) => endpoint
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_INTERVAL),
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT),
     };
     endpoint.connect_with_connector(connector).await
 }

@@ -43,13 +43,15 @@ impl Swarmd {
         let folder = folder.expect("a folder can be made");
         let sockets = tempfile::tempdir().expect("a folder can be made");
 
+        let has_address = flags.contains(&"--listen-remote-api");
+        let default_address = (!has_address).then_some("--listen-remote-api=127.0.0.1:0");
         let child = Command::new(binary)
             .args(flags)
             .args(["--hostname", hostname, "--log-level", "error", "-d"])
             .arg(folder.path().join("state"))
             .arg("--listen-control-api")
             .arg(sockets.path().join(SOCKET))
-            .args(["--listen-remote-api", "127.0.0.1:0"])
+            .args(default_address)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn()

@@ -1,4 +1,4 @@
-//! Compares `volume move` between two workers with `tar` through a pipe.
+//! Compares `volume move` between two workers with `tar` through a pipe, and over a distant link with plain TCP.
 //! `cargo bench -p tests --bench volumes` prints the figures.
 
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
@@ -6,11 +6,12 @@
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
 mod common;
+mod link;
 #[path = "../daemon/swarmd.rs"]
 #[expect(dead_code, reason = "it needs no client")]
 mod swarmd;
 
-use std::{fs, path::Path, process::Command, thread::sleep, time::Duration};
+use std::{fs, net::TcpListener, path::Path, process::Command, thread::sleep, time::Duration};
 
 use common::{binary, now};
 use swarmd::Swarmd;
@@ -23,6 +24,9 @@ const ATTEMPTS_MAX: u32 = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 const MIB: u64 = 1 << 20;
+
+/// How much crosses the distant link.
+const DISTANT_BYTES: u64 = 400 * MIB;
 
 /// The workers `a` and `b`, between which volumes move, and their manager.
 struct Daemons {
@@ -96,7 +100,34 @@ fn compare_with_tar(daemons: &Daemons, name: &str, fill: &str) {
     );
 }
 
+/// Moves a volume between workers whose manager is 20 ms away from both.
+fn compare_with_tcp() {
+    let listen =
+        TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
+    let distant = link::start(listen).to_string();
+    let manager = Swarmd::named(
+        "m",
+        &["--listen-remote-api", &listen.to_string(), "--advertise-remote-api", &distant],
+    );
+    let source = join_worker(&manager, "a");
+    let _target = join_worker(&manager, "b");
+
+    let folder = source.folder().join("state/volumes/distant");
+    fs::create_dir_all(&folder).expect("a folder");
+    shell(&folder, &format!("head -c {DISTANT_BYTES} /dev/urandom >file; sync -f ."));
+
+    let plain = seconds(|| link::send_plain(DISTANT_BYTES));
+    let moved =
+        seconds(|| swarmctl_until(&manager, "volume move distant --from a --to b", "moved"));
+    println!(
+        "distant: plain TCP {plain:.1} s, move {moved:.1} s, {:.2} of its speed",
+        plain / moved
+    );
+}
+
 fn main() {
+    compare_with_tcp();
+
     let manager = Swarmd::start();
     let source = join_worker(&manager, "a");
     let target = join_worker(&manager, "b");

@@ -79,7 +79,11 @@ async fn serve(
         output.try_send(first.into()).expect("a new channel has room");
     }
 
-    let mut inputs = manager.attach_exec(outputs);
+    let mut inputs = if offer.is_transfer {
+        manager.attach_transfer(outputs)
+    } else {
+        manager.attach_exec(outputs)
+    };
     let Some(Ok(ExecInput { input: Some(first) })) = inputs.next().await else { return };
     // Any first message other than the start of a command is a question about this node.
     if let Input::Start(start) = first {

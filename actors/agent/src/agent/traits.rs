@@ -181,6 +181,11 @@ pub trait Manager: Send + Sync + 'static {
     fn attach_exec(&self, _: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
         Box::pin(stream::empty())
     }
+
+    /// The same for a session that carries a volume, and must not delay other calls.
+    fn attach_transfer(&self, outputs: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
+        self.attach_exec(outputs)
+    }
 }
 
 /// Runs tasks on this machine. Used only on the agent's thread.

@@ -117,10 +117,11 @@ impl ExecBroker {
         inputs: BoxStream<'static, ExecInput>,
         ctx: &mut Context<Self>,
     ) -> ExecClient {
-        if let Some(agent) = self.agents.get(&node) {
-            offer(agent, &id);
-        }
         let (session, client) = ExecSession::open(id.clone(), node, first, inputs);
+        if let Some(agent) = self.agents.get(&session.node) {
+            offer(agent, &id, &session);
+        }
+
         self.sessions.insert(id, session);
         self.schedule_check(ctx);
         client
@@ -147,8 +148,8 @@ impl ExecBroker {
 }
 
 /// Offers a session to an agent. If its call is lost, its next call gets the offer.
-fn offer(agent: &mpsc::Sender<ExecOffer>, id: &Id) {
-    agent.try_send(ExecOffer { session_id: id.to_string() }).ok();
+fn offer(agent: &mpsc::Sender<ExecOffer>, id: &Id, session: &ExecSession) {
+    agent.try_send(ExecOffer { session_id: id.to_string(), is_transfer: session.is_transfer }).ok();
 }
 
 impl Actor for ExecBroker {
@@ -198,7 +199,7 @@ impl Handler<ListenForExecs> for ExecBroker {
         let (agent, offers) = mpsc::channel(SESSIONS_MAX + QUESTIONS_MAX);
         for (id, session) in &self.sessions {
             if session.node == node && session.waited().is_some() {
-                offer(&agent, id);
+                offer(&agent, id, session);
             }
         }
         self.agents.insert(node, agent);

@@ -9,7 +9,9 @@ use futures_util::{
 };
 use protocol::{
     id::{Id, NodeId},
-    swarm::{ExecInput, ExecOutput, exec_input::Input, exec_output::Output},
+    swarm::{
+        ExecInput, ExecOutput, exec_input::Input, exec_output::Output, volume_transfer::Action,
+    },
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -25,6 +27,8 @@ pub(super) struct ExecSession {
     pub(super) node: NodeId,
     /// Whether it runs a command, and is no question of the leader.
     pub(super) has_command: bool,
+    /// Whether it carries a volume.
+    pub(super) is_transfer: bool,
     opened: Instant,
     /// Until the agent attaches: the messages of the client, and the way to the client.
     unattached: Option<(BoxStream<'static, ExecInput>, oneshot::Sender<AgentOutputs>)>,
@@ -52,6 +56,8 @@ impl ExecSession {
         first: Input,
         inputs: BoxStream<'static, ExecInput>,
     ) -> (Self, ExecClient) {
+        let is_transfer = matches!(&first, Input::Transfer(transfer)
+            if !matches!(transfer.action(), Action::Measure | Action::MeasureSpace));
         let has_command = matches!(first, Input::Start(_));
         let id = has_command.then_some(id);
         let inputs = stream::iter([ExecInput::from(first)]).chain(inputs).boxed();
@@ -61,7 +67,10 @@ impl ExecSession {
         let client = ExecClient { id, outputs, reason: ended, outcome: "client left".to_owned() };
         let unattached = Some((inputs, attach));
         let opened = Instant::now();
-        (Self { node, has_command, opened, unattached, _attached: None, reason }, client)
+        (
+            Self { node, has_command, is_transfer, opened, unattached, _attached: None, reason },
+            client,
+        )
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -46,11 +46,11 @@ mod viewer;
 mod volume_backups;
 mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::{
-    FutureExt,
-    future::{BoxFuture, Shared},
+    FutureExt, TryFutureExt, TryStreamExt,
+    future::{BoxFuture, Shared, try_join},
 };
 use node_transport::{
     remote::{PeerConnections, RemoteListener},
@@ -77,10 +77,14 @@ use protocol::{
     },
 };
 use rustls::ServerConfig;
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::sleep,
+};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     service::Routes,
-    transport::{Error, Server},
+    transport::{Error, Server, server::Connected},
 };
 
 use self::{
@@ -150,6 +154,8 @@ const CANCELLED_CALLS_MAX: usize = 4_096;
 /// has lost power would keep its connection and its incomplete requests for ever.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// On a slow link, the answer to a ping waits behind the data of a transfer.
+const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The HTTP/2 flow-control windows: unread bytes of all calls on a connection, and of one call.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
@@ -309,10 +315,27 @@ pub async fn serve_port(
     end: ShutdownSignal,
 ) -> Result<(), Error> {
     let ((stop, stopped), (cut, is_cut)) = (drop_signal(), drop_signal());
-    let serving = for_nodes()
-        .layer(front)
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(abortable(listener.incoming(tls, peers), is_cut), stopped);
+    // A server has the same windows for all its connections, so a second server takes those for volumes and images.
+    let (to_bulk, bulk_connections) = mpsc::channel(1);
+    let connections = abortable(listener.incoming(tls, peers), is_cut);
+    let ordinary_connections = connections.try_filter_map(move |connection| {
+        let to_bulk = to_bulk.clone();
+        async move {
+            if !connection.connect_info().is_bulk {
+                return Ok(Some(connection));
+            }
+            to_bulk.send(Ok::<_, Infallible>(connection)).await.ok();
+            Ok(None)
+        }
+    });
+
+    let ordinary = for_nodes().layer(front.clone()).add_routes(routes.clone());
+    let bulk = for_bulk().layer(front).add_routes(routes);
+    let serving = try_join(
+        ordinary.serve_with_incoming_shutdown(ordinary_connections, stopped.clone()),
+        bulk.serve_with_incoming_shutdown(ReceiverStream::new(bulk_connections), stopped),
+    );
+    let serving = Box::pin(serving.map_ok(drop));
     serve_and_drain("remote port", serving, end, [stop, cut]).await
 }
 
@@ -341,6 +364,12 @@ fn for_nodes() -> Server {
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .initial_connection_window_size(CONNECTION_WINDOW)
         .initial_stream_window_size(STREAM_WINDOW)
+}
+
+fn for_bulk() -> Server {
+    for_nodes()
+        .http2_keepalive_timeout(Some(BULK_KEEPALIVE_TIMEOUT))
+        .initial_stream_window_size(protocol::bulk::STREAM_WINDOW)
 }
 
 /// Returns a sender and a signal that resolves when the sender is dropped.

@@ -8,6 +8,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use node_os::io_delegate::{delegate_async_read, delegate_async_write};
 use protocol::{
     address::{Address, InvalidAddress},
+    bulk,
     id::NodeId,
 };
 use rustls::{
@@ -137,7 +138,24 @@ pub async fn dial(
     name: ExpectedPeer,
     tls: Arc<ClientConfig>,
 ) -> Result<ManagerConnection, Error> {
-    let connected = timeout(HANDSHAKE_TIMEOUT, begin(address, name, tls)).await;
+    dial_with_window(address, name, tls, STREAM_WINDOW).await
+}
+
+/// Connects to a manager for the transfer of volumes or images (`protocol::bulk`).
+pub async fn dial_bulk(address: &str, tls: Arc<ClientConfig>) -> Result<ManagerConnection, Error> {
+    let mut tls = Arc::unwrap_or_clone(tls);
+    tls.alpn_protocols.insert(0, bulk::PROTOCOL.to_vec());
+
+    dial_with_window(address, ExpectedPeer::Manager, tls.into(), bulk::STREAM_WINDOW).await
+}
+
+async fn dial_with_window(
+    address: &str,
+    name: ExpectedPeer,
+    tls: Arc<ClientConfig>,
+    stream_window: u32,
+) -> Result<ManagerConnection, Error> {
+    let connected = timeout(HANDSHAKE_TIMEOUT, begin(address, name, tls, stream_window)).await;
     connected.unwrap_or_else(|_| Err(Error::Timeout { address: address.to_owned() }))
 }
 
@@ -145,6 +163,7 @@ async fn begin(
     address: &str,
     name: ExpectedPeer,
     tls: Arc<ClientConfig>,
+    stream_window: u32,
 ) -> Result<ManagerConnection, Error> {
     let owned = || address.to_owned();
     let parsed = Address::from_str(address)?;
@@ -164,7 +183,7 @@ async fn begin(
         None => Error::Handshake { address: owned(), source },
     })?;
     let node_id = stream.get_ref().1.peer_certificates().and_then(node_id_of);
-    let connection = start_http2(address, uri, stream).await?;
+    let connection = start_with_window(address, uri, stream, stream_window).await?;
     Ok(ManagerConnection { shown, node_id, ..connection })
 }
 
@@ -220,6 +239,18 @@ pub async fn start_http2<S>(address: &str, uri: Uri, stream: S) -> Result<Manage
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
+    start_with_window(address, uri, stream, STREAM_WINDOW).await
+}
+
+async fn start_with_window<S>(
+    address: &str,
+    uri: Uri,
+    stream: S,
+    stream_window: u32,
+) -> Result<ManagerConnection, Error>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
     let (end, ended) = oneshot::channel();
     let mut stream = Some(CloseNotifier { stream, _end: end });
     // The channel has only this stream and cannot reconnect. Callers dial again.
@@ -229,7 +260,7 @@ where
     });
     let endpoint = Endpoint::from(uri)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_stream_window_size(stream_window)
         .http2_max_header_list_size(HEADERS_BYTES_MAX);
     let channel = endpoint.connect_with_connector(connector).await;
     let protocol = |source| Error::Protocol { address: address.to_owned(), source };

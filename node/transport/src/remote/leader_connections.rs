@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, oneshot::error::TryRecvError};
 use tonic::transport::Channel;
 
 use super::{
-    dial::{Error, ExpectedPeer, ManagerConnection, dial},
+    dial::{Error, ExpectedPeer, ManagerConnection, dial, dial_bulk},
     presented_certificate::PresentedCertificate,
 };
 
@@ -23,12 +23,16 @@ pub enum ConnectionKind {
     Streams,
     /// Unary calls, such as heartbeats.
     Unary,
+    /// Volumes and images.
+    Bulk,
 }
 
 /// One connection to the leader for each [`ConnectionKind`]. Clones share them.
 #[derive(Clone)]
 pub struct LeaderConnections {
     dial: Dial,
+    dial_bulk: Dial,
+    bulk: Arc<Mutex<Option<CachedConnection>>>,
     streams: Arc<Mutex<Option<CachedConnection>>>,
     calls: Arc<Mutex<Option<CachedConnection>>>,
 }
@@ -41,15 +45,28 @@ struct CachedConnection {
 impl LeaderConnections {
     /// Opens connections with `dial`.
     pub fn new(dial: Dial) -> Self {
-        Self { dial, streams: Arc::default(), calls: Arc::default() }
+        Self {
+            dial_bulk: dial.clone(),
+            dial,
+            bulk: Arc::default(),
+            streams: Arc::default(),
+            calls: Arc::default(),
+        }
     }
 
     /// Opens connections with this node's certificate.
     pub fn with_tls(tls: Arc<ClientConfig>) -> Self {
-        Self::new(Arc::new(move |address| {
+        let bulk_tls = tls.clone();
+        let ordinary: Dial = Arc::new(move |address| {
             let tls = tls.clone();
             async move { dial(&address, ExpectedPeer::Manager, tls).await }.boxed()
-        }))
+        });
+        let bulk: Dial = Arc::new(move |address| {
+            let tls = bulk_tls.clone();
+            async move { dial_bulk(&address, tls).await }.boxed()
+        });
+
+        Self { dial_bulk: bulk, ..Self::new(ordinary) }
     }
 
     /// Returns the connection to an address, and the certificate that this node has presented on it.
@@ -62,9 +79,10 @@ impl LeaderConnections {
         address: &str,
         kind: ConnectionKind,
     ) -> Result<(Channel, PresentedCertificate), Error> {
-        let kept = match kind {
-            ConnectionKind::Streams => &self.streams,
-            ConnectionKind::Unary => &self.calls,
+        let (kept, dial) = match kind {
+            ConnectionKind::Streams => (&self.streams, &self.dial),
+            ConnectionKind::Unary => (&self.calls, &self.dial),
+            ConnectionKind::Bulk => (&self.bulk, &self.dial_bulk),
         };
         // Concurrent callers wait for the same new connection.
         let mut kept = kept.lock().await;
@@ -75,7 +93,7 @@ impl LeaderConnections {
         {
             return Ok((connection.channel.clone(), connection.shown.clone()));
         }
-        let connection = (self.dial)(address.to_owned()).await?;
+        let connection = dial(address.to_owned()).await?;
         let found = (connection.channel.clone(), connection.shown.clone());
         *kept = Some(CachedConnection { address: address.to_owned(), connection });
         Ok(found)

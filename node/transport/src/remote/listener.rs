@@ -135,8 +135,11 @@ async fn handshake(
     let stream = tls.accept(stream).await?;
     let peer =
         Peer::new(address, here, stream.get_ref().1.peer_certificates(), || connections.view());
-    let peer =
+    let mut peer =
         peer.map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error.to_string()))?;
+    peer.is_bulk = peer.is_authenticated()
+        && stream.get_ref().1.alpn_protocol() == Some(protocol::bulk::PROTOCOL);
+
     if let Some(known) = peer.operator.as_ref().and_then(|operator| operator.known.clone()) {
         let stream = connections.track_operator(known, stream)?;
         return ServerConnection::begin(Vec::new(), stream, peer, room).await;

@@ -13,7 +13,7 @@ mod selector;
 
 pub use self::{
     connections::PeerConnections,
-    dial::{Error as DialError, ExpectedPeer, ManagerConnection, dial},
+    dial::{Error as DialError, ExpectedPeer, ManagerConnection, dial, dial_bulk},
     gossip_relay::relay_gossip,
     leader_connections::{ConnectionKind, Dial, LeaderConnections},
     listener::RemoteListener,

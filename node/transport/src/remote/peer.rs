@@ -28,6 +28,8 @@ pub struct Peer {
     pub certificate: Option<Arc<ClientCertificate>>,
     /// Set instead of `certificate` if the client has presented that of an operator.
     pub operator: Option<Arc<OperatorConnection>>,
+    /// Whether the connection has the large windows for volumes and images.
+    pub is_bulk: bool,
 }
 
 /// Concurrent calls on the connection of an operator. Further calls wait.
@@ -64,6 +66,12 @@ impl ClientCertificate {
 }
 
 impl Peer {
+    /// Whether the client is a node or a known operator.
+    pub(super) fn is_authenticated(&self) -> bool {
+        self.certificate.is_some()
+            || self.operator.as_ref().is_some_and(|operator| operator.known.is_some())
+    }
+
     /// Reads the client certificate of a handshake.
     pub(super) fn new(
         address: SocketAddr,
@@ -71,7 +79,8 @@ impl Peer {
         certificates: Option<&[CertificateDer<'_>]>,
         view: impl FnOnce() -> View,
     ) -> Result<Self, InvalidCertificate> {
-        let anonymous = Self { address, local_ip: here, certificate: None, operator: None };
+        let anonymous =
+            Self { address, local_ip: here, certificate: None, operator: None, is_bulk: false };
         let Some(certificates) = certificates else { return Ok(anonymous) };
         if let Some((name, key)) = certificates.first().and_then(operator_key) {
             let known = KnownOperator::find(&view(), &name, &key);

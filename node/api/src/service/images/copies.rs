@@ -17,7 +17,7 @@ use actors_manager::images::{
 use actors_runtime::environment::Clock;
 use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
 use node_images::{BlobStore, ImageSources, ManagerCalls, ManagerDial, blocking};
-use node_transport::remote::{ExpectedPeer, MemberAddresses, dial, error_chain};
+use node_transport::remote::{MemberAddresses, dial_bulk, error_chain};
 use protocol::swarm::{Blob, HoldBlobsRequest, cluster_images_client::ClusterImagesClient};
 use rustls::ClientConfig;
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Returns a new connection to a manager. Failures of the connection reach callers as the status Unavailable.
 pub fn dial_for_images(address: String, tls: Arc<ClientConfig>) -> ManagerDial {
     Box::pin(async move {
-        let connection = dial(&address, ExpectedPeer::Manager, tls).await;
+        let connection = dial_bulk(&address, tls).await;
         let channel = connection.map_err(|error| Status::unavailable(error_chain(&error)))?.channel;
 
         let calls = tower::service_fn(move |request| {

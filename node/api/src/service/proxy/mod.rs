@@ -33,6 +33,14 @@ use super::{
     },
 };
 
+/// The services whose streams carry volumes or images.
+const BULK_SERVICES: [&str; 4] = [
+    "/swarm.v1.ClusterImages/",
+    "/swarm.v1.ExecBroker/",
+    "/swarm.v1.VolumeBackups/",
+    "/swarm.v1.VolumeData/",
+];
+
 /// Delay before a call is sent again to a leader that did not accept it.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -248,7 +256,7 @@ impl Proxy {
         BufferedCall { parcel, deadline }: &mut BufferedCall,
     ) -> ForwardResult {
         let rpc = arrival.rpc;
-        let kind = if is_unary(rpc) { ConnectionKind::Unary } else { ConnectionKind::Streams };
+        let kind = connection_kind(arrival);
         let connected = tokio::select! {
             biased;
             connected = timeout_at(*deadline, self.connections.get(&leader.address, kind)) => connected,
@@ -419,6 +427,21 @@ async fn is_replaced(shown: PresentedCertificate) {
     sleep(moment).await;
     while !shown.is_outdated() {
         sleep(STREAM_ROTATION_PERIOD).await;
+    }
+}
+
+/// Returns on which connection to the leader a call is forwarded.
+fn connection_kind(call: &IncomingCall) -> ConnectionKind {
+    // Operators make all their calls on one connection. Their logs and watches must not get large windows here.
+    let can_carry_bulk = BULK_SERVICES.iter().any(|service| call.rpc.path.starts_with(service));
+    let asks_for_bulk = call.peer.as_ref().is_none_or(|peer| peer.is_bulk);
+
+    if is_unary(call.rpc) {
+        ConnectionKind::Unary
+    } else if can_carry_bulk && asks_for_bulk {
+        ConnectionKind::Bulk
+    } else {
+        ConnectionKind::Streams
     }
 }
 

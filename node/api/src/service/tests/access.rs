@@ -72,7 +72,13 @@ pub(super) fn peer(certificate: Option<(&str, NodeRole, i64)>) -> Peer {
             chain: Vec::new(),
         })
     });
-    Peer { address: address("10.0.0.9:999"), local_ip: HERE, certificate, operator: None }
+    Peer {
+        address: address("10.0.0.9:999"),
+        local_ip: HERE,
+        certificate,
+        operator: None,
+        is_bulk: false,
+    }
 }
 
 /// The address at which peers reach this node.

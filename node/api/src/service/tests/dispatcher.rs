@@ -26,9 +26,10 @@ use super::*;
 use crate::service::{dispatcher::Dispatcher, serve_port};
 
 /// A manager that may have a dispatcher, and the agent of one node.
-struct Manager {
+pub(super) struct Manager {
     node: NodeId,
-    address: String,
+    pub(super) address: String,
+    pub(super) tls: Arc<ClientConfig>,
     store: Store,
     handle: DispatcherHandle,
     leader: Tree,
@@ -38,7 +39,7 @@ struct Manager {
     end: Option<oneshot::Sender<()>>,
 }
 
-fn run_manager(test: impl AsyncFnOnce(&mut Manager)) {
+pub(super) fn run_manager(test: impl AsyncFnOnce(&mut Manager)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     LocalSet::new().block_on(&runtime.expect("a runtime"), async {
         let folder = tempfile::tempdir().expect("a temporary folder");
@@ -94,9 +95,9 @@ impl Manager {
         #[expect(clippy::disallowed_methods, reason = "a test has no supervision tree")]
         tokio::spawn(serving);
         let tls = credentials.client_config().expect("a configuration");
-        let channel = channel_to(&address, tls).await;
+        let channel = channel_to(&address, tls.clone()).await;
         let (client, end) = (DispatcherClient::new(channel.clone()), Some(stop));
-        Self { node, address, store, handle, leader, dispatcher, channel, client, end }
+        Self { node, address, tls, store, handle, leader, dispatcher, channel, client, end }
     }
 
     /// Makes the manager lead a cluster that contains its node.

@@ -22,7 +22,7 @@ use protocol::wire::{
     health_client::HealthClient,
     health_server::{self, HealthServer},
 };
-use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, duplex},
     net::TcpStream,
@@ -31,6 +31,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tonic::{Request, Response, Status};
 
+use super::dispatcher::run_manager;
 use crate::service::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, for_nodes, serve_joining};
 
 /// The HTTP/2 connection preface and empty settings.
@@ -117,4 +118,40 @@ async fn connection_of_a_node_without_power_is_closed() {
         }
         _ = serving => panic!("it serves"),
     }
+}
+
+/// Returns the window that a manager gives each call of a client that asks for a bulk connection.
+async fn bulk_window(address: &str, tls: Arc<ClientConfig>) -> u32 {
+    /// The number of `SETTINGS_INITIAL_WINDOW_SIZE`, and the sizes of a setting and of the head of a frame.
+    const WINDOW_SETTING: [u8; 2] = [0, 4];
+    const SETTING_BYTES: usize = 6;
+    const HEAD_BYTES: usize = 9;
+
+    let mut tls = Arc::unwrap_or_clone(tls);
+    tls.alpn_protocols = vec![protocol::bulk::PROTOCOL.to_vec()];
+    let name = ServerName::try_from("swarm-manager").expect("a name");
+    let socket = TcpStream::connect(address).await.expect("it listens");
+    let mut stream = TlsConnector::from(Arc::new(tls)).connect(name, socket).await.expect("TLS");
+    stream.write_all(BEGINNING).await.expect("written");
+
+    // The first frame has the settings. Its length ends in the third byte.
+    let mut head = [0; HEAD_BYTES];
+    stream.read_exact(&mut head).await.expect("a frame");
+    let mut settings = vec![0; head[2].into()];
+    stream.read_exact(&mut settings).await.expect("its settings");
+
+    let window =
+        settings.chunks(SETTING_BYTES).find_map(|setting| setting.strip_prefix(&WINDOW_SETTING));
+    u32::from_be_bytes(window.expect("a window").try_into().expect("four bytes"))
+}
+
+#[test]
+fn only_a_known_client_gets_the_window_for_bulk_data() {
+    run_manager(async |manager| {
+        let of_node = bulk_window(&manager.address, manager.tls.clone()).await;
+        let of_stranger = bulk_window(&manager.address, anonymous_config(None).unwrap()).await;
+
+        assert_eq!(of_node, protocol::bulk::STREAM_WINDOW);
+        assert_eq!(of_stranger, crate::service::STREAM_WINDOW);
+    });
 }

@@ -191,7 +191,7 @@ fn server(
 
 /// Sessions are never resumed, because that would skip the verification of the client certificate.
 fn finished(mut config: ServerConfig) -> Arc<ServerConfig> {
-    config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![protocol::bulk::PROTOCOL.to_vec(), PROTOCOL.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)

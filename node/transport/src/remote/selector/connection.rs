@@ -1,5 +1,5 @@
 //! The connections to one remote manager: one for streams, and one for unary calls, which must not wait
-//! behind the streams.
+//! behind the streams. Each transfer of a volume gets a further one.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ use tonic::{Code, Response, Status, Streaming, transport::Channel};
 
 use super::{DedicatedThread, ObservedAttempt, Removal, task_lists};
 use crate::remote::{
-    DialError, ExpectedPeer, ManagerConnection, PresentedCertificate, dial, error_chain,
+    DialError, ExpectedPeer, ManagerConnection, PresentedCertificate, dial, dial_bulk, error_chain,
 };
 
 /// The largest message that a manager may send: one can contain all tasks of a node, with their
@@ -42,6 +42,7 @@ const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 /// A manager that this node is connected to.
 pub(super) struct RemoteDispatcherConnection {
     attempt: Arc<ObservedAttempt>,
+    tls: Arc<ClientConfig>,
     /// Sessions and assignments.
     streams: DispatcherClient<Channel>,
     /// Logs, on the same connection.
@@ -75,7 +76,7 @@ impl RemoteDispatcherConnection {
         let unary = thread.run(move || {
             async move { dial(&address, ExpectedPeer::Manager, again).await }.boxed_local()
         });
-        let streams = dial(attempt.address(), ExpectedPeer::Manager, tls);
+        let streams = dial(attempt.address(), ExpectedPeer::Manager, tls.clone());
         let (streams, unary) = join(streams, unary).await;
         let gone = || ManagerError::Failed("the heartbeats' thread is gone".to_owned());
         let (streams, shown) = opened(streams)?;
@@ -85,6 +86,7 @@ impl RemoteDispatcherConnection {
         };
         Ok(Self {
             attempt: Arc::new(attempt),
+            tls,
             logs: LogBrokerClient::new(streams.clone()),
             execs: ExecBrokerClient::new(streams.clone()),
             routes: IngressClient::new(streams.clone())
@@ -271,6 +273,20 @@ impl Manager for RemoteDispatcherConnection {
     fn attach_exec(&self, outputs: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
         let mut client = self.execs.clone();
         messages(async move { client.attach(ReceiverStream::new(outputs)).await })
+    }
+
+    fn attach_transfer(&self, outputs: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
+        let attempt = self.attempt.clone();
+        let tls = self.tls.clone();
+        let shared = self.execs.clone();
+
+        messages(async move {
+            // Without a connection of its own, the transfer is only slower.
+            let own = dial_bulk(attempt.address(), tls).await;
+            let mut client =
+                own.map_or(shared, |connection| ExecBrokerClient::new(connection.channel));
+            client.attach(ReceiverStream::new(outputs)).await
+        })
     }
 }
 
