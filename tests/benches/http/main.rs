@@ -67,14 +67,23 @@ fn measure_idle_memory(folder: &Path, daemon: &Server, certificate: CertificateD
     print!("KiB before and with {} idle connections:\n{before}{after}", connections.len());
 }
 
-/// Measures our proxy again with 1,000 routes, which shows whether finding a route gets slower.
+/// Measures our proxy with one route and with 1,000 in turn, which shows whether finding a route gets slower.
 fn measure_many_routes(folder: &Path) {
-    // `web` has one route already. All routes lead to nginx, which listens on port 18000.
-    let flags = (1..1000).map(|number| format!(" --http-add h{number}.localhost:18000"));
-    run(folder, &format!("swarmctl service update web{}", String::from_iter(flags)));
-    // The routes have to reach the proxy.
-    sleep(Duration::from_secs(5));
+    let measure_after = |flag: &str| {
+        // `web` has one route already. All routes lead to nginx, which listens on port 18000.
+        let flags = (1..1000).map(|number| format!(" {flag} h{number}.localhost:18000"));
+        run(folder, &format!("swarmctl service update web{}", String::from_iter(flags)));
+        // The leader signs a certificate for each host, and that work must not count.
+        sleep(Duration::from_secs(30));
+        Figures::measure(folder, SWARM.port)
+    };
 
-    let rounds = Vec::from_iter((0..ROUNDS).map(|_| Figures::measure(folder, SWARM.port)));
-    println!("swarm with 1,000 routes: {}", Figures::median(&rounds));
+    let mut with_many = Vec::new();
+    let mut with_one = Vec::new();
+    for _ in 0..ROUNDS {
+        with_many.push(measure_after("--http-add"));
+        with_one.push(measure_after("--http-rm"));
+    }
+    println!("swarm with 1,000 routes: {}", Figures::median(&with_many));
+    println!("swarm with one route: {}", Figures::median(&with_one));
 }
