@@ -25,6 +25,10 @@ use self::{
     traffic::TrafficPath,
 };
 
+/// That of `swarmd`, because [`changes`] runs a part of it in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ROUNDS: usize = 11;
 
 fn median(mut values: Vec<f64>) -> f64 {

@@ -18,13 +18,18 @@ use crate::{
 const CONTAINERS: usize = 50;
 const ROUNDS: usize = 3;
 
-pub(crate) fn measure() -> Result<()> {
+/// Starts one node of `swarmd`, and a Docker swarm whose manager is the host 1.
+pub(crate) fn start_hosts() -> Result<Hosts> {
     let has_docker = Command::new("dockerd").arg("--version").output().is_ok();
     ensure!(
         has_docker && Path::new("/bin/busybox").exists() && geteuid().is_root(),
         "run it as root, with Debian's docker.io and busybox-static"
     );
-    let hosts = Hosts::start(1);
+    Ok(Hosts::start(1))
+}
+
+pub(crate) fn measure() -> Result<()> {
+    let hosts = start_hosts()?;
     let [[ours, _], [_, theirs]] = [0, 1].map(|host| hosts.sockets(host));
     let round = |_| [until_running(&hosts, 0, &ours), until_running(&hosts, 1, &theirs)];
     let rounds = Vec::from_iter((0..ROUNDS).map(round));

@@ -12,6 +12,7 @@ mod group;
 #[expect(dead_code, reason = "other benches use the rest")]
 #[path = "../network/hosts.rs"]
 mod hosts;
+mod logs;
 #[expect(dead_code, reason = "the end-to-end tests use the rest")]
 #[path = "../../tests/e2e/network.rs"]
 mod machines;
@@ -33,7 +34,7 @@ use self::{
     table::Target::AtMost,
 };
 
-const PARTS: [&str; 6] = ["writes", "tasks", "frozen", "ports", "idle", "containers"];
+const PARTS: [&str; 7] = ["writes", "tasks", "frozen", "ports", "idle", "containers", "logs"];
 /// How often the leader is frozen.
 const FREEZES: usize = 11;
 /// How long nodes are idle before their memory is read.
@@ -65,6 +66,7 @@ async fn measure(part: &str) -> Result<()> {
         "ports" => ports::measure().await?,
         "idle" => idle_memory().await?,
         "containers" => containers::measure()?,
+        "logs" => logs::measure()?,
         "size" => tasks::measure_size().await?,
         _ => return Err(anyhow!("no such part: use {} or size", PARTS.join(", "))),
     }

@@ -1,6 +1,6 @@
 //! Compares `swarmctl up` on three hosts with `docker-compose up` on one, and pushes a large image.
-//! `cargo bench -p tests --bench up` prints the figures. It needs root, Docker Engine and
-//! `docker-compose`.
+//! `cargo bench -p tests --bench up` prints the figures, or those of the parts that its arguments
+//! name: `edit`, `unchanged` and `large`. It needs root, Docker Engine and `docker-compose`.
 
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
@@ -47,7 +47,7 @@ struct Tool {
 const SWARMCTL: Tool = Tool { command: "swarmctl up", builder: NODES };
 const COMPOSE: Tool = Tool { command: "docker-compose up -d --build", builder: NODES + 1 };
 
-/// The seconds from an edit to the new version, with both tools.
+/// The seconds that both tools need for the same job.
 struct Round {
     ours: f64,
     compose: f64,
@@ -114,12 +114,9 @@ fn time_edit(hosts: &Hosts, folder: &Path, tool: &Tool) -> f64 {
     Duration::from_nanos(last_start.expect("a container has started")).as_secs_f64() - edited_at
 }
 
-/// Times small edits with both tools in turn, and prints the round with the median ratio.
-fn compare_edits(hosts: &Hosts, folder: &Path) {
-    let measure_round = || Round {
-        ours: time_edit(hosts, folder, &SWARMCTL),
-        compose: time_edit(hosts, folder, &COMPOSE),
-    };
+/// Times a job with both tools in turn, and prints the round with the median ratio.
+fn compare(what: &str, time: impl Fn(&Tool) -> f64) {
+    let measure_round = || Round { ours: time(&SWARMCTL), compose: time(&COMPOSE) };
     // The first round does not count, because it also builds and distributes the large layer.
     measure_round();
 
@@ -127,11 +124,36 @@ fn compare_edits(hosts: &Hosts, folder: &Path) {
     rounds.sort_by(|one, other| one.ratio().total_cmp(&other.ratio()));
     let median = &rounds[ROUNDS / 2];
     println!(
-        "edit to new version: {:.2} s, Compose {:.2} s, ratio {:.2}",
+        "{what}: {:.2} s, Compose {:.2} s, ratio {:.2}",
         median.ours,
         median.compose,
         median.ratio()
     );
+}
+
+/// Compares deployments that have nothing to do, of a project whose image has 1 GiB. The large layer is in the base
+/// image, because both tools would otherwise spend their time sending it to the builder.
+fn compare_unchanged(hosts: &Hosts) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    fs::write(folder.join("compose.yml"), FILE).expect("a file");
+
+    fs::write(folder.join("Dockerfile"), format!("FROM {IMAGE}\nCOPY base /")).expect("a file");
+    for tool in [SWARMCTL, COMPOSE] {
+        run(
+            hosts,
+            tool.builder,
+            folder,
+            "head -c 1G /dev/zero >base; docker build -q -t base .; rm base",
+        );
+    }
+    fs::write(folder.join("Dockerfile"), "FROM base\nENV LINE=1").expect("a file");
+
+    compare("unchanged, with an image of 1 GiB", |tool| {
+        let began = unix_time();
+        run(hosts, tool.builder, folder, tool.command);
+        unix_time() - began
+    });
 }
 
 /// Returns the most memory that the `swarmd` on a host has had, as the kernel prints it.
@@ -174,6 +196,15 @@ fn main() {
     hosts.swarmctl("cluster update default --heartbeatperiod 1s");
     sleep(Duration::from_secs(6));
 
-    compare_edits(&hosts, folder.path());
-    measure_large_image(&hosts, folder.path());
+    let parts = Vec::from_iter(env::args().skip(1).filter(|word| word != "--bench"));
+    let is_wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
+    if is_wanted("edit") {
+        compare("edit to new version", |tool| time_edit(&hosts, folder.path(), tool));
+    }
+    if is_wanted("unchanged") {
+        compare_unchanged(&hosts);
+    }
+    if is_wanted("large") {
+        measure_large_image(&hosts, folder.path());
+    }
 }

@@ -1,17 +1,18 @@
-//! Compares `volume move` between two workers with `tar` through a pipe, and over a distant link with plain TCP.
-//! `cargo bench -p tests --bench volumes` prints the figures.
+//! Compares `volume move` between two workers with `tar` through a pipe, and transfers over a distant link with
+//! plain TCP. `cargo bench -p tests --bench volumes` prints the figures; `-- distant` prints only the latter.
 
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
 mod common;
+mod distant;
 mod link;
 #[path = "../daemon/swarmd.rs"]
 #[expect(dead_code, reason = "it needs no client")]
 mod swarmd;
 
-use std::{fs, net::TcpListener, path::Path, process::Command, thread::sleep, time::Duration};
+use std::{env, fs, path::Path, process::Command, thread::sleep, time::Duration};
 
 use common::{binary, now};
 use swarmd::Swarmd;
@@ -24,9 +25,6 @@ const ATTEMPTS_MAX: u32 = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 const MIB: u64 = 1 << 20;
-
-/// How much crosses the distant link.
-const DISTANT_BYTES: u64 = 400 * MIB;
 
 /// The workers `a` and `b`, between which volumes move, and their manager.
 struct Daemons {
@@ -67,16 +65,21 @@ fn seconds<T>(work: impl FnOnce() -> T) -> f64 {
     (now() - began).as_secs_f64()
 }
 
-/// Starts a worker that joins the manager's cluster, and waits until the worker is ready.
-fn join_worker(manager: &Swarmd, hostname: &str) -> Swarmd {
-    let invitation = swarmctl_until(manager, "cluster join-token worker", "SWMTKN");
+/// Starts a node that joins the manager's cluster as `worker` or `manager`.
+fn join(manager: &Swarmd, role: &str, hostname: &str) -> Swarmd {
+    let invitation = swarmctl_until(manager, &format!("cluster join-token {role}"), "SWMTKN");
     let word_with = |prefix| {
         invitation.split_whitespace().find(|word| word.starts_with(prefix)).expect("it is printed")
     };
     // In the printed join command, the token begins with `SWMTKN`, and the address is on loopback.
     let flags = ["--join-token", word_with("SWMTKN"), "--join-addr", word_with("127.")];
 
-    let worker = Swarmd::named(hostname, &flags);
+    Swarmd::named(hostname, &flags)
+}
+
+/// Starts a worker, and waits until it is ready.
+fn join_worker(manager: &Swarmd, hostname: &str) -> Swarmd {
+    let worker = join(manager, "worker", hostname);
     swarmctl_until(manager, &format!("node inspect {hostname}"), "READY");
     worker
 }
@@ -100,33 +103,11 @@ fn compare_with_tar(daemons: &Daemons, name: &str, fill: &str) {
     );
 }
 
-/// Moves a volume between workers whose manager is 20 ms away from both.
-fn compare_with_tcp() {
-    let listen =
-        TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
-    let distant = link::start(listen).to_string();
-    let manager = Swarmd::named(
-        "m",
-        &["--listen-remote-api", &listen.to_string(), "--advertise-remote-api", &distant],
-    );
-    let source = join_worker(&manager, "a");
-    let _target = join_worker(&manager, "b");
-
-    let folder = source.folder().join("state/volumes/distant");
-    fs::create_dir_all(&folder).expect("a folder");
-    shell(&folder, &format!("head -c {DISTANT_BYTES} /dev/urandom >file; sync -f ."));
-
-    let plain = seconds(|| link::send_plain(DISTANT_BYTES));
-    let moved =
-        seconds(|| swarmctl_until(&manager, "volume move distant --from a --to b", "moved"));
-    println!(
-        "distant: plain TCP {plain:.1} s, move {moved:.1} s, {:.2} of its speed",
-        plain / moved
-    );
-}
-
 fn main() {
-    compare_with_tcp();
+    distant::compare_with_tcp();
+    if env::args().any(|argument| argument == "distant") {
+        return;
+    }
 
     let manager = Swarmd::start();
     let source = join_worker(&manager, "a");
