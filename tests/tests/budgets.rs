@@ -12,8 +12,8 @@ use tokio::time::sleep;
 const TASKS: u64 = 500;
 
 /// The recorded costs of a thousand tasks.
-const RAFT_ENTRIES: u64 = 28;
-const LOG_BYTES: u64 = 543_000;
+const RAFT_ENTRIES: u64 = 20;
+const LOG_BYTES: u64 = 442_000;
 const ALLOCATIONS: u64 = 294_000;
 const ALLOCATED_BYTES: u64 = 82_800_000;
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use actors_placement::{
+    allocator::{needs_no_allocation, pending_status},
     bindings::VolumeUser,
     singleton::{is_live, is_singleton},
     spec::satisfies_constraints,
@@ -85,7 +86,7 @@ impl TaskTemplate {
         }
     }
 
-    /// A new task in state NEW. It is a first attempt; the creator of a restart clears that.
+    /// A new task. It is a first attempt; the creator of a restart clears that.
     pub(super) fn task(
         &self,
         id: TaskId,
@@ -111,14 +112,22 @@ impl TaskTemplate {
             endpoint: self.endpoint.clone(),
             log_driver: self.log_driver.clone(),
             job_iteration: is_job(&self.service).then(|| Arc::new(job_iteration(&self.service))),
-            status: TaskStatus {
-                timestamp: Some(now),
-                state: TaskState::NEW,
-                message: "created".into(),
-                ..TaskStatus::default()
-            },
+            status: self.first_status(now),
             first_attempt: limited(&self.spec).is_some(),
             ..Task::default()
+        }
+    }
+
+    /// NEW for a task that must pass the allocator, and otherwise PENDING.
+    fn first_status(&self, now: Timestamp) -> TaskStatus {
+        if needs_no_allocation(&self.service, &self.spec) {
+            return pending_status(now);
+        }
+        TaskStatus {
+            timestamp: Some(now),
+            state: TaskState::NEW,
+            message: "created".into(),
+            ..TaskStatus::default()
         }
     }
 }
@@ -300,7 +309,7 @@ fn log_driver(own: Option<&Driver>, default: Option<&Driver>) -> Option<Driver> 
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::node_status::State;
+    use protocol::wire::{EndpointSpec, PortConfig, node_status::State};
 
     use super::{
         super::testing::{
@@ -335,6 +344,36 @@ mod tests {
             assert_eq!((context.task_slot.as_str(), task.has_slot()), (slot, slot == "0"));
             assert_eq!([&*context.task_name, &*task.name()], [&*format!("web.{slot}.t"); 2]);
         }
+    }
+
+    fn first_state(service: Service) -> TaskState {
+        let template = TaskTemplate::new(&View::default(), &Arc::new(service), None);
+        let slot = Instance::Slot(1);
+        template.task("t".into(), &slot, TaskState::RUNNING, Timestamp::default()).status.state
+    }
+
+    #[test]
+    fn task_without_networks_and_ports_skips_the_allocator() {
+        assert_eq!(first_state(service(1, &TaskSpec::default())), TaskState::PENDING);
+    }
+
+    #[test]
+    fn task_with_a_network_waits_for_the_allocator() {
+        let spec = TaskSpec { networks: vec![Default::default()], ..TaskSpec::default() };
+        assert_eq!(first_state(service(1, &spec)), TaskState::NEW);
+    }
+
+    #[test]
+    fn task_waits_for_the_allocator_while_its_service_wants_or_has_a_port() {
+        let ports = vec![PortConfig::default()];
+        let mut wanting = service(1, &TaskSpec::default());
+        let mut having = wanting.clone();
+        Arc::make_mut(&mut wanting.spec).endpoint =
+            Some(EndpointSpec { ports: ports.clone(), ..Default::default() });
+        having.endpoint = Some(Arc::new(Endpoint { ports, ..Default::default() }));
+
+        assert_eq!(first_state(wanting), TaskState::NEW);
+        assert_eq!(first_state(having), TaskState::NEW);
     }
 
     #[test]

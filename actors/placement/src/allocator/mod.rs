@@ -29,7 +29,11 @@ use self::logic::{
     decision::{AllocationDecision, write},
     state::AllocatorState,
 };
-pub use self::logic::{network::vxlan_ids, networks::of_service as networks_of_service};
+pub use self::logic::{
+    network::vxlan_ids,
+    networks::of_service as networks_of_service,
+    task::{needs_no_allocation, pending_status},
+};
 
 /// How many keys one pass decides on: as many as fit into one transaction. A pass takes a few milliseconds
 /// if all of them need addresses. Other messages are handled between two passes.

@@ -16,4 +16,4 @@ mod scan;
 mod service;
 pub(super) mod state;
 mod subnets;
-mod task;
+pub(super) mod task;

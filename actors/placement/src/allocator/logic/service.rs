@@ -32,6 +32,14 @@ fn has_ingress_ports(service: &Service) -> bool {
     requested_ports(service).iter().any(is_ingress)
 }
 
+/// Whether a service neither requests nor has any port or address.
+pub(crate) fn has_no_resources(service: &Service) -> bool {
+    service.endpoint.is_none()
+        && requested_ports(service).is_empty()
+        && of_service(&service.spec).is_empty()
+        && !needs_ingress(service)
+}
+
 /// The networks in which a service needs a virtual address: ingress first, then those of its spec.
 pub(crate) fn requested_networks(
     service: &Service,

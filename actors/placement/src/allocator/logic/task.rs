@@ -5,7 +5,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::NetworkId,
     objects::{List, Network, Service, Task, TaskState, TaskStatus},
-    wire::{NetworkAttachment, NetworkAttachmentConfig},
+    wire::{NetworkAttachment, NetworkAttachmentConfig, TaskSpec},
 };
 
 use super::{
@@ -21,6 +21,22 @@ const PENDING: &str = "pending task scheduling";
 /// Whether a task has not been allocated yet.
 pub(crate) fn is_new(task: &Task) -> bool {
     task.status.state < TaskState::PENDING
+}
+
+/// Whether the allocator would give a new task of a service nothing but its [`pending_status`]. The task can then be
+/// created with that status, which saves one of its four writes.
+pub fn needs_no_allocation(service: &Service, spec: &TaskSpec) -> bool {
+    spec.networks.is_empty() && service::has_no_resources(service)
+}
+
+/// The status of a task that is ready for the scheduler.
+pub fn pending_status(now: Timestamp) -> TaskStatus {
+    TaskStatus {
+        timestamp: Some(now),
+        state: TaskState::PENDING,
+        message: PENDING.into(),
+        ..TaskStatus::default()
+    }
 }
 
 /// The task with its attachments, in state PENDING.
@@ -43,12 +59,7 @@ pub(crate) fn allocated(
     } else {
         complete_attachments(&task.networks, networks, draft)?
     };
-    let status = TaskStatus {
-        timestamp: Some(now),
-        state: TaskState::PENDING,
-        message: PENDING.into(),
-        ..TaskStatus::default()
-    };
+    let status = pending_status(now);
     let endpoint = service.and_then(|service| service.endpoint.as_ref()).or(task.endpoint.as_ref());
     Ok(Task { status, endpoint: endpoint.cloned(), networks: places, ..task.clone() })
 }

@@ -173,8 +173,11 @@ fn a_new_task_has_the_spec_of_its_service() {
     let wish = service(1, &spec(RestartCondition::Any, 0));
     let view = converge(&served(&wish, ""));
     let new = view.tasks_in_slot(&"s".into(), 1).next().unwrap();
-    assert_eq!((new.desired_state, new.status.state), (TaskState::RUNNING, TaskState::NEW));
-    assert_eq!((&*new.status.message, new.status.timestamp), ("created", Some(at(200))));
+    assert_eq!((new.desired_state, new.status.state), (TaskState::RUNNING, TaskState::PENDING));
+    assert_eq!(
+        (&*new.status.message, new.status.timestamp),
+        ("pending task scheduling", Some(at(200)))
+    );
     assert_eq!((Some(new.spec.as_ref()), new.spec_version), (wish.task_spec(), wish.spec_version));
     assert_eq!(new.service_annotations.name, "web");
     assert!(new.node_id.is_empty());
