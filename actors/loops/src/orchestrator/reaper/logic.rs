@@ -68,14 +68,16 @@ pub(super) fn targets(view: &View, task: &Task) -> impl Iterator<Item = ReapTarg
     instance.into_iter().chain(removable)
 }
 
-/// Whether a change may make tasks deletable: a task is new, has ended, has become removable, or no
-/// longer waits for an evicted one.
+/// Whether a change may make tasks deletable: a new task is not the first of its instance, or a task has ended,
+/// has become removable, or no longer waits for an evicted one.
 fn affects_history(view: &View, ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bool {
-    let (Some(before), Some(after)) = (before, after) else { return true };
-    let has_evicted = || {
-        let tasks = Instance::in_view(view, after).tasks(view, &after.service_id);
-        tasks.into_iter().any(|task| is_evicted(task))
+    let Some(after) = after else { return false };
+    let instance_tasks = || Instance::in_view(view, after).tasks(view, &after.service_id);
+    let Some(before) = before else {
+        return is_over(after) || is_removable(after) || instance_tasks().len() > 1;
     };
+
+    let has_evicted = || instance_tasks().into_iter().any(|task| is_evicted(task));
     is_removable(before) != is_removable(after)
         || is_over(before) != is_over(after)
         || (is_waiting(before) && !is_waiting(after) && has_evicted())

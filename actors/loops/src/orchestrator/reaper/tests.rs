@@ -6,7 +6,7 @@ use actors_state::store::Store;
 use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, testing};
 use protocol::{
     id::TaskId,
-    objects::{Kind, Object, Service, TaskState},
+    objects::{Kind, Object, Service, Task, TaskState},
     wire::{
         ContainerSpec, TaskSpec, UpdateStatus, restart_policy::RestartCondition,
         service_spec::Mode, task_spec::Runtime, update_status::UpdateState,
@@ -188,6 +188,12 @@ fn only_changes_that_may_make_tasks_deletable_are_examined() {
     let observed = |state| places(&|tx| change(tx, "t1", |task| observe(task, "n1", state)));
     assert_eq!(observed("running"), 0);
     assert_eq!(observed("failed"), 1);
+    let created_in = |slot| {
+        let task = Task { id: "new".into(), service_id: "s".into(), slot, ..Default::default() };
+        places(&|tx| tx.create(task.clone()).unwrap())
+    };
+    assert_eq!(created_in(1), 1);
+    assert_eq!(created_in(2), 0, "the slot has no history");
     assert_eq!(places(&|tx| tx.remove(Kind::Node, &"n1".into()).unwrap()), 0);
 }
 
