@@ -1,9 +1,12 @@
 //! The session stream and the assignment stream of one node. Each has at most one message in flight.
 
+use std::sync::Arc;
+
 use actors_state::store::View;
 use futures_util::future::LocalBoxFuture;
 use protocol::{
     id::{NodeId, SessionId, TaskId, VolumeId},
+    objects::Task,
     wire,
 };
 use tokio::sync::mpsc::{self, error::TrySendError};
@@ -74,7 +77,13 @@ impl NodeConnection {
         receiver
     }
 
-    pub(super) fn mark_task_changed(&mut self, task: TaskId) {
+    pub(super) fn follow_task(&mut self, task: &Arc<Task>) {
+        if let Some((stream, _)) = &mut self.assignments {
+            stream.follow(task);
+        }
+    }
+
+    pub(super) fn mark_task_gone(&mut self, task: TaskId) {
         if let Some((stream, _)) = &mut self.assignments {
             stream.touch(task);
         }

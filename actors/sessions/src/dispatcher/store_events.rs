@@ -13,12 +13,20 @@ impl Dispatcher {
     /// Marks the connections that the changes affect, and returns their nodes.
     fn mark_changed(&mut self, changes: &Changes, view: &View) -> BTreeSet<NodeId> {
         let mut touched = BTreeSet::new();
-        for (id, task) in &changes.tasks {
-            for task in task.before.iter().chain(&task.after) {
-                if let Some(connection) = self.connections.get_mut(&task.node_id) {
-                    connection.mark_task_changed(id.clone());
-                    touched.insert(task.node_id.clone());
-                }
+        for (id, change) in &changes.tasks {
+            let node_after = change.after.as_ref().map(|task| &task.node_id);
+            if let Some(before) = &change.before
+                && node_after != Some(&before.node_id)
+                && let Some(connection) = self.connections.get_mut(&before.node_id)
+            {
+                connection.mark_task_gone(id.clone());
+                touched.insert(before.node_id.clone());
+            }
+            if let Some(after) = &change.after
+                && let Some(connection) = self.connections.get_mut(&after.node_id)
+            {
+                connection.follow_task(after);
+                touched.insert(after.node_id.clone());
             }
         }
         for (id, volume) in &changes.volumes {

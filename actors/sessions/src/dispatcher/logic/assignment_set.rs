@@ -61,6 +61,22 @@ impl AssignmentSet {
         self.changed.insert(task);
     }
 
+    /// Records a new version of a task. Most only repeat what the node has reported, and need no turn in the
+    /// delivery queue.
+    pub(crate) fn follow(&mut self, task: &Arc<Task>) {
+        // The end of a task frees its secrets and configs.
+        let is_live = |task: &Task| task.status.state <= TaskState::RUNNING;
+
+        match self.sent_tasks.get_mut(&task.id) {
+            Some(known)
+                if is_live(known) && is_live(task) && is_unchanged_for_node(known, task) =>
+            {
+                known.clone_from(task);
+            }
+            Some(_) | None => self.touch(task.id.clone()),
+        }
+    }
+
     /// Records that a volume of the node may have changed.
     pub(crate) fn touch_volume(&mut self, volume: VolumeId) {
         self.volumes.touch(volume);

@@ -50,7 +50,10 @@ fn changed(view: &View, change: impl FnOnce(&mut Task)) -> View {
 #[track_caller]
 fn says(before: &View, now: &View, expected: &str) {
     let mut stream = sent(before);
-    stream.touch("a".into());
+    match now.task(&"a".into()) {
+        Some(task) => stream.follow(task),
+        None => stream.touch("a".into()),
+    }
     assert_eq!(text(stream.next(now)), expected);
 }
 
@@ -105,6 +108,18 @@ fn status_that_the_node_reported_is_not_sent_back() {
     for state in [TaskState::RUNNING, TaskState::FAILED] {
         says(&view, &changed(&view, |task| task.status.state = state), "nothing");
     }
+}
+
+#[test]
+fn reported_status_needs_a_turn_only_if_the_task_has_ended() {
+    let view = with([task("a", "n", TaskState::ASSIGNED).into()]);
+    let mut stream = sent(&view);
+
+    stream.follow(&task("a", "n", TaskState::RUNNING).into());
+    assert!(!stream.is_due());
+
+    stream.follow(&task("a", "n", TaskState::FAILED).into());
+    assert!(stream.is_due(), "its secrets are to be removed");
 }
 
 #[test]
