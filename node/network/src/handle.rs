@@ -96,7 +96,12 @@ fn endpoints<'a>(
     applied: &'a AppliedNetworks,
     task_id: &'a str,
 ) -> impl Iterator<Item = &'a OverlayEndpoint> {
-    applied.networks.networks.values().filter_map(move |network| network.endpoints.get(task_id))
+    applied
+        .state
+        .networks
+        .networks
+        .values()
+        .filter_map(move |network| network.endpoints.get(task_id))
 }
 
 impl NodeNetwork {
@@ -252,9 +257,14 @@ impl NodeNetwork {
                     problem.error
                 )));
             }
-            let network =
-                applied.networks.networks.get(id).filter(|it| it.endpoints.contains_key(task_id));
-            let found = network.and_then(|it| it.settings.as_ref()).zip(applied.routers.get(id));
+            let network = applied
+                .state
+                .networks
+                .networks
+                .get(id)
+                .filter(|it| it.endpoints.contains_key(task_id));
+            let found =
+                network.and_then(|it| it.settings.as_ref()).zip(applied.state.routers.get(id));
             let (settings, router) = found.ok_or(NotRouted::Pending)?;
 
             let identity = format!("{boot}/{}/{}", self.shared.node.machine.number(), router.link);
@@ -296,7 +306,7 @@ impl NodeNetwork {
         let (mut applied, mut checked) = (self.shared.applied.subscribe(), None);
         loop {
             let link = |it: &crate::TaskAddress| {
-                applied.borrow().routers.get(&it.network_id).map(|it| it.link)
+                applied.borrow().state.routers.get(&it.network_id).map(|it| it.link)
             };
             let links = Vec::from_iter(setup.addresses().map(link));
             if checked.replace(links.clone()) != Some(links) {
@@ -348,7 +358,7 @@ impl NodeNetwork {
         timeout(DRAINED_TIMEOUT, applied.wait_for(is_drained)).await.ok();
 
         let is_service_down = |applied: &AppliedNetworks| {
-            applied.networks.networks.values().any(|network| has_outage(network, task_id))
+            applied.state.networks.networks.values().any(|network| has_outage(network, task_id))
         };
         let mut connections = 0;
         let ended = async {
@@ -369,7 +379,7 @@ impl NodeNetwork {
     /// Counts the open connections to a task. All of them pass the routers of its machine.
     async fn connections(&self, task_id: &str) -> usize {
         let addresses = Vec::from_iter(
-            self.shared.applied.borrow().networks.networks.values().filter_map(|it| {
+            self.shared.applied.borrow().state.networks.networks.values().filter_map(|it| {
                 Some((
                     it.settings.as_ref()?.vxlan_id,
                     Ipv4Addr::from(it.endpoints.get(task_id)?.address),

@@ -71,6 +71,48 @@ pub(crate) struct MachineState {
     pub(crate) withdrawn_tasks: BTreeMap<String, String>,
 }
 
+impl MachineState {
+    /// Clones everything but the networks, which are large and usually replaced.
+    pub(crate) fn clone_without_networks(&self) -> Self {
+        Self {
+            cluster_id: self.cluster_id.clone(),
+            node_id: self.node_id.clone(),
+            networks: NetworkUpdate::default(),
+            peer_numbers: self.peer_numbers.clone(),
+            routers: self.routers.clone(),
+            taken_ports: self.taken_ports.clone(),
+            publish_address: self.publish_address,
+            host_generation: self.host_generation,
+            guarded: self.guarded.clone(),
+            shadowed_ports: self.shadowed_ports.clone(),
+            ipv6_ports: self.ipv6_ports.clone(),
+            withdrawn_tasks: self.withdrawn_tasks.clone(),
+        }
+    }
+}
+
+/// The metadata that changes when a daemon replaces the state file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FileVersion {
+    inode: u64,
+    modified_seconds: i64,
+    modified_nanos: i64,
+    bytes: u64,
+}
+
+impl FileVersion {
+    /// Returns the present version of a file, if the file exists.
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        let file = fs::metadata(path).ok()?;
+        Some(Self {
+            inode: file.ino(),
+            modified_seconds: file.mtime(),
+            modified_nanos: file.mtime_nsec(),
+            bytes: file.len(),
+        })
+    }
+}
+
 /// What only the node of a container knows about the names outside the cluster. The resolver reads it.
 #[derive(Clone, PartialEq, Message)]
 pub struct NameSources {

@@ -150,7 +150,7 @@ impl SharedNetwork {
     async fn inspect_firewall(&self) {
         // The generation is the kernel's count of changes to nftables, or 0 while our rules are not
         // in place.
-        let generation = self.applied.borrow().host_generation;
+        let generation = self.applied.borrow().state.host_generation;
         if generation == self.firewall.borrow().generation {
             return;
         }
@@ -178,10 +178,10 @@ impl SharedNetwork {
                 }
                 WantedNetworks::Unknown | WantedNetworks::Unsupported => true,
             };
-            if !is_current || !applied.problems.is_empty() || applied.routers.is_empty() {
+            if !is_current || !applied.problems.is_empty() || applied.state.routers.is_empty() {
                 return is_current && applied.problems.is_empty();
             }
-            applied.host_generation
+            applied.state.host_generation
         };
         let node = self.node.clone();
         blocking(move || node.is_intact(generation)).await
@@ -190,8 +190,9 @@ impl SharedNetwork {
     /// Applies the last networks of the leader, and publishes the result.
     async fn apply(&self, depth: ApplyDepth) {
         let withdrawn = self.report.borrow().withdrawn_tasks.clone();
-        let serves_withdrawn_task =
-            withdrawn.iter().any(|task_id| is_serving(&self.applied.borrow().networks, task_id));
+        let serves_withdrawn_task = withdrawn
+            .iter()
+            .any(|task_id| is_serving(&self.applied.borrow().state.networks, task_id));
         if depth == ApplyDepth::Change && !serves_withdrawn_task && self.is_settled().await {
             return self.report_applied();
         }
@@ -203,14 +204,15 @@ impl SharedNetwork {
         let version = wanted.as_ref().map_or(0, |wanted| wanted.version);
         let ids = Vec::from_iter(wanted.iter().flat_map(|wanted| wanted.networks.keys().cloned()));
         let (node, has_left) = (self.node.clone(), self.has_left.clone().lock_owned().await);
+        let last = self.applied.borrow().clone();
         let result = blocking(move || match *has_left {
             true => Ok(AppliedNetworks::default()),
-            false => node.apply(wanted, &withdrawn, depth),
+            false => node.apply(last, wanted, &withdrawn, depth),
         });
         let applied = result.await.unwrap_or_else(|error| {
             let ids = if ids.is_empty() { vec![String::new()] } else { ids };
             let problems = ids.iter().map(|id| problem(id, &error)).collect();
-            AppliedNetworks { problems, ..self.applied.borrow().clone() }
+            self.applied.borrow().with_problems(problems)
         });
 
         self.version.store(version, Ordering::Relaxed);
@@ -242,8 +244,8 @@ impl SharedNetwork {
             let firewall = self.firewall.borrow().obstacle.as_ref().map(|error| problem("", error));
             let problems =
                 applied.problems.iter().cloned().chain(firewall).chain(closed).take(PROBLEMS_MAX);
-            let is_complete = applied.routers.len() == applied.networks.networks.len();
-            (problems.collect(), is_complete.then_some(applied.networks.version))
+            let is_complete = applied.state.routers.len() == applied.state.networks.networks.len();
+            (problems.collect(), is_complete.then_some(applied.state.networks.version))
         };
 
         self.report.send_if_modified(|report| {
@@ -334,7 +336,7 @@ impl NetworkProgrammer {
     /// Starts the check that the leader asks for, unless it has been started.
     fn start_check(&mut self, ctx: &mut Context<Self>) {
         let applied = self.shared.applied.borrow();
-        let mut networks = applied.networks.networks.iter();
+        let mut networks = applied.state.networks.networks.iter();
         let checked = networks
             .find_map(|(id, it)| Some((id, it.settings.as_ref().filter(|it| it.check != 0)?)));
         let last = self.check.as_ref().map(|(number, _)| *number);
@@ -342,7 +344,7 @@ impl NetworkProgrammer {
 
         let failure = applied.problems.iter().find(|problem| problem.network_id == *id);
         let failure = failure.map(|problem| io::Error::other(problem.error.clone()));
-        let peers = settings.hosts.iter().filter(|host| **host != applied.networks.host);
+        let peers = settings.hosts.iter().filter(|host| **host != applied.state.networks.host);
         let peers = Vec::from_iter(peers.map(|host| Ipv4Addr::from(*host)));
         let (node, check) = (self.shared.node.clone(), settings.check);
         let (vxlan_id, mtu) = (settings.vxlan_id, settings.mtu);

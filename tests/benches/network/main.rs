@@ -25,7 +25,7 @@ use self::{
     traffic::TrafficPath,
 };
 
-/// That of `swarmd`, because [`changes`] runs a part of it in this process.
+/// The allocator of `swarmd`, because [`changes`] runs a part of the daemon in this process.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -25,6 +25,8 @@ use std::{
 use common::binary;
 use hosts::{Hosts, IMAGE};
 
+const PARTS: [&str; 3] = ["edit", "unchanged", "large"];
+
 const NODES: usize = 3;
 const ROUNDS: usize = 5;
 
@@ -187,6 +189,10 @@ fn measure_large_image(hosts: &Hosts, folder: &Path) {
 }
 
 fn main() {
+    let parts = Vec::from_iter(env::args().skip(1).filter(|word| word != "--bench"));
+    assert!(parts.iter().all(|part| PARTS.contains(&part.as_str())), "the parts are {PARTS:?}");
+    let is_wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
+
     let hosts = Hosts::start(NODES);
     let folder = tempfile::tempdir().expect("a folder");
     create_project(&hosts, folder.path());
@@ -196,8 +202,6 @@ fn main() {
     hosts.swarmctl("cluster update default --heartbeatperiod 1s");
     sleep(Duration::from_secs(6));
 
-    let parts = Vec::from_iter(env::args().skip(1).filter(|word| word != "--bench"));
-    let is_wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
     if is_wanted("edit") {
         compare("edit to new version", |tool| time_edit(&hosts, folder.path(), tool));
     }

@@ -1,27 +1,28 @@
 //! Brings the whole machine to the networks that the leader wants. An update that would end the
 //! encryption of all networks without saying so is refused.
 
+mod applied;
 mod program;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs::{self, File},
     io,
     net::Ipv4Addr,
     panic::resume_unwind,
     path::{Path, PathBuf},
+    sync::Arc,
     thread,
 };
 
 use protocol::swarm::{NetworkProblem, NetworkUpdate};
 
+pub(crate) use self::applied::AppliedNetworks;
+use self::applied::router_plans;
 use crate::{
-    kernel::{
-        host, ignore_absent, namespace, nft,
-        router::{self, RouterRecord},
-    },
-    logic::{encryption::WIREGUARD_ID, router::RouterPlan, withdrawal::withdraw},
-    machine::{Machine, MachineState},
+    kernel::{host, ignore_absent, namespace, nft, router},
+    logic::{encryption::WIREGUARD_ID, withdrawal::withdraw},
+    machine::{FileVersion, Machine, MachineState},
     resolver::control,
 };
 
@@ -52,36 +53,6 @@ pub(crate) enum ApplyDepth {
     Start,
 }
 
-/// What is in the kernel.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct AppliedNetworks {
-    pub(crate) networks: NetworkUpdate,
-    /// The routers that work, by the ID of their network.
-    pub(crate) routers: BTreeMap<String, RouterRecord>,
-    pub(crate) problems: Vec<NetworkProblem>,
-    /// The generation of the host's nftables when our table was complete.
-    pub(crate) host_generation: u32,
-}
-
-type RouterPlans = BTreeMap<String, RouterPlan>;
-
-fn router_plans(state: &MachineState) -> RouterPlans {
-    let NetworkUpdate { host, networks, .. } = &state.networks;
-    let plan = |(id, network): (&String, _)| {
-        Some((id.clone(), RouterPlan::new(network, *host, &state.peer_numbers)?))
-    };
-    networks.iter().filter_map(plan).collect()
-}
-
-/// Clones a state without its networks, which are large and usually replaced. `state` is mutable
-/// only to take the networks out during the clone.
-fn clone_without_networks(state: &mut MachineState) -> MachineState {
-    let networks = std::mem::take(&mut state.networks);
-    let copy = state.clone();
-    state.networks = networks;
-    copy
-}
-
 /// Makes the next programming write all rules again. Rules count as intact while the recorded
 /// generation equals the kernel's counter of changes to nftables, so the records are reset to 0.
 fn forget_generations(state: &mut MachineState) {
@@ -98,8 +69,10 @@ pub(crate) fn problem(network_id: &str, error: &impl ToString) -> NetworkProblem
 impl MachineNode {
     /// Applies the networks that this node has received. Without any, or if another node of the machine has
     /// newer ones, it keeps those of the machine. The `withdrawn` tasks get no new connections in either case.
+    /// `last` is the result of the previous call.
     pub(crate) fn apply(
         &self,
+        last: AppliedNetworks,
         wanted: Option<NetworkUpdate>,
         withdrawn: &[String],
         depth: ApplyDepth,
@@ -110,23 +83,17 @@ impl MachineNode {
         }
         let needs_routers = wanted.as_ref().is_some_and(|wanted| !wanted.networks.is_empty());
         if !needs_routers && !machine.has_node(node_id) {
-            return Ok(AppliedNetworks {
-                networks: wanted.unwrap_or_default(),
-                ..Default::default()
-            });
+            return Ok(AppliedNetworks::unrouted(wanted.unwrap_or_default()));
         }
 
         let _lock = machine.lock()?;
-        let mut before = machine.load().unwrap_or_default();
-        if depth == ApplyDepth::Start {
-            // The rules in the kernel may be those of another release.
-            forget_generations(&mut before);
-        }
-        if let Some(reason) = machine.foreign_use(&before, cluster_id) {
+        let present = self.present_state(last, depth);
+        let before = &*present.state;
+        if let Some(reason) = machine.foreign_use(before, cluster_id) {
             return Err(io::Error::other(reason));
         }
 
-        let mut state = clone_without_networks(&mut before);
+        let mut state = before.clone_without_networks();
         state.cluster_id.clone_from(cluster_id);
         let is_of_other_node = before.node_id != *node_id && machine.has_node(&before.node_id);
         match wanted {
@@ -135,7 +102,7 @@ impl MachineNode {
                     && wanted.host != before.networks.host
                     && host::is_local(before.networks.host.into()) =>
             {
-                return Err(other_address(&before));
+                return Err(other_address(before));
             }
             Some(wanted) if is_of_other_node && wanted.version <= before.networks.version => {
                 state.networks.clone_from(&before.networks)
@@ -150,18 +117,33 @@ impl MachineNode {
         }
         if state.networks.networks.is_empty() {
             self.remove_all()?;
-            return Ok(AppliedNetworks { networks: state.networks, ..Default::default() });
+            return Ok(AppliedNetworks::unrouted(state.networks));
         }
 
         machine.add_node(node_id, &self.marker)?;
         self.withdraw_tasks(&mut state, withdrawn);
-        let mut problems = self.program(&before, &mut state, depth)?;
-        if state != before {
+        let (plans, mut problems) = self.program(&present, &mut state, depth)?;
+        if state != *before {
             machine.save(&state)?;
         }
         problems.extend(self.serve_names(&state, depth));
-        let MachineState { networks, routers, host_generation, .. } = state;
-        Ok(AppliedNetworks { networks, routers, problems, host_generation })
+
+        let file = FileVersion::of(&machine.state_file());
+        Ok(AppliedNetworks { state: Arc::new(state), problems, plans: Arc::new(plans), file })
+    }
+
+    /// Returns what was last applied to the machine, by any of its nodes. The caller holds the lock.
+    fn present_state(&self, last: AppliedNetworks, depth: ApplyDepth) -> AppliedNetworks {
+        if depth == ApplyDepth::Change && last.is_in(&self.machine.state_file()) {
+            return last;
+        }
+
+        let mut state = self.machine.load().unwrap_or_default();
+        if depth == ApplyDepth::Start {
+            // The rules in the kernel may be those of another release.
+            forget_generations(&mut state);
+        }
+        AppliedNetworks::of_loaded(state)
     }
 
     /// Takes the withdrawn tasks of all nodes of the machine out of its pools. They are part of the
@@ -308,6 +290,7 @@ mod tests {
         let apply = |encrypt_networks| {
             let settings = Some(MachineSettings { encrypt_networks, ..Default::default() });
             node.apply(
+                AppliedNetworks::default(),
                 Some(NetworkUpdate { settings, ..Default::default() }),
                 &[],
                 ApplyDepth::Change,

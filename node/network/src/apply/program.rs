@@ -7,7 +7,11 @@ use std::{collections::BTreeSet, fs::File, io, net::Ipv4Addr};
 
 use protocol::swarm::NetworkProblem;
 
-use super::{ApplyDepth, MachineNode, RouterPlans, in_parallel, problem, router_plans};
+use super::{
+    AppliedNetworks, ApplyDepth, MachineNode,
+    applied::{RouterPlans, router_plans},
+    in_parallel, problem,
+};
 use crate::{
     kernel::{host, router, wireguard},
     logic::{
@@ -22,22 +26,24 @@ use crate::{
 /// The routers of the machine before and after a change.
 struct RouterChange<'a> {
     before: &'a MachineState,
-    old: RouterPlans,
+    old: &'a RouterPlans,
     new: RouterPlans,
     /// Whether everything is compared with the kernel, and not only with `old`.
     is_repair: bool,
 }
 
 impl MachineNode {
-    /// Brings the kernel from `before` to `state`, records in `state` what has worked, and returns
-    /// the problems. The order matters: encrypted routers need WireGuard, and the host gets rules
+    /// Brings the kernel from `present` to `state`, records in `state` what has worked, and returns
+    /// its plans and the problems. The order matters: encrypted routers need WireGuard, and the host gets rules
     /// only for routers that have worked.
     pub(super) fn program(
         &self,
-        before: &MachineState,
+        present: &AppliedNetworks,
         state: &mut MachineState,
         depth: ApplyDepth,
-    ) -> io::Result<Vec<NetworkProblem>> {
+    ) -> io::Result<(RouterPlans, Vec<NetworkProblem>)> {
+        let before = &*present.state;
+
         // The ingress router numbers the other machines, to send each reply back through the
         // machine of its request.
         let mut networks = state.networks.networks.values();
@@ -46,7 +52,7 @@ impl MachineNode {
         state.peer_numbers = peer_numbers(&before.peer_numbers, ingress);
         let change = RouterChange {
             before,
-            old: router_plans(before),
+            old: &present.plans,
             new: router_plans(state),
             is_repair: depth >= ApplyDepth::Repair,
         };
@@ -55,7 +61,7 @@ impl MachineNode {
         let wireguard = self.program_wireguard(&change, state);
         let mut problems = self.program_routers(&change, &wireguard, state);
         problems.extend(program_host(&change, state));
-        Ok(problems)
+        Ok((change.new, problems))
     }
 
     /// Removes the routers of the networks that have left the machine. A repair also removes the

@@ -169,7 +169,13 @@ impl RouterPlan {
             let address = network.services.get(service)?.virtual_ip;
             (address != 0).then(|| Frontend::VirtualIp(address.into()))
         };
-        plan.pools.extend(network.services.keys().filter_map(|id| Some((virtual_ip(id)?, vec![]))));
+        let addresses = network
+            .services
+            .values()
+            .map(|service| service.virtual_ip)
+            .filter(|address| *address != 0);
+        plan.pools =
+            addresses.map(|address| (Frontend::VirtualIp(address.into()), Vec::new())).collect();
 
         for endpoint in network.endpoints.values() {
             let (address, is_local) = (Ipv4Addr::from(endpoint.address), endpoint.host == host);

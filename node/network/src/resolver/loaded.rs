@@ -1,12 +1,15 @@
 //! The state of the machine as the resolver has read it. The daemon waits for the settings after
 //! each change, so the names are derived only when a task asks for one.
 
-use std::{cell::OnceCell, collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path};
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use prost::Message;
 use protocol::swarm::{OverlayPort, OverlaySettings};
 
-use crate::{logic::names::Names, machine::MachineState};
+use crate::{
+    logic::names::Names,
+    machine::{FileVersion, MachineState},
+};
 
 /// [`MachineState`] without services and endpoints.
 #[derive(Message)]
@@ -27,28 +30,6 @@ struct UpdateOutline {
 struct NetworkOutline {
     #[prost(message, optional, tag = "1")]
     settings: Option<OverlaySettings>,
-}
-
-/// The metadata that changes when the daemon replaces the state file.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct FileVersion {
-    inode: u64,
-    modified_seconds: i64,
-    modified_nanos: i64,
-    bytes: u64,
-}
-
-impl FileVersion {
-    /// Returns the present version of a file, if the file exists.
-    pub(super) fn of(path: &Path) -> Option<Self> {
-        let file = fs::metadata(path).ok()?;
-        Some(Self {
-            inode: file.ino(),
-            modified_seconds: file.mtime(),
-            modified_nanos: file.mtime_nsec(),
-            bytes: file.len(),
-        })
-    }
 }
 
 #[derive(Default)]

@@ -21,12 +21,16 @@ use tokio::{
 };
 
 use super::{
-    loaded::{FileVersion, LoadedState},
+    loaded::LoadedState,
     message::{ClientQuery, DATAGRAM_BYTES_MAX, Reaction},
     shares::{SharePermit, Shares},
     upstream::{DnsTransport, Forwarder, PORT, read_frame, write_frame},
 };
-use crate::{kernel::namespace::within, logic::encryption::WIREGUARD_ID, machine::Machine};
+use crate::{
+    kernel::namespace::within,
+    logic::encryption::WIREGUARD_ID,
+    machine::{FileVersion, Machine},
+};
 
 /// How many forwarded queries and TCP connections one task may have open, and all tasks together.
 const OPEN_PER_CLIENT_MAX: usize = 256;
