@@ -12,6 +12,7 @@ mod copy;
 mod http_keeper;
 mod limits;
 mod pipes;
+mod port_claims;
 mod proxy;
 mod relay;
 mod sockets;
@@ -50,6 +51,7 @@ use tokio::{
 
 use self::{
     http_keeper::HttpKeeper,
+    port_claims::PortClaims,
     proxy::{IngressProxy, UpdateListeners},
     state::{IngressState, LocalTask},
 };
@@ -73,6 +75,7 @@ pub struct Ingress {
     proxy: Address<IngressProxy>,
     /// Counts through the own ports. It starts at random, because daemons may share a machine.
     next_port: Arc<AtomicUsize>,
+    claims: Arc<PortClaims>,
 }
 
 impl fmt::Debug for Ingress {
@@ -88,7 +91,7 @@ impl Ingress {
         let shared = state.clone();
         let proxy = tree.child("proxy", move |_| IngressProxy::new(shared.clone()));
         let next_port = Arc::new(AtomicUsize::new(OsRng.gen_range(0..OWN_PORTS.len())));
-        Self { state, proxy, next_port }
+        Self { state, proxy, next_port, claims: Arc::new(PortClaims::open()) }
     }
 
     /// Returns the routes, which the agent writes.
@@ -159,7 +162,8 @@ impl Ingress {
         Ok(addr)
     }
 
-    /// Returns a port that nothing on this machine uses, and that no task of this node has got.
+    /// Returns a port that nothing on this machine uses, and that none of its daemons has given to a task.
+    /// The port is claimed until its task is closed.
     pub fn free_port(&self) -> Option<u16> {
         let is_free = |port: &u16| {
             let is_needed = |task: &LocalTask| task.ports.iter().any(|known| known.needs(*port));
@@ -173,12 +177,20 @@ impl Ingress {
             let position = self.next_port.fetch_add(1, Ordering::Relaxed) % OWN_PORTS.len();
             u16::try_from(position).ok().map(|position| OWN_PORTS.start() + position)
         };
-        OWN_PORTS.filter_map(next).find(is_free)
+        let free_ports = || OWN_PORTS.filter_map(next).filter(is_free);
+
+        // Claims only prevent accidents. Any user can make them, so they must not keep all tasks from starting.
+        free_ports().find(|port| self.claims.try_claim(*port)).or_else(|| free_ports().next())
     }
 
     /// Admits connections to a task. Returns when the proxy has closed the ports that it may need.
     /// A repeated call changes nothing.
     pub async fn open(&self, task: &TaskId, ports: &[TaskPort]) {
+        // An earlier daemon may have chosen the ports.
+        for own in ports.iter().filter_map(|port| port.own) {
+            self.claims.hold(own);
+        }
+
         self.state.tasks.send_modify(|tasks| {
             tasks.entry(task.clone()).or_insert_with(|| LocalTask {
                 ports: ports.to_vec(),
@@ -247,10 +259,13 @@ impl Ingress {
     /// Forgets a task that has ended. One that never listened may have needed the published port, so the
     /// next one gets it.
     pub fn close(&self, task: &TaskId) {
-        if let Some(failed) =
-            self.state.tasks.borrow().get(task).filter(|it| it.drain_end.is_none())
-        {
-            self.state.usage.send_modify(|usage| usage.record_failure(&failed.ports));
+        if let Some(ended) = self.state.tasks.borrow().get(task) {
+            if ended.drain_end.is_none() {
+                self.state.usage.send_modify(|usage| usage.record_failure(&ended.ports));
+            }
+            for own in ended.ports.iter().filter_map(|port| port.own) {
+                self.claims.release(own);
+            }
         }
         self.state.tasks.send_if_modified(|tasks| tasks.remove(task).is_some());
     }

@@ -348,3 +348,15 @@ fn drain_ends_when_no_other_task_serves_the_port() {
         assert!(is_drained());
     });
 }
+
+#[test]
+fn port_that_one_daemon_has_given_to_a_task_is_not_free_for_another() {
+    run(19, 1024, async |rig| {
+        let given = rig.host.free_port().unwrap();
+
+        // The other daemon tries that port first.
+        rig.entry.next_port.store((given - OWN_PORTS.start()).into(), Ordering::Relaxed);
+
+        assert_ne!(rig.entry.free_port().unwrap(), given);
+    });
+}
