@@ -80,6 +80,11 @@ impl ScheduledJob {
 
     /// Gives the active run a task that has ended in `state`, and is not restarted.
     fn end_task(&mut self, state: TaskState) {
+        self.add_task(TaskState::SHUTDOWN, state, "");
+    }
+
+    /// Gives the active run a task that is not restarted.
+    fn add_task(&mut self, desired_state: TaskState, state: TaskState, error: &str) {
         let run_number = job_iteration(self.stored());
         // An empty restart policy has the condition NONE.
         let never_restarted =
@@ -88,13 +93,27 @@ impl ScheduledJob {
             id: run_number.to_string().into(),
             service_id: JOB_ID.into(),
             job_iteration: Some(run_number.into()),
-            desired_state: TaskState::SHUTDOWN,
+            desired_state,
             spec: never_restarted.into(),
             ..Default::default()
         };
         task.status.state = state;
+        task.status.err = error.into();
+        task.meta.created_at = Some(prost_types::Timestamp { seconds: self.now, nanos: 0 });
 
         self.tx.create(task).unwrap();
+        self.reconcile();
+    }
+
+    /// Changes the spec of the tasks, as the control service does.
+    fn update_task_spec(&mut self) {
+        let mut changed = self.stored().clone();
+        changed.previous_spec = Some(changed.spec.clone());
+        changed.previous_spec_version = changed.spec_version;
+        changed.spec_version = Some(changed.spec_version.unwrap_or_default() + 1);
+        Arc::make_mut(&mut changed.spec).task.get_or_insert_default().force_update += 1;
+
+        self.tx.update(changed).unwrap();
         self.reconcile();
     }
 
@@ -212,6 +231,32 @@ fn run_without_a_task_fails_after_the_deadline() {
     job.set_clock(14);
 
     assert_eq!(job.listed_runs(), ["10 failed"]);
+}
+
+#[test]
+fn run_that_cannot_start_gives_way_when_its_job_is_corrected() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.add_task(TaskState::COMPLETE, TaskState::PREPARING, "cannot pull the image");
+    assert_eq!(job.listed_runs(), ["10 running"]);
+
+    job.update_task_spec();
+    job.set_clock(20);
+
+    assert_eq!(job.listed_runs(), ["20 running", "10 failed"]);
+}
+
+#[test]
+fn run_that_pulls_or_runs_outlasts_an_update_of_its_job() {
+    for (state, error) in [(TaskState::PREPARING, ""), (TaskState::RUNNING, "unhealthy")] {
+        let mut job = ScheduledJob::every_ten_seconds();
+        job.set_clock(10);
+        job.add_task(TaskState::COMPLETE, state, error);
+
+        job.update_task_spec();
+
+        assert_eq!(job.listed_runs(), ["10 running"], "{state}");
+    }
 }
 
 #[test]

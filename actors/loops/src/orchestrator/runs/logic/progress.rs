@@ -21,15 +21,25 @@ use crate::orchestrator::{
     job::logic::{InstanceUse, completed, usage},
     restart_policy::stop_grace_period,
     task::{
-        accepts_global_tasks, awaits_its_node, creation_order, is_current, is_evicted, is_stopping,
-        is_wanted, last_updated,
+        accepts_global_tasks, awaits_its_node, creation_order, is_current, is_evicted, is_global,
+        is_stopping, is_wanted, last_updated,
     },
 };
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
+const NO_SUITABLE_NODE: &str = "no node is suitable";
+
 /// The tasks of the active run, by their slot or node.
 type RunTasks<'v> = BTreeMap<Instance, Vec<&'v Arc<Task>>>;
+
+fn run_tasks<'v>(view: &'v View, job: &Service) -> RunTasks<'v> {
+    let mut instances = RunTasks::new();
+    for task in view.tasks_of_service(&job.id).filter(|task| is_current(job, task)) {
+        instances.entry(Instance::of(job, task)).or_default().push(task);
+    }
+    instances
+}
 
 /// How a run that has started turns out.
 pub(super) enum RunVerdict {
@@ -90,8 +100,48 @@ pub(super) fn verdict(view: &View, job: &Service, run: &JobRun, now: i64) -> Opt
         return Some(RunVerdict::Failed { reason });
     }
 
-    let reason = late_or_lost_reason(view, job, run, rules.deadline, now)?;
+    let reason = late_or_lost_reason(view, job, run, rules.deadline, now)
+        .or_else(|| superseded_reason(view, job))?;
     Some(RunVerdict::Failed { reason })
+}
+
+/// Explains why a run gives way to later ones: an error has kept all its tasks from starting, and the job has been
+/// updated since. The run keeps its spec, so a corrected image or constraint would otherwise not help before the deadline.
+fn superseded_reason(view: &View, job: &Service) -> Option<String> {
+    if job.spec_for(TaskRole::Regular).spec.task == job.spec.task {
+        return None;
+    }
+
+    let obstacle = start_obstacle(view, job)?;
+    Some(format!("the job was updated while no task could start: {:.300}", without_cause(obstacle)))
+}
+
+/// Returns why a run has not begun: the newest task of each instance has an error, or a global job has no node.
+fn start_obstacle<'v>(view: &'v View, job: &Service) -> Option<&'v str> {
+    let instances = run_tasks(view, job);
+    if instances.is_empty() {
+        let has_no_node =
+            is_global(job) && !view.nodes().any(|node| accepts_global_tasks(job, node));
+        return has_no_node.then_some(NO_SUITABLE_NODE);
+    }
+    if instances.values().flatten().any(|task| may_have_run(task)) {
+        return None;
+    }
+
+    let mut obstacle = None;
+    for tasks in instances.into_values() {
+        let newest = tasks.into_iter().max_by_key(|task| creation_order(task))?;
+        if newest.status.err.is_empty() {
+            return None;
+        }
+        obstacle = Some(&*newest.status.err);
+    }
+    obstacle
+}
+
+fn may_have_run(task: &Task) -> bool {
+    let state = task.status.state;
+    task.running_since != 0 || (state >= TaskState::STARTING && state != TaskState::REJECTED)
 }
 
 /// Whether `period` has surely elapsed between `since` and `now`. Both times are rounded down to
@@ -115,7 +165,7 @@ fn late_or_lost_reason(
         if has_tasks || !has_elapsed(deadline, run.started_at, now) {
             return None;
         }
-        return Some(late_start_reason(deadline, "no node is suitable"));
+        return Some(late_start_reason(deadline, NO_SUITABLE_NODE));
     };
 
     let is_late = |task: &Task| {
@@ -146,10 +196,7 @@ fn verdict_of_tasks(view: &View, job: &Service) -> Option<RunVerdict> {
         return None;
     }
 
-    let mut instances = RunTasks::new();
-    for task in view.tasks_of_service(&job.id).filter(|task| is_current(job, task)) {
-        instances.entry(Instance::of(job, task)).or_default().push(task);
-    }
+    let instances = run_tasks(view, job);
     if !are_all_instances_over(view, job, &instances) {
         return None;
     }
