@@ -8,6 +8,7 @@ use protocol::{
     id::{NodeId, ServiceId, TaskId},
     objects::{Service, Task, TaskState, unix_nanos},
     wire::{node_status::State, service_spec::Mode},
+    workload::TaskRole,
 };
 
 use super::{agents, assignments::has_place, global_services, history, jobs, updates, volumes};
@@ -133,8 +134,8 @@ fn describe(task: &Task) -> String {
     )
 }
 
-/// Whether a task of a service waits until a node has room for it, or may stay on a node that it
-/// has to leave.
+/// Whether a task of a service waits until a node has room for it or its only node returns, or may
+/// stay on a node that it has to leave.
 fn is_held_up(view: &View, service: &Service, now: Option<i64>) -> bool {
     let tasks = view.tasks_of_service(&service.id);
     let mut tasks = tasks.filter(|task| is_current(service, task) && is_wanted(task));
@@ -146,9 +147,19 @@ fn is_held_up(view: &View, service: &Service, now: Option<i64>) -> bool {
             && task.status.state == TaskState::RUNNING
             && !node.is_some_and(|node| accepts(service, node));
         is_left_alone
+            || awaits_only_node(view, service, task)
             || is_waiting && !has_place(view, task)
             || must_leave(view, service, task) && may_stay(view, task, now)
     })
+}
+
+/// Whether the node of a task is down, and the constraints of its replicated service allow no other.
+fn awaits_only_node(view: &View, service: &Service, task: &Task) -> bool {
+    let spec = service.spec_for(TaskRole::Regular).spec.task.as_ref();
+    let mut allowed = view.nodes().filter(|node| satisfies(spec, node));
+    matches!(service.spec.mode, Some(Mode::Replicated(_)))
+        && view.node(&task.node_id).is_some_and(|node| node.status.state() == State::Down)
+        && allowed.all(|node| node.id == task.node_id)
 }
 
 /// Whether a task of a job runs on a node that is not READY. Its process ends by itself, and the

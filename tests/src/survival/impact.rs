@@ -143,19 +143,25 @@ fn find_obstacle(world: &World, view: &View, service: &Service, impact: &Impact)
     } else if impact.is_degraded() && world.cluster.leading().is_none() {
         Some("the managers have no quorum".to_owned())
     } else if impact.is_down_at_end {
-        Some(why_not_replaced(service))
+        Some(why_not_replaced(view, service))
     } else {
         None
     }
 }
 
 /// Names the setting that keeps a working leader from replacing the lost tasks of a service.
-fn why_not_replaced(service: &Service) -> String {
+fn why_not_replaced(view: &View, service: &Service) -> String {
     if let Some(task) = &service.spec.task
         && task.sticky() == Sticky::Require
         && let Some(mount) = task.binding_mounts().next()
     {
         return format!("it waits for the node of its volume {}", mount.source);
+    }
+
+    let is_constrained =
+        service.spec.replicas().is_some() && !service.spec.constraints().is_empty();
+    if is_constrained && view.tasks_of_service(&service.id).any(|task| is_wanted(task)) {
+        return "its constraints allow no other node".to_owned();
     }
 
     "its mode or restart policy gives it no other task".to_owned()

@@ -12,6 +12,7 @@ use actors_placement::{
 use actors_state::store::{ObjectChange, View};
 use prost_types::Timestamp;
 use protocol::{
+    constraint::Constraint,
     docker_api::{DEFAULT_ROLE_LABEL, SocketRole},
     id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState, TaskStatus},
@@ -217,12 +218,31 @@ pub fn is_stopping(view: &View, task: &Task) -> bool {
 }
 
 /// Whether a task waits for its lost node instead of being replaced, because the task requires the
-/// local volumes on that node. Draining the node ends the wait.
+/// local volumes on that node, or no other node could run it. Draining the node ends the wait.
 pub fn awaits_its_node(view: &View, task: &Task) -> bool {
-    is_wanted(task)
+    let is_on_down_node = is_wanted(task)
         && is_live(task)
-        && view.node(&task.node_id).is_some_and(|node| is_down(node) && !is_drained(node))
-        && VolumeUser::of(view, task).is_some_and(|user| user.is_required)
+        && view.node(&task.node_id).is_some_and(|node| is_down(node) && !is_drained(node));
+    let requires_volumes = || VolumeUser::of(view, task).is_some_and(|user| user.is_required);
+
+    is_on_down_node && (requires_volumes() || has_only_its_node(view, task))
+}
+
+/// Whether the constraints of a replicated service allow no other node than that of its task. A replacement could
+/// only wait for the same node, and would then restart a process that may have run all along.
+fn has_only_its_node(view: &View, task: &Task) -> bool {
+    let Some(service) = view.service(&task.service_id) else { return false };
+    let is_regular_replica =
+        replicas(service).is_some() && service.role_of(task) == TaskRole::Regular;
+    let of_replacement = service.spec_for(TaskRole::Regular).spec;
+    let constraints = Constraint::parse_all(of_replacement.constraints()).unwrap_or_default();
+    if !is_regular_replica || constraints.is_empty() {
+        return false;
+    }
+
+    let mut allowed =
+        view.nodes().filter(|node| constraints.iter().all(|constraint| constraint.matches(node)));
+    allowed.next().is_some_and(|first| first.id == task.node_id) && allowed.next().is_none()
 }
 
 /// Whether a task was rejected although it had run. Agents reject tasks only before their start, so this

@@ -119,9 +119,9 @@ impl ServicePoller {
             lost_nodes: BTreeSet::new(),
         };
         if seen.is_settled() {
-            // On a lost node, a leaving task never reports its end, and a task with local volumes only seems to
+            // On a lost node, a leaving task never reports its end, and a task that is bound to the node only seems to
             // run.
-            let tasks = seen.leaving().chain(seen.with_volumes());
+            let tasks = seen.leaving().chain(seen.bound_to_nodes());
             let node_ids = tasks.map(|task| task.node_id.clone()).collect();
             seen.lost_nodes = lost(client, node_ids).await?;
             if is_global(&seen.service) {

@@ -8,7 +8,9 @@ use std::{
 
 use protocol::{
     defaults,
-    wire::{Service, Task, TaskState, restart_policy::RestartCondition, service_spec::Mode},
+    wire::{
+        Service, Task, TaskSpec, TaskState, restart_policy::RestartCondition, service_spec::Mode,
+    },
 };
 
 use super::task_exits::{InstanceExits, TaskExits};
@@ -33,17 +35,27 @@ pub struct ServiceSnapshot {
     /// The IDs of the tasks that match the current spec. Tasks that should stop are included only in the
     /// first poll of a spec version.
     pub up_to_date: BTreeSet<String>,
-    /// The nodes that are down or removed, and have tasks that should stop or that have volumes.
+    /// The nodes that are down or removed, and have tasks that should stop or that are bound to them.
     /// They will not report whether these tasks have stopped. Filled in once all other tasks run.
     pub lost_nodes: BTreeSet<String>,
 }
 
 impl ServiceSnapshot {
-    /// Returns the running tasks with local volumes. If its node goes down, such a task can stay there instead of being
-    /// replaced, and still shows its last state, RUNNING.
-    pub fn with_volumes(&self) -> impl Iterator<Item = &Task> {
+    /// Returns the running tasks that local volumes or constraints may bind to their nodes. If its node goes down, such a
+    /// task can stay there instead of being replaced, and still shows its last state, RUNNING.
+    pub fn bound_to_nodes(&self) -> impl Iterator<Item = &Task> {
+        // A change of constraints need not replace a task, so both specs count.
+        let is_constrained =
+            self.service.spec.as_ref().is_some_and(|spec| !spec.constraints().is_empty());
+        let may_be_bound = move |spec: &TaskSpec| {
+            let constraints =
+                spec.placement.as_ref().map_or(&[][..], |placement| &placement.constraints);
+            let may_be_pinned = is_constrained || !constraints.is_empty();
+            spec.may_have_local_volumes() || (may_be_pinned && !is_global(&self.service))
+        };
+
         let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
-        running.filter(|task| task.spec.as_ref().is_some_and(|spec| spec.may_have_local_volumes()))
+        running.filter(move |task| task.spec.as_ref().is_some_and(may_be_bound))
     }
 
     /// Returns the tasks that should stop and have not stopped on their nodes.
@@ -275,11 +287,11 @@ fn progress(
     text
 }
 
-/// Returns `Stuck` if a task has yet to leave its node: it waits with its volumes on a node that is down, or it should
+/// Returns `Stuck` if a task has yet to leave its node: it waits on a node that is down, or it should
 /// stop and still runs. Other tasks on lost nodes are ignored, because their stop will not be reported.
 fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
-    if let Some(task) = seen.with_volumes().find(|task| seen.lost_nodes.contains(&task.node_id)) {
-        let why = format!("task {} is on a node that is down, with its volumes", task.id);
+    if let Some(task) = seen.bound_to_nodes().find(|task| seen.lost_nodes.contains(&task.node_id)) {
+        let why = format!("task {} waits for its node, which is down", task.id);
         return Some(Verdict::Stuck {
             obstacle: Blocker::Stopping(task.id.clone()),
             why,

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use actors_placement::pull::predecessor;
+use actors_placement::{pull::predecessor, singleton::is_live};
 use actors_state::{
     reconciler::TransactionCapacity,
     store::{Changes, Error, ObjectChange, Transaction, View},
@@ -28,7 +28,7 @@ use super::super::{
     restart_policy::{restart_delay, should_restart, stop_grace_period},
     task::{
         TaskTemplate, accepts_global_tasks, awaits_its_node, creation_order, is_current, is_down,
-        is_drained, is_evicted, is_global, is_job, is_leaving, is_node_invalid,
+        is_drained, is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_other_node,
         is_rejected_by_unfit_node, is_stopping, is_wanted, last_updated, started_state,
         starts_first, stops_in_turns, with_desired_state,
     },
@@ -240,10 +240,13 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
         .flat_map(|node| view.tasks_on_node(node));
     let on_nodes = on_nodes.filter(|task| !is_alive(view, task));
 
-    // With other settings, tasks may have to leave drained or lost nodes at once.
+    // After a change of settings or of other nodes, tasks may have to leave drained or lost nodes at once.
     let nodes = affects_leaving(changes).then(|| view.nodes());
     let invalid = nodes.into_iter().flatten().filter(|node| is_drained(node) || is_down(node));
-    let on_nodes = on_nodes.chain(invalid.flat_map(|node| view.tasks_on_node(&node.id)));
+    let staying = invalid
+        .flat_map(|node| view.tasks_on_node(&node.id))
+        .filter(|task| is_wanted(task) || is_live(task));
+    let on_nodes = on_nodes.chain(staying);
 
     // All tasks on such a node are examined anyway.
     let is_covered = |instance: &Instance| match instance {
@@ -272,19 +275,21 @@ fn is_alive(view: &View, task: &Task) -> bool {
         && !is_node_invalid(view, &task.node_id)
 }
 
-/// Whether a setting may have changed that decides when tasks leave drained or lost nodes. The tasks on
-/// such nodes must then be examined again, although neither they nor their nodes have changed.
+/// Whether the tasks on drained or lost nodes must be examined again, although neither they nor their nodes have changed:
+/// a setting may decide otherwise when they leave, or another node may satisfy their constraints by now.
 fn affects_leaving(changes: &Changes) -> bool {
     let mut services = changes.services.values();
     let mut clusters = changes.clusters.values();
 
     services.any(|change| change.may_have_changed(LeavingSettings::of))
         || clusters.any(|change| change.may_have_changed(|cluster| cluster.spec.require_volumes))
+        || changes.nodes.values().any(is_other_node)
 }
 
 /// The settings of a service that decide when its tasks leave drained or lost nodes.
 #[derive(PartialEq)]
-struct LeavingSettings {
+struct LeavingSettings<'s> {
+    constraints: &'s [String],
     starts_first: bool,
     stops_in_turns: bool,
     sticky: Option<Sticky>,
@@ -293,14 +298,15 @@ struct LeavingSettings {
     mode_with_volumes: Option<Mode>,
 }
 
-impl LeavingSettings {
+impl<'s> LeavingSettings<'s> {
     /// Extracts the settings that decide when tasks leave drained or lost nodes, to compare them before
     /// and after a change of the service.
-    fn of(service: &Service) -> Self {
+    fn of(service: &'s Service) -> Self {
         let spec = service.task_spec();
         let has_local_volumes = spec.is_some_and(TaskSpec::may_have_local_volumes);
 
         Self {
+            constraints: service.spec_for(TaskRole::Regular).spec.constraints(),
             starts_first: starts_first(service),
             stops_in_turns: stops_in_turns(service),
             sticky: spec.map(TaskSpec::sticky),

@@ -22,7 +22,7 @@ pub fn count(view: &View, id: &str) -> ServiceStatus {
     for task in tasks() {
         status.reachable_tasks += u64::from(lost::is_running(view, task));
 
-        // A task that stays with its volumes on a node that is down keeps its last reported state.
+        // A task that waits for its node keeps its last reported state.
         let is_running = task.status.state == TaskState::RUNNING && !awaits_its_node(view, task);
         status.running_tasks += u64::from(is_running);
         status.completed_tasks += u64::from(task.status.state == TaskState::COMPLETE);

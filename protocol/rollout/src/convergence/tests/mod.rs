@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use protocol::defaults;
 use protocol::wire::{
-    ContainerSpec, Meta, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState,
+    ContainerSpec, Meta, Placement, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState,
     TaskStatus, restart_policy::RestartCondition, task_spec::Runtime,
 };
 
@@ -104,6 +104,23 @@ fn service_has_not_converged_while_a_task_has_to_stop() {
     assert_eq!(judge(&seen), stuck, "its node is another one");
     seen.tasks[2].node_id = "n1".to_owned();
     assert_eq!(judge(&seen), runs(&["a", "b"]), "its stop cannot be reported");
+}
+
+#[test]
+fn service_has_not_converged_while_a_constrained_task_waits_for_its_node() {
+    let placement = Placement { constraints: vec!["node.id==n1".to_owned()], ..Default::default() };
+    let pinned = Task {
+        node_id: "n1".to_owned(),
+        spec: Some(TaskSpec { placement: Some(placement), ..Default::default() }),
+        ..task("b", 2, Running, Running, "")
+    };
+    let mut seen = seen(vec![task("a", 1, Running, Running, ""), pinned]);
+    assert_eq!(judge(&seen), runs(&["a", "b"]));
+
+    seen.lost_nodes.insert("n1".to_owned());
+
+    let Verdict::Stuck { why, .. } = judge(&seen) else { panic!("it counts as running") };
+    assert_eq!(why, "task b waits for its node, which is down");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use actors_placement::canary::gets_traffic;
+use actors_placement::{canary::gets_traffic, lost::is_lost};
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
@@ -55,7 +55,7 @@ impl MeasuredLoad {
             idle: Duration::try_from_secs_f64(requests.sum.idle_seconds).unwrap_or_default(),
             unmeasured,
             is_updating: is_in_progress(service) || is_on_trial,
-            has_pending: usage.has_unassigned_task || usage.running_slots.is_empty(),
+            has_pending: usage.has_task_without_node || usage.running_slots.is_empty(),
         }
     }
 
@@ -144,7 +144,8 @@ fn highest_demand(
 #[derive(Default)]
 struct ServiceUsage<'v> {
     running_slots: BTreeMap<u64, SlotUsage>,
-    has_unassigned_task: bool,
+    /// Whether a task waits for a node, or for its own node to return.
+    has_task_without_node: bool,
     /// A running task that lacks the measurement for one of the targets.
     unmeasured_task: Option<&'v Task>,
 }
@@ -163,8 +164,8 @@ impl<'v> ServiceUsage<'v> {
 
         let mut usage = Self::default();
         for task in serving {
-            if task.status.state <= TaskState::PENDING {
-                usage.has_unassigned_task = true;
+            if task.status.state <= TaskState::PENDING || is_lost(view, task) {
+                usage.has_task_without_node = true;
             } else if task.status.state == TaskState::RUNNING {
                 usage.add_running(task, rules, measured);
             }

@@ -2,6 +2,7 @@
 
 mod backoff;
 mod drains;
+mod pinned;
 mod rows;
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
