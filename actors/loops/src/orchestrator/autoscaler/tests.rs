@@ -16,6 +16,7 @@ use protocol::{
 
 use self::Reaction::{ReportsObstacle, ScalesTo, Stays};
 use super::{
+    super::testing::nodes,
     ROUND_INTERVAL,
     logic::{
         history::{ScalingHistory, ScalingStep},
@@ -222,14 +223,21 @@ const TASKS: [MeasuredTask; 3] = [
 /// Returns the load of a service with `targets` such as `cpu: 0.5`. The service runs the three [`TASKS`], which
 /// count as 2 processors and 6 MiB.
 fn load_for(targets: &str) -> MeasuredLoad {
+    load_on("n1", targets)
+}
+
+/// The same for tasks on one of the [`nodes`].
+fn load_on(node: &str, targets: &str) -> MeasuredLoad {
     let service = Service::from(wire::Service { id: "s".into(), ..Default::default() });
     let mut tx = Transaction::begin(&View::default());
+    nodes().into_iter().for_each(|node| tx.create(node).unwrap());
     let mut measured = Measurements::default();
 
     for MeasuredTask { id, slot, processors } in TASKS {
         let mut task =
             Task { id: id.into(), service_id: service.id.clone(), slot, ..Default::default() };
         task.status.state = TaskState::RUNNING;
+        task.node_id = node.into();
         tx.create(task).unwrap();
 
         // The autoscaler must read `settled_nano_cpus`. The absurd value in the sample would expose a
@@ -264,4 +272,10 @@ fn measurement_is_missing_only_if_a_target_needs_it() {
     assert!(load_for("cpu: 0.5, memory: 2M").unmeasured.is_some());
     assert!(load_for("cpu: 1, memory: 2M").unmeasured.is_some());
     assert!(load_for("memory: 6M").unmeasured.is_none());
+}
+
+#[test]
+fn task_that_waits_for_its_node_counts_as_pending() {
+    assert!(!load_on("n1", "memory: 6M").has_pending);
+    assert!(load_on("down", "memory: 6M").has_pending);
 }
