@@ -7,6 +7,7 @@ use node::identity::KeyFileAccess;
 
 use crate::{
     autolock::await_key,
+    checks::require,
     daemon::{Daemon, Place, ends, eventually},
     docker_engine::{Engine, IMAGE},
     fleet::lasting,
@@ -150,6 +151,9 @@ fn managers_of_both_kinds_follow_the_keys_of_the_other() {
     daemons[0].launch_with(&engine.invitation("manager"));
     await_key(&daemons[0], &engine.docker("swarm unlock-key --quiet"));
     daemons[1].spawn_with_words(&engine.invitation("worker"));
+    // The engine lists the node before the daemon has saved the certificate with its ID.
+    let certificate = daemons[1].state().join("certificates/swarm-node.crt");
+    eventually("a certificate", || require(certificate.exists(), daemons[1].log()));
     // The engine may still write the node, which refuses an update as out of sequence.
     eventually("a promotion", || engine.try_docker("node promote m2"));
     await_node(&daemons[0], &engine, &swarm::node_id(&daemons[1]), "READY", "REACHABLE");
