@@ -7,7 +7,7 @@ use actors::{environment::Clock, store::View};
 use protocol::{
     id::{NodeId, ServiceId, TaskId},
     objects::{Service, Task, TaskState, unix_nanos},
-    wire::{node_status::State, service_spec::Mode},
+    wire::{node_spec::Availability, node_status::State, service_spec::Mode},
     workload::TaskRole,
 };
 
@@ -153,13 +153,17 @@ fn is_held_up(view: &View, service: &Service, now: Option<i64>) -> bool {
     })
 }
 
-/// Whether the node of a task is down, and the constraints of its replicated service allow no other.
+/// Whether the node of a task is down but not drained, and the constraints of its replicated service allow no other.
 fn awaits_only_node(view: &View, service: &Service, task: &Task) -> bool {
-    let spec = service.spec_for(TaskRole::Regular).spec.task.as_ref();
-    let mut allowed = view.nodes().filter(|node| satisfies(spec, node));
-    matches!(service.spec.mode, Some(Mode::Replicated(_)))
-        && view.node(&task.node_id).is_some_and(|node| node.status.state() == State::Down)
-        && allowed.all(|node| node.id == task.node_id)
+    let Some(own) = view.node(&task.node_id) else { return false };
+    let is_awaited =
+        own.status.state() == State::Down && own.spec.availability() != Availability::Drain;
+
+    let spec = service.spec_for(TaskRole::Regular).spec;
+    let is_constrained = spec.replicas().is_some() && !spec.constraints().is_empty();
+    let mut allowed = view.nodes().filter(|node| satisfies(spec.task.as_ref(), node));
+
+    is_awaited && is_constrained && allowed.all(|node| node.id == own.id)
 }
 
 /// Whether a task of a job runs on a node that is not READY. Its process ends by itself, and the
