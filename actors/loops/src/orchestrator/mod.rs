@@ -18,6 +18,7 @@ mod restart_backoff;
 mod restart_policy;
 pub mod runs;
 pub mod task;
+mod template;
 #[cfg(test)]
 pub(crate) mod testing;
 mod time;

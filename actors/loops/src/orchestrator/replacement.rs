@@ -14,7 +14,8 @@ use rand::RngCore;
 
 use super::{
     instance::{Instance, tasks_beside},
-    task::{TaskTemplate, is_wanted, started_state, with_desired_state},
+    task::{is_wanted, started_state, with_desired_state},
+    template::TaskTemplate,
 };
 
 /// Stops a task, and creates a successor unless its instance has another task, or it belongs to a scheduled or

@@ -27,11 +27,12 @@ use super::super::{
     restart_backoff,
     restart_policy::{restart_delay, should_restart, stop_grace_period},
     task::{
-        TaskTemplate, accepts_global_tasks, awaits_its_node, creation_order, is_current, is_down,
-        is_drained, is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_other_node,
+        accepts_global_tasks, awaits_its_node, creation_order, is_current, is_down, is_drained,
+        is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_other_node,
         is_rejected_by_unfit_node, is_stopping, is_wanted, last_updated, started_state,
         starts_first, stops_in_turns, with_desired_state,
     },
+    template::TaskTemplate,
     time,
 };
 

@@ -20,9 +20,8 @@ use rand::RngCore;
 use crate::orchestrator::{
     instance::Instance,
     restart_policy::stop_grace_period,
-    task::{
-        TaskTemplate, is_down, is_evicted, is_stopping, job_iteration, last_updated, started_state,
-    },
+    task::{is_down, is_evicted, is_stopping, job_iteration, last_updated, started_state},
+    template::TaskTemplate,
     time,
 };
 

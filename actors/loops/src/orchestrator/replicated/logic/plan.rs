@@ -22,7 +22,8 @@ use rand::RngCore;
 use super::{SlotChange, service_scan::ServiceScan, task_ids::TaskIdGenerator, updated, version};
 use crate::orchestrator::{
     instance::{Instance, updatable},
-    task::{TaskTemplate, is_stopping, with_desired_state},
+    task::{is_stopping, with_desired_state},
+    template::TaskTemplate,
 };
 
 /// The key of the work queue. Planned changes come first, so that they are written before more are planned.

@@ -35,7 +35,8 @@ use super::{
 };
 use crate::orchestrator::{
     instance::{Instance, updatable},
-    task::{TaskTemplate, creation_order, is_wanted, with_desired_state},
+    task::{creation_order, is_wanted, with_desired_state},
+    template::TaskTemplate,
 };
 
 /// The number of tasks among which the newest is searched, with which new tasks share their spec.

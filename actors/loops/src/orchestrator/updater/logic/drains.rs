@@ -25,9 +25,8 @@ use super::{
 };
 use crate::orchestrator::{
     instance::Instance,
-    task::{
-        TaskTemplate, creation_order, is_leaving, is_wanted, stops_in_turns, with_desired_state,
-    },
+    task::{creation_order, is_leaving, is_wanted, stops_in_turns, with_desired_state},
+    template::TaskTemplate,
 };
 
 /// How long a drain waits for a new task to run, if the service has no progress deadline.

@@ -26,7 +26,8 @@ use super::{
 use crate::orchestrator::{
     instance::Instance,
     restart_policy::should_restart_since,
-    task::{TaskTemplate, creation_order, is_leaving, is_wanted, starts_first, with_desired_state},
+    task::{creation_order, is_leaving, is_wanted, starts_first, with_desired_state},
+    template::TaskTemplate,
 };
 
 /// The update iteration of tasks that moves have created. No service is updated that often.

@@ -24,10 +24,7 @@ use super::{
     STARTING, begin_phase, change_status, promote,
     survey::CanarySurvey,
 };
-use crate::orchestrator::{
-    instance::Instance,
-    task::{TaskTemplate, with_desired_state},
-};
+use crate::orchestrator::{instance::Instance, task::with_desired_state, template::TaskTemplate};
 
 /// The next write for the canaries of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
