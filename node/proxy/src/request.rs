@@ -5,7 +5,11 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use http::{HeaderValue, Method, Request, Response, Version, header::CONNECTION, request::Parts};
+use http::{
+    HeaderValue, Method, Request, Response, Version,
+    header::{CONNECTION, HOST},
+    request::Parts,
+};
 use http_body::Body;
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 
@@ -106,8 +110,14 @@ async fn ask_task(
 
     let coding = exchange.route.spec.compress.then(|| client_coding(&head));
     let upgrade = upgrade.and_then(|upgrade| upgrade.offer_to_task(&mut head));
+    let host = exchange.route.spec.prefix_redirects.then(|| requested_host(&head));
     let response = match forward(&mut exchange, head, body).await {
-        Ok(response) => response::from_task(exchange, response, upgrade),
+        Ok(mut response) => {
+            if let Some(host) = host {
+                response::prefix_redirect(response.headers_mut(), &host, &exchange.route.spec.path);
+            }
+            response::from_task(exchange, response, upgrade)
+        }
         Err(answer) => return exchange.record_response(response::error(answer)),
     };
 
@@ -129,6 +139,13 @@ async fn check_password(
         file.check(&credentials, source, &exchange.pool.state.password_turns).await?;
     }
     Ok(())
+}
+
+/// Returns the host of a request that is ready for its task, without the port.
+fn requested_host(head: &Parts) -> String {
+    let header = head.headers.get(HOST).and_then(|value| value.to_str().ok());
+    let authority = header.or(head.uri.host()).unwrap_or_default();
+    authority.split(':').next().unwrap_or_default().to_owned()
 }
 
 fn client_coding(head: &Parts) -> ClientCoding {

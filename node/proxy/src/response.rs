@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{
-    HeaderValue, Response, StatusCode, Version,
+    HeaderMap, HeaderValue, Response, StatusCode, Version,
     header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, SET_COOKIE, UPGRADE, WWW_AUTHENTICATE},
 };
 use hyper::{body::Incoming, upgrade::OnUpgrade};
@@ -15,6 +15,7 @@ use crate::{
     logic::{
         answers::{BAD_PATH, BROKEN, ProxyAnswer},
         compression, headers,
+        rewriting::prefixed_location,
     },
     traffic::Gauge,
     transport::detach,
@@ -77,6 +78,15 @@ pub(crate) fn from_task(
     }
 
     exchange.record_response(response).map(|body| AnswerBody::OfTask(body, exchange))
+}
+
+/// Adds the prefix of a route to the `Location` of a task's response.
+pub(crate) fn prefix_redirect(headers: &mut HeaderMap, host: &str, prefix: &str) {
+    let location = headers.get(LOCATION).and_then(|value| value.to_str().ok());
+    let prefixed = location.and_then(|location| prefixed_location(location, host, prefix));
+    if let Some(Ok(value)) = prefixed.map(HeaderValue::try_from) {
+        headers.insert(LOCATION, value);
+    }
 }
 
 /// What a route with `compress` may do for a client.

@@ -170,7 +170,9 @@ impl HttpRoute {
             let (key, value) = match field.split_once('=') {
                 Some(pair) => pair,
                 // A switch needs no value. Any other bare key gets an empty value for `set_field` to judge.
-                None if matches!(field, "affinity" | "compress" | "strip") => (field, "true"),
+                None if matches!(field, "affinity" | "compress" | "strip" | "prefix_redirects") => {
+                    (field, "true")
+                }
                 None => (field, ""),
             };
             self.set_field(key, value)?;
@@ -202,6 +204,10 @@ impl HttpRoute {
                 _ => return Err("needs http or h2c for protocol"),
             },
             "strip" => self.strip = value.parse().map_err(|_| "needs true or false for strip")?,
+            "prefix_redirects" => {
+                self.prefix_redirects =
+                    value.parse().map_err(|_| "needs true or false for prefix_redirects")?
+            }
             "timeout" => self.timeout_ms = parse_timeout_ms(value)?,
             "affinity" => {
                 self.affinity = value.parse().map_err(|_| "needs true or false for affinity")?
@@ -214,8 +220,8 @@ impl HttpRoute {
             "auth" => self.auth_secret = parse_auth(value)?,
             _ => {
                 return Err(
-                    "has an unknown key: use host, path, target, tls, protocol, strip, timeout, \
-                            affinity, compress, redirect, allow and auth; spaces separate the subnets of allow",
+                    "has an unknown key: use host, path, target, tls, protocol, strip, prefix_redirects, \
+                     timeout, affinity, compress, redirect, allow and auth; spaces separate the subnets of allow",
                 );
             }
         }
@@ -266,6 +272,7 @@ impl HttpRoute {
     pub fn has_options(&self) -> bool {
         self.affinity
             || self.compress
+            || self.prefix_redirects
             || self.is_redirect()
             || self.is_restricted()
             || self.is_signed_locally()
@@ -275,6 +282,7 @@ impl HttpRoute {
     pub(crate) fn take_options_of(&mut self, other: Self) {
         self.affinity = other.affinity;
         self.compress = other.compress;
+        self.prefix_redirects = other.prefix_redirects;
         self.redirect = other.redirect;
         self.allow = other.allow;
         self.auth_secret = other.auth_secret;
@@ -321,6 +329,7 @@ impl fmt::Display for HttpRoute {
             tls,
             h2c,
             strip,
+            prefix_redirects,
             timeout_ms,
             affinity,
             compress,
@@ -338,6 +347,9 @@ impl fmt::Display for HttpRoute {
         }
         if *strip {
             options += ",strip=true";
+        }
+        if *prefix_redirects {
+            options += ",prefix_redirects=true";
         }
         if *timeout_ms != DEFAULT_TIMEOUT_MS {
             options += &format!(",timeout={timeout_ms}ms");

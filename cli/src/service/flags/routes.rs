@@ -12,7 +12,8 @@ use crate::value::{self, Invalid};
 pub(super) const FLAGS: &[Flag] = &[Flag::new(
     FEATURE,
     "Routes that every node serves over HTTPS (HOST[/PATH][:TARGET], or \
-     host=,path=,target=,tls=,protocol=,strip=,timeout=,affinity=,compress=,redirect=,allow=,auth=)",
+     host=,path=,target=,tls=,protocol=,strip=,prefix_redirects=,timeout=,\
+     affinity=,compress=,redirect=,allow=,auth=)",
     Setter::List(value::records, edit_routes),
 )];
 

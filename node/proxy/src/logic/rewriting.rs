@@ -1,4 +1,4 @@
-//! Rewrites the target and the framing of a request for its task, or for a redirect.
+//! Rewrites the target and the framing of a request for its task, and builds the URLs of redirects.
 //!
 //! The target is the path with the query. The framing is the header that says where the body ends.
 
@@ -61,6 +61,28 @@ pub(crate) fn stripped_target(
         None => path.to_owned(),
     };
     target.try_into().or(Err(BAD_PATH))
+}
+
+/// Returns where a redirect leads for the client of a task that does not know its prefix. `None` if the location needs
+/// no change: it is relative, on another host, or below the prefix already.
+pub(crate) fn prefixed_location(location: &str, host: &str, prefix: &str) -> Option<String> {
+    let (origin, path) = match location.split_once("//") {
+        Some((scheme @ ("" | "http:" | "https:"), rest)) => {
+            let authority = rest.split(['/', '?', '#']).next()?;
+            let name = authority.split(':').next()?;
+            if !name.eq_ignore_ascii_case(host) {
+                return None;
+            }
+            location.split_at(scheme.len() + "//".len() + authority.len())
+        }
+        Some(_) | None if location.starts_with('/') => ("", location),
+        Some(_) | None => return None,
+    };
+
+    let after_prefix = path.strip_prefix(prefix);
+    let has_prefix =
+        after_prefix.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']));
+    (!has_prefix).then(|| format!("{origin}{prefix}{path}"))
 }
 
 /// Prepares a request for a task that speaks HTTP/2, where the host is a part of the URI.

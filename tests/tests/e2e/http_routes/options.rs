@@ -12,7 +12,8 @@ use crate::volume_data::assert_has;
 
 const ROUTES: &str = "--http host=a,tls=off,compress --http host=a,tls=off,path=/admin,auth=secret:staff \
                       --http host=a,tls=off,path=/office,allow=192.0.2.0/24 \
-                      --http host=rpc,tls=off,protocol=h2c --http host=www,tls=off,redirect=a";
+                      --http host=rpc,tls=off,protocol=h2c --http host=www,tls=off,redirect=a \
+                      --http host=a,tls=off,path=/tool,strip,prefix_redirects";
 
 /// The user `ann` with the password `secret`, and the header with them.
 const PASSWORD_FILE: &str = "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
@@ -27,6 +28,7 @@ fn routes_apply_their_options() {
     cluster.await_head("GET /x?y HTTP/1.1|Host: www:81||", "Location: http://a:81/x?y|");
     restrictions_hold_for_every_spelling(&cluster, &backend);
     text_is_compressed_without_delay(&cluster, &backend);
+    redirect_of_a_task_gets_the_prefix(&cluster, &backend);
     websocket_reaches_a_task_of_a_route_with_h2c(&cluster, &backend);
     file_that_cannot_be_read_lets_no_one_in(&cluster);
 }
@@ -80,6 +82,14 @@ fn text_is_compressed_without_delay(cluster: &RoutedCluster, backend: &TcpListen
     drop(server);
     decoder.write_all(&read_chunk(&mut client)).expect("gzip");
     assert_eq!(decoder.finish().expect("a right checksum"), b"first");
+}
+
+fn redirect_of_a_task_gets_the_prefix(cluster: &RoutedCluster, backend: &TcpListener) {
+    let mut client = cluster.request("GET /tool/ HTTP/1.1|Host: a||");
+
+    respond_and_close(backend, "HTTP/1.1 302 Found|Connection: close|Location: http://a/graph||");
+
+    assert_eq!(header_of(&read_head(&mut client), "Location"), Some("http://a/tool/graph"));
 }
 
 fn websocket_reaches_a_task_of_a_route_with_h2c(cluster: &RoutedCluster, backend: &TcpListener) {

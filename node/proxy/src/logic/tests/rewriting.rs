@@ -68,3 +68,23 @@ fn task_of_http_1_learns_where_the_body_ends() {
         assert_eq!(head.headers, header_map(expected), "{method} {sent} {body:?}");
     }
 }
+
+#[test]
+fn redirect_to_a_path_of_the_task_gets_the_prefix() {
+    for (location, expected) in [
+        ("/graph?next=//x", "/app/graph?next=//x"),
+        ("/apple", "/app/apple"),
+        ("https://A.test:8443/login", "https://A.test:8443/app/login"),
+        ("http://a.test", "http://a.test/app"),
+    ] {
+        assert_eq!(prefixed_location(location, "a.test", "/app").as_deref(), Some(expected));
+    }
+}
+
+#[test]
+fn other_redirects_stay() {
+    for location in ["graph", "/app", "/app/x", "//b.test/x", "https://b.test/", "mailto:a@a.test"]
+    {
+        assert_eq!(prefixed_location(location, "a.test", "/app"), None, "{location}");
+    }
+}
