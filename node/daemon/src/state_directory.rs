@@ -12,7 +12,7 @@ use std::{
 use node_shim::Stat;
 
 /// Folders of the state directory.
-pub(crate) const CERTIFICATES: &str = "certificates";
+pub const CERTIFICATES: &str = "certificates";
 pub(crate) const RAFT: &str = "raft";
 /// The raft folder while it is deleted.
 pub(crate) const RAFT_GONE: &str = "raft.gone";

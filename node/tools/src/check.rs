@@ -5,7 +5,7 @@ use std::{
     fs::Permissions,
     io::{self, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
-    os::unix::fs::PermissionsExt,
+    os::unix::{fs::PermissionsExt, net::UnixStream},
     path::{self, Path, PathBuf},
     process::Command,
     time::Duration,
@@ -13,7 +13,9 @@ use std::{
 
 use anyhow::{Result, ensure};
 use node_containers::{MountCheckError, check_engine, check_mounts};
-use node_daemon::{configuration::Configuration, daemon::memory_folder};
+use node_daemon::{
+    configuration::Configuration, daemon::memory_folder, state_directory::CERTIFICATES,
+};
 use node_executor::{Config, ExecutorKind, ProcessExecutor};
 use node_os::{clock::SystemClock, free_space};
 use node_transport::join::download_root;
@@ -214,7 +216,17 @@ fn firewall() -> Finding {
     }
 }
 
+/// Whether this machine is a node of a cluster, and its daemon runs.
+fn has_running_node(flags: &Configuration) -> bool {
+    let has_joined = flags.state_dir.join(CERTIFICATES).exists();
+    has_joined && UnixStream::connect(&flags.listen_control_api).is_ok()
+}
+
 fn ports(flags: &Configuration) -> Vec<Finding> {
+    if has_running_node(flags) {
+        return vec![Ok("not tested, because the running node has its ports".to_owned())];
+    }
+
     let describe = |name: String, bound: io::Result<()>| {
         bound.map(|()| format!("{name} is free")).map_err(|error| format!("{name}: {error}"))
     };

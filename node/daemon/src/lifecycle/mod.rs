@@ -2,6 +2,7 @@
 //! unlock it, and with `--idle` create, join and leave a cluster.
 
 mod force_once;
+mod interfaces;
 mod probes;
 mod service;
 mod settings;

@@ -11,7 +11,6 @@ use actors_security::bootstrap::InitialSettings;
 use anyhow::{Context, Result};
 use ipnet::Ipv4Net;
 use network::AddressSources;
-use nix::ifaddrs::getifaddrs;
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
 use node_transport::join::arguments::{DEFAULT_PORT, manager_address, trimmed};
 use protocol::{
@@ -23,6 +22,7 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
+use super::interfaces::Interfaces;
 use crate::{
     configuration::Configuration, daemon::check_local_addresses, state_directory::SETTINGS,
 };
@@ -41,6 +41,8 @@ const ITEMS_MAX: usize = 64;
 pub(super) struct ClusterSettings {
     listen_remote_api: Option<SocketAddr>,
     advertise_remote_api: Option<String>,
+    /// The interface that had the advertised IP address. None for a host name, and behind NAT.
+    advertised_interface: Option<String>,
     data_path_addr: Option<Ipv4Addr>,
     /// The manager through which the node has joined.
     pub(super) manager: Option<String>,
@@ -53,22 +55,13 @@ pub(super) struct ClusterSettings {
     availability: i32,
 }
 
-/// Returns the address of a network interface, IPv4 first.
-fn interface_address(name: &str) -> Option<IpAddr> {
-    let addresses = getifaddrs().ok()?.filter(|it| it.interface_name == name).filter_map(|it| {
-        let address = it.address?;
-        let ipv6 =
-            || address.as_sockaddr_in6().map(|it| it.ip()).filter(|ip| !ip.is_unicast_link_local());
-        address.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| ipv6().map(IpAddr::from))
-    });
-    addresses.min_by_key(IpAddr::is_ipv6)
-}
-
 /// Parses an IP address or the name of an interface, with or without a port.
 fn host_and_port(text: &str) -> Option<(IpAddr, Option<u16>)> {
     let host = |text: &str| match text {
         "" => Some(Ipv4Addr::UNSPECIFIED.into()),
-        text => text.trim_matches(['[', ']']).parse().ok().or_else(|| interface_address(text)),
+        text => {
+            text.trim_matches(['[', ']']).parse().ok().or_else(|| Interfaces::read().address(text))
+        }
     };
     let with_port = || {
         let (name, port) = text.rsplit_once(':')?;
@@ -118,7 +111,10 @@ impl ClusterSettings {
                 _ => None,
             })?;
         self.listen_remote_api = listen.or(self.listen_remote_api);
-        self.advertise_remote_api = advertise.or(self.advertise_remote_api);
+        if let Some(address) = advertise {
+            self.advertised_interface = Interfaces::read().with_advertised(&address);
+            self.advertise_remote_api = Some(address);
+        }
         self.data_path_addr = data_path.or(self.data_path_addr);
         let checked = check_local_addresses(&self.apply(flags));
         checked.map(|()| self).map_err(|error| Status::invalid_argument(format!("{error:#}")))
@@ -203,14 +199,25 @@ impl ClusterSettings {
         Configuration {
             listen_remote_api,
             advertise_remote_api: self
-                .advertise_remote_api
-                .clone()
+                .advertised_address()
                 .or(flags.advertise_remote_api)
                 .or_else(current),
             data_path_addr: self.data_path_addr.or(flags.data_path_addr),
             join_addr: flags.join_addr.or(self.manager.clone()),
             ..flags
         }
+    }
+
+    /// Returns the saved address, or the one that its interface has in its place.
+    fn advertised_address(&self) -> Option<String> {
+        let saved = self.advertise_remote_api.as_ref()?;
+        let interface = self.advertised_interface.as_deref();
+        let Some(new) = interface.and_then(|name| Interfaces::read().successor(name, saved)) else {
+            return Some(saved.clone());
+        };
+
+        tracing::warn!(saved, new, interface, "advertised address follows its interface");
+        Some(new)
     }
 
     pub(super) fn initial_settings(&self) -> InitialSettings {
@@ -301,6 +308,17 @@ mod tests {
                 (found, _) => panic!("{given:?}: {found:?}"),
             }
         }
+    }
+
+    #[test]
+    fn advertised_address_follows_its_interface() {
+        let addresses = Some(addresses(["", "127.0.0.1", ""]));
+        let request = InitClusterRequest { addresses, ..Default::default() };
+        let saved = ClusterSettings::of_init(&request, &flags(), Default::default()).unwrap();
+
+        let outdated = ClusterSettings { advertise_remote_api: Some("192.0.2.1".into()), ..saved };
+
+        assert_eq!(outdated.apply(&flags()).advertise_remote_api.unwrap(), "127.0.0.1");
     }
 
     #[test]
