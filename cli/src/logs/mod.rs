@@ -1,6 +1,7 @@
 //! `service logs` and `task logs`: what tasks have written on any node, each stream in its order. Also prints the
 //! output of `service run`.
 
+mod merge;
 mod names;
 mod printer;
 mod summary;
@@ -19,7 +20,7 @@ use swarm_client::{
 use tokio::time::sleep;
 
 pub(crate) use self::summary::LogSummary;
-use self::{names::OriginNames, printer::LinePrinter};
+use self::{merge::HeldLines, names::OriginNames, printer::LinePrinter};
 use crate::{
     text,
     value::{self, Invalid},
@@ -161,6 +162,8 @@ async fn print(
     let mut printer = LinePrinter::new(flags.raw, flags.timestamps);
     let mut summary = LogSummary::default();
     let mut has_ended = false;
+    // Lines that are followed must appear at once.
+    let mut held = (!follow).then(HeldLines::default);
     loop {
         let quiet_end = async {
             if !has_ended {
@@ -171,7 +174,7 @@ async fn print(
         };
         let lines = tokio::select! {
             biased;
-            lines = reader.next(client) => lines?,
+            lines = reader.next(client) => lines,
             () = quiet_end, if follow => {
                 follow = false;
                 reader.stop_following();
@@ -182,7 +185,12 @@ async fn print(
         summary.has_gaps |= !warnings.is_empty();
         text::warn(&warnings);
 
-        let Some(lines) = lines else { return printer::write(printer.finish()).map(|_| summary) };
+        let (lines, end) = match (lines, &mut held) {
+            (Ok(Some(lines)), Some(held)) => (held.add(lines), None),
+            (Ok(Some(lines)), None) => (lines, None),
+            // The held lines are printed before an error too.
+            (end, held) => (held.as_mut().map(HeldLines::take).unwrap_or_default(), Some(end)),
+        };
         for line in lines {
             summary.add(&line);
             let origin = match flags.raw {
@@ -192,6 +200,11 @@ async fn print(
             if !printer::write(printer.message(&line, &origin))? {
                 return Ok(LogSummary { has_gaps: true, ..summary });
             }
+        }
+
+        if let Some(end) = end {
+            end?;
+            return printer::write(printer.finish()).map(|_| summary);
         }
     }
 }
