@@ -40,7 +40,9 @@ pub fn only<T>(kind: &str, name: &str, mut found: Vec<T>) -> Result<T, Error> {
         (Some(object), 0) => Ok(object),
         (Some(_), others) => {
             let matches = others + 1;
-            Err(Error::usage(format!("{kind} {name} is ambiguous ({matches} matches found)")))
+            Err(Error::usage(format!(
+                "{kind} {name} is ambiguous ({matches} matches found): use the ID that `swarmctl {kind} ls` shows"
+            )))
         }
     }
 }

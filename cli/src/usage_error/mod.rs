@@ -135,6 +135,11 @@ fn describe(error: &clap::Error, typed: &ParsedCommand<'_>) -> String {
             format!("{name} command takes at most 2 arguments")
         }
         ErrorKind::UnknownArgument => format!("{name} command takes exactly 1 argument"),
+        ErrorKind::MissingRequiredArgument
+            if argument.starts_with("--") && !argument.contains(", <") =>
+        {
+            format!("{name} command needs the flag {flag}")
+        }
         ErrorKind::MissingRequiredArgument => missing(&typed.path),
         ErrorKind::ArgumentConflict => {
             let other = context(ContextKind::PriorArg);

@@ -21,6 +21,7 @@ fn each_mistake_has_its_message() {
     check("service ls more", "ls command takes no arguments");
     check("version more", "version command takes no arguments");
     check("service inspect", "service ID missing");
+    check("volume import data", "import command needs the flag --node");
     check("svc rm", "service ID missing");
     check("task inspect", "task ID missing");
     check("node inspect", "node ID missing");
