@@ -10,6 +10,7 @@ pub mod error_chain;
 pub mod free_space;
 pub mod interfaces;
 pub mod io_delegate;
+pub mod listening_sockets;
 pub mod mount_table;
 pub mod thread;
 pub mod trusted_path;

@@ -3,8 +3,7 @@
 use std::{
     cell::{LazyCell, RefCell},
     collections::BTreeMap,
-    fs::{self, File},
-    io::{BufRead, BufReader},
+    fs,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     rc::Rc,
     time::Duration,
@@ -12,18 +11,12 @@ use std::{
 
 use actors_agent::published_ports::task_ports::{TaskListener, TaskPort};
 use nix::unistd::{Pid, getsid};
-use procfs::{
-    FromBufReadSI, current_system_info,
-    net::{TcpNetEntries, TcpNetEntry},
-    process::{FDTarget, Process},
-};
+use node_os::listening_sockets;
+use procfs::process::{FDTarget, Process};
 use tokio::{
     sync::OnceCell,
     time::{Instant, sleep_until},
 };
-
-/// The state of a listening socket in `/proc/net/tcp`.
-const LISTEN: &str = "0A";
 
 /// The ports of one task whose listeners are unknown.
 #[derive(Clone, Debug)]
@@ -80,7 +73,7 @@ impl ListenerProbes {
 /// Answers each query. Blocks.
 pub(super) fn find_listeners(queries: &[ListenerQuery]) -> Vec<FoundListeners> {
     let mut sockets = BTreeMap::<_, Vec<_>>::new();
-    for socket in ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(listening_sockets) {
+    for socket in listening_sockets::of_this_process().unwrap_or_default() {
         sockets.entry(socket.local_address.port()).or_default().push(socket);
     }
     let sessions = LazyCell::new(processes_by_session);
@@ -98,17 +91,6 @@ pub(super) fn find_listeners(queries: &[ListenerQuery]) -> Vec<FoundListeners> {
         ports.iter().filter_map(|port| listener(*main, port)).collect()
     };
     queries.iter().map(answer).collect()
-}
-
-/// Reads the listeners of a table. They come first, so the connections of a busy machine are not read.
-fn listening_sockets(path: &str) -> Vec<TcpNetEntry> {
-    let Ok(file) = File::open(path) else { return Vec::new() };
-    let mut lines = BufReader::new(file).lines().map_while(Result::ok);
-    let header = lines.next();
-    let listeners = lines.take_while(|line| line.split_whitespace().nth(3) == Some(LISTEN));
-    let table = Vec::from_iter(header.into_iter().chain(listeners)).join("\n");
-    let entries = TcpNetEntries::from_buf_read(table.as_bytes(), current_system_info());
-    entries.map(|entries| entries.0).unwrap_or_default()
 }
 
 fn processes_by_session() -> BTreeMap<i32, Vec<i32>> {

@@ -2,6 +2,7 @@
 
 pub mod authority;
 pub mod passwords;
+pub mod readiness;
 mod route;
 pub(crate) mod settings;
 mod table;

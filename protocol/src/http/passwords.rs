@@ -57,7 +57,8 @@ pub fn read_file(data: &[u8]) -> Result<BTreeMap<String, PasswordHash>, String> 
         let user = fields.next().unwrap_or_default();
         let Some(hash) = fields.next().and_then(PasswordHash::read) else {
             return Err(format!(
-                "has no USER:HASH in line {}: write it with `htpasswd -nB USER`, with a cost of at most 14",
+                "has no USER:HASH in line {}: write it with `htpasswd -nB USER`, with a cost of at \
+                 most 14, and do not double its dollar signs",
                 index + 1
             ));
         };

@@ -20,7 +20,7 @@ pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(300);
 const ENGINE_STOPPED: &str = "task: interrupted by a stop of its Docker engine";
 
 impl TaskContainer {
-    /// Waits until the container has ended or, if `until_running`, until it runs and is healthy.
+    /// Waits until the container has ended or, if `until_running`, until it runs and is ready.
     pub(super) async fn follow(&self, until_running: bool) -> Result<(), ExecutorError> {
         let mut events = None;
         loop {
@@ -29,7 +29,7 @@ impl TaskContainer {
                 ContainerPhase::Running | ContainerPhase::Starting => {
                     Box::pin(self.check_manual_changes(&container, until_running)).await?;
                     if until_running && container.phase == ContainerPhase::Running {
-                        return Ok(());
+                        return Box::pin(self.await_route_target()).await;
                     }
                 }
                 // The status of the task shows the failure, and the agent repeats this step.
@@ -41,8 +41,8 @@ impl TaskContainer {
                 ContainerPhase::Unhealthy(ref error) => {
                     return self.fail(&container, error.clone()).await;
                 }
-                // Without a health check, it has been running.
-                ContainerPhase::Ended(_) if until_running && !container.has_health_check => {
+                // With nothing to wait for, it has been running.
+                ContainerPhase::Ended(_) if until_running && !self.must_get_ready(&container) => {
                     return Ok(());
                 }
                 ContainerPhase::Ended(Ok(())) => return self.check_completion(&container),
@@ -76,6 +76,11 @@ impl TaskContainer {
             error = self.api_socket.loss() => error,
             error = Box::pin(self.loss_of_shared_network(container)) => error,
         }
+    }
+
+    /// Whether a started container has yet to pass a health check, or to listen for its routes.
+    fn must_get_ready(&self, container: &ObservedContainer) -> bool {
+        container.has_health_check || !self.route_targets().is_empty()
     }
 
     /// Whether a container that has never been healthy may run on although its checks fail.

@@ -8,14 +8,17 @@ mod image_volumes;
 mod liveness;
 mod mount_sources;
 mod name_files;
+mod route_target;
 mod sent_files;
 mod shared_network;
+mod start_failure;
 mod stray_writers;
 mod streams;
 mod volume_fill;
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
+    path::PathBuf,
     rc::Rc,
 };
 
@@ -77,6 +80,10 @@ pub(super) struct TaskContainer {
     history: RefCell<Option<EventSubscription>>,
     /// Until when a dead container that may have completed waits for its exit code.
     completion_deadline: Cell<Option<Instant>>,
+    /// When the container was first seen running and healthy, if it has routes.
+    awaits_target_since: OnceCell<Instant>,
+    /// The sources of writable bind mounts that did not exist before this container.
+    new_folders: RefCell<Vec<PathBuf>>,
 }
 
 impl TaskContainer {
@@ -89,6 +96,8 @@ impl TaskContainer {
             history: RefCell::default(),
             folder_remarks: RefCell::default(),
             completion_deadline: Cell::default(),
+            awaits_target_since: OnceCell::new(),
+            new_folders: RefCell::default(),
             api_socket: SocketMount::new(&node.config, &task),
             node,
             task,
@@ -202,6 +211,7 @@ impl TaskContainer {
             // A reboot deletes the files.
             self.write_files(&plan).await?;
             Box::pin(self.hand_over_private_files(&container, &plan)).await?;
+            Box::pin(self.hand_over_new_folders(&container)).await?;
             Box::pin(self.update_sent_folders()).await?;
             Box::pin(self.claim_name(&container)).await;
             Box::pin(self.write_hosts(&id, &plan.body)).await?;
@@ -417,7 +427,7 @@ impl TaskContainer {
 fn start_error(error: EngineError) -> ExecutorError {
     let error = ExecutorError::from(error);
     if let ExecutorError::Failed(text) = &error {
-        return ExecutorError::Failed(format!("starting container failed: {text}"));
+        return ExecutorError::Failed(start_failure::describe(text));
     }
     error
 }

@@ -101,7 +101,7 @@ impl TaskContainer {
     }
 
     /// Returns the number of the container's user. For a name, it is read from the image.
-    async fn user_id(&self, container: &ObservedContainer) -> Option<u32> {
+    pub(super) async fn user_id(&self, container: &ObservedContainer) -> Option<u32> {
         let user = container.user.split(':').next().filter(|user| !user.is_empty())?;
         if let Ok(number) = user.parse() {
             return Some(number);

@@ -8,6 +8,7 @@ use std::{
 
 use protocol::{
     defaults,
+    http::readiness::{WRONG_TARGET, WRONG_TARGET_TIMEOUT},
     wire::{
         Service, Task, TaskSpec, TaskState, restart_policy::RestartCondition, service_spec::Mode,
     },
@@ -112,6 +113,8 @@ pub(super) enum Blocker {
     Ended(String),
     /// A task that should stop does not.
     Stopping(String),
+    /// The container of a task listens, but not where its routes lead.
+    WrongTarget(String),
 }
 
 /// The result of an evaluation.
@@ -206,7 +209,7 @@ pub(super) fn evaluate(seen: &ServiceSnapshot, ends: &TaskExits) -> Verdict {
     if is_done && tasks.iter().filter(|task| is_wanted(task)).count() as u64 == desired {
         return leaving(seen).unwrap_or(Verdict::Running(done));
     }
-    let blocked = stuck(seen, &instances, ends);
+    let blocked = stuck(seen, &instances, ends).or_else(|| with_wrong_target(&instances));
     blocked.unwrap_or_else(|| {
         Verdict::Progressing(progress(seen, &instances, ends, done.len(), desired))
     })
@@ -301,7 +304,7 @@ fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
 
     let task = seen.leaving().find(|task| !seen.lost_nodes.contains(&task.node_id))?;
     let instance = Instance::of(task, is_global(&seen.service));
-    let why = format!("task {} {instance} does not stop", task.id);
+    let why = format!("task {} {instance} has not stopped", task.id);
     let obstacle = Blocker::Stopping(task.id.clone());
     Some(Verdict::Stuck { obstacle, why, patience: stop_patience(task) })
 }
@@ -343,6 +346,20 @@ fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) ->
             why,
             patience: WAIT_TIMEOUT.saturating_add(delay),
         },
+    })
+}
+
+/// Returns `Stuck` if a starting task listens, but not where its routes lead.
+fn with_wrong_target(instances: &Instances<'_>) -> Option<Verdict> {
+    let (instance, task) = newest(instances).find(|(_, task)| {
+        let is_starting = is_wanted(task) && state(task) == TaskState::Starting;
+        is_starting && error(task).starts_with(WRONG_TARGET)
+    })?;
+
+    Some(Verdict::Stuck {
+        obstacle: Blocker::WrongTarget(task.id.clone()),
+        why: format!("task {} {instance}: {}", task.id, error(task)),
+        patience: WRONG_TARGET_TIMEOUT,
     })
 }
 

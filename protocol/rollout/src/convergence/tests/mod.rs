@@ -8,11 +8,11 @@ mod waits;
 
 use std::time::Duration;
 
-use protocol::defaults;
 use protocol::wire::{
     ContainerSpec, Meta, Placement, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState,
     TaskStatus, restart_policy::RestartCondition, task_spec::Runtime,
 };
+use protocol::{defaults, http::readiness::obstacle};
 
 use super::{
     evaluate::{Blocker, ServiceSnapshot, Slot, Verdict, WAIT_TIMEOUT, slots},
@@ -92,7 +92,7 @@ fn all_run_when_every_slot_runs_the_newest_task() {
 fn service_has_not_converged_while_a_task_has_to_stop() {
     let running = |id, slot| task(id, slot, Running, Running, "");
     let leaving = task("c", 3, Shutdown, Running, "");
-    let why = "task c in slot 3 does not stop".to_owned();
+    let why = "task c in slot 3 has not stopped".to_owned();
     let stuck = Verdict::Stuck {
         obstacle: Blocker::Stopping("c".to_owned()),
         why,
@@ -121,6 +121,18 @@ fn service_has_not_converged_while_a_constrained_task_waits_for_its_node() {
 
     let Verdict::Stuck { why, .. } = judge(&seen) else { panic!("it counts as running") };
     assert_eq!(why, "task b waits for its node, which is down");
+}
+
+#[test]
+fn wait_fails_for_a_container_that_listens_elsewhere_but_not_for_a_slow_one() {
+    let verdict = |listeners| {
+        let error = obstacle(&[80], listeners).unwrap();
+        judge(&seen(vec![task("a", 1, Running, TaskState::Starting, &error)]))
+    };
+    let elsewhere = ["0.0.0.0:3000".parse().unwrap()];
+
+    assert!(matches!(verdict(&elsewhere), Verdict::Stuck { .. }));
+    assert!(matches!(verdict(&[]), Verdict::Progressing(_)));
 }
 
 #[test]

@@ -14,6 +14,7 @@ use actors_state::{
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
+    http::readiness::SUCCESSOR_LABEL,
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
     wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
@@ -57,6 +58,8 @@ struct NewTask {
     /// Set if it takes the place of a new task without a node: whether that was a first attempt. The
     /// instance is then in transition already.
     was_first_attempt: Option<bool>,
+    /// Whether a running task serves until this one runs.
+    succeeds_running: bool,
 }
 
 /// Writes a step if the service is still the one that it was planned for. Returns false if the
@@ -140,16 +143,23 @@ fn replace(
     let Some(service) = tx.service(&service.id).cloned() else { return Ok(true) };
     let template = TaskTemplate::new(tx, &service, newest(tx, &service));
     for change in changes {
-        let new = change.new.map(|NewTask { desired_state, was_first_attempt }| {
-            let task = template.task(TaskId::random(random), change.instance, desired_state, now);
-            // The restart policy limits the attempts beside the old task.
-            let mut attempts = change.instance.tasks(tx, &service.id).into_iter();
-            let is_restart =
-                attempts.any(|task| is_of_update(&service, task) && !task.is_abandoned());
-            let first_attempt = task.first_attempt && !is_restart;
-            let first_attempt = was_first_attempt.unwrap_or(first_attempt);
-            Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })
-        });
+        let new =
+            change.new.map(|NewTask { desired_state, was_first_attempt, succeeds_running }| {
+                let mut task =
+                    template.task(TaskId::random(random), change.instance, desired_state, now);
+                if succeeds_running && task.spec.is_proxied_container() {
+                    let labels = &mut Arc::make_mut(&mut task.service_annotations).labels;
+                    labels.insert(SUCCESSOR_LABEL.to_owned(), String::new());
+                }
+
+                // The restart policy limits the attempts beside the old task.
+                let mut attempts = change.instance.tasks(tx, &service.id).into_iter();
+                let is_restart =
+                    attempts.any(|task| is_of_update(&service, task) && !task.is_abandoned());
+                let first_attempt = task.first_attempt && !is_restart;
+                let first_attempt = was_first_attempt.unwrap_or(first_attempt);
+                Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })
+            });
         if !write_tasks(tx, change.changed, new, capacity)? {
             break;
         }
@@ -208,12 +218,14 @@ fn change<'i>(
                 if pulls_first && !starts_first { PULLING } else { TaskState::READY };
             let surplus = if keeps_one { &old[1..] } else { &old[..] };
             let stopped = with_state(surplus, TaskState::SHUTDOWN);
-            (stopped, Some(NewTask { desired_state, was_first_attempt: None }))
+            let succeeds_running = starts_first && runs;
+            (stopped, Some(NewTask { desired_state, was_first_attempt: None, succeeds_running }))
         }
         // The new task would start as soon as it had room, so one that only pulls takes its place.
         UpdatePhase::Overlapping { lacks_room: true } if pulls_first => {
             let was_first_attempt = new.first().map(|task| task.first_attempt);
-            let pulling = NewTask { desired_state: PULLING, was_first_attempt };
+            let pulling =
+                NewTask { desired_state: PULLING, was_first_attempt, succeeds_running: false };
             (with_state(&new, TaskState::REMOVE), Some(pulling))
         }
         UpdatePhase::Overlapping { .. } => {

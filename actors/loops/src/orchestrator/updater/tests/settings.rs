@@ -4,10 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use actors_runtime::supervision::Tree;
 use actors_state::store::Transaction;
+use protocol::http::readiness::SUCCESSOR_LABEL;
 use protocol::wire::{
-    Placement, ResourceRequirements, Resources, TaskSpec, UpdateConfig,
+    ContainerSpec, Placement, ResourceRequirements, Resources, TaskSpec, UpdateConfig,
     node_spec::Availability,
     node_status::State,
+    task_spec::Runtime,
     update_config::{FailureAction, UpdateOrder},
 };
 
@@ -142,4 +144,24 @@ fn no_old_task_stops_first_while_another_one_is_about_to_leave_room() {
         tx.create(third).unwrap();
     });
     assert_eq!(outcome, ("Updating: update in progress".to_owned(), 2));
+}
+
+#[test]
+fn only_a_task_that_starts_beside_a_running_one_waits_for_its_route_without_a_limit() {
+    let container = ContainerSpec { image: "app".to_owned(), ..Default::default() };
+    let runtime = Some(Runtime::Container(container));
+    let routed = TaskSpec { http_targets: vec![80], runtime, ..restarted() };
+
+    for (order, expected) in [(UpdateOrder::StartFirst, true), (UpdateOrder::StopFirst, false)] {
+        let service = updated(UpdateConfig { order: order.into(), ..one_by_one() }, &routed);
+        run(async |tree| {
+            let cluster = Cluster::start(tree, &service, "1!:running@n1").await;
+            cluster.lead(tree, cluster.environment.clone());
+            cluster.act(1, |_| "new").await;
+
+            let view = cluster.store.view();
+            let new = view.tasks().find(|task| task.update_iteration != 0).unwrap();
+            assert_eq!(new.service_annotations.labels.contains_key(SUCCESSOR_LABEL), expected);
+        });
+    }
 }

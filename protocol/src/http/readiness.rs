@@ -1,0 +1,86 @@
+//! When a container with routes is ready: once it listens on one of their targets.
+//!
+//! The node decides that, and says in the status of the task what it waits for. The commands that wait for a service
+//! read that text.
+
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+
+/// The label of a task that is to replace a running one. Such a task waits for its target without a limit, because
+/// its predecessor serves meanwhile.
+pub const SUCCESSOR_LABEL: &str = "swarm.replaces-running-task";
+
+/// How long any other task waits for its target. It then counts as running, because its other ports may be in use.
+pub const TARGET_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a container may listen elsewhere until a wait for its service fails. Some programs open a port for
+/// metrics long before their main one. The wait must fail before [`TARGET_TIMEOUT`] has passed.
+pub const WRONG_TARGET_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// How the error of a starting task begins whose container listens, but not where its routes lead.
+pub const WRONG_TARGET: &str = "the route does not reach the container";
+
+/// How many of a container's ports an error names.
+const NAMED_PORTS_MAX: usize = 5;
+
+/// Returns why no request can reach a container that has these listening sockets. `None` if one of the targets is open.
+pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<String> {
+    let is_on_target = |listener: &&SocketAddr| targets.contains(&listener.port().into());
+    let on_targets = Vec::from_iter(listeners.iter().filter(is_on_target));
+    if on_targets.iter().any(|listener| !listener.ip().to_canonical().is_loopback()) {
+        return None;
+    }
+    if let Some(on_loopback) = on_targets.first() {
+        return Some(format!(
+            "{WRONG_TARGET}: it listens only on {on_loopback}; have it listen on 0.0.0.0"
+        ));
+    }
+
+    let target = targets.first()?;
+    let ports = BTreeSet::from_iter(listeners.iter().map(SocketAddr::port));
+    if ports.is_empty() {
+        return Some(format!("waiting for the container to listen on port {target}"));
+    }
+
+    let named = Vec::from_iter(ports.iter().take(NAMED_PORTS_MAX).map(u16::to_string));
+    Some(format!(
+        "{WRONG_TARGET}: it listens on port {}, and not on {target}; correct the target, as in \
+         HOST:PORT, or add a health check if it starts slowly",
+        named.join(", ")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn obstacle_for_port_80(listeners: &[&str]) -> Option<String> {
+        let listeners = Vec::from_iter(listeners.iter().map(|text| text.parse().unwrap()));
+        obstacle(&[80, 9000], &listeners)
+    }
+
+    #[test]
+    fn one_open_target_is_enough() {
+        assert_eq!(obstacle_for_port_80(&["127.0.0.1:80", "[::]:9000"]), None);
+    }
+
+    #[test]
+    fn container_without_listeners_is_still_starting() {
+        assert!(!obstacle_for_port_80(&[]).unwrap().starts_with(WRONG_TARGET));
+    }
+
+    #[test]
+    fn other_port_is_named() {
+        let text = obstacle_for_port_80(&["0.0.0.0:3000", "[::]:3000"]).unwrap();
+
+        assert!(text.starts_with(WRONG_TARGET) && text.contains("port 3000, and not on 80"));
+    }
+
+    #[test]
+    fn target_on_loopback_is_not_open() {
+        for listener in ["127.0.0.1:80", "[::ffff:127.0.0.1]:80"] {
+            let text = obstacle_for_port_80(&[listener]).unwrap();
+
+            assert!(text.starts_with(WRONG_TARGET) && text.contains("0.0.0.0"), "{text}");
+        }
+    }
+}
