@@ -5,7 +5,7 @@ use protocol::wire::{Mount, ServiceSpec};
 /// Returns a warning for each path at which `after` lacks the volume that `before` writes to.
 pub(crate) fn warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let is_kept =
-        |old: &Mount| mounts(after).any(|new| new.target == old.target && new.source == old.source);
+        |old: &Mount| mounts(after).any(|new| new.target == old.target && new.has_source_of(old));
     let describe = |old: &Mount| {
         format!(
             "service {}: {} will no longer have the data of volume {}; nothing is copied or \
@@ -49,6 +49,13 @@ mod tests {
 
             assert!(said.contains("/db will no longer have the data of volume data"), "{said}");
         }
+    }
+
+    #[test]
+    fn scaling_takes_no_anonymous_volume_away() {
+        let scaled = spec_with(&format!("data{}", protocol::local_volume::SLOT_SUFFIX), "/db");
+
+        assert!(warnings(&spec_with("data", "/db"), &scaled).is_empty());
     }
 
     #[test]

@@ -30,6 +30,10 @@ const FILE_SYSTEMS_ELSEWHERE: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "ceph"
 /// The placeholders that give each node or each task a volume of its own.
 const PER_NODE_OR_TASK: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
 
+/// Ends the name of a volume with the slot of its task. Slot 1 has no suffix, so that it keeps its data when
+/// a service grows from one replica to several.
+pub const SLOT_SUFFIX: &str = r#"{{if ne .Task.Slot "1"}}-{{.Task.Slot}}{{end}}"#;
+
 /// What is below these paths belongs to each machine, and is no data.
 const SYSTEM_PATHS: [&str; 7] =
     ["/dev", "/etc/localtime", "/etc/timezone", "/proc", "/run", "/sys", "/var/run"];
@@ -86,6 +90,23 @@ impl Mount {
     /// Whether each slot has a volume of its own.
     pub fn is_per_slot(&self) -> bool {
         self.has_placeholder(".Task.Slot")
+    }
+
+    /// Whether two mounts give the first slot the same data. An anonymous volume of a project gains or loses
+    /// [`SLOT_SUFFIX`] when its service is scaled.
+    pub fn has_source_of(&self, other: &Self) -> bool {
+        self.source.trim_end_matches(SLOT_SUFFIX) == other.source.trim_end_matches(SLOT_SUFFIX)
+    }
+
+    /// Whether the volume stands for a folder of its node, as with the driver options `o: bind` and `device`.
+    pub fn is_folder_volume(&self) -> bool {
+        let driver =
+            self.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+        let flags = driver.and_then(|driver| driver.options.get("o"));
+        let is_bound_folder = flags
+            .is_some_and(|flags| flags.split(',').any(|flag| flag == "bind" || flag == "rbind"));
+
+        is_bound_folder && self.is_device_volume()
     }
 
     /// Whether the source of the mount is a template that mentions this placeholder.

@@ -22,8 +22,8 @@ pub use self::{
     context::{FileReader, read_file},
     convert::{
         Build, COMPOSE_LABEL, Condition, Declared, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX,
-        PayloadSet, SECRET_BYTES_MAX, SLOT_SUFFIX, Stack, StackService, convert,
-        keep_image_volumes, overlay_subnets, project_service_name,
+        PayloadSet, SECRET_BYTES_MAX, Stack, StackService, convert, keep_image_volumes,
+        overlay_subnets, project_service_name,
     },
     diagnostic::{Diagnostic, Place, folded},
     load::{Options, Project, load, load_as_compose},

@@ -138,6 +138,8 @@ pub(super) async fn deploy_stack(
     let name = stack.name.clone();
     let manner = flags.manner;
     let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
+    let mut routes = specs.iter().flat_map(|spec| &spec.http);
+    let has_own_certificate = routes.any(|route| route.secret().is_some());
     let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
     let deployment = Deployment::new(stack, flags, stored.ticket, places);
     let outcome = Box::pin(deployment.run(client)).await;
@@ -158,7 +160,11 @@ pub(super) async fn deploy_stack(
     }
 
     if outcome.is_ok() {
-        return pulled.forget(&names);
+        pulled.forget(&names)?;
+        if is_compose && has_own_certificate {
+            Box::pin(project::check_served(client, &names)).await?;
+        }
+        return Ok(());
     }
     if is_compose && let Some(began) = began {
         // The error of the rollout matters more than one in showing its details.

@@ -1,6 +1,7 @@
 //! `swarmctl stack`: applications from compose files.
 
 mod changes;
+mod claims;
 mod commands;
 mod deploy;
 mod deployment;
@@ -156,7 +157,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Remove { stacks, detach } => {
             let wait =
                 if detach == Some(true) { TaskWait::Detached } else { TaskWait::UntilStopped };
-            Box::pin(remove::remove(&mut client.await?, &stacks, &wait)).await
+            let client = &mut client.await?;
+            for stack in &stacks {
+                let services = objects::services(client, stack).await?;
+                Box::pin(project::warn_of_removal(client, &services)).await;
+            }
+            Box::pin(remove::remove(client, &stacks, &wait)).await
         }
         Command::Services { stack, listing } => {
             let mut filters = output::services(&listing.output.filter)?;

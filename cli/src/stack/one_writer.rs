@@ -108,7 +108,7 @@ fn refusal(conflict: &SecondWriter<'_>, orphans: &[&ServiceSpec]) -> String {
 
 /// Returns the command with these arguments and `--remove-orphans`, for a shell. The arguments are
 /// repeated because with other files or profiles, that flag would remove other services.
-fn command_with_pruning(arguments: impl Iterator<Item = String>) -> String {
+pub(super) fn command_with_pruning(arguments: impl Iterator<Item = String>) -> String {
     let is_pruning_flag =
         |word: &String| word.starts_with("--prune=") || word.starts_with("--remove-orphans=");
 

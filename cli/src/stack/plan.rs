@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose::{
     PayloadSet, Stack,
     plan::{
-        KeptNetwork, Orphans, PlannedService, PresentPayloads, StackPlan, StackSnapshot,
-        remove_unresolved,
+        KeptNetwork, Orphans, PayloadWrite, PlannedService, PresentPayloads, StackPlan,
+        StackSnapshot, remove_unresolved,
     },
 };
 use protocol::{
-    swarm::PlanRequest,
+    http::passwords,
+    swarm::{HttpRoute, PlanRequest},
     wire::{ContainerSpec, NetworkSpec, ServiceSpec, list_secrets_request::Filters},
 };
 use swarm_client::{
@@ -47,13 +48,15 @@ pub(super) async fn plan(
     images::pin(client, resolution, &mut stack.services, &stack.pulled_always, &cluster.services)
         .await;
 
+    let pruning_flag = if stack.project_folder.is_some() { "--remove-orphans" } else { "--prune" };
     let plan = StackPlan::new(stack, cluster, orphans)?;
+    check_password_files(&plan)?;
     plan.kept_networks.iter().for_each(warn_of_other_settings);
     warn_of_postponed_settings(&plan);
     if !plan.orphans.is_empty() {
         let names = objects::listed(plan.orphans.iter().map(String::as_str).collect());
         text::warn_line(format!(
-            "services that are not in the files stay without --prune: {names}"
+            "services that are not in the files stay without {pruning_flag}: {names}"
         ));
     }
     Ok(plan)
@@ -89,6 +92,24 @@ async fn present_payloads(
         present.objects = client.payloads(kind, Filters::default()).await?;
     }
     Ok(present)
+}
+
+/// Fails if a new version of a secret is not the htpasswd file that a route expects. The route would follow it at once,
+/// and let no one in.
+fn check_password_files(plan: &StackPlan) -> Result<(), Error> {
+    let routes = plan.services.iter().flat_map(|service| &service.wanted.spec.http);
+    let names = BTreeSet::from_iter(routes.filter_map(HttpRoute::password_secret));
+
+    for (kind, write) in &plan.payloads {
+        if let PayloadWrite::Create { name, spec } = write
+            && *kind == PayloadKind::Secret
+            && names.contains(name.as_str())
+            && let Err(why) = passwords::read_file(&spec.value.data)
+        {
+            return Err(spec.place.diagnostic(format!("the password file {why}")).into());
+        }
+    }
+    Ok(())
 }
 
 /// Names the services whose tasks from release 0.3 lack settings of the files, and are kept all the same.

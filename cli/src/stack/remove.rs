@@ -17,7 +17,7 @@ use swarm_client::{
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::{objects, project, rights};
+use super::{objects, rights};
 use crate::text;
 
 /// How long tasks may take to stop beyond their grace period. It covers the drain of their connections.
@@ -82,7 +82,17 @@ pub(super) async fn remove(
     Error::combined(removal.errors)
 }
 
+/// Removes some services of a stack and waits until their tasks have stopped. Its other objects stay.
+pub(super) async fn remove_some(client: &mut Client, services: Vec<Service>) -> Result<(), Error> {
+    let mut removal = StackRemoval::default();
+    removal.remove_each(client, "", services).await?;
+
+    await_stopped(client, &removal.removed_services).await?;
+    Error::combined(removal.errors)
+}
+
 /// The progress of one `stack rm`.
+#[derive(Default)]
 struct StackRemoval<'s> {
     /// The stacks in which no object was found so far.
     empty_stacks: BTreeSet<&'s str>,
@@ -117,9 +127,6 @@ impl StackRemoval<'_> {
         wait: &TaskWait,
     ) -> Result<(), Error> {
         let mut services = objects::services(client, stack).await?;
-        if services.iter().any(project::is_compose) {
-            Box::pin(project::warn_of_removal(client, &services)).await;
-        }
 
         if let TaskWait::InTurns(groups) = wait {
             for group in groups {

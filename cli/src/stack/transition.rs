@@ -61,11 +61,11 @@ pub(super) async fn write(
     client: &mut Client,
     service: &Service,
     transition: Transition,
-    has_ended: bool,
+    needs_rerun: bool,
 ) -> Result<Option<u64>, Error> {
     let attempt = async || {
         let present = client.service(&service.id).await?;
-        let spec = changed_spec(spec_of(&present), transition, has_ended);
+        let spec = changed_spec(spec_of(&present), transition, needs_rerun);
         if spec == *spec_of(&present) {
             return Ok(None);
         }
@@ -92,7 +92,7 @@ pub(super) async fn write(
 }
 
 /// Returns the spec of a service after a transition.
-fn changed_spec(present: &ServiceSpec, transition: Transition, has_ended: bool) -> ServiceSpec {
+fn changed_spec(present: &ServiceSpec, transition: Transition, needs_rerun: bool) -> ServiceSpec {
     let mut spec = present.clone();
     let replicas = spec.replicas();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -108,9 +108,13 @@ fn changed_spec(present: &ServiceSpec, transition: Transition, has_ended: bool) 
 
     // A service that was scaled since its stop keeps that number.
     let stopped_replicas = labels.remove(STOPPED_LABEL).and_then(|text| text.parse().ok());
-    if let Some(stopped_replicas) = stopped_replicas.filter(|_| replicas == Some(0)) {
-        scale_spec(&mut spec, stopped_replicas).ok();
-    } else if transition == Transition::Restart || has_ended {
+    let restored_replicas = stopped_replicas.filter(|_| replicas == Some(0));
+    if let Some(replicas) = restored_replicas {
+        scale_spec(&mut spec, replicas).ok();
+    }
+
+    let restarts_tasks = transition == Transition::Restart && restored_replicas.is_none();
+    if restarts_tasks || needs_rerun {
         spec.task.get_or_insert_default().force_update += 1;
     }
     spec

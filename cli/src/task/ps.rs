@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use protocol::{
+    cluster_image,
     image::ImageReference,
     wire::{Task, TaskState, list_tasks_request},
 };
@@ -50,10 +51,27 @@ pub(crate) async fn print(
     options: &PsOptions,
     scope: impl FnOnce(&mut list_tasks_request::Filters),
 ) -> Result<(), Error> {
-    let Listing { quiet, output } = &options.listing;
-    let mut filters = output::tasks(client, &output.filter).await?;
+    let mut filters = output::tasks(client, &options.listing.output.filter).await?;
     scope(&mut filters);
-    let mut tasks = client.tasks(filters).await?;
+    let tasks = client.tasks(filters).await?;
+    print_tasks(client, options, tasks).await
+}
+
+impl PsOptions {
+    /// Whether a person reads the listing, and has not selected its tasks by filters.
+    pub(crate) fn is_plain_table(&self) -> bool {
+        let Listing { quiet, output } = &self.listing;
+        !quiet && output.filter.is_empty() && output.format == Format::Table
+    }
+}
+
+/// Prints tasks in the format that the options ask for.
+pub(crate) async fn print_tasks(
+    client: &mut Client,
+    options: &PsOptions,
+    mut tasks: Vec<Task>,
+) -> Result<(), Error> {
+    let Listing { quiet, output } = &options.listing;
     if let Some(template) = options.listing.template() {
         return print_template(client, tasks, template).await;
     }
@@ -107,7 +125,7 @@ fn table<'t>(
             false => name,
         };
         let image = image(task.spec.as_ref());
-        let tag = ImageReference::of(image).without_digest;
+        let tag = name_in_files(task).unwrap_or(ImageReference::of(image).without_digest);
         let error = error_text(task, nodes);
         let error = if is_whole { error } else { human::shortened(&error, ERROR_CHARS_MAX) };
         let error = if error.is_empty() { error } else { format!("\"{error}\"") };
@@ -124,6 +142,16 @@ fn table<'t>(
         last = Some(place);
     }
     table.align(Layout::PS)
+}
+
+/// Returns what a compose file calls an image that `up` has sent to the cluster. The spec has it without its tag.
+fn name_in_files(task: &Task) -> Option<&str> {
+    let named = task.service_annotations.as_ref()?.labels.get(rollout::compare::IMAGE_LABEL)?;
+    let sent = image(task.spec.as_ref()).strip_prefix(cluster_image::PREFIX)?;
+
+    // `service update --image` leaves the label as it is.
+    let repository = sent.split(['@', ':']).next()?;
+    named.contains(repository).then_some(named)
 }
 
 /// Returns the column `CURRENT STATE` of a task. The last report of a lost task is not current.
@@ -230,6 +258,17 @@ mod tests {
         ];
         assert_eq!(rows(&tasks, &[], false), expected);
         assert!(rows(&tasks, &[], true)[1].contains(" redis:3@sha256:1 "), "it is not shortened");
+    }
+
+    #[test]
+    fn sent_image_has_the_name_of_the_compose_file() {
+        let mut sent = task("a", 1, 1, TaskState::Running, 0);
+        let container = sent.spec.as_mut().and_then(TaskSpec::container_mut).unwrap();
+        container.image = format!("{}redis@sha256:1", cluster_image::PREFIX);
+        let labels = &mut sent.service_annotations.as_mut().unwrap().labels;
+        labels.insert(rollout::compare::IMAGE_LABEL.to_owned(), "redis:7".to_owned());
+
+        assert!(rows(&[sent], &[], false)[1].starts_with("a web.1 redis:7 "));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::wire::{Service, Task, TaskState};
+use protocol::wire::{Service, Task, TaskState, update_status::UpdateState};
 
 use crate::object::{
     mode::{is_global, is_job},
@@ -36,6 +36,15 @@ pub fn has_ended(service: &Service, tasks: &[Task]) -> bool {
         return !is_job(service) && states.contains(&InstanceState::Ended);
     }
     states.contains(&InstanceState::Ended) || states.contains(&InstanceState::Restarting)
+}
+
+/// Whether a failure has paused the last update of a service. Only another update ends that pause, and every wait for
+/// the service fails until then. An update that a user has paused does not count.
+pub fn has_failed_update(service: &Service) -> bool {
+    service.update_status.as_ref().is_some_and(|status| {
+        let is_paused = matches!(status.state(), UpdateState::Paused | UpdateState::RollbackPaused);
+        is_paused && status.message.contains("paused due to")
+    })
 }
 
 /// What the tasks of a slot, or of a node for a global service, amount to.
@@ -132,6 +141,20 @@ mod tests {
 
         assert!(has_ended(&job, &tasks("0:complete>complete")));
         assert!(!has_ended(&job, &tasks("0:complete>complete 1:running>complete")));
+    }
+
+    #[test]
+    fn update_has_failed_only_if_no_user_has_paused_it() {
+        let has_failed = |message: &str| {
+            let mut service = Service::default();
+            let status = service.update_status.get_or_insert_default();
+            status.set_state(UpdateState::Paused);
+            status.message = message.to_owned();
+            has_failed_update(&service)
+        };
+
+        assert!(has_failed("update paused due to failure or early termination of task t"));
+        assert!(!has_failed("paused by a user"));
     }
 
     #[test]

@@ -39,7 +39,6 @@ pub use self::{
     order::Condition,
     payloads::SECRET_BYTES_MAX,
     project::{COMPOSE_LABEL, keep_image_volumes},
-    rewrite::SLOT_SUFFIX,
     scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, project_service_name},
 };
 

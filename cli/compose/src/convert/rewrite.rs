@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use protocol::container_option::volume_name;
+use protocol::local_volume::SLOT_SUFFIX;
 
 use super::shared_network::owner_key;
 use crate::{
@@ -14,10 +15,6 @@ use crate::{
 
 /// The key that each service gets here: its further names on its networks.
 pub(super) const ALIASES_KEY: &str = "x-aliases";
-
-/// Ends the name of a volume with the slot of its task. Slot 1 has no suffix, so that it keeps its data when
-/// a service grows from one replica to several.
-pub const SLOT_SUFFIX: &str = r#"{{if ne .Task.Slot "1"}}-{{.Task.Slot}}{{end}}"#;
 
 /// The aliases that `links` give to services, by the key of the linked service.
 type LinkAliases = BTreeMap<String, Vec<Node>>;

@@ -86,6 +86,7 @@ impl Cluster {
             places: self.places.clone(),
             resets_places: false,
             deployed: [("p_a".into(), deployed)].into(),
+            new_folder_volumes: ["p_new".into()].into(),
         })?;
 
         self.places = plan.places.clone();
@@ -293,4 +294,20 @@ fn traefik_runs_beside_the_containers_with_its_labels_or_gets_a_warning() {
 
     let apart = placement(services, with_homes(&[("p_web", "n2")])).unwrap();
     assert!(apart.contains("p_web: Traefik sees only the containers of its own node"), "{apart}");
+}
+
+#[test]
+fn service_with_a_new_volume_for_a_folder_runs_where_it_is_deployed() {
+    for (volume, expected) in [("new", &["node.id==n1"][..]), ("used", &[])] {
+        let folder = checkout("");
+        let options = "{driver_opts: {type: none, o: bind, device: /srv/db}}";
+        let file = format!(
+            "{{services: {{a: {{image: a, volumes: ['{volume}:/db']}}}}, volumes: {{{volume}: {options}}}}}"
+        );
+        fs::write(folder.path().join("compose.yml"), file).unwrap();
+
+        let planned = Cluster::default().plan(folder.path(), N1).unwrap();
+
+        assert_eq!(planned.stack.services[0].spec.constraints(), expected);
+    }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::wire::Service;
-use rollout::ended::has_ended;
+use rollout::ended::{has_ended, has_failed_update};
 use swarm_client::{
     Client, Error,
     convergence::{ServiceWaits, Stage},
@@ -64,7 +64,7 @@ pub(super) async fn run(
     for level in levels {
         let mut waits = ServiceWaits::default();
         for service in &level {
-            let needs_rerun = has_ended(service, &tasks);
+            let needs_rerun = has_ended(service, &tasks) || has_failed_update(service);
             let written = Box::pin(write(client, service, transition, needs_rerun)).await?;
             let goal = if spec_of(service).is_job() { Stage::Converged } else { Stage::Running };
             waits.add(name(service), &service.id, written, goal);

@@ -5,28 +5,24 @@ mod down;
 mod images;
 mod lifecycle;
 mod order;
+mod ps;
 mod streams;
 mod target;
 mod up;
 mod volumes;
 
 use clap::{Args, Subcommand};
-use protocol::wire::TaskState;
-use swarm_client::{Error, object::task::states};
+use swarm_client::Error;
 
-use self::target::DeployedProject;
 use super::{files::ProjectFiles, transition::Transition};
-use crate::{
-    connection::Connection,
-    task::{self, ps::PsOptions},
-};
+use crate::{connection::Connection, task::ps::PsOptions};
 
 /// The commands for a project, in the order of the help.
 #[derive(Subcommand)]
 pub(crate) enum ProjectCommand {
     /// Build and deploy the Compose project of this folder, and wait until it runs
     Up(up::UpProject),
-    /// Remove the Compose project of this folder from the cluster; volumes stay
+    /// Remove the Compose project of this folder, or some of its services, from the cluster; volumes stay
     Down(down::DownProject),
     /// List the tasks of the project
     Ps {
@@ -88,7 +84,7 @@ pub(crate) async fn run_in_project(
         ProjectCommand::Up(flags) => Box::pin(up::run(flags, files, connection)).await,
         ProjectCommand::Down(flags) => Box::pin(down::run(flags, files, connection)).await,
         ProjectCommand::Ps { services, all, options } => {
-            Box::pin(ps(files, &services.keys, all, &options, connection)).await
+            Box::pin(ps::run(files, &services.keys, all, &options, connection)).await
         }
         ProjectCommand::Logs(flags) => Box::pin(streams::logs(flags, files, connection)).await,
         ProjectCommand::Exec(flags) => Box::pin(streams::exec(flags, files, connection)).await,
@@ -99,24 +95,4 @@ pub(crate) async fn run_in_project(
         ProjectCommand::Build(flags) => Box::pin(images::build(flags, files, connection)).await,
         ProjectCommand::Pull(flags) => Box::pin(images::pull(flags, files, connection)).await,
     }
-}
-
-/// Lists the tasks of a project that should run, or with `with_ended` all.
-async fn ps(
-    files: ProjectFiles,
-    keys: &[String],
-    with_ended: bool,
-    options: &PsOptions,
-    connection: &Connection,
-) -> Result<(), Error> {
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
-    let service_ids = project.service_ids(keys)?;
-
-    task::ps::print(&mut project.client, options, |filters| {
-        filters.service_ids = service_ids;
-        if !with_ended && filters.desired_states.is_empty() {
-            filters.desired_states = states(|desired| desired <= TaskState::Complete);
-        }
-    })
-    .await
 }

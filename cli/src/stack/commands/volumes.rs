@@ -5,7 +5,8 @@ use std::{
     time::Duration,
 };
 
-use compose::{NAMESPACE_LABEL, SLOT_SUFFIX, Stack};
+use compose::{NAMESPACE_LABEL, Stack};
+use protocol::local_volume::SLOT_SUFFIX;
 use protocol::{
     image_volume::VolumeOwner,
     swarm::{LocalVolume, RemoveLocalVolumeRequest},

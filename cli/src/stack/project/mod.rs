@@ -1,6 +1,7 @@
 //! Brings what a Compose project has on this machine into the cluster: its images, and the files that it mounts.
 
 mod builds;
+mod certificates;
 mod external_volumes;
 mod failures;
 mod image_volumes;
@@ -13,11 +14,12 @@ mod reruns;
 mod sent;
 mod sent_folders;
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
 use compose::{COMPOSE_LABEL, Stack};
 use protocol::{
+    local_volume::is_name,
     swarm::StackPlaces,
     wire::{Node, Service},
 };
@@ -26,12 +28,13 @@ use swarm_client::{Client, Error, object::service::name};
 
 pub(super) use self::{
     builds::ProjectImages,
+    certificates::check_served,
     failures::{show_failed_tasks, warn_of_taken_names},
     image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal},
     pulled::PulledServices,
 };
 use self::{named_images::Deployed, sent_folders::SentFolders};
-use super::{deploy::DeployOptions, objects, one_writer, rights};
+use super::{claims, deploy::DeployOptions, objects, one_writer, rights};
 use crate::{image::push::Pusher, text};
 
 #[derive(Args)]
@@ -105,11 +108,13 @@ pub(super) async fn prepare(
     let deployed = Deployed { services: running, tasks: &tasks };
 
     let stored = stored.unwrap_or_default();
-    let plan = plan_mounts(client, stack, deployed, &pusher.nodes, &stored, &options.mounts)?;
+    let planning = plan_mounts(client, stack, deployed, &pusher.nodes, &stored, &options.mounts);
+    let plan = Box::pin(planning).await?;
     let mut sent_folders = SentFolders::new(&plan, options)?;
 
     // The mounts are final now, and no image has been pushed yet.
     Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
+    claims::check(stack, running, prunes)?;
     if running.is_empty() {
         Box::pin(renamed::warn(client, stack)).await;
     }
@@ -145,7 +150,7 @@ pub(super) async fn prepare(
 }
 
 /// Replaces the bind mounts of a project, packs the files to send, and prints what becomes of each mount.
-fn plan_mounts(
+async fn plan_mounts(
     client: &Client,
     stack: &mut Stack,
     deployed: Deployed<'_>,
@@ -156,7 +161,9 @@ fn plan_mounts(
     let has_folder = client.is_local() && !flags.send_files && !client.node_id.is_empty();
     let mounts_of =
         |service| Some((name(service).to_owned(), DeployedMounts::of(service, deployed.tasks)?));
+    let new_folder_volumes = new_folder_volumes(client, stack).await?;
     let plan = stack.plan_mounts(&ClusterSnapshot {
+        new_folder_volumes,
         nodes,
         local_node: has_folder.then_some(client.node_id.as_str()),
         places: if flags.reset_mounts { StackPlaces::default() } else { stored.clone() },
@@ -168,4 +175,20 @@ fn plan_mounts(
     plan.notes.iter().for_each(text::report_line);
     text::warn(&plan.warnings);
     Ok(plan)
+}
+
+/// Returns the volumes of a project that stand for a folder of a node, and that no node has yet.
+async fn new_folder_volumes(client: &Client, stack: &Stack) -> Result<BTreeSet<String>, Error> {
+    let containers = stack.services.iter().filter_map(|service| service.spec.container());
+    let mounts = containers.flat_map(|container| &container.mounts);
+    let of_folders = mounts.filter(|mount| mount.is_folder_volume() && is_name(&mount.source));
+    let names = BTreeSet::from_iter(of_folders.map(|mount| mount.source.clone()));
+    if names.is_empty() {
+        return Ok(names);
+    }
+
+    let answer = client.search_local_volumes(names.into_iter().collect()).await?;
+    // A node that has not answered may have the volumes.
+    let is_certain = answer.warnings.is_empty();
+    Ok(answer.absent_names.into_iter().filter(|_| is_certain).collect())
 }

@@ -28,8 +28,10 @@ pub(super) async fn warn(client: &mut Client, stack: &Stack) {
 async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error> {
     let containers = stack.services.iter().filter_map(|service| service.spec.container());
     let mounts = containers.flat_map(|container| &container.mounts);
-    let wanted: BTreeSet<&str> =
-        mounts.filter(|mount| mount.binds()).map(|mount| mount.source.as_str()).collect();
+    let wanted: BTreeSet<&str> = mounts
+        .filter(|mount| mount.binds() && !mount.is_device_volume())
+        .map(|mount| mount.source.as_str())
+        .collect();
     if wanted.is_empty() {
         return Ok(Vec::new());
     }

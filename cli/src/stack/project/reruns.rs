@@ -1,5 +1,5 @@
 //! Has a deployment replace the tasks of services whose specs have not changed: those that have ended, those whose
-//! files now come from another release, and those of `--force-recreate`.
+//! last update has failed, those whose files now come from another release, and those of `--force-recreate`.
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +13,10 @@ use protocol::{
     features,
     wire::{Node, Service, Task},
 };
-use rollout::{ended::has_ended, mounts::MountPlan};
+use rollout::{
+    ended::{has_ended, has_failed_update},
+    mounts::MountPlan,
+};
 use swarm_client::{
     Client, Error,
     object::{service, task::is_wanted},
@@ -62,6 +65,8 @@ pub(super) async fn request(
             "--force-recreate"
         } else if has_ended(service, deployed.tasks) {
             "it has ended"
+        } else if has_failed_update(service) {
+            "its last update has failed"
         } else if with_changed_folders.contains(&name) {
             "a sent folder differs from its volume"
         } else if mounts_earlier_release(service, deployed.tasks, followed) {

@@ -65,6 +65,7 @@ impl MountPlanner<'_> {
     pub(super) fn may_need_home(&self, spec: &ServiceSpec) -> bool {
         has_port_address(spec)
             || bind_mounts(spec).next().is_some()
+            || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
             || self.network_group(spec).is_some()
             || self.runs_beside_traefik(spec)
@@ -76,6 +77,8 @@ impl MountPlanner<'_> {
             "with the services that share its network"
         } else if self.runs_beside_traefik(spec) {
             "because Traefik sees only the containers of its own node"
+        } else if self.follows_folder_volume(spec) {
+            "because a volume stands for a folder there"
         } else {
             "because of its bind mounts or port addresses"
         }
@@ -94,6 +97,7 @@ impl MountPlanner<'_> {
         }
 
         let needs_node = self.has_new_data_on_node(spec)
+            || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
             || self.runs_beside_traefik(spec);
         let deployed = self.cluster.deployed.get(spec.name()).filter(|service| service.is_bound);
@@ -168,6 +172,18 @@ impl MountPlanner<'_> {
         bind_mounts(spec).any(|mount| {
             let holds_data = self.sources.is_writable(mount) && self.sources.is_of_node(mount);
             holds_data && self.recorded_place(mount).is_none()
+        })
+    }
+
+    /// Whether a service is placed as for a bind mount, because it has a volume that stands for a folder of a node. A
+    /// volume that began without such a record has its node already, and binds the service there.
+    fn follows_folder_volume(&self, spec: &ServiceSpec) -> bool {
+        let has_record = self.cluster.places.services.contains_key(spec.name());
+        let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+
+        mounts.any(|mount| {
+            let is_new = self.cluster.new_folder_volumes.contains(&mount.source);
+            mount.is_folder_volume() && (is_new || has_record)
         })
     }
 

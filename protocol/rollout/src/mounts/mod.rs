@@ -13,7 +13,7 @@ mod together;
 mod warnings;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -70,6 +70,8 @@ pub struct ClusterSnapshot<'c> {
     pub resets_places: bool,
     /// The services that the stack has, by name.
     pub deployed: BTreeMap<String, DeployedMounts>,
+    /// The volumes of the project that stand for a folder of a node, and that no node has yet.
+    pub new_folder_volumes: BTreeSet<String>,
 }
 
 /// What a deployment has to do beside writing the rewritten specs.

@@ -160,7 +160,7 @@ fn conflicts_with_route(spec: &ServiceSpec, held: &HttpRoute) -> bool {
 }
 
 /// Whether two services cannot have these ports at once. Only ports in host mode can be shared.
-fn ports_conflict(one: &PortConfig, other: &PortConfig) -> bool {
+pub fn ports_conflict(one: &PortConfig, other: &PortConfig) -> bool {
     let is_same_port = one.published_port == other.published_port && one.protocol == other.protocol;
     let either_is_ingress =
         [one.publish_mode(), other.publish_mode()].contains(&PublishMode::Ingress);

@@ -17,7 +17,10 @@ use protocol::{
 };
 
 use self::handover::FreedClaims;
-pub use self::order::{Operation, goal};
+pub use self::{
+    handover::ports_conflict,
+    order::{Operation, goal},
+};
 use crate::compare;
 
 /// The services that a stack has in the cluster, by their names.

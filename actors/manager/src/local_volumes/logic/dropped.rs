@@ -16,7 +16,7 @@ pub(crate) fn warnings(view: &View, service: &Service) -> Vec<String> {
     let mut warnings = Vec::new();
     for old in previous.mounts.iter().filter(|mount| !mount.readonly) {
         let replacement = current.mounts.iter().find(|mount| mount.target == old.target);
-        let is_unchanged = replacement.is_some_and(|new| new.source == old.source);
+        let is_unchanged = replacement.is_some_and(|new| new.has_source_of(old));
         // Many bind mounts are sockets or source code, so only their replacement is worth a warning.
         let is_removed_bind_mount = replacement.is_none() && old.r#type() == Type::Bind;
         if is_unchanged || is_removed_bind_mount {

@@ -288,6 +288,11 @@ impl ImageVolumes {
 
 /// Warns before services are removed that their successors will not get the volumes of their images.
 pub(crate) async fn warn_of_removal(client: &mut Client, services: &[Service]) {
+    let mut specs = services.iter().filter_map(|service| service.spec.as_ref());
+    if specs.all(|spec| spec.label(compose::COMPOSE_LABEL).is_none()) {
+        return;
+    }
+
     // A failed request must not keep the services from being removed.
     for service in deployed(client, services).await.unwrap_or_default().values() {
         text::warn(&service.left_by_removal());
