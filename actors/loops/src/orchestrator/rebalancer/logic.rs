@@ -98,7 +98,7 @@ fn is_first(view: &View, task: &Task) -> bool {
 }
 
 /// The running tasks of a service that are not marked. A marked one that could not move stays.
-pub fn running<'v>(
+fn running<'v>(
     view: &'v View,
     service: &ServiceId,
 ) -> impl Iterator<Item = &'v Arc<Task>> + use<'v> {
@@ -107,9 +107,9 @@ pub fn running<'v>(
     tasks.filter(|task| task.status.state == TaskState::RUNNING)
 }
 
-/// The running tasks of a service that may move. A slot whose task may have moved waits for an
-/// hour.
-pub fn movable(view: &View, service: &ServiceId, now: &Timestamp) -> Vec<Arc<Task>> {
+/// The running tasks of a service that may move without a request. A slot whose task may have moved
+/// waits for an hour.
+pub(super) fn movable(view: &View, service: &ServiceId, now: &Timestamp) -> Vec<Arc<Task>> {
     // With a shorter history, the restart of a task that has moved looks like a first task.
     let has_history = retained_count(view) >= 2;
     let may_move = |task: &Task| age(task, now) >= STAY_MIN || has_history && is_first(view, task);
@@ -124,11 +124,21 @@ pub fn moves_left(view: &View, service: &ServiceId, now: &Timestamp) -> usize {
     MOVES_MAX.saturating_sub(moved.count())
 }
 
+/// Who wants tasks to move.
+#[derive(Clone, Copy)]
+pub enum MoveCause {
+    /// The setting of the cluster, which spares recent tasks.
+    Setting,
+    /// An operator, who decides when it is time.
+    Request,
+}
+
 /// Plans the moves of one service, at most `count_max`. `scheduler` must be loaded, and then counts
 /// the tasks on their new nodes. Movable tasks and evaluated nodes decrement `reads_left`.
 pub fn plan_moves(
     scheduler: &mut SchedulerState,
     id: &ServiceId,
+    cause: MoveCause,
     count_max: usize,
     now: PlanTime,
     reads_left: &mut usize,
@@ -136,7 +146,10 @@ pub fn plan_moves(
     let view = scheduler.view().clone();
     let service = view.service(id).filter(|service| obstacle(&view, service).is_none());
     let Some(service) = service else { return Vec::new() };
-    let tasks = movable(&view, id, &now.wall);
+    let tasks = match cause {
+        MoveCause::Setting => movable(&view, id, &now.wall),
+        MoveCause::Request => running(&view, id).cloned().collect(),
+    };
     *reads_left = reads_left.saturating_sub(tasks.len());
     scheduler.plan_moves(service, tasks, count_max, now.instant, reads_left)
 }

@@ -67,7 +67,8 @@ impl Rebalancer {
         let instant = Instant::now().into_std();
         let now = PlanTime { wall: self.clock.now(), instant };
         let count_max = self.budget.min(logic::MOVES_MAX);
-        let moves = logic::plan_moves(&mut self.scheduler, id, count_max, now, reads_left);
+        let cause = logic::MoveCause::Setting;
+        let moves = logic::plan_moves(&mut self.scheduler, id, cause, count_max, now, reads_left);
         self.budget -= moves.len();
         if !moves.is_empty() {
             let tasks = moves.into_iter().map(|one| one.task.id.clone());

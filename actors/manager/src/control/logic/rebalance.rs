@@ -2,7 +2,7 @@
 //! updater.
 
 use actors_loops::orchestrator::rebalancer::logic::{
-    mark, movable, moves_left, obstacle, plan_moves, running,
+    MoveCause, mark, moves_left, obstacle, plan_moves,
 };
 use actors_placement::scheduler::{PlannedMove, SchedulerState};
 use actors_state::{
@@ -29,14 +29,14 @@ pub fn plan(view: &View, id: &str, now: PlanTime) -> Result<RebalanceResponse, E
     scheduler.resync(view.clone());
     scheduler.load_next(&mut unlimited);
     let id = &service.id;
-    let planned = plan_moves(&mut scheduler, id, usize::MAX, now, &mut unlimited);
+    let planned =
+        plan_moves(&mut scheduler, id, MoveCause::Request, usize::MAX, now, &mut unlimited);
     let mut capacity = TransactionCapacity::new();
     let now_possible = planned.iter().take(moves_left(view, id, &now.wall));
     let moves = now_possible.take_while(|one| capacity.reserve([&*one.task])).map(to_response);
     let moves: Vec<_> = moves.collect();
-    let recent = running(view, id).count() - movable(view, id, &now.wall).len();
     let left_out = (planned.len() - moves.len()) as u64;
-    Ok(RebalanceResponse { moves, left_out, recent: recent as u64 })
+    Ok(RebalanceResponse { moves, left_out, recent: 0 })
 }
 
 fn to_response(PlannedMove { task, to }: &PlannedMove) -> TaskMove {

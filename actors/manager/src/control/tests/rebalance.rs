@@ -71,11 +71,15 @@ fn planned_moves_start_once() {
 }
 
 #[test]
-fn moves_beyond_the_limit_and_recent_tasks_have_to_wait() {
+fn moves_beyond_the_limit_have_to_wait() {
     let planned = plan(&with_tasks(300, 0), "s1").unwrap();
     assert_eq!((planned.moves.len(), planned.left_out, planned.recent), (100, 50, 0));
+}
+
+#[test]
+fn request_moves_tasks_that_an_update_has_just_created() {
     let planned = plan(&with_tasks(4, 1), "s1").unwrap();
-    assert_eq!((planned.moves.len(), planned.left_out, planned.recent), (0, 0, 4));
+    assert_eq!((planned.moves.len(), planned.left_out, planned.recent), (2, 0, 0));
 }
 
 #[test]
