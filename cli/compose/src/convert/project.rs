@@ -39,7 +39,7 @@ pub(super) fn complete(
 
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
-    set_default_restart(&mut spec);
+    set_default_restart(service, &mut spec);
     label_progress_deadline(&mut spec);
 
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
@@ -162,11 +162,14 @@ fn has_volumes_without_policy(task: &TaskSpec) -> bool {
     task.binding_mounts().next().is_some() && task.sticky() == Sticky::Default
 }
 
-/// Sets the restart policy if the files have none. As under Compose, a container that succeeds stays
-/// stopped. A scheduled job is not restarted at all, because a failing run would hold up later ones.
-fn set_default_restart(spec: &mut ServiceSpec) {
-    let condition =
-        if spec.has_schedule() { RestartCondition::None } else { RestartCondition::OnFailure };
+/// Sets the restart policy if the files have none. As under Compose, a container that succeeds stays stopped.
+///
+/// A scheduled job is not restarted at all, because a failing run would hold up later ones. Neither is a service that
+/// is a job only because others wait for its completion: a migration that has failed halfway may not be repeatable.
+fn set_default_restart(service: &Node, spec: &mut ServiceSpec) {
+    let has_mode = service.get("deploy").is_some_and(|deploy| deploy.get("mode").is_some());
+    let runs_once = spec.has_schedule() || (spec.is_job() && !has_mode);
+    let condition = if runs_once { RestartCondition::None } else { RestartCondition::OnFailure };
 
     let task = spec.task.get_or_insert_default();
     task.restart.get_or_insert(RestartPolicy { condition: condition.into(), ..Default::default() });
