@@ -104,6 +104,21 @@ struct MoveClient<'c> {
 }
 
 impl MoveClient<'_> {
+    /// Names the volumes that stay on a node because no service has them, such as those of a project that is down.
+    async fn warn_of_unused(&mut self, node_id: &str) -> Result<(), Error> {
+        let volumes = self.client.local_volumes(Some(node_id)).await?.volumes;
+
+        for volume in volumes.iter().filter(|copy| copy.binding == "bound" && copy.users.is_empty())
+        {
+            text::warn_line(format!(
+                "volume {name} stays, because no service uses it: to keep its data, run `swarmctl \
+                 volume move {name} --to NODE`",
+                name = volume.name
+            ));
+        }
+        Ok(())
+    }
+
     /// Moves the bound volumes of a node to nodes that the leader selects. All are tried even if a move fails.
     async fn move_off(&mut self, node_id: &str) -> Result<(), Error> {
         let mut tried = BTreeSet::new();
@@ -130,6 +145,7 @@ impl MoveClient<'_> {
             self.cancellation = None;
         }
 
+        self.warn_of_unused(node_id).await?;
         if failures.is_empty() {
             return Ok(());
         }

@@ -22,7 +22,8 @@ pub enum Error {
     /// Two machines use the identity of one node.
     #[error(
         "node {node} is connected from {connected}, and a copy of its state directory is used at \
-         {refused}: start swarmd there with --join-addr, --join-token and an empty --state-dir"
+         {refused}: run 'swarmctl cluster leave --force' and 'cluster join' there, or without \
+         --idle, start swarmd there with --join-addr, --join-token and an empty --state-dir"
     )]
     Duplicate {
         /// The node.

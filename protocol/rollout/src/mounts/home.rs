@@ -149,9 +149,15 @@ impl MountPlanner<'_> {
             return Ok(());
         }
 
+        if self.node(home).is_none() {
+            return Err(format!(
+                "its bind mounts or port addresses tie it to node {home}, which was removed: copy \
+                 its files to this machine; {RESET_ADVICE}"
+            ));
+        }
         Err(format!(
             "its bind mounts or port addresses tie it to node {}, which lacks an engine, a device \
-             or a constraint of it, or was removed: --send-files unties a new service; \
+             or a constraint of it: --send-files unties a new service; \
              {RESET_ADVICE}",
             self.node_name(home)
         ))

@@ -202,7 +202,8 @@ fn unusable_node(
         return None;
     }
     let consequence = consequence_of_leaving(view, user, volume, node_id);
-    Some(format!("the constraints exclude {here}: {consequence}"))
+    let constraints = user.service.spec.constraints().join(", ");
+    Some(format!("the constraints ({constraints}) exclude {here}: {consequence}"))
 }
 
 /// Says what a drain of its node means for a task with local volumes. The text names only the first volume, as an

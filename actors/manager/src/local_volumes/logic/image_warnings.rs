@@ -49,7 +49,8 @@ fn dropped_by_update(view: &View, service: &Service) -> Vec<String> {
         let main = binding(view, &name, MAIN)?;
         Some(format!(
             "since the last update, {path} no longer has the data of volume {name}, which stays \
-             on {}: undo the update, or read the data with `swarmctl volume export {name}`",
+             on {}: unless you have copied that data, undo the update, or read it with `swarmctl \
+             volume export {name}`",
             view.node_name(&main.node_id)
         ))
     };

@@ -127,7 +127,7 @@ fn service_has_not_converged_while_a_constrained_task_waits_for_its_node() {
 fn wait_fails_for_a_container_that_listens_elsewhere_but_not_for_a_slow_one() {
     let verdict = |listeners| {
         let error = obstacle(&[80], listeners).unwrap();
-        judge(&seen(vec![task("a", 1, Running, TaskState::Starting, &error)]))
+        judge(&seen(vec![task("a", 1, Running, Starting, &error)]))
     };
     let elsewhere = ["0.0.0.0:3000".parse().unwrap()];
 

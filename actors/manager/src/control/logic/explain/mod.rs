@@ -249,10 +249,16 @@ fn missing_plugin(kind: &str, name: &str) -> (String, String) {
 fn constraint_remedy(expression: &str) -> String {
     let constraints = Constraint::parse_all(&[expression.to_owned()]).unwrap_or_default();
     let reason = constraints.iter().find_map(|constraint| constraint.check_satisfiable().err());
-    reason.map_or_else(
-        || "change the constraint, or what it asks of the node".to_owned(),
-        |reason| reason.to_string(),
-    )
+    if let Some(reason) = reason {
+        return reason.to_string();
+    }
+
+    if expression.starts_with("node.id") {
+        return "change the constraint; if `swarmctl up` has added it for bind mounts, copy their \
+                files to another manager, and run `up --reset-mounts` there"
+            .to_owned();
+    }
+    "change the constraint, or what it asks of the node".to_owned()
 }
 
 fn not_ready(state: i32, availability: i32) -> (String, String) {
