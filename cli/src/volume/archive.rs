@@ -54,9 +54,9 @@ pub(crate) struct ExportVolume {
 pub(crate) struct ImportVolume {
     /// Volume name
     volume: String,
-    /// Node that receives the data
-    #[arg(long)]
-    node: String,
+    /// Node that receives the data [default with --replace: the only one that has the volume]
+    #[arg(long, required_unless_present = "replace")]
+    node: Option<String>,
     /// Executor that gets the volume [default: that of its services, else docker if the node runs containers]
     #[arg(long, value_parser = ["process", "docker"])]
     executor: Option<String>,
@@ -166,8 +166,12 @@ async fn write_part<W: Write + Send + 'static>(mut output: W, part: ArchivePart)
 pub(super) async fn import(client: &mut Client, flags: ImportVolume) -> Result<(), Error> {
     let ImportVolume { volume: name, node, executor, input, replace } = flags;
     let input = open_input(input)?;
+    let node_id = match node {
+        Some(node) => client.node(&node).await?.id,
+        None => only_node_with(client, &name).await?,
+    };
     let first = ImportVolumeRequest {
-        node_id: client.node(&node).await?.id,
+        node_id,
         name,
         executor: executor.unwrap_or_default(),
         part: None,
@@ -192,6 +196,19 @@ pub(super) async fn import(client: &mut Client, flags: ImportVolume) -> Result<(
             Err(Error::Failed(format!("cannot read the archive: {error}")))
         }
         answer = volumes.import_volume(requests) => print_change(answer),
+    }
+}
+
+/// Returns the ID of the node that has a volume. Fails unless it is certain that no other node has it.
+async fn only_node_with(client: &mut Client, volume: &str) -> Result<String, Error> {
+    let listed = client.local_volumes(None).await?;
+    let copies = Vec::from_iter(listed.volumes.iter().filter(|copy| copy.name == volume));
+
+    match copies[..] {
+        [only] if listed.warnings.is_empty() => Ok(only.node_id.clone()),
+        _ => Err(Error::usage(format!(
+            "name the node that receives volume {volume} with --node: see `swarmctl volume ls`"
+        ))),
     }
 }
 
