@@ -1,6 +1,6 @@
 //! The flags that name compose files, the loading of those files, and `stack config`.
 
-use std::{env, path::PathBuf};
+use std::{collections::BTreeSet, env, path::PathBuf};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::{Options, Project, Stack};
@@ -67,6 +67,14 @@ impl ProjectFiles {
             Some(name) => Ok(name.clone()),
             None => Ok(self.load()?.name().expect("a project has a name").to_owned()),
         }
+    }
+
+    /// Returns the names of the services that `--profile` leaves out. None without that flag.
+    pub(super) fn services_of_other_profiles(&self) -> Result<BTreeSet<String>, Error> {
+        if self.selection.profile.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        Ok(self.stack_without_warnings()?.inactive_services)
     }
 
     /// Returns the stack of the files for a command that deploys nothing.

@@ -155,9 +155,14 @@ impl<'s> Writer<'s> {
             return false;
         }
 
-        let is_configuration =
-            CONFIGURATION_ENDINGS.split(' ').any(|ending| mount.target.ends_with(ending));
-        !is_configuration && !is_system_path(&mount.source)
+        !mount.is_named_like_configuration() && !is_system_path(&mount.source)
+    }
+}
+
+impl Mount {
+    /// Whether the target is named like a file that programs only read, such as `nginx.conf`.
+    pub fn is_named_like_configuration(&self) -> bool {
+        CONFIGURATION_ENDINGS.split(' ').any(|ending| self.target.ends_with(ending))
     }
 }
 

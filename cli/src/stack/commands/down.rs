@@ -1,7 +1,8 @@
 //! `swarmctl down`: removes a project, its clients before their databases.
 
 use clap::Args;
-use swarm_client::{Error, object::service::name};
+use protocol::wire::Service;
+use swarm_client::{Client, Error, object::service::name};
 
 use super::{
     ServiceKeys, order::DependencyGraph, target::DeployedProject, volumes::ProjectVolumes,
@@ -11,9 +12,11 @@ use crate::{
     permissions::GuardedKind,
     stack::{
         files::ProjectFiles,
+        objects,
         project::warn_of_removal,
         remove::{TaskWait, remove, remove_some},
     },
+    text,
 };
 
 /// `swarmctl down`.
@@ -23,8 +26,8 @@ pub(crate) struct DownProject {
     files: ProjectFiles,
     #[command(flatten)]
     services: ServiceKeys,
-    /// Also delete the project's own volumes on all nodes, after listing them and asking
-    #[arg(short, long, conflicts_with = "keys")]
+    /// Also delete the volumes that only these services use, on all nodes, after listing them and asking
+    #[arg(short, long)]
     volumes: bool,
     /// Delete the volumes without asking
     #[arg(short, long, requires = "volumes")]
@@ -42,36 +45,63 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.files);
     let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
-
-    if !flags.services.keys.is_empty() {
-        return Box::pin(remove_named(project, &flags.services.keys)).await;
-    }
+    let part = selected_part(&project, &files, &flags.services.keys)?;
+    let removed = part.clone().unwrap_or_else(|| project.services.clone());
 
     let mut volumes = ProjectVolumes::default();
     if flags.volumes {
-        volumes = Box::pin(ProjectVolumes::find(&mut project, &files)).await?;
+        volumes = Box::pin(ProjectVolumes::find(&mut project, &files, part.as_deref())).await?;
         if !flags.yes {
             volumes.confirm().await?;
         }
     } else {
-        Box::pin(warn_of_removal(&mut project.client, &project.services)).await;
+        Box::pin(warn_of_removal(&mut project.client, &removed)).await;
     }
 
     let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;
-    let levels = graph.levels(project.services);
-    let names = levels.iter().map(|level| level.iter().map(|one| name(one).to_owned()).collect());
-    let wait = TaskWait::InTurns(names.rev().collect());
-    Box::pin(remove(&mut project.client, &[project.name], &wait)).await?;
+    let mut levels = graph.levels(removed);
+    levels.reverse();
+    if part.is_some() {
+        Box::pin(remove_in_turns(&mut project.client, levels)).await?;
+    } else {
+        let names = |level: &Vec<Service>| level.iter().map(|one| name(one).to_owned()).collect();
+        let wait = TaskWait::InTurns(levels.iter().map(names).collect());
+        Box::pin(remove(&mut project.client, &[project.name], &wait)).await?;
+    }
 
     Box::pin(volumes.delete(&project.client)).await
 }
 
-async fn remove_named(mut project: DeployedProject, keys: &[String]) -> Result<(), Error> {
-    let services = project.selected(keys)?;
-    let ids = project.service_ids(keys)?;
-    let client = &mut project.client;
+/// Returns the services that the user has selected by their keys or by profiles; `None` for the whole project.
+fn selected_part(
+    project: &DeployedProject,
+    files: &ProjectFiles,
+    keys: &[String],
+) -> Result<Option<Vec<Service>>, Error> {
+    if !keys.is_empty() {
+        return project.selected(keys).map(Some);
+    }
+
+    let of_other_profiles = files.services_of_other_profiles()?;
+    let deployed = project.services.iter().cloned();
+    let (staying, selected): (Vec<_>, Vec<_>) =
+        deployed.partition(|service| of_other_profiles.contains(name(service)));
+    if staying.is_empty() {
+        return Ok(None);
+    }
+
+    let names = objects::listed(staying.iter().map(name).collect());
+    text::report_line(format!("Keeping the services of other profiles: {names}"));
+    Ok(Some(selected))
+}
+
+/// Removes groups of services, each after the tasks of the one before have stopped.
+async fn remove_in_turns(client: &mut Client, groups: Vec<Vec<Service>>) -> Result<(), Error> {
+    let ids = Vec::from_iter(groups.iter().flatten().map(|service| service.id.clone()));
     GuardedKind::Service.check_all(client, &ids).await?;
 
-    Box::pin(warn_of_removal(client, &services)).await;
-    Box::pin(remove_some(client, services)).await
+    for group in groups {
+        Box::pin(remove_some(client, group)).await?;
+    }
+    Ok(())
 }

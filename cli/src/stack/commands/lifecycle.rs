@@ -36,6 +36,10 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
     let mut services = project.selected(keys)?;
+    if keys.is_empty() {
+        let of_other_profiles = files.services_of_other_profiles()?;
+        services.retain(|service| !of_other_profiles.contains(name(service)));
+    }
     let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;
 
     let client = &mut project.client;

@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
-use compose::{NAMESPACE_LABEL, Stack};
-use protocol::local_volume::SLOT_SUFFIX;
+use compose::{Stack, StackService};
 use protocol::{
     image_volume::VolumeOwner,
+    local_volume::SLOT_SUFFIX,
     swarm::{LocalVolume, RemoveLocalVolumeRequest},
     wire::{ListServicesRequest, RemoveServiceRequest, Service, ServiceSpec},
 };
@@ -34,13 +34,21 @@ pub(super) struct ProjectVolumes {
 }
 
 impl ProjectVolumes {
-    /// Finds and lists the copies. Fails before anything is removed if a node does not answer, or if the operator may
-    /// not delete volumes.
+    /// Finds and lists the copies of the project, or of a `part` of its services. Fails before anything is removed if
+    /// a node does not answer, or if the operator may not delete volumes.
     pub(super) async fn find(
         project: &mut DeployedProject,
         files: &ProjectFiles,
+        part: Option<&[Service]>,
     ) -> Result<Self, Error> {
-        let stack = files.stack_without_warnings()?;
+        let removed = part.unwrap_or(&project.services);
+        let mut stack = files.stack_without_warnings()?;
+        let is_left_out = |service: &mut StackService| {
+            part.is_some_and(|part| part.iter().all(|one| name(one) != service.spec.name()))
+        };
+        let left_out = stack.services.extract_if(.., is_left_out).map(|service| service.spec);
+        let mut others = Vec::from_iter(left_out);
+
         let client = &mut project.client;
         let path = "/swarm.v1.LocalVolumes/RemoveLocalVolume";
         let removal = permissions::call(path, &RemoveLocalVolumeRequest::default());
@@ -57,20 +65,14 @@ impl ProjectVolumes {
 
         let all = client.control.list_services(ListServicesRequest::default()).await?;
         let all = all.into_inner().services;
-        check_no_active_run(&all, &project.services)?;
-        let ended_runs = ended_runs(&all, &stack, &project.services);
+        check_no_active_run(&all, removed)?;
+        let ended_runs = ended_runs(&all, &stack, removed);
 
-        let mut others = Vec::from_iter(all.into_iter().filter_map(|service| service.spec));
-        others.retain(|spec| spec.label(NAMESPACE_LABEL) != Some(&project.name));
-        let mut copies = listed.volumes;
-        copies.retain(|copy| is_own(&copy.name, &stack, &project.services));
-        copies.retain(|copy| {
-            let user = other_user(copy, &others);
-            if let Some(user) = user {
-                text::warn_line(format!("volume {} stays, because {user} uses it", copy.name));
-            }
-            user.is_none()
-        });
+        let goes =
+            |service: &Service| removed.iter().chain(&ended_runs).any(|gone| gone.id == service.id);
+        others.extend(all.into_iter().filter(|one| !goes(one)).filter_map(|one| one.spec));
+        let is_own = |volume: &str| is_own(volume, &stack, removed);
+        let copies = deletable(listed.volumes, is_own, &others);
 
         let nodes = client.volume_nodes(&[], &copies).await;
         let volumes = Self { copies, ended_runs, nodes };
@@ -126,6 +128,32 @@ impl ProjectVolumes {
     fn describe(&self, copy: &LocalVolume) -> String {
         format!("volume {} on {}", copy.name, self.nodes.name(&copy.node_id))
     }
+}
+
+/// Returns the own copies that nothing else uses, and names related ones that stay.
+fn deletable(
+    listed: Vec<LocalVolume>,
+    is_own: impl Fn(&str) -> bool,
+    others: &[ServiceSpec],
+) -> Vec<LocalVolume> {
+    let mut copies = Vec::new();
+    for copy in listed {
+        let name = &copy.name;
+        let original = name.rsplit_once(".before-").map(|(original, _)| original);
+
+        if !is_own(name) {
+            if original.is_some_and(&is_own) {
+                text::warn_line(format!(
+                    "volume {name} stays: delete it with `swarmctl volume rm`"
+                ));
+            }
+        } else if let Some(user) = other_user(&copy, others) {
+            text::warn_line(format!("volume {name} stays, because {user} uses it"));
+        } else {
+            copies.push(copy);
+        }
+    }
+    copies
 }
 
 /// Fails while a one-off run of one of the project's services is active, because it has their volumes and networks.
@@ -202,7 +230,7 @@ fn is_own(volume: &str, stack: &Stack, deployed: &[Service]) -> bool {
     is_of_image || is_of_slot || stack.services.iter().any(|service| mounts(&service.spec, volume))
 }
 
-/// Returns a service of another stack, or a container outside the cluster, that uses a copy.
+/// Returns a service that stays, or a container outside the cluster, that uses a copy.
 fn other_user<'u>(copy: &'u LocalVolume, others: &'u [ServiceSpec]) -> Option<&'u str> {
     let service = others.iter().find(|spec| mounts(spec, &copy.name)).map(ServiceSpec::name);
     service.or(copy.outside_containers.first().map(String::as_str))

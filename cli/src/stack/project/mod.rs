@@ -2,6 +2,7 @@
 
 mod builds;
 mod certificates;
+mod edited_files;
 mod external_volumes;
 mod failures;
 mod image_volumes;
@@ -33,7 +34,7 @@ pub(super) use self::{
     image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal},
     pulled::PulledServices,
 };
-use self::{named_images::Deployed, sent_folders::SentFolders};
+use self::{edited_files::MountedFiles, named_images::Deployed, sent_folders::SentFolders};
 use super::{claims, deploy::DeployOptions, objects, one_writer, rights};
 use crate::{image::push::Pusher, text};
 
@@ -57,6 +58,7 @@ pub(super) struct PreparedProject {
     pub(super) places: Option<StackPlaces>,
     pub(super) image_volumes: ImageVolumes,
     pub(super) sent_folders: SentFolders,
+    pub(super) mounted_files: MountedFiles,
 }
 
 /// Whether a service is from `swarmctl up`.
@@ -138,7 +140,9 @@ pub(super) async fn prepare(
     // A build can take minutes, in which tasks may have ended.
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
+    let mounted_files = MountedFiles::read(stack, &plan, &tasks);
     let causes = reruns::RerunCauses {
+        with_edited_files: &mounted_files.edited,
         plan: &plan,
         recreated: &options.recreated,
         with_changed_folders: &sent_folders.services_without_new_image,
@@ -146,7 +150,7 @@ pub(super) async fn prepare(
     Box::pin(reruns::request(client, stack, deployed, &pusher.nodes, causes)).await?;
 
     let places = Some(plan.places).filter(|places| *places != stored);
-    Ok(PreparedProject { places, image_volumes, sent_folders })
+    Ok(PreparedProject { places, image_volumes, sent_folders, mounted_files })
 }
 
 /// Replaces the bind mounts of a project, packs the files to send, and prints what becomes of each mount.

@@ -36,7 +36,13 @@ async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error
         return Ok(Vec::new());
     }
 
-    let copies = client.local_volumes(None).await?.volumes;
+    let specs = client.service_specs().await?;
+    let deployed = BTreeSet::from_iter(specs.iter().filter_map(|spec| spec.label(NAMESPACE_LABEL)));
+    let mut copies = client.local_volumes(None).await?.volumes;
+    copies.retain(|copy| {
+        copy.labels.get(NAMESPACE_LABEL).is_some_and(|project| !deployed.contains(project.as_str()))
+    });
+
     let mut warnings = BTreeMap::new();
     for volume in wanted {
         if let Some(warning) = copies.iter().find_map(|copy| describe(&stack.name, volume, copy)) {

@@ -1,5 +1,5 @@
-//! Has a deployment replace the tasks of services whose specs have not changed: those that have ended, those whose
-//! last update has failed, those whose files now come from another release, and those of `--force-recreate`.
+//! Has a deployment replace the tasks of services whose specs have not changed: those that have ended or failed, those
+//! whose files or dependencies have changed, and those of `--force-recreate`.
 
 use std::{
     collections::BTreeSet,
@@ -37,6 +37,8 @@ pub(super) struct RerunCauses<'c> {
     pub(super) recreated: &'c BTreeSet<String>,
     /// The names of the services whose specs already name the image that their sent folder is to get.
     pub(super) with_changed_folders: &'c BTreeSet<String>,
+    /// The names of the services that mount a file of this machine which has changed.
+    pub(super) with_edited_files: &'c BTreeSet<String>,
 }
 
 /// Raises the counter of forced updates in each spec that needs new tasks.
@@ -47,7 +49,8 @@ pub(super) async fn request(
     nodes: &[Node],
     causes: RerunCauses<'_>,
 ) -> Result<(), Error> {
-    let RerunCauses { plan, recreated, with_changed_folders } = causes;
+    let RerunCauses { plan, recreated, with_changed_folders, with_edited_files } = causes;
+    let with_new_dependencies = with_new_dependencies(stack, deployed.services);
 
     for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
         let name = spec.name().to_owned();
@@ -69,6 +72,10 @@ pub(super) async fn request(
             "its last update has failed"
         } else if with_changed_folders.contains(&name) {
             "a sent folder differs from its volume"
+        } else if with_edited_files.contains(&name) {
+            "a file that it mounts was edited"
+        } else if with_new_dependencies.contains(&name) {
+            "a service that it depends on is created, and gets a new address"
         } else if mounts_earlier_release(service, deployed.tasks, followed) {
             "a link in the path of its files has changed"
         } else {
@@ -100,6 +107,18 @@ pub(super) async fn request(
         spec.task.get_or_insert_default().force_update = counter + 1;
     }
     Ok(())
+}
+
+/// Returns the names of the services that depend on a server which the deployment creates. Programs such as nginx look
+/// up a name only once, and would keep the address of a removed namesake.
+fn with_new_dependencies(stack: &Stack, deployed: &[Service]) -> BTreeSet<String> {
+    let is_new_server = |name: &String| {
+        let is_server = stack.service(name).is_some_and(|wanted| !wanted.spec.is_job());
+        is_server && deployed.iter().all(|one| service::name(one) != name)
+    };
+
+    let dependents = stack.services.iter().filter(|one| one.depends_on.keys().any(is_new_server));
+    dependents.map(|one| one.spec.name().to_owned()).collect()
 }
 
 /// Whether a task is older than a link in the path of one of its read-only sources, such as `current`.

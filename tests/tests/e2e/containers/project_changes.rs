@@ -1,7 +1,7 @@
 //! Second deployments of a project: after a failure, with another profile, and with new folders.
 
 use super::project_machine::Machine;
-use crate::volume_data::assert_has;
+use crate::{docker_engine::IMAGE, volume_data::assert_has};
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
@@ -9,8 +9,12 @@ fn project_follows_the_changes_of_its_user() {
     let machine = Machine::start();
 
     port_passes_to_another_profile(&machine);
+    other_profile_outlasts_down(&machine);
+    edited_file_and_new_dependency_replace_a_task(&machine);
+    failed_migration_runs_once(&machine);
     new_folder_belongs_to_the_user_of_the_container(&machine);
     failed_update_is_tried_again(&machine);
+    volume_of_one_service_is_replaced_and_deleted(&machine);
     deleted_volume_is_not_said_to_stay(&machine);
 }
 
@@ -26,6 +30,44 @@ fn port_passes_to_another_profile(machine: &Machine) {
 
     machine.run("down shop_one");
     assert_has(&machine.run("--profile b up"), "Keeping service shop_web");
+}
+
+fn other_profile_outlasts_down(machine: &Machine) {
+    assert_has(
+        &machine.run("--profile a down"),
+        "Keeping the services of other profiles: shop_two",
+    );
+
+    let listed = machine.run("ps");
+    assert!(listed.contains("shop_two") && !listed.contains("shop_web"), "{listed}");
+}
+
+fn edited_file_and_new_dependency_replace_a_task(machine: &Machine) {
+    machine.write_services(
+        "web: {<<: *quick, volumes: [./web.conf:/web.conf], depends_on: [api]}, api: {<<: *quick}",
+    );
+    let deploy = |text| {
+        machine.write("web.conf", text);
+        machine.run("up --remove-orphans")
+    };
+    deploy("one");
+
+    assert_has(&deploy("one"), "Keeping service shop_web");
+    assert_has(&deploy("two"), "shop_web: gets new tasks (a file that it mounts was edited)");
+
+    machine.run("down api");
+    assert_has(&deploy("two"), "shop_web: gets new tasks (a service that it depends on");
+}
+
+fn failed_migration_runs_once(machine: &Machine) {
+    machine.write_services(&format!(
+        "migrate: {{image: '{IMAGE}', command: 'false'}}, \
+         web: {{<<: *quick, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+    ));
+
+    machine.try_run("up --remove-orphans").expect_err("the migration fails");
+
+    assert_eq!(machine.run("ps --all --quiet migrate").lines().count(), 1);
 }
 
 fn new_folder_belongs_to_the_user_of_the_container(machine: &Machine) {
@@ -48,6 +90,22 @@ fn failed_update_is_tried_again(machine: &Machine) {
     machine.run("start");
 
     assert_has(&machine.run("up"), "Keeping service shop_web");
+}
+
+fn volume_of_one_service_is_replaced_and_deleted(machine: &Machine) {
+    machine.write_services(
+        "db: {<<: *quick, volumes: [/own, data:/shared]}, web: {<<: *quick, volumes: [data:/shared]}",
+    );
+    machine.run("up");
+    machine.run("volume export shop_data --output data.tar");
+    machine.run("volume import shop_data --input data.tar --replace");
+
+    let output = machine.run("down -v --yes db");
+
+    assert_has(&output, "Removing volume shop_db_own-");
+    assert_has(&output, "volume shop_data stays, because shop_web uses it");
+    assert_has(&output, "volume shop_data.before-");
+    assert_has(&machine.run("ps"), "shop_web");
 }
 
 fn deleted_volume_is_not_said_to_stay(machine: &Machine) {

@@ -63,7 +63,11 @@ fn damaged_password_file_is_not_deployed(machine: &Machine) {
 }
 
 fn unusable_certificate_fails_the_command(machine: &Machine) {
-    let error = deploy_with_secret(machine, "tls", "no PEM").expect_err("no certificate");
+    let of_other_host =
+        rcgen::generate_simple_self_signed(["wrong.test".to_owned()]).expect("a name");
+    let pem = of_other_host.cert.pem() + &of_other_host.signing_key.serialize_pem();
+
+    let error = deploy_with_secret(machine, "tls", &pem).expect_err("it is not served");
 
     assert_has(&error, "cannot use the certificate in secret:shop_file");
 }

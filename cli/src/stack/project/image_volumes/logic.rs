@@ -255,8 +255,9 @@ pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Remark> {
         if let Some(outer) = outer.filter(|mount| mount.r#type() != Type::Tmpfs) {
             remarks.push(Remark::Warning(format!(
                 "{name}: {} at {} does not contain {path}, which its image declares as a separate \
-                 volume: a backup needs both",
-                outer.source, outer.target
+                 volume, and which starts empty after `down`: mount {} at {path}, best before it has \
+                 data",
+                outer.source, outer.target, outer.source
             )));
         }
     }
