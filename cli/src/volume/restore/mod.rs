@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use backup::Passphrase;
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use protocol::swarm::{CopyFault, RestoreGroupRequest, SavedGroup, VolumeCatalog};
+use protocol::swarm::{BackupOmission, CopyFault, RestoreGroupRequest, SavedGroup, VolumeCatalog};
 use swarm_client::{Client, Error};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -44,7 +44,10 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
     let passphrase = Passphrase::read(&flags.passphrase_file)
         .map_err(|error| Error::Failed(error.to_string()))?;
     let (catalog, mut archives) = Archives::open(&flags.file, passphrase)?;
-    for omission in &catalog.omissions {
+    let is_relevant = |omission: &&BackupOmission| {
+        flags.volumes.is_empty() || flags.volumes.iter().any(|name| omission.message.contains(name))
+    };
+    for omission in catalog.omissions.iter().filter(is_relevant) {
         text::warn_line(format!("the backup lacks {}", omission.message));
     }
     let groups = select(&catalog, &flags)?;

@@ -92,7 +92,11 @@ impl VolumeCalls {
         let view = self.store.view();
         let mut copies = Vec::new();
         for name in &names {
-            match catalog::select_copies(&view, name, &request.node_id, &listed) {
+            let selected = match catalog::of_global_service(&view, name, &request.node_id) {
+                Some(omission) if mode == SendMode::Exact => Err(omission),
+                Some(_) | None => catalog::select_copies(&view, name, &request.node_id, &listed),
+            };
+            match selected {
                 Ok(selected) => copies.extend(selected),
                 Err(omission) => send(parts, Content::Omission(omission)).await?,
             }

@@ -97,6 +97,18 @@ fn volume_of_a_removed_node_fails_a_backup_only_if_a_service_mounts_it() {
 }
 
 #[test]
+fn copy_that_a_global_service_has_taken_over_fails_no_backup() {
+    let mut tx = cluster_bound_to("a");
+    assert_eq!(catalog::of_global_service(&tx, DATA, "a"), None);
+
+    let mut service = Service::clone(tx.service_named("db").unwrap());
+    Arc::make_mut(&mut service.spec).mode = Some(Mode::Global(Default::default()));
+    tx.update(service).unwrap();
+
+    assert!(!catalog::of_global_service(&tx, DATA, "a").unwrap().is_failure);
+}
+
+#[test]
 fn missing_copy_fails_a_backup() {
     assert!(catalog::select_copies(&cluster_bound_to("a"), DATA, "a", &[]).unwrap_err().is_failure);
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use actors_loops::orchestrator::task::is_global;
 use actors_placement::bindings::{copies, image_volumes, of_volume, record, users_on};
 use actors_state::store::View;
 use protocol::{
@@ -11,7 +12,7 @@ use protocol::{
         BackupOmission, CopyFault, LocalVolume, SavedGroup, SavedVolume, VolumeBinding,
         VolumeCatalog, copy_expectation::Phase,
     },
-    wire::{Mount, mount::Type, node_status::State, service_spec::Mode},
+    wire::{Mount, mount::Type, node_status::State},
 };
 
 use crate::local_volumes::logic::{generations, group::VolumeGroup};
@@ -83,13 +84,12 @@ fn unsaved_data(view: &View, service: &Service) -> BTreeSet<String> {
 
 fn unsaved_mount(view: &View, service: &Service, mount: &Mount) -> Option<String> {
     let source = &mount.source;
-    let is_global = matches!(service.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
 
     match mount.r#type() {
         Type::Bind if !is_system_path(source) => Some(format!("bind mount {source}")),
         Type::Cluster => Some(format!("cluster volume {source}")),
         Type::Volume if source.is_empty() => Some(format!("anonymous volume {}", mount.target)),
-        Type::Volume if is_global => Some(format!("volume {source} on each node")),
+        Type::Volume if is_global(service) => Some(format!("volume {source} on each node")),
         Type::Volume if !mount.binds() || record(view, source).is_remote => {
             Some(format!("remote or temporary volume {source}"))
         }
@@ -131,6 +131,24 @@ pub(crate) fn select_copies(
         }
     }
     Ok(selected)
+}
+
+/// Returns the omission for a copy that a removed service has left bound, and that a global service mounts now. No
+/// backup can stop that service, so the copy must not fail every backup that stops the others.
+pub(crate) fn of_global_service(view: &View, volume: &str, node: &str) -> Option<BackupOmission> {
+    let mounts_volume = |service: &Service| {
+        let mut mounts =
+            service.spec.container().into_iter().flat_map(|container| &container.mounts);
+        mounts.any(|mount| mount.source == volume)
+    };
+    let has_global_user =
+        view.services().any(|service| is_global(service) && mounts_volume(service));
+    if !has_global_user || users_on(view, volume, node).next().is_some() {
+        return None;
+    }
+
+    let omitted = omission(view, volume, node, "only a global service uses it");
+    Some(BackupOmission { is_failure: false, ..omitted })
 }
 
 /// Names the data that the archive of a listed copy lacks, if the copy is bound and not the expected one.
