@@ -43,6 +43,7 @@ mod pulled_images;
 mod records;
 mod sent_folder;
 pub mod socket_keeper;
+mod source_disks;
 mod stop_guard;
 #[cfg(test)]
 mod tests;

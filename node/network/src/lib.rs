@@ -21,7 +21,7 @@ pub use self::{
     handle::{NodeNetwork, NotRouted, RouterLink},
     kernel::{probe::probe, wireguard::probe_encryption},
     logic::{
-        container::{ContainerSetup, ENGINE_RESOLVER, TaskAddress, resolv_conf},
+        container::{ContainerSetup, TaskAddress, resolv_conf},
         host::GATEWAY,
     },
     machine::NameSources,

@@ -18,7 +18,7 @@ mod volume_fill;
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
-    path::PathBuf,
+    fs::File,
     rc::Rc,
 };
 
@@ -83,7 +83,7 @@ pub(super) struct TaskContainer {
     /// When the container was first seen running and healthy, if it has routes.
     awaits_target_since: OnceCell<Instant>,
     /// The sources of writable bind mounts that did not exist before this container.
-    new_folders: RefCell<Vec<PathBuf>>,
+    new_folders: RefCell<Vec<File>>,
 }
 
 impl TaskContainer {

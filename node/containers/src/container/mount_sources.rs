@@ -2,19 +2,23 @@
 
 use std::{
     fs, io,
-    os::unix::fs::{PermissionsExt, lchown},
-    path::Path,
+    os::fd::AsRawFd,
+    os::unix::fs::{PermissionsExt, fchown},
+    path::{Path, PathBuf},
 };
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::Mount;
-use protocol::compose_project::is_of_project;
+use protocol::{compose_project::is_of_project, local_volume::is_system_path};
 use tokio::task::spawn_blocking;
 
 use super::{TaskContainer, volume_fill::VolumeFiller};
 use crate::{
-    EngineAddress, confinement::selinux_option, observed_container::ObservedContainer,
+    EngineAddress,
+    confinement::selinux_option,
+    observed_container::ObservedContainer,
     plan::ContainerPlan,
+    source_disks::{Presence, SourceDisks, mount_points},
 };
 
 /// The minor version of the API from which an engine creates the source of a bind mount itself.
@@ -36,8 +40,13 @@ impl TaskContainer {
                 VolumeFiller::new(&self.node, fill).run(mount).await?;
             }
 
+            if self.creates_local_folder(mount) && !is_system_path(&source) {
+                self.await_disk(Path::new(&source)).await?;
+            }
             if self.is_new_folder_of_project(mount).await {
-                self.new_folders.borrow_mut().push(source.clone().into());
+                let path = PathBuf::from(&source);
+                let created = spawn_blocking(move || create_and_open(&path)).await;
+                self.new_folders.borrow_mut().extend(created.ok().and_then(Result::ok));
             }
             if self.needs_folder_from_daemon(mount).await? {
                 // An error is ignored, because the engine then refuses the container and names the
@@ -48,15 +57,46 @@ impl TaskContainer {
         Ok(())
     }
 
-    /// Whether a Compose project is about to create the source of a writable bind mount.
+    /// Returns a temporary error while the disk on which a missing source has been is not mounted.
+    async fn await_disk(&self, source: &Path) -> Result<(), ExecutorError> {
+        let Some(folder) = self.node.config.record_folder.parent() else { return Ok(()) };
+        let presence = match tokio::fs::try_exists(source).await {
+            Ok(false) => Presence::Missing,
+            Ok(true) | Err(_) => Presence::Exists,
+        };
+        let Ok(mount_points) = mount_points() else { return Ok(()) };
+
+        // No other task runs between reading and writing the record.
+        let mut disks = SourceDisks::load(folder);
+        if let Some(disk) = disks.absent_disk(source, presence, &mount_points) {
+            return Err(ExecutorError::Temporary(format!(
+                "waiting for the disk at {}, which had {source}: mount it, or create {source} to \
+                 start without its data",
+                disk.display(),
+                source = source.display()
+            )));
+        }
+
+        if let Err(error) = disks.save(folder) {
+            tracing::warn!(task_id = self.task.id, %error, "disk of a bind mount not recorded");
+        }
+        Ok(())
+    }
+
+    /// Whether the source of a writable bind mount of a Compose project is missing, and meant for its data.
     async fn is_new_folder_of_project(&self, mount: &Mount) -> bool {
+        let source = mount.source.as_deref().unwrap_or_default();
         let is_compose = self.task.service_annotations.as_ref().is_some_and(is_of_project);
-        if !is_compose || !self.creates_local_folder(mount) || mount.read_only == Some(true) {
+        let is_of_system = is_system_path(source) || Path::new(source).starts_with("/etc");
+        let is_writable = mount.read_only != Some(true);
+        if !is_compose || is_of_system || !is_writable || !self.creates_local_folder(mount) {
             return false;
         }
 
-        let found = tokio::fs::symlink_metadata(mount.source.as_deref().unwrap_or_default()).await;
-        found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        let found = tokio::fs::symlink_metadata(source).await;
+        let is_missing = found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        // The users of a rootless engine have numbers on this machine that the daemon does not know.
+        is_missing && self.confinement().await.is_ok_and(|engine| !engine.is_rootless)
     }
 
     /// Gives the folders that were created for this container to its user, who could otherwise not write to them.
@@ -64,21 +104,17 @@ impl TaskContainer {
         &self,
         container: &ObservedContainer,
     ) -> Result<(), ExecutorError> {
-        let folders = self.new_folders.borrow().clone();
-        if folders.is_empty() {
+        if self.new_folders.borrow().is_empty() {
             return Ok(());
         }
-        let Some(uid @ 1..) = self.user_id(container).await else { return Ok(()) };
+        let Some(uid @ 1..) = self.user_id(container).await else {
+            self.new_folders.take();
+            return Ok(());
+        };
         let owner = self.confinement().await?.host_owner(uid.into(), 0);
 
-        for folder in folders {
-            // Some engines create the folder only when they start the container.
-            let hand_over = move || {
-                create_folder(&folder)?;
-                let is_unused = fs::read_dir(&folder)?.next().is_none();
-                if is_unused { lchown(&folder, Some(owner.uid), None) } else { Ok(()) }
-            };
-            if let Ok(Err(error)) = spawn_blocking(hand_over).await {
+        for folder in self.new_folders.take() {
+            if let Err(error) = fchown(folder, Some(owner.uid), None) {
                 tracing::warn!(task_id = self.task.id, %error, "new folder keeps its owner");
             }
         }
@@ -123,4 +159,13 @@ fn create_folder(path: &Path) -> io::Result<()> {
         fs::set_permissions(folder, PermissionsExt::from_mode(FOLDER_MODE))?;
     }
     Ok(())
+}
+
+/// Creates a folder and opens it, so that a task which later puts a link into its path cannot have another one handed over.
+fn create_and_open(path: &Path) -> io::Result<fs::File> {
+    create_folder(path)?;
+
+    let folder = fs::File::open(path)?;
+    let is_empty = fs::read_dir(format!("/proc/self/fd/{}", folder.as_raw_fd()))?.next().is_none();
+    if is_empty { Ok(folder) } else { Err(io::ErrorKind::DirectoryNotEmpty.into()) }
 }

@@ -4,7 +4,6 @@
 use std::{net::SocketAddr, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
-use network::ENGINE_RESOLVER;
 use node_os::listening_sockets;
 use protocol::http::readiness::{self, SUCCESSOR_LABEL, TARGET_TIMEOUT};
 use tokio::{
@@ -76,6 +75,5 @@ impl TaskContainer {
 async fn listeners_of(pid: i32) -> Option<Vec<SocketAddr>> {
     let sockets = spawn_blocking(move || listening_sockets::of_process(pid)).await.ok()?.ok()?;
 
-    let addresses = sockets.iter().map(|socket| socket.local_address);
-    Some(addresses.filter(|address| address.ip() != ENGINE_RESOLVER).collect())
+    Some(sockets.iter().map(|socket| socket.local_address).collect())
 }

@@ -13,7 +13,7 @@ use protocol::{
 };
 
 /// The address of the engine's resolver in a container.
-pub const ENGINE_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+pub(crate) const ENGINE_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// The mark of the queries that reach the engine's resolver, and are not redirected to ours.
 pub(crate) const ENGINE_MARK: u32 = 0x5357_0000;
