@@ -19,26 +19,30 @@ pub const WRONG_TARGET_TIMEOUT: Duration = Duration::from_secs(45);
 /// How the error of a starting task begins whose container listens, but not where its routes lead.
 pub const WRONG_TARGET: &str = "the route does not reach the container";
 
+/// How the error of a starting task begins whose container does not listen yet.
+const NO_LISTENER: &str = "waiting for the container to listen";
+
 /// How many of a container's ports an error names.
 const NAMED_PORTS_MAX: usize = 5;
 
 /// Returns why no request can reach a container that has these listening sockets. `None` if one of the targets is open.
 pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<String> {
     let is_on_target = |listener: &&SocketAddr| targets.contains(&listener.port().into());
-    let on_targets = Vec::from_iter(listeners.iter().filter(is_on_target));
-    if on_targets.iter().any(|listener| !listener.ip().to_canonical().is_loopback()) {
+    let (private, open): (Vec<_>, Vec<_>) =
+        listeners.iter().partition(|listener| listener.ip().to_canonical().is_loopback());
+    if open.iter().any(is_on_target) {
         return None;
     }
-    if let Some(on_loopback) = on_targets.first() {
+    if let Some(on_loopback) = private.into_iter().find(is_on_target) {
         return Some(format!(
             "{WRONG_TARGET}: it listens only on {on_loopback}; have it listen on 0.0.0.0"
         ));
     }
 
     let target = targets.first()?;
-    let ports = BTreeSet::from_iter(listeners.iter().map(SocketAddr::port));
+    let ports = BTreeSet::from_iter(open.into_iter().map(SocketAddr::port));
     if ports.is_empty() {
-        return Some(format!("waiting for the container to listen on port {target}"));
+        return Some(format!("{NO_LISTENER} on port {target}"));
     }
 
     let named = Vec::from_iter(ports.iter().take(NAMED_PORTS_MAX).map(u16::to_string));
@@ -47,6 +51,11 @@ pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<String> {
          HOST:PORT, or add a health check if it starts slowly",
         named.join(", ")
     ))
+}
+
+/// Whether the error of a starting task says that its container runs, and lacks only an open target.
+pub fn is_obstacle(error: &str) -> bool {
+    error.starts_with(NO_LISTENER) || error.starts_with(WRONG_TARGET)
 }
 
 #[cfg(test)]
@@ -64,8 +73,8 @@ mod tests {
     }
 
     #[test]
-    fn container_without_listeners_is_still_starting() {
-        assert!(!obstacle_for_port_80(&[]).unwrap().starts_with(WRONG_TARGET));
+    fn container_with_only_a_helper_on_loopback_is_still_starting() {
+        assert!(obstacle_for_port_80(&["127.0.0.1:6379"]).unwrap().starts_with(NO_LISTENER));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     docker_api::{DEFAULT_ROLE_LABEL, SocketRole},
+    http::readiness::SUCCESSOR_LABEL,
     id::{NodeId, TaskId},
     objects::{Service, Task, TaskState, TaskStatus},
     swarm::JobRun,
@@ -124,6 +125,15 @@ impl TaskTemplate {
             ..TaskStatus::default()
         }
     }
+}
+
+/// Marks a task beside which another one serves, so that it does not count as running before its routes reach it.
+pub(super) fn as_successor(mut task: Task) -> Task {
+    if task.spec.is_proxied_container() {
+        let labels = &mut Arc::make_mut(&mut task.service_annotations).labels;
+        labels.insert(SUCCESSOR_LABEL.to_owned(), String::new());
+    }
+    task
 }
 
 fn shared<T: PartialEq>(existing: Option<&Arc<T>>, new: T) -> Arc<T> {

@@ -4,7 +4,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use protocol::wire::{Task, TaskState, restart_policy::RestartCondition, service_spec::Mode};
+use protocol::{
+    http::readiness,
+    wire::{Task, TaskState, restart_policy::RestartCondition, service_spec::Mode},
+};
 
 use super::{
     evaluate::{self, ServiceSnapshot, Slot},
@@ -135,7 +138,8 @@ fn is_one_shot(seen: &ServiceSnapshot) -> bool {
 }
 
 /// Whether all desired tasks of the current spec have started; for a job, one task is enough. A task with a health
-/// check stays `STARTING` until the check passes, so that state counts as started for such a task.
+/// check stays `STARTING` until the check passes, so that state counts as started for such a task. So it does for a
+/// container that has yet to listen for its routes, because it may need the services that wait for its start.
 pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
     let task = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     let has_check = task
@@ -146,7 +150,10 @@ pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
         // `up_to_date` can omit a task that has ended, so its spec version counts too.
         let is_current = seen.up_to_date.contains(&task.id)
             || task.spec_version.is_some() && task.spec_version == seen.service.spec_version;
-        let is_up = is_wanted(task) && (first..=TaskState::Running).contains(&state(task));
+        let awaits_target = state(task) == TaskState::Starting
+            && task.status.as_ref().is_some_and(|status| readiness::is_obstacle(&status.err));
+        let has_process = awaits_target || (first..=TaskState::Running).contains(&state(task));
+        let is_up = is_wanted(task) && has_process;
         let has_completed = state(task) == TaskState::Complete && !evaluate::is_to_go(task);
         seen.is_done(task) || is_current && (is_up || has_completed)
     };

@@ -136,6 +136,14 @@ fn wait_fails_for_a_container_that_listens_elsewhere_but_not_for_a_slow_one() {
 }
 
 #[test]
+fn container_that_has_yet_to_listen_has_started() {
+    let error = obstacle(&[80], &[]).unwrap();
+    let starting = |id, slot| task(id, slot, Running, Starting, &error);
+
+    assert!(super::wait::has_started(&seen(vec![starting("a", 1), starting("b", 2)])));
+}
+
+#[test]
 fn waiting_replacement_names_the_task_that_has_not_stopped() {
     let check = |previous, text| {
         let replacement = task("bb", 1, TaskState::Ready, TaskState::Ready, "");

@@ -14,7 +14,6 @@ use actors_state::{
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
-    http::readiness::SUCCESSOR_LABEL,
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
     wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
@@ -37,7 +36,7 @@ use super::{
 use crate::orchestrator::{
     instance::{Instance, updatable},
     task::{creation_order, is_wanted, with_desired_state},
-    template::TaskTemplate,
+    template::{TaskTemplate, as_successor},
 };
 
 /// The number of tasks among which the newest is searched, with which new tasks share their spec.
@@ -60,6 +59,19 @@ struct NewTask {
     was_first_attempt: Option<bool>,
     /// Whether a running task serves until this one runs.
     succeeds_running: bool,
+}
+
+impl NewTask {
+    /// Adds what the update knows to a task from the template.
+    fn complete(self, task: Task, view: &View, service: &Service, instance: &Instance) -> Task {
+        // The restart policy limits the attempts beside the old task.
+        let mut attempts = instance.tasks(view, &service.id).into_iter();
+        let is_restart = attempts.any(|task| is_of_update(service, task) && !task.is_abandoned());
+        let first_attempt = self.was_first_attempt.unwrap_or(task.first_attempt && !is_restart);
+
+        let task = Task { update_iteration: service.update_iteration, first_attempt, ..task };
+        if self.succeeds_running { as_successor(task) } else { task }
+    }
 }
 
 /// Writes a step if the service is still the one that it was planned for. Returns false if the
@@ -143,23 +155,11 @@ fn replace(
     let Some(service) = tx.service(&service.id).cloned() else { return Ok(true) };
     let template = TaskTemplate::new(tx, &service, newest(tx, &service));
     for change in changes {
-        let new =
-            change.new.map(|NewTask { desired_state, was_first_attempt, succeeds_running }| {
-                let mut task =
-                    template.task(TaskId::random(random), change.instance, desired_state, now);
-                if succeeds_running && task.spec.is_proxied_container() {
-                    let labels = &mut Arc::make_mut(&mut task.service_annotations).labels;
-                    labels.insert(SUCCESSOR_LABEL.to_owned(), String::new());
-                }
-
-                // The restart policy limits the attempts beside the old task.
-                let mut attempts = change.instance.tasks(tx, &service.id).into_iter();
-                let is_restart =
-                    attempts.any(|task| is_of_update(&service, task) && !task.is_abandoned());
-                let first_attempt = task.first_attempt && !is_restart;
-                let first_attempt = was_first_attempt.unwrap_or(first_attempt);
-                Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })
-            });
+        let new = change.new.map(|new| {
+            let id = TaskId::random(random);
+            let task = template.task(id, change.instance, new.desired_state, now);
+            Arc::new(new.complete(task, tx, &service, change.instance))
+        });
         if !write_tasks(tx, change.changed, new, capacity)? {
             break;
         }

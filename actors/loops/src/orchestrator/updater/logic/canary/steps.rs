@@ -24,7 +24,11 @@ use super::{
     STARTING, begin_phase, change_status, promote,
     survey::CanarySurvey,
 };
-use crate::orchestrator::{instance::Instance, task::with_desired_state, template::TaskTemplate};
+use crate::orchestrator::{
+    instance::Instance,
+    task::with_desired_state,
+    template::{TaskTemplate, as_successor},
+};
 
 /// The next write for the canaries of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +119,7 @@ fn create_missing(
         let id = TaskId::random(random);
         let task = template.task(id, &Instance::Slot(slot), TaskState::READY, now);
         // The update iteration is what makes the task a canary.
-        let canary = Task { update_iteration: service.update_iteration, ..task };
+        let canary = Task { update_iteration: service.update_iteration, ..as_successor(task) };
         if !write_tasks(tx, Vec::new(), Some(Arc::new(canary)), capacity)? {
             return Ok(false);
         }
