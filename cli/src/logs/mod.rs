@@ -172,7 +172,7 @@ async fn print(
             }
             sleep(QUIET_DELAY).await;
         };
-        let lines = tokio::select! {
+        let mut received = tokio::select! {
             biased;
             lines = reader.next(client) => lines,
             () = quiet_end, if follow => {
@@ -185,11 +185,13 @@ async fn print(
         summary.has_gaps |= !warnings.is_empty();
         text::warn(&warnings);
 
-        let (lines, end) = match (lines, &mut held) {
-            (Ok(Some(lines)), Some(held)) => (held.add(lines), None),
-            (Ok(Some(lines)), None) => (lines, None),
+        let is_last = !matches!(received, Ok(Some(_)));
+        let arrived = received.as_mut().ok().and_then(Option::take).unwrap_or_default();
+        let lines = match &mut held {
             // The held lines are printed before an error too.
-            (end, held) => (held.as_mut().map(HeldLines::take).unwrap_or_default(), Some(end)),
+            Some(held) if is_last => held.take(),
+            Some(held) => held.add(arrived),
+            None => arrived,
         };
         for line in lines {
             summary.add(&line);
@@ -202,8 +204,8 @@ async fn print(
             }
         }
 
-        if let Some(end) = end {
-            end?;
+        if is_last {
+            received?;
             return printer::write(printer.finish()).map(|_| summary);
         }
     }

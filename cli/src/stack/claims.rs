@@ -6,7 +6,7 @@ use std::env;
 use compose::Stack;
 use protocol::wire::{Service, ServiceSpec};
 use rollout::planner::ports_conflict;
-use swarm_client::Error;
+use swarm_client::{Error, object::service::name};
 
 use super::one_writer::command_with_pruning;
 use crate::text;
@@ -23,13 +23,19 @@ pub(super) fn check(stack: &Stack, running: &[Service], prunes: bool) -> Result<
             let new = wanted.name();
             let route = shared_route(holder, wanted);
             if prunes && !is_inactive {
-                text::warn(route.map(|route| gap_warning(&route, old, new)).as_slice());
+                let is_running = running.iter().any(|service| name(service) == new);
+                if let Some(route) = route.filter(|_| !is_running) {
+                    text::warn_line(gap_warning(&route, old, new));
+                }
                 continue;
             }
 
             let Some(claim) = route.or_else(|| shared_port(holder, wanted)) else { continue };
-            let remedy = if is_inactive {
-                format!("`swarmctl down {old}`, which keeps its volumes, and deploy again")
+            let is_unselected = stack.unselected.iter().any(|one| one.spec.name() == old);
+            let remedy = if is_unselected {
+                "`swarmctl up` for both services".to_owned()
+            } else if is_inactive {
+                format!("`swarmctl down {old}`, and deploy again")
             } else {
                 format!("`{}`", command_with_pruning(env::args().skip(1)))
             };

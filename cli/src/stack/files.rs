@@ -69,6 +69,12 @@ impl ProjectFiles {
         }
     }
 
+    pub(super) fn with_all_profiles(&self) -> Self {
+        let mut files = self.clone();
+        files.selection.profile = vec!["*".to_owned()];
+        files
+    }
+
     /// Returns the names of the services that `--profile` leaves out. None without that flag.
     pub(super) fn services_of_other_profiles(&self) -> Result<BTreeSet<String>, Error> {
         if self.selection.profile.is_empty() {

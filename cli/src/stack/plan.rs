@@ -150,6 +150,10 @@ fn network_difference(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<Fie
         let mut spec = spec.clone();
         let ipam = spec.ipam.get_or_insert_default();
         ipam.driver = None;
+        // Any subnet will do for a file that names none.
+        if given.is_empty() {
+            ipam.configs.clear();
+        }
         for (config, given) in ipam.configs.iter_mut().zip(given) {
             config.family = 0;
             // SwarmKit writes the gateway that it has selected into the spec.

@@ -10,6 +10,9 @@ use crate::object::{
     task::{Instance, created, is_wanted, state},
 };
 
+/// The message of an update that an operator has paused.
+pub const PAUSED_BY_USER: &str = "paused by a user";
+
 /// Whether a service has ended, in whole or in part, so that it needs new tasks. That includes a service whose tasks
 /// all wait for a restart after a failure. `tasks` can include those of other services.
 ///
@@ -43,7 +46,7 @@ pub fn has_ended(service: &Service, tasks: &[Task]) -> bool {
 pub fn has_failed_update(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| {
         let is_paused = matches!(status.state(), UpdateState::Paused | UpdateState::RollbackPaused);
-        is_paused && status.message.contains("paused due to")
+        is_paused && !status.message.contains(PAUSED_BY_USER)
     })
 }
 

@@ -311,3 +311,19 @@ fn service_with_a_new_volume_for_a_folder_runs_where_it_is_deployed() {
         assert_eq!(planned.stack.services[0].spec.constraints(), expected);
     }
 }
+
+#[test]
+fn service_in_several_networks_must_name_that_of_traefik() {
+    for (label, expected) in [("enable=true", true), ("docker.network=p_front", false)] {
+        let folder = checkout("");
+        let file = format!(
+            "{{services: {{a: {{image: a, labels: [traefik.{label}], networks: [front, back]}}}}, \
+             networks: {{front: {{}}, back: {{}}}}}}"
+        );
+        fs::write(folder.path().join("compose.yml"), file).unwrap();
+
+        let planned = Cluster::default().plan(folder.path(), N1).unwrap();
+
+        assert_eq!(planned.plan.warnings.concat().contains("several networks"), expected);
+    }
+}

@@ -42,6 +42,8 @@ impl ProjectVolumes {
         part: Option<&[Service]>,
     ) -> Result<Self, Error> {
         let removed = part.unwrap_or(&project.services);
+        // A part can be in any profile, and so can the services that share its volumes.
+        let files = if part.is_some() { files.with_all_profiles() } else { files.clone() };
         let mut stack = files.stack_without_warnings()?;
         let is_left_out = |service: &mut StackService| {
             part.is_some_and(|part| part.iter().all(|one| name(one) != service.spec.name()))

@@ -22,6 +22,12 @@ use crate::user_state;
 /// Larger files are taken to be data.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// The folder with the scripts that the images of databases run only for new data.
+const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
+
+/// How the names of settings end that programs often save themselves.
+const STATE_ENDINGS: [&str; 4] = [".ini", ".json", ".txt", ".xml"];
+
 /// The checksum of each file, by the name of its service and then by its target.
 type Checksums = BTreeMap<String, BTreeMap<String, Vec<u8>>>;
 
@@ -45,17 +51,17 @@ impl MountedFiles {
 
         let specs = stack.services.iter().map(|service| &service.spec);
         for spec in specs.filter(|spec| plan.followed_sources.contains_key(spec.name())) {
-            files.compare(spec, tasks);
+            files.compare(spec, stack, tasks);
         }
         files
     }
 
-    fn compare(&mut self, spec: &ServiceSpec, tasks: &[Task]) {
+    fn compare(&mut self, spec: &ServiceSpec, stack: &Stack, tasks: &[Task]) {
         let earlier = self.checksums.remove(spec.name()).unwrap_or_default();
         let own_tasks =
             tasks.iter().filter(|task| is_wanted(task) && service_name(task) == spec.name());
 
-        for mount in bind_mounts(spec).filter(|mount| is_only_read(mount)) {
+        for mount in bind_mounts(spec).filter(|mount| has_settings(mount, stack)) {
             let Some((checksum, changed_at)) = read_file(Path::new(&mount.source)) else {
                 continue;
             };
@@ -84,10 +90,17 @@ impl MountedFiles {
     }
 }
 
-/// Whether no task changes the source of a mount. Programs keep their state in JSON and text files too.
-fn is_only_read(mount: &Mount) -> bool {
-    let may_hold_state = [".json", ".txt"].iter().any(|ending| mount.target.ends_with(ending));
-    mount.readonly || (mount.is_named_like_configuration() && !may_hold_state)
+/// Whether a mount has settings: its program reads it at each start, and no task of the project changes it.
+fn has_settings(mount: &Mount, stack: &Stack) -> bool {
+    let mut all_mounts = stack.services.iter().flat_map(|service| bind_mounts(&service.spec));
+    let is_written = all_mounts.any(|other| other.source == mount.source && may_be_written(other));
+
+    !is_written && !mount.target.starts_with(INIT_SCRIPTS)
+}
+
+fn may_be_written(mount: &Mount) -> bool {
+    let may_hold_state = STATE_ENDINGS.iter().any(|ending| mount.target.ends_with(ending));
+    !mount.readonly && (may_hold_state || !mount.is_named_like_configuration())
 }
 
 /// Returns the checksum of a small file, and the second of its last change.

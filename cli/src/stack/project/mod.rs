@@ -8,12 +8,14 @@ mod failures;
 mod image_volumes;
 mod local_engine;
 mod named_images;
+mod namesakes;
 mod pack;
 mod pulled;
 mod renamed;
 mod reruns;
 mod sent;
 mod sent_folders;
+mod stale_mounts;
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -119,6 +121,12 @@ pub(super) async fn prepare(
     claims::check(stack, running, prunes)?;
     if running.is_empty() {
         Box::pin(renamed::warn(client, stack)).await;
+    } else {
+        namesakes::warn(stack);
+        report_changed_replicas(stack, running);
+    }
+    if !options.manner.dry_run {
+        namesakes::remember(stack);
     }
     if !stack.builds.is_empty() || !plan.fills.is_empty() {
         Box::pin(rights::check_before_push(client, stack, running)).await?;
@@ -195,4 +203,21 @@ async fn new_folder_volumes(client: &Client, stack: &Stack) -> Result<BTreeSet<S
     // A node that has not answered may have the volumes.
     let is_certain = answer.warnings.is_empty();
     Ok(answer.absent_names.into_iter().filter(|_| is_certain).collect())
+}
+
+/// Names the services whose number of replicas changes, because that may undo a `--scale` or a `service scale`.
+fn report_changed_replicas(stack: &Stack, running: &[Service]) {
+    for deployed in running.iter().filter_map(|service| service.spec.as_ref()) {
+        let wanted = stack.service(deployed.name()).map(|service| &service.spec);
+        let wanted = wanted.filter(|spec| !spec.is_autoscaled()).and_then(|spec| spec.replicas());
+
+        if let (Some(before @ 1..), Some(after)) = (deployed.replicas(), wanted)
+            && before != after
+        {
+            text::report_line(format!(
+                "{}: goes from {before} to {after} replicas",
+                deployed.name()
+            ));
+        }
+    }
 }

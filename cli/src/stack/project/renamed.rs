@@ -12,6 +12,7 @@ use rollout::NAMESPACE_LABEL;
 use swarm_client::{Client, Error};
 use tokio::time::timeout;
 
+use super::namesakes;
 use crate::text;
 
 /// How long a node that hangs can delay the deployment.
@@ -24,7 +25,8 @@ pub(super) async fn warn(client: &mut Client, stack: &Stack) {
     }
 }
 
-/// Returns a warning for each volume that no node has, but that a removed project has left under its own name.
+/// Returns a warning for each volume that no node has, but that another project has under its own name. That project
+/// must be removed, or have lost its folder.
 async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error> {
     let containers = stack.services.iter().filter_map(|service| service.spec.container());
     let mounts = containers.flat_map(|container| &container.mounts);
@@ -39,9 +41,10 @@ async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error
     let specs = client.service_specs().await?;
     let deployed = BTreeSet::from_iter(specs.iter().filter_map(|spec| spec.label(NAMESPACE_LABEL)));
     let mut copies = client.local_volumes(None).await?.volumes;
-    copies.retain(|copy| {
-        copy.labels.get(NAMESPACE_LABEL).is_some_and(|project| !deployed.contains(project.as_str()))
-    });
+    let may_be_renamed = |project: &String| {
+        !deployed.contains(project.as_str()) || namesakes::has_lost_its_folder(project)
+    };
+    copies.retain(|copy| copy.labels.get(NAMESPACE_LABEL).is_some_and(may_be_renamed));
 
     let mut warnings = BTreeMap::new();
     for volume in wanted {
@@ -58,13 +61,21 @@ async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error
     Ok(answer.absent_names.iter().filter_map(|volume| warnings.remove(volume)).collect())
 }
 
-/// Returns a warning if `copy` has lost its users, and its name differs from `volume` only in the project.
+/// Returns a warning if the name of a bound copy differs from `volume` only in the project.
 fn describe(project: &str, volume: &str, copy: &LocalVolume) -> Option<String> {
     let earlier = copy.labels.get(NAMESPACE_LABEL)?.as_str();
     let is_namesake = volume.strip_prefix(project)? == copy.name.strip_prefix(earlier)?;
-    let is_abandoned = copy.binding == "bound" && copy.users.is_empty();
-    if earlier == project || !is_namesake || !is_abandoned {
+    if earlier == project || !is_namesake || copy.binding != "bound" {
         return None;
+    }
+
+    if !copy.users.is_empty() {
+        return Some(format!(
+            "volume {volume} starts empty, and the project {earlier}, whose folder is gone, still \
+             runs with {old}: if you have renamed that folder, run `swarmctl down`, and deploy \
+             with `name: {earlier}` in the compose file",
+            old = copy.name
+        ));
     }
 
     Some(format!(
@@ -94,9 +105,9 @@ mod tests {
     }
 
     #[test]
-    fn volume_of_a_deployed_project_is_not_offered() {
+    fn running_project_is_offered_by_its_name() {
         let used = LocalVolume { users: vec!["shop_db.1".to_owned()], ..left_by_shop() };
-        assert_eq!(describe("store", "store_data", &used), None);
+        assert!(describe("store", "store_data", &used).unwrap().contains("`name: shop`"));
     }
 
     #[test]

@@ -1,29 +1,27 @@
 //! Has a deployment replace the tasks of services whose specs have not changed: those that have ended or failed, those
 //! whose files or dependencies have changed, and those of `--force-recreate`.
 
-use std::{
-    collections::BTreeSet,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-};
+use std::collections::BTreeSet;
 
 use compose::Stack;
 use protocol::{
     compose_project::RERUNS_FEATURE,
     features,
-    wire::{Node, Service, Task},
+    swarm::GetStackRequest,
+    wire::{Node, Service, ServiceSpec},
 };
 use rollout::{
+    compare::named_image,
     ended::{has_ended, has_failed_update},
     mounts::MountPlan,
 };
-use swarm_client::{
-    Client, Error,
-    object::{service, task::is_wanted},
-};
+use swarm_client::{Client, Error, object::service};
 use tonic::Code;
 
-use super::named_images::Deployed;
+use super::{
+    named_images::Deployed,
+    stale_mounts::{mounts_earlier_release, mounts_replaced_folder, warn_of_replaced_folders},
+};
 use crate::{
     permissions::{self, GuardedKind},
     text,
@@ -50,7 +48,7 @@ pub(super) async fn request(
     causes: RerunCauses<'_>,
 ) -> Result<(), Error> {
     let RerunCauses { plan, recreated, with_changed_folders, with_edited_files } = causes;
-    let with_new_dependencies = with_new_dependencies(stack, deployed.services);
+    let with_new_dependencies = with_recreated_dependencies(client, stack, deployed.services).await;
 
     for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
         let name = spec.name().to_owned();
@@ -68,17 +66,22 @@ pub(super) async fn request(
             "--force-recreate"
         } else if has_ended(service, deployed.tasks) {
             "it has ended"
-        } else if has_failed_update(service) {
+        } else if has_failed_update(service) && has_deployed_image(spec, service) {
             "its last update has failed"
         } else if with_changed_folders.contains(&name) {
             "a sent folder differs from its volume"
         } else if with_edited_files.contains(&name) {
             "a file that it mounts was edited"
         } else if with_new_dependencies.contains(&name) {
-            "a service that it depends on is created, and gets a new address"
+            "a service that it depends on is created again, with a new address"
+        } else if mounts_replaced_folder(service, deployed.tasks, followed) {
+            "a folder that it mounts was replaced"
         } else if mounts_earlier_release(service, deployed.tasks, followed) {
             "a link in the path of its files has changed"
         } else {
+            if plan.followed_sources.contains_key(&name) {
+                warn_of_replaced_folders(service, deployed.tasks, spec);
+            }
             continue;
         };
 
@@ -109,33 +112,36 @@ pub(super) async fn request(
     Ok(())
 }
 
-/// Returns the names of the services that depend on a server which the deployment creates. Programs such as nginx look
-/// up a name only once, and would keep the address of a removed namesake.
-fn with_new_dependencies(stack: &Stack, deployed: &[Service]) -> BTreeSet<String> {
-    let is_new_server = |name: &String| {
-        let is_server = stack.service(name).is_some_and(|wanted| !wanted.spec.is_job());
-        is_server && deployed.iter().all(|one| service::name(one) != name)
-    };
-
-    let dependents = stack.services.iter().filter(|one| one.depends_on.keys().any(is_new_server));
-    dependents.map(|one| one.spec.name().to_owned()).collect()
+/// Whether the files still name the image of a service. Another image begins an update by itself, and a return to the
+/// earlier one must keep the task that has outlasted a failed pull.
+fn has_deployed_image(wanted: &ServiceSpec, service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|deployed| named_image(deployed) == named_image(wanted))
 }
 
-/// Whether a task is older than a link in the path of one of its read-only sources, such as `current`.
-fn mounts_earlier_release(service: &Service, tasks: &[Task], sources: &[PathBuf]) -> bool {
-    let Some(linked_at) = sources.iter().filter_map(|source| newest_link(source)).max() else {
-        return false;
-    };
+/// Returns the names of the services that depend on a server which was removed, and which the deployment creates again.
+/// Programs such as nginx look up a name only once, and would keep its old address.
+async fn with_recreated_dependencies(
+    client: &Client,
+    stack: &Stack,
+    deployed: &[Service],
+) -> BTreeSet<String> {
+    let is_deployed = |name: &str| deployed.iter().any(|one| service::name(one) == name);
+    let servers = stack.services.iter().map(|one| &one.spec).filter(|spec| !spec.is_job());
+    let created =
+        BTreeSet::from_iter(servers.map(ServiceSpec::name).filter(|one| !is_deployed(one)));
+    if created.is_empty() || deployed.is_empty() {
+        return BTreeSet::new();
+    }
 
-    let own = tasks.iter().filter(|task| task.service_id == service.id && is_wanted(task));
-    let mut creations = own.filter_map(|task| task.meta?.created_at);
-    creations.any(|created| (created.seconds, i64::from(created.nanos)) < linked_at)
-}
+    // Only the last revision tells a removed dependency from a new one.
+    let request = GetStackRequest { name: stack.name.clone(), with_specs: true, revision: 0 };
+    let answer = client.stacks.clone().get(request).await;
+    let earlier = answer.map(|answer| answer.into_inner().services).unwrap_or_default();
 
-/// Returns when the newest symbolic link in a path was made, as seconds and nanoseconds.
-fn newest_link(path: &Path) -> Option<(i64, i64)> {
-    let parts = path.ancestors().filter_map(|part| part.symlink_metadata().ok());
-    parts.filter(|part| part.is_symlink()).map(|link| (link.ctime(), link.ctime_nsec())).max()
+    let dependents = earlier
+        .iter()
+        .filter(|service| service.depends_on.keys().any(|name| created.contains(name.as_str())));
+    dependents.filter_map(|service| Some(service.spec.as_ref()?.name().to_owned())).collect()
 }
 
 /// Whether the leader passes a raised counter on. One that has not described itself yet is taken to be recent.

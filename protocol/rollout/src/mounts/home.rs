@@ -184,12 +184,13 @@ impl MountPlanner<'_> {
     /// Whether a service is placed as for a bind mount, because it has a volume that stands for a folder of a node. A
     /// volume that began without such a record has its node already, and binds the service there.
     fn follows_folder_volume(&self, spec: &ServiceSpec) -> bool {
-        let has_record = self.cluster.places.services.contains_key(spec.name());
+        let recorded = self.cluster.places.services.get(spec.name());
+        let has_home = recorded.is_some_and(|node_id| !node_id.is_empty());
         let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
 
         mounts.any(|mount| {
             let is_new = self.cluster.new_folder_volumes.contains(&mount.source);
-            mount.is_folder_volume() && (is_new || has_record)
+            mount.is_folder_volume() && (is_new || has_home)
         })
     }
 

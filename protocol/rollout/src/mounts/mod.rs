@@ -144,6 +144,7 @@ pub fn plan(
 
     let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));
     planner.warn_of_services_apart_from_traefik(&planned);
+    planner.warn_of_unnamed_traefik_networks(&planned);
     Ok(planner.plan)
 }
 

@@ -7,6 +7,9 @@ use protocol::{docker_api::is_engine_socket, wire::ServiceSpec};
 
 use super::{MountPlanner, RESET_ADVICE, can_run, home::is_active};
 
+/// The label that tells Traefik in which network it reaches a container.
+const NETWORK_LABEL: &str = "traefik.docker.network";
+
 /// Returns the services among `specs` that share a network with another one, in groups.
 pub(super) fn network_groups(specs: &[&ServiceSpec]) -> Vec<Vec<ServiceSpec>> {
     let mut groups = Vec::new();
@@ -105,6 +108,28 @@ impl MountPlanner<'_> {
             Some(_) | None => has_record || !has_volumes,
         };
         (has_traefik_labels(spec) || is_traefik(spec)) && may_have_home
+    }
+
+    /// Warns of the services for which Traefik may choose a network that it has not joined.
+    pub(super) fn warn_of_unnamed_traefik_networks(&mut self, specs: &[&ServiceSpec]) {
+        let mut settings =
+            specs.iter().filter_map(|spec| spec.container()).flat_map(|one| &one.args);
+        if settings.any(|setting| setting.to_lowercase().contains("providers.docker.network")) {
+            return;
+        }
+
+        for spec in specs.iter().filter(|spec| has_traefik_labels(spec) && !is_traefik(spec)) {
+            let has_several = spec.task.as_ref().is_some_and(|task| task.networks.len() > 1);
+            let has_label =
+                spec.container().is_some_and(|one| one.labels.contains_key(NETWORK_LABEL));
+            if has_several && !has_label {
+                self.plan.warnings.push(format!(
+                    "{}: is in several networks, and Traefik answers 502 if it picks one that it \
+                     has not joined: name the right one in the label {NETWORK_LABEL}",
+                    spec.name()
+                ));
+            }
+        }
     }
 
     /// Warns if Traefik may not see the containers of services with its labels.

@@ -1,5 +1,7 @@
 //! Second deployments of a project: after a failure, with another profile, and with new folders.
 
+use std::fs;
+
 use super::project_machine::Machine;
 use crate::{docker_engine::IMAGE, volume_data::assert_has};
 
@@ -12,9 +14,12 @@ fn project_follows_the_changes_of_its_user() {
     other_profile_outlasts_down(&machine);
     edited_file_and_new_dependency_replace_a_task(&machine);
     failed_migration_runs_once(&machine);
+    replaced_folder_and_namesake_are_noticed(&machine);
+    undone_scaling_is_reported(&machine);
     new_folder_belongs_to_the_user_of_the_container(&machine);
     failed_update_is_tried_again(&machine);
     volume_of_one_service_is_replaced_and_deleted(&machine);
+    other_project_is_offered_only_if_its_folder_is_gone(&machine);
     deleted_volume_is_not_said_to_stay(&machine);
 }
 
@@ -57,6 +62,27 @@ fn edited_file_and_new_dependency_replace_a_task(machine: &Machine) {
 
     machine.run("down api");
     assert_has(&deploy("two"), "shop_web: gets new tasks (a service that it depends on");
+}
+
+fn replaced_folder_and_namesake_are_noticed(machine: &Machine) {
+    let clone_and_deploy = |folder: &str| {
+        fs::remove_dir_all(machine.folder.path().join(folder)).ok();
+        machine.write(&format!("{folder}/site/page"), "");
+        let file = format!("{folder}/compose.yml");
+        machine.write_project(&file, &format!("image: '{IMAGE}', volumes: [./site:/site:ro]"));
+        machine.run(&format!("-f {file} up --remove-orphans"))
+    };
+    clone_and_deploy("a/shop");
+
+    assert_has(&clone_and_deploy("a/shop"), "a folder that it mounts was replaced");
+    assert_has(&clone_and_deploy("b/shop"), "the project shop was last deployed from");
+}
+
+fn undone_scaling_is_reported(machine: &Machine) {
+    machine.write_services("web: {<<: *quick}");
+    machine.run("up --scale web=2");
+
+    assert_has(&machine.run("up"), "shop_web: goes from 2 to 1 replicas");
 }
 
 fn failed_migration_runs_once(machine: &Machine) {
@@ -106,6 +132,20 @@ fn volume_of_one_service_is_replaced_and_deleted(machine: &Machine) {
     assert_has(&output, "volume shop_data stays, because shop_web uses it");
     assert_has(&output, "volume shop_data.before-");
     assert_has(&machine.run("ps"), "shop_web");
+}
+
+fn other_project_is_offered_only_if_its_folder_is_gone(machine: &Machine) {
+    let keys = format!("image: '{IMAGE}', volumes: [data:/data]");
+    let deploy = |name: &str, flags: &str| {
+        machine.write_project(&format!("{name}/compose.yml"), &keys);
+        machine.run(&format!("-p {name} -f {name}/compose.yml up{flags}"))
+    };
+    deploy("old", "");
+    assert!(!deploy("new", " --dry-run").contains("starts empty"));
+
+    fs::remove_dir_all(machine.folder.path().join("old")).expect("it exists");
+
+    assert_has(&deploy("new", " --dry-run"), "the project old, whose folder is gone");
 }
 
 fn deleted_volume_is_not_said_to_stay(machine: &Machine) {

@@ -17,12 +17,12 @@ use protocol::{
 };
 
 use super::service;
+use rollout::ended::PAUSED_BY_USER;
+
 use crate::control::{Error, validate::SERVICE_HISTORY_MAX};
 
 /// How many earlier specs of a service are kept unless the cluster says otherwise.
 const SPECS_DEFAULT: u32 = 10;
-
-const PAUSED_BY_USER: &str = "paused by a user";
 
 /// Returns the earlier specs of a service.
 pub fn earlier_specs(view: &View, id: &str) -> Result<HistoryResponse, Error> {
