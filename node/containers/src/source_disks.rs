@@ -31,7 +31,20 @@ pub(super) struct SourceDisks {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     Exists,
+    /// It is a folder without entries, as a mount point is without its disk.
+    Empty,
     Missing,
+}
+
+impl Presence {
+    /// Looks at a path. Blocks.
+    pub(super) fn of(path: &Path) -> Self {
+        match fs::read_dir(path).map(|mut entries| entries.next()) {
+            Ok(None) => Self::Empty,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Self::Missing,
+            Ok(Some(_)) | Err(_) => Self::Exists,
+        }
+    }
 }
 
 impl SourceDisks {
@@ -57,8 +70,12 @@ impl SourceDisks {
         mount_points: &[PathBuf],
     ) -> Option<PathBuf> {
         let earlier = self.by_source.get(source);
-        if presence == Presence::Missing && earlier.is_some_and(|disk| !mount_points.contains(disk))
-        {
+        let is_missing = match presence {
+            Presence::Exists => false,
+            Presence::Empty => earlier.is_some_and(|disk| disk == source),
+            Presence::Missing => true,
+        };
+        if is_missing && earlier.is_some_and(|disk| !mount_points.contains(disk)) {
             return earlier.cloned();
         }
 
@@ -110,10 +127,19 @@ mod tests {
     }
 
     #[test]
+    fn empty_mount_point_is_no_source() {
+        let disk = Path::new("/srv/disk");
+        let mut disks = SourceDisks::default();
+        disks.absent_disk(disk, Presence::Exists, &[disk.into()]);
+
+        assert_eq!(disks.absent_disk(disk, Presence::Empty, &[]).as_deref(), Some(disk));
+    }
+
+    #[test]
     fn source_that_an_operator_has_created_gives_up_its_disk() {
         let mut disks = after_reboot();
 
-        for presence in [Presence::Exists, Presence::Missing] {
+        for presence in [Presence::Empty, Presence::Missing] {
             assert_eq!(disks.absent_disk(Path::new(SOURCE), presence, &["/".into()]), None);
         }
     }

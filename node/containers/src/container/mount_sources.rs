@@ -60,18 +60,17 @@ impl TaskContainer {
     /// Returns a temporary error while the disk on which a missing source has been is not mounted.
     async fn await_disk(&self, source: &Path) -> Result<(), ExecutorError> {
         let Some(folder) = self.node.config.record_folder.parent() else { return Ok(()) };
-        let presence = match tokio::fs::try_exists(source).await {
-            Ok(false) => Presence::Missing,
-            Ok(true) | Err(_) => Presence::Exists,
-        };
+        let path = source.to_owned();
+        let presence =
+            spawn_blocking(move || Presence::of(&path)).await.unwrap_or(Presence::Exists);
         let Ok(mount_points) = mount_points() else { return Ok(()) };
 
         // No other task runs between reading and writing the record.
         let mut disks = SourceDisks::load(folder);
         if let Some(disk) = disks.absent_disk(source, presence, &mount_points) {
             return Err(ExecutorError::Temporary(format!(
-                "waiting for the disk at {}, which had {source}: mount it, or create {source} to \
-                 start without its data",
+                "waiting for the disk at {}, which had {source}: mount it, or create a file in \
+                 {source} to start without its data",
                 disk.display(),
                 source = source.display()
             )));
@@ -113,7 +112,8 @@ impl TaskContainer {
         };
         let owner = self.confinement().await?.host_owner(uid.into(), 0);
 
-        for folder in self.new_folders.take() {
+        // Another service may have begun to use a folder since its creation.
+        for folder in self.new_folders.take().into_iter().filter(is_empty) {
             if let Err(error) = fchown(folder, Some(owner.uid), None) {
                 tracing::warn!(task_id = self.task.id, %error, "new folder keeps its owner");
             }
@@ -164,8 +164,10 @@ fn create_folder(path: &Path) -> io::Result<()> {
 /// Creates a folder and opens it, so that a task which later puts a link into its path cannot have another one handed over.
 fn create_and_open(path: &Path) -> io::Result<fs::File> {
     create_folder(path)?;
+    fs::File::open(path)
+}
 
-    let folder = fs::File::open(path)?;
-    let is_empty = fs::read_dir(format!("/proc/self/fd/{}", folder.as_raw_fd()))?.next().is_none();
-    if is_empty { Ok(folder) } else { Err(io::ErrorKind::DirectoryNotEmpty.into()) }
+fn is_empty(folder: &fs::File) -> bool {
+    let path = format!("/proc/self/fd/{}", folder.as_raw_fd());
+    Presence::of(Path::new(&path)) == Presence::Empty
 }

@@ -5,7 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::wire::{self, mount, restart_policy::RestartCondition};
+use protocol::{
+    local_volume::is_system_path,
+    wire::{self, mount, restart_policy::RestartCondition},
+};
 
 use super::operations::{Operation, RuntimeStatus};
 use crate::agent::traits::ExecutorError;
@@ -71,12 +74,23 @@ impl StallClock {
 
 /// Whether the node could give a task up without an answer of its engine.
 fn can_leave(task: &wire::Task, may_have_started: bool) -> bool {
-    let may_wait_for_data = !task.copy_checks.is_empty() || !task.volumes.is_empty();
+    let may_wait_for_data =
+        !task.copy_checks.is_empty() || !task.volumes.is_empty() || may_wait_for_disk(task);
     if may_wait_for_data {
         return false;
     }
 
     !may_have_started || can_run_twice(task) || injected_bug!(StartedTaskAbandoned)
+}
+
+/// Whether a task writes to a folder of its node that another node would create anew. It waits while the disk of that
+/// folder is not mounted.
+fn may_wait_for_disk(task: &wire::Task) -> bool {
+    let mut mounts = task.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| {
+        let is_created = mount.bind_options.is_some_and(|options| options.createmountpoint);
+        is_created && !mount.readonly && !is_system_path(&mount.source)
+    })
 }
 
 /// Whether it is harmless if the task runs beside its successor until the engine answers again.
