@@ -35,7 +35,7 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
     let mut restored = Daemon::at(Place::here("m2"));
-    let [prepare, nightly, restore_manager, replace_nodes, restore_volumes, load_dump] =
+    let [prepare, nightly, restore_manager, replace_nodes, restore_volumes, take_back, load_dump] =
         scripts(folder, &restored.state());
 
     let swarm = Swarm::of(1);
@@ -62,10 +62,14 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
     sql(folder, "drop table orders");
     shell(manager, &load_dump);
     assert_all_orders(folder);
+
+    sql(folder, "drop table orders");
+    shell(manager, &take_back.replace("shop_data", "data"));
+    assert_all_orders(folder);
 }
 
 /// Returns the code blocks of the guide, with all files below `folder`, and `state` for the new manager.
-fn scripts(folder: &Path, state: &Path) -> [String; 6] {
+fn scripts(folder: &Path, state: &Path) -> [String; 7] {
     let top = folder.display();
     let guide = GUIDE
         .replace(

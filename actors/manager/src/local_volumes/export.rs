@@ -63,7 +63,8 @@ impl VolumeCalls {
         let name = &request.name;
         let Some(node) = node_or_main(&self.store.view(), &request.node_id, name) else {
             return Err(refused(format!(
-                "no task is bound to volume {name}: name its node with --node"
+                "no task is bound to volume {name}: look up its name in `swarmctl volume ls`, where \
+                 those of a project begin with PROJECT_, or name its node with --node"
             )));
         };
 

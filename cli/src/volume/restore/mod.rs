@@ -195,7 +195,7 @@ async fn restore(
     let subject = format!("{} on {}", group.label(), placement.node_name);
     if placement.is_present {
         text::print_line(format!(
-            "kept {subject}: it is the saved copy, or was restored from this backup"
+            "kept {subject}, with all changes since the backup: --replace brings back the saved data"
         ))?;
         return Ok(placement.node_id);
     }

@@ -92,7 +92,9 @@ impl VolumeCalls {
         let view = self.store.view();
         let mut copies = Vec::new();
         for name in &names {
-            let selected = match catalog::of_global_service(&view, name, &request.node_id) {
+            let mut namesakes = listed.iter().filter(|copy| copy.name == *name);
+            let taken_over = namesakes.find_map(|copy| catalog::of_global_service(&view, copy));
+            let selected = match taken_over {
                 Some(omission) if mode == SendMode::Exact => Err(omission),
                 Some(_) | None => catalog::select_copies(&view, name, &request.node_id, &listed),
             };

@@ -99,13 +99,15 @@ fn volume_of_a_removed_node_fails_a_backup_only_if_a_service_mounts_it() {
 #[test]
 fn copy_that_a_global_service_has_taken_over_fails_no_backup() {
     let mut tx = cluster_bound_to("a");
-    assert_eq!(catalog::of_global_service(&tx, DATA, "a"), None);
-
     let mut service = Service::clone(tx.service_named("db").unwrap());
     Arc::make_mut(&mut service.spec).mode = Some(Mode::Global(Default::default()));
+    let task = Task { id: "t".into(), service_id: service.id.clone(), ..Default::default() };
     tx.update(service).unwrap();
+    tx.create(task).unwrap();
+    let open = LocalVolume { task_ids: vec!["t".into()], ..copy_on("a") };
 
-    assert!(!catalog::of_global_service(&tx, DATA, "a").unwrap().is_failure);
+    assert!(!catalog::of_global_service(&tx, &open).unwrap().is_failure);
+    assert_eq!(catalog::of_global_service(&tx, &copy_on("a")), None, "a closed copy is saved");
 }
 
 #[test]

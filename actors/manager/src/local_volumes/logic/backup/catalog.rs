@@ -135,15 +135,12 @@ pub(crate) fn select_copies(
 
 /// Returns the omission for a copy that a removed service has left bound, and that a global service mounts now. No
 /// backup can stop that service, so the copy must not fail every backup that stops the others.
-pub(crate) fn of_global_service(view: &View, volume: &str, node: &str) -> Option<BackupOmission> {
-    let mounts_volume = |service: &Service| {
-        let mut mounts =
-            service.spec.container().into_iter().flat_map(|container| &container.mounts);
-        mounts.any(|mount| mount.source == volume)
-    };
-    let has_global_user =
-        view.services().any(|service| is_global(service) && mounts_volume(service));
-    if !has_global_user || users_on(view, volume, node).next().is_some() {
+pub(crate) fn of_global_service(view: &View, copy: &LocalVolume) -> Option<BackupOmission> {
+    let LocalVolume { name: volume, node_id: node, .. } = copy;
+    let tasks = copy.task_ids.iter().filter_map(|id| view.task(&id.as_str().into()));
+    let mut services = tasks.filter_map(|task| view.service(&task.service_id));
+    if !services.any(|service| is_global(service)) || users_on(view, volume, node).next().is_some()
+    {
         return None;
     }
 
