@@ -117,6 +117,10 @@ fn parse_timeout_ms(text: &str) -> Result<u32, Invalid> {
 }
 
 fn parse_redirect(text: &str) -> Result<String, Invalid> {
+    if matches!(text, "true" | "false" | "on" | "off" | "yes" | "no") {
+        return Err("needs another host for redirect; only tls=off serves a host over plain HTTP");
+    }
+
     let host = parse_host(text).ok().filter(|host| !host.starts_with('*'));
     host.ok_or("needs a host name such as example.com for redirect, without a scheme or a path")
 }

@@ -106,9 +106,14 @@ fn options_are_read_and_written() {
 
 #[test]
 fn invalid_options_are_refused() {
-    for option in
-        ["allow=", "allow=office", "auth=ann:pw", "redirect=https://b.test", "redirect=a.test"]
-    {
+    for option in [
+        "allow=",
+        "allow=office",
+        "auth=ann:pw",
+        "redirect=https://b.test",
+        "redirect=a.test",
+        "redirect=false",
+    ] {
         assert!(read_routes(&format!("host=a.test,{option}")).is_err(), "{option}");
     }
 }
