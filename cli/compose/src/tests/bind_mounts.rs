@@ -327,3 +327,43 @@ fn service_in_several_networks_must_name_that_of_traefik() {
         assert_eq!(planned.plan.warnings.concat().contains("several networks"), expected);
     }
 }
+
+#[test]
+fn host_gateway_on_any_node_gets_a_warning() {
+    let hosts = "extra_hosts: ['host.docker.internal:host-gateway']";
+    let placed = format!("{hosts}, deploy: {{placement: {{constraints: [node.id==n1]}}}}");
+
+    assert_eq!(Cluster::default().deploy(hosts, N1), "warning");
+    assert_eq!(Cluster::default().deploy(&placed, N1), "node.id==n1");
+}
+
+#[test]
+fn route_beside_a_middleware_of_traefik_gets_a_warning() {
+    let folder =
+        checkout("labels: [traefik.http.routers.a.middlewares=sso], x-swarm: {http: a.test}");
+
+    let warnings = Cluster::default().plan(folder.path(), N1).unwrap().plan.warnings;
+
+    assert!(
+        matches!(&warnings[..], [only] if only.contains("no middleware protects")),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn new_service_with_a_bind_mount_runs_beside_the_volume_that_it_shares() {
+    let constraints = |archive: &str| {
+        let folder = checkout("");
+        let file = format!(
+            "{{services: {{backup: {{image: b, volumes: ['old:/data:ro', '{archive}:/archive']}}}}, \
+             volumes: {{old: {{name: old}}}}}}"
+        );
+        fs::write(folder.path().join("compose.yml"), file).unwrap();
+
+        let planned = Cluster::with_earlier_mount(Type::Volume).plan(folder.path(), N1).unwrap();
+        planned.stack.services[0].spec.constraints().concat()
+    };
+
+    assert_eq!(constraints("/srv/archive"), "node.id==n2");
+    assert_eq!(constraints("./dir"), "", "the folder is sent, and the volume binds the service");
+}

@@ -100,8 +100,7 @@ impl MountPlanner<'_> {
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
             || self.runs_beside_traefik(spec);
-        let deployed = self.cluster.deployed.get(spec.name()).filter(|service| service.is_bound);
-        let node_of_volumes = deployed.and_then(|service| service.node_id.as_deref());
+        let node_of_volumes = self.node_of_volumes(spec);
         if needs_node && let Some(node_id) = node_of_volumes {
             return Ok(Some(node_id.to_owned()));
         }
@@ -120,6 +119,21 @@ impl MountPlanner<'_> {
             return Ok(Some(owner.id.clone()));
         }
         if needs_node { self.oldest_node_for(spec).map(Some) } else { Ok(None) }
+    }
+
+    /// Returns the node that has the volumes of a service. A new service, such as one that makes backups, follows the
+    /// deployed services whose volumes it shares.
+    pub(super) fn node_of_volumes(&self, spec: &ServiceSpec) -> Option<&str> {
+        if let Some(deployed) = self.cluster.deployed.get(spec.name()) {
+            return deployed.node_id.as_deref().filter(|_| deployed.is_bound);
+        }
+
+        let is_shared = |other: &Mount| {
+            let mut own = spec.task.iter().flat_map(|task| task.binding_mounts());
+            own.any(|mount| mount.source == other.source)
+        };
+        let users = self.cluster.deployed.values().filter(|user| user.mounts.iter().any(is_shared));
+        users.filter_map(|user| user.node_id.as_deref()).find(|node| self.is_allowed_on(spec, node))
     }
 
     /// Returns the node that earlier deployments have recorded for a service or its mounts. Fails if there are two.

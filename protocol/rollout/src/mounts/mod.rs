@@ -138,6 +138,8 @@ pub fn plan(
         let service = spec.name().to_owned();
         planner.add_service(spec).map_err(|reason| MountRefusal { service, reason })?;
         planner.warn_of_replaced_sources(spec);
+        planner.warn_of_unplaced_host_gateway(spec);
+        planner.warn_of_bypassed_middlewares(spec);
     }
     planner.warn_of_sources_inside_volumes();
     planner.warn_of_sources_apart_from_their_data();

@@ -73,10 +73,13 @@ impl MountPlanner<'_> {
         }
 
         let Some(home) = home else {
+            let node = match self.node_of_volumes(spec) {
+                Some(node_id) => format!("{}, which has its data", self.node_name(node_id)),
+                None => "the node that runs it".to_owned(),
+            };
             for PortAddress { port, address, .. } in container(spec).instructions().port_addresses()
             {
-                let note =
-                    format!("{name}: port {port} listens on {address} of the node that runs it");
+                let note = format!("{name}: port {port} listens on {address} of {node}");
                 self.plan.notes.push(note);
             }
             return Ok(());

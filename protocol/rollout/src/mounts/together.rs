@@ -40,14 +40,23 @@ fn has_traefik_labels(spec: &ServiceSpec) -> bool {
 fn is_traefik(spec: &ServiceSpec) -> bool {
     let Some(container) = spec.container() else { return false };
 
-    let mut settings = container.args.iter().chain(&container.command).chain(&container.env);
-    let asks_cluster = settings.any(|setting| {
-        let setting = setting.to_lowercase().replace('_', ".");
-        setting.contains("providers.swarm") || setting.contains("swarmmode")
-    });
+    let asks_cluster = has_setting(spec, "providers.swarm") || has_setting(spec, "swarmmode");
     container.image.contains("traefik")
         && container.mounts.iter().any(is_engine_socket)
         && !asks_cluster
+}
+
+/// Whether Traefik gets a setting as a flag or as a variable.
+fn has_setting(spec: &ServiceSpec, name: &str) -> bool {
+    let Some(container) = spec.container() else { return false };
+
+    let mut settings = container.args.iter().chain(&container.command).chain(&container.env);
+    settings.any(|setting| setting.to_lowercase().replace('_', ".").contains(name))
+}
+
+fn networks(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let attachments = spec.task.iter().flat_map(|task| &task.networks);
+    attachments.map(|attachment| attachment.target.as_str()).collect()
 }
 
 impl MountPlanner<'_> {
@@ -112,20 +121,21 @@ impl MountPlanner<'_> {
 
     /// Warns of the services for which Traefik may choose a network that it has not joined.
     pub(super) fn warn_of_unnamed_traefik_networks(&mut self, specs: &[&ServiceSpec]) {
-        let mut settings =
-            specs.iter().filter_map(|spec| spec.container()).flat_map(|one| &one.args);
-        if settings.any(|setting| setting.to_lowercase().contains("providers.docker.network")) {
+        let all = specs.iter().chain(&self.project.unselected);
+        let traefik = all.copied().find(|spec| is_traefik(spec));
+        if traefik.is_some_and(|spec| has_setting(spec, "providers.docker.network")) {
             return;
         }
+        let joined = traefik.map(networks).unwrap_or_default();
 
-        for spec in specs.iter().filter(|spec| has_traefik_labels(spec) && !is_traefik(spec)) {
-            let has_several = spec.task.as_ref().is_some_and(|task| task.networks.len() > 1);
+        for spec in specs.iter().filter(|spec| has_traefik_labels(spec)) {
+            let own = networks(spec);
             let has_label =
                 spec.container().is_some_and(|one| one.labels.contains_key(NETWORK_LABEL));
-            if has_several && !has_label {
+            if own.len() > 1 && !own.is_subset(&joined) && !has_label {
                 self.plan.warnings.push(format!(
-                    "{}: is in several networks, and Traefik answers 502 if it picks one that it \
-                     has not joined: name the right one in the label {NETWORK_LABEL}",
+                    "{}: is in several networks, and Traefik may pick one that it has not joined: \
+                     unless its settings name the right one, do so in the label {NETWORK_LABEL}",
                     spec.name()
                 ));
             }
@@ -134,7 +144,8 @@ impl MountPlanner<'_> {
 
     /// Warns if Traefik may not see the containers of services with its labels.
     pub(super) fn warn_of_services_apart_from_traefik(&mut self, specs: &[&ServiceSpec]) {
-        let labelled = Vec::from_iter(specs.iter().filter(|spec| has_traefik_labels(spec)));
+        let needs_traefik = |spec: &&&ServiceSpec| has_traefik_labels(spec) && spec.http.is_empty();
+        let labelled = Vec::from_iter(specs.iter().filter(needs_traefik));
         let members = labelled.iter().copied().chain(specs.iter().filter(|spec| is_traefik(spec)));
 
         let home_of = |spec: &&ServiceSpec| self.plan.places.services.get(spec.name()).cloned();

@@ -1,12 +1,42 @@
-//! Warns where services will not see the files that the user expects.
+//! Warns where services will not get what the user expects: their files, their machine, or the protection of Traefik.
 
 use std::path::Path;
 
 use protocol::wire::ServiceSpec;
 
-use super::{MountPlanner, deployed::MountChange};
+use super::{MountPlanner, deployed::MountChange, home::is_global};
 
 impl MountPlanner<'_> {
+    /// Warns if a service calls the machine that it runs on, and could run on any.
+    pub(super) fn warn_of_unplaced_host_gateway(&mut self, spec: &ServiceSpec) {
+        let mut hosts = spec.container().into_iter().flat_map(|container| &container.hosts);
+        let calls_its_node = hosts.any(|entry| entry.contains("host-gateway"));
+        let is_placed = is_global(spec) || !spec.constraints().is_empty();
+
+        if calls_its_node && !is_placed && self.cluster.nodes.len() > 1 {
+            self.plan.warnings.push(format!(
+                "{}: host-gateway is whichever node runs the task: to reach a program on one \
+                 machine, add a `node.hostname` constraint under deploy.placement",
+                spec.name()
+            ));
+        }
+    }
+
+    /// Warns if a service has routes, and labels with which Traefik would check its requests.
+    pub(super) fn warn_of_bypassed_middlewares(&mut self, spec: &ServiceSpec) {
+        let mut labels = spec.container().into_iter().flat_map(|container| container.labels.keys());
+        let has_middlewares =
+            labels.any(|key| key.starts_with("traefik.") && key.contains("middlewares"));
+
+        if has_middlewares && !spec.http.is_empty() {
+            self.plan.warnings.push(format!(
+                "{}: its routes do not pass Traefik, so no middleware protects them: use their \
+                 options `auth` and `allow`, or give the routes to a proxy of your own",
+                spec.name()
+            ));
+        }
+    }
+
     /// Warns if a writable target of a deployed service gets another source.
     pub(super) fn warn_of_replaced_sources(&mut self, spec: &ServiceSpec) {
         let Some(deployed) = self.cluster.deployed.get(spec.name()) else { return };
