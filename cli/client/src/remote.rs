@@ -107,7 +107,11 @@ async fn first_answer(
         ),
         Some(status) => Error::Status(status),
         None if reasons.is_empty() => Error::Failed("the context names no managers".to_owned()),
-        None => Error::Connection(format!("cannot reach a manager: {}", reasons.join("; "))),
+        None => Error::Connection(format!(
+            "cannot reach a manager: {}; if the cluster has other managers now, add their \
+             addresses to `managers` in the file of the context",
+            reasons.join("; ")
+        )),
     })
 }
 

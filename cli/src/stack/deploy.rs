@@ -128,7 +128,7 @@ pub(super) async fn deploy_stack(
     }
 
     let preparation = project::prepare(client, &mut stack, &running, stored.places, &flags);
-    let PreparedProject { places, image_volumes, sent_folders, mounted_files } =
+    let PreparedProject { places, image_volumes, sent_folders, mounted_files, last_folders } =
         Box::pin(preparation).await?;
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
@@ -162,6 +162,7 @@ pub(super) async fn deploy_stack(
 
     if outcome.is_ok() {
         mounted_files.save();
+        last_folders.save(&name);
         pulled.forget(&names)?;
         if is_compose && has_own_certificate {
             Box::pin(project::check_served(client, &names)).await?;

@@ -1,9 +1,11 @@
-//! `build` and `pull`: get the images of a project ready for the next `up`. Neither changes a service.
+//! `build` and `pull`: get the images of a project ready for the next `up`. Neither changes a service. Also chooses the
+//! image for `run`.
 
 use clap::Args;
 use compose::{Dependencies, Stack};
-use protocol::image::is_host;
-use swarm_client::{Error, object::task::image};
+use protocol::{cluster_image::PREFIX, image::is_host, swarm::ImageRequest, wire::ServiceSpec};
+use rollout::compare::named_image;
+use swarm_client::{Client, Error, object::task::image};
 
 use super::SelectedServices;
 use crate::{
@@ -55,6 +57,44 @@ pub(super) async fn build(
     let pusher = Pusher::new(client, flags.quiet).await?;
     let mut images = ProjectImages::new(client, &pusher, false);
     Box::pin(images.build(&mut stack)).await
+}
+
+/// Builds and pushes the image of a deployed service for `run --build`, and returns its reference.
+pub(super) async fn build_for_run(
+    client: &mut Client,
+    files: &ProjectFiles,
+    service: &str,
+) -> Result<String, Error> {
+    let mut stack = files.stack_without_warnings()?;
+    stack.services.retain(|one| one.spec.name() == service);
+    if stack.services.is_empty() || !stack.builds.contains_key(service) {
+        return Err(Error::usage(format!(
+            "--build needs the key `build` in the files of {service}, and its profile"
+        )));
+    }
+
+    let is_quiet = true;
+    let pusher = Pusher::new(client, is_quiet).await?;
+    Box::pin(ProjectImages::new(client, &pusher, false).build(&mut stack)).await?;
+    Ok(image(stack.services[0].spec.task.as_ref()).to_owned())
+}
+
+/// Warns if the cluster has a later version of the image with which a service is deployed.
+pub(super) async fn warn_of_newer_image(client: &mut Client, spec: &ServiceSpec) {
+    let reference = image(spec.task.as_ref());
+    let Some(named) = named_image(spec).filter(|_| reference.starts_with(PREFIX)) else { return };
+    let Ok(stored) = client.stored_images(ImageRequest::default()).await else { return };
+
+    let wanted = stored_name(named);
+    let tagged =
+        stored.images.iter().find(|one| one.name == wanted.name && one.tags.contains(&wanted.tag));
+    if tagged.is_some_and(|newest| !reference.ends_with(&newest.digest)) {
+        text::warn_line(format!(
+            "the run has the deployed image of {}, although another one was pushed since: to \
+             run the present source, add --build",
+            spec.name()
+        ));
+    }
 }
 
 /// Checks that the registries have the images, and has the next `up` follow their tags. A failed look-up does not stop

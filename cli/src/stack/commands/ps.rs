@@ -1,5 +1,7 @@
 //! `swarmctl ps`: the tasks of a project that should run, and why they do not.
 
+use std::collections::BTreeMap;
+
 use protocol::wire::{Task, TaskState};
 use swarm_client::{
     Error,
@@ -39,28 +41,34 @@ pub(super) async fn run(
     .await
 }
 
-/// Returns the tasks that should run. One that does not run yet is followed by its predecessor, if that has failed.
+/// Returns the tasks that should run. For a replica that does not run, it adds the last task that has ended, if that has
+/// failed or has completed a job.
 fn wanted_and_failed(tasks: &[Task]) -> Vec<Task> {
+    let mut replicas = BTreeMap::<_, Vec<&Task>>::new();
+    for task in tasks {
+        // The tasks of global services have no slot.
+        let node_id = Some(&task.node_id).filter(|_| !task.has_slot());
+        replicas.entry((&task.service_id, task.slot, node_id)).or_default().push(task);
+    }
+
     let mut listed = Vec::new();
-    for task in tasks.iter().filter(|task| is_wanted(task)) {
-        listed.push(task.clone());
-        if state(task) < TaskState::Running {
-            listed.extend(failed_predecessor(task, tasks).cloned());
+    for of_replica in replicas.into_values() {
+        let (ended, mut shown): (Vec<_>, Vec<_>) =
+            of_replica.into_iter().partition(|task| state(task) > TaskState::Running);
+        shown.retain(|task| is_wanted(task));
+
+        if !shown.iter().any(|task| state(task) == TaskState::Running) {
+            // `created` sorts the newest task first.
+            let last = ended.into_iter().min_by_key(|task| created(task));
+            shown.extend(last.filter(|task| is_wanted(task) || has_failed(task)));
         }
+        listed.extend(shown.into_iter().cloned());
     }
     listed
 }
 
-fn failed_predecessor<'t>(task: &Task, tasks: &'t [Task]) -> Option<&'t Task> {
-    let is_of_same_instance = |other: &&Task| {
-        let is_same_place = task.slot != 0 || other.node_id == task.node_id;
-        other.service_id == task.service_id && other.slot == task.slot && is_same_place
-    };
-    let earlier = tasks.iter().filter(is_of_same_instance).filter(|other| !is_wanted(other));
-
-    // `created` sorts the newest task first.
-    let newest = earlier.min_by_key(|other| created(other))?;
-    matches!(state(newest), TaskState::Failed | TaskState::Rejected).then_some(newest)
+fn has_failed(task: &Task) -> bool {
+    matches!(state(task), TaskState::Failed | TaskState::Rejected)
 }
 
 #[cfg(test)]
@@ -72,6 +80,16 @@ mod tests {
     fn task(desired: TaskState, state: TaskState) -> Task {
         let status = Some(TaskStatus { state: state.into(), ..Default::default() });
         Task { slot: 1, desired_state: desired.into(), status, ..Default::default() }
+    }
+
+    #[test]
+    fn failed_job_hides_the_success_of_an_earlier_release() {
+        let created_at = Some(prost_types::Timestamp { seconds: 9, nanos: 0 });
+        let meta = Some(protocol::wire::Meta { created_at, ..Default::default() });
+        let failed = Task { meta, ..task(TaskState::Shutdown, TaskState::Failed) };
+        let completed = task(TaskState::Complete, TaskState::Complete);
+
+        assert_eq!(wanted_and_failed(&[completed, failed.clone()]), [failed]);
     }
 
     #[test]

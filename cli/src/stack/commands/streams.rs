@@ -10,10 +10,13 @@ use protocol::{
 };
 use swarm_client::{
     Client, Error,
-    object::task::{created, is_running, is_wanted},
+    object::{
+        service::name,
+        task::{created, is_running, is_wanted},
+    },
 };
 
-use super::{ServiceKeys, target::DeployedProject};
+use super::{ServiceKeys, images, target::DeployedProject};
 use crate::{
     connection::Connection,
     logs::{self, LogFlags},
@@ -55,6 +58,9 @@ pub(crate) struct ExecInProject {
 pub(crate) struct RunInProject {
     #[command(flatten)]
     streams: ComposeStreams,
+    /// Build the image of the service first, and run that instead of the deployed one
+    #[arg(long)]
+    build: bool,
     /// Print the ID of the job and return at once
     #[arg(short, long)]
     detach: bool,
@@ -177,7 +183,16 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let (key, mut command) = service_and_command(flags.words);
     let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
-    let service = project.service(&key)?;
+    let service = project.service(&key)?.clone();
+
+    let mut image = None;
+    if flags.build {
+        image = Some(
+            Box::pin(images::build_for_run(&mut project.client, &files, name(&service))).await?,
+        );
+    } else if let Some(spec) = &service.spec {
+        Box::pin(images::warn_of_newer_image(&mut project.client, spec)).await;
+    }
 
     // Without a command, the leader runs only scheduled jobs.
     let unscheduled = service.spec.as_ref().filter(|spec| !spec.has_schedule());
@@ -197,7 +212,7 @@ pub(super) async fn run(
         streams,
         entrypoint: flags.entrypoint,
         env: flags.env,
-        image: None,
+        image,
         command,
     };
     Box::pin(runs::run(&mut project.client, &run)).await

@@ -42,9 +42,10 @@ impl ProjectVolumes {
         part: Option<&[Service]>,
     ) -> Result<Self, Error> {
         let removed = part.unwrap_or(&project.services);
-        // A part can be in any profile, and so can the services that share its volumes.
-        let files = if part.is_some() { files.with_all_profiles() } else { files.clone() };
-        let mut stack = files.stack_without_warnings()?;
+        let mut stack = match part {
+            Some(part) => stack_around(part, files)?,
+            None => files.stack_without_warnings()?,
+        };
         let is_left_out = |service: &mut StackService| {
             part.is_some_and(|part| part.iter().all(|one| name(one) != service.spec.name()))
         };
@@ -130,6 +131,16 @@ impl ProjectVolumes {
     fn describe(&self, copy: &LocalVolume) -> String {
         format!("volume {} on {}", copy.name, self.nodes.name(&copy.node_id))
     }
+}
+
+/// Reads the files with all profiles, because a part can share volumes with the services of any. If another profile
+/// cannot be read on this machine, the given ones will do, provided that they have the part.
+fn stack_around(part: &[Service], files: &ProjectFiles) -> Result<Stack, Error> {
+    files.with_all_profiles().stack_without_warnings().or_else(|error| {
+        let stack = files.stack_without_warnings()?;
+        let lacks_part = part.iter().any(|service| stack.inactive_services.contains(name(service)));
+        if lacks_part { Err(error) } else { Ok(stack) }
+    })
 }
 
 /// Returns the own copies that nothing else uses, and names related ones that stay.

@@ -23,7 +23,7 @@ use crate::user_state;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The folder with the scripts that the images of databases run only for new data.
-const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
+pub(super) const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 
 /// How the names of settings end that programs often save themselves.
 const STATE_ENDINGS: [&str; 4] = [".ini", ".json", ".txt", ".xml"];

@@ -6,9 +6,9 @@ mod edited_files;
 mod external_volumes;
 mod failures;
 mod image_volumes;
+mod last_folders;
 mod local_engine;
 mod named_images;
-mod namesakes;
 mod pack;
 mod pulled;
 mod renamed;
@@ -36,7 +36,10 @@ pub(super) use self::{
     image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal},
     pulled::PulledServices,
 };
-use self::{edited_files::MountedFiles, named_images::Deployed, sent_folders::SentFolders};
+use self::{
+    edited_files::MountedFiles, last_folders::LastFolders, named_images::Deployed,
+    sent_folders::SentFolders,
+};
 use super::{claims, deploy::DeployOptions, objects, one_writer, rights};
 use crate::{image::push::Pusher, text};
 
@@ -61,6 +64,7 @@ pub(super) struct PreparedProject {
     pub(super) image_volumes: ImageVolumes,
     pub(super) sent_folders: SentFolders,
     pub(super) mounted_files: MountedFiles,
+    pub(super) last_folders: LastFolders,
 }
 
 /// Whether a service is from `swarmctl up`.
@@ -119,14 +123,12 @@ pub(super) async fn prepare(
     // The mounts are final now, and no image has been pushed yet.
     Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
     claims::check(stack, running, prunes)?;
+    let last_folders = Box::pin(LastFolders::open(client, stack)).await;
     if running.is_empty() {
-        Box::pin(renamed::warn(client, stack)).await;
+        Box::pin(renamed::warn(client, stack, &last_folders)).await;
     } else {
-        namesakes::warn(stack);
+        last_folders.warn_of_namesake(&stack.name);
         report_changed_replicas(stack, running);
-    }
-    if !options.manner.dry_run {
-        namesakes::remember(stack);
     }
     if !stack.builds.is_empty() || !plan.fills.is_empty() {
         Box::pin(rights::check_before_push(client, stack, running)).await?;
@@ -158,7 +160,7 @@ pub(super) async fn prepare(
     Box::pin(reruns::request(client, stack, deployed, &pusher.nodes, causes)).await?;
 
     let places = Some(plan.places).filter(|places| *places != stored);
-    Ok(PreparedProject { places, image_volumes, sent_folders, mounted_files })
+    Ok(PreparedProject { places, image_volumes, sent_folders, mounted_files, last_folders })
 }
 
 /// Replaces the bind mounts of a project, packs the files to send, and prints what becomes of each mount.

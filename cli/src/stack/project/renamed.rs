@@ -12,22 +12,26 @@ use rollout::NAMESPACE_LABEL;
 use swarm_client::{Client, Error};
 use tokio::time::timeout;
 
-use super::namesakes;
+use super::last_folders::LastFolders;
 use crate::text;
 
 /// How long a node that hangs can delay the deployment.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Names the unused volumes that a new project would have under another name. A failed search stops no deployment.
-pub(super) async fn warn(client: &mut Client, stack: &Stack) {
-    if let Ok(Ok(warnings)) = timeout(SEARCH_TIMEOUT, search(client, stack)).await {
+pub(super) async fn warn(client: &mut Client, stack: &Stack, folders: &LastFolders) {
+    if let Ok(Ok(warnings)) = timeout(SEARCH_TIMEOUT, search(client, stack, folders)).await {
         text::warn(&warnings);
     }
 }
 
 /// Returns a warning for each volume that no node has, but that another project has under its own name. That project
 /// must be removed, or have lost its folder.
-async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error> {
+async fn search(
+    client: &mut Client,
+    stack: &Stack,
+    folders: &LastFolders,
+) -> Result<Vec<String>, Error> {
     let containers = stack.services.iter().filter_map(|service| service.spec.container());
     let mounts = containers.flat_map(|container| &container.mounts);
     let wanted: BTreeSet<&str> = mounts
@@ -41,10 +45,11 @@ async fn search(client: &mut Client, stack: &Stack) -> Result<Vec<String>, Error
     let specs = client.service_specs().await?;
     let deployed = BTreeSet::from_iter(specs.iter().filter_map(|spec| spec.label(NAMESPACE_LABEL)));
     let mut copies = client.local_volumes(None).await?.volumes;
-    let may_be_renamed = |project: &String| {
-        !deployed.contains(project.as_str()) || namesakes::has_lost_its_folder(project)
-    };
-    copies.retain(|copy| copy.labels.get(NAMESPACE_LABEL).is_some_and(may_be_renamed));
+    copies.retain(|copy| match copy.labels.get(NAMESPACE_LABEL) {
+        Some(project) if deployed.contains(project.as_str()) => folders.is_gone(project),
+        Some(_removed_project) => copy.users.is_empty(),
+        None => false,
+    });
 
     let mut warnings = BTreeMap::new();
     for volume in wanted {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use compose::Stack;
+use compose::{Stack, StackService};
 use protocol::{
     compose_project::RERUNS_FEATURE,
     features,
@@ -20,7 +20,7 @@ use tonic::Code;
 
 use super::{
     named_images::Deployed,
-    stale_mounts::{mounts_earlier_release, mounts_replaced_folder, warn_of_replaced_folders},
+    stale_mounts::{follows_replaced_folders, mounts_earlier_release},
 };
 use crate::{
     permissions::{self, GuardedKind},
@@ -57,6 +57,9 @@ pub(super) async fn request(
         };
 
         let followed = plan.followed_sources.get(&name).map_or(&[][..], Vec::as_slice);
+        let runs_here = plan.followed_sources.contains_key(&name);
+        let has_replaced_folder = runs_here && follows_replaced_folders(service, deployed.tasks);
+
         let cause = if spec.has_schedule() {
             if recreated.contains(&name) {
                 text::report_line(format!("{name}: keeps its schedule; each run gets a new task"));
@@ -74,14 +77,11 @@ pub(super) async fn request(
             "a file that it mounts was edited"
         } else if with_new_dependencies.contains(&name) {
             "a service that it depends on is created again, with a new address"
-        } else if mounts_replaced_folder(service, deployed.tasks, followed) {
+        } else if has_replaced_folder {
             "a folder that it mounts was replaced"
         } else if mounts_earlier_release(service, deployed.tasks, followed) {
             "a link in the path of its files has changed"
         } else {
-            if plan.followed_sources.contains_key(&name) {
-                warn_of_replaced_folders(service, deployed.tasks, spec);
-            }
             continue;
         };
 
@@ -112,8 +112,8 @@ pub(super) async fn request(
     Ok(())
 }
 
-/// Whether the files still name the image of a service. Another image begins an update by itself, and a return to the
-/// earlier one must keep the task that has outlasted a failed pull.
+/// Whether the files still name the image of a service. Another image begins an update by itself, and forcing
+/// that would replace a task which has outlasted a failed pull and has the wanted image.
 fn has_deployed_image(wanted: &ServiceSpec, service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|deployed| named_image(deployed) == named_image(wanted))
 }
@@ -138,10 +138,13 @@ async fn with_recreated_dependencies(
     let answer = client.stacks.clone().get(request).await;
     let earlier = answer.map(|answer| answer.into_inner().services).unwrap_or_default();
 
-    let dependents = earlier
-        .iter()
-        .filter(|service| service.depends_on.keys().any(|name| created.contains(name.as_str())));
-    dependents.filter_map(|service| Some(service.spec.as_ref()?.name().to_owned())).collect()
+    let earlier = earlier.iter().filter_map(|service| Some(service.spec.as_ref()?.name()));
+    let recreated = BTreeSet::from_iter(earlier.filter(|name| created.contains(name)));
+
+    let is_dependent = |service: &&StackService| {
+        service.depends_on.keys().any(|name| recreated.contains(name.as_str()))
+    };
+    stack.services.iter().filter(is_dependent).map(|one| one.spec.name().to_owned()).collect()
 }
 
 /// Whether the leader passes a raised counter on. One that has not described itself yet is taken to be recent.

@@ -2,6 +2,7 @@
 //! has started, even if a link changes or the folder is replaced.
 
 use std::{
+    fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::SystemTime,
@@ -9,11 +10,12 @@ use std::{
 
 use protocol::{
     local_volume::is_system_path,
-    wire::{Service, ServiceSpec, Task},
+    wire::{Mount, Service, Task},
 };
 use rollout::mounts::bind_mounts;
 use swarm_client::object::task::{is_running, is_wanted};
 
+use super::edited_files::INIT_SCRIPTS;
 use crate::text;
 
 /// Whether a task is older than a link in the path of one of its read-only sources, such as `current`.
@@ -37,33 +39,35 @@ fn newest_link(path: &Path) -> Option<(i64, i64)> {
     parts.filter(|part| part.is_symlink()).map(|link| (link.ctime(), link.ctime_nsec())).max()
 }
 
-/// Whether one of these folders was created after a task of the service had started, as by a fresh clone.
-pub(super) fn mounts_replaced_folder(
-    service: &Service,
-    tasks: &[Task],
-    sources: &[PathBuf],
-) -> bool {
-    let folders =
-        sources.iter().filter_map(|source| source.metadata().ok()).filter(|found| found.is_dir());
-    let Some(created) = folders.filter_map(|folder| folder.created().ok()).max() else {
+/// Whether a service should get new tasks because a read-only folder of it was replaced, as by a fresh clone. If a
+/// writable one was replaced too, it only gets a warning: the old folder may have its data.
+pub(super) fn follows_replaced_folders(service: &Service, tasks: &[Task]) -> bool {
+    let Some(spec) = &service.spec else { return false };
+    let running = tasks.iter().filter(|task| task.service_id == service.id && is_running(task));
+    let starts = running.filter_map(|task| task.status.as_ref()?.timestamp);
+    let Some(first_start) = starts.filter_map(|time| SystemTime::try_from(time).ok()).min() else {
         return false;
     };
 
-    let running = tasks.iter().filter(|task| task.service_id == service.id && is_running(task));
-    let mut starts = running.filter_map(|task| task.status.as_ref()?.timestamp);
-    starts.any(|started| SystemTime::try_from(started).is_ok_and(|started| started < created))
+    let mounts = bind_mounts(spec).filter(|mount| !is_system_path(&mount.source));
+    let replaced = mounts.filter(|mount| is_replaced(mount, first_start));
+    let (read_only, writable): (Vec<_>, Vec<_>) = replaced.partition(|mount| mount.readonly);
+
+    for mount in &writable {
+        text::warn_line(format!(
+            "{name}: {} was replaced or removed, and its running tasks still have the old folder: \
+             unless that has data which they need, run `swarmctl restart {name}`",
+            mount.source,
+            name = spec.name()
+        ));
+    }
+    writable.is_empty() && read_only.iter().any(|mount| !mount.target.starts_with(INIT_SCRIPTS))
 }
 
-/// Warns of the writable folders that were replaced. Their tasks stay, because the old folder may have their data.
-pub(super) fn warn_of_replaced_folders(service: &Service, tasks: &[Task], wanted: &ServiceSpec) {
-    for mount in bind_mounts(wanted).filter(|mount| !is_system_path(&mount.source)) {
-        if mounts_replaced_folder(service, tasks, &[mount.source.clone().into()]) {
-            text::warn_line(format!(
-                "{name}: {} was replaced, and its running tasks still have the old folder: unless \
-                 that has data which they need, run `swarmctl restart {name}`",
-                mount.source,
-                name = wanted.name()
-            ));
-        }
+/// Whether the source of a mount is gone, or is a folder that was created after a task had started.
+fn is_replaced(mount: &Mount, task_start: SystemTime) -> bool {
+    match fs::metadata(&mount.source) {
+        Ok(found) => found.is_dir() && found.created().is_ok_and(|created| created > task_start),
+        Err(error) => error.kind() == io::ErrorKind::NotFound && !mount.readonly,
     }
 }

@@ -16,6 +16,7 @@ fn project_follows_the_changes_of_its_user() {
     failed_migration_runs_once(&machine);
     replaced_folder_and_namesake_are_noticed(&machine);
     undone_scaling_is_reported(&machine);
+    run_can_have_the_image_that_was_just_built(&machine);
     new_folder_belongs_to_the_user_of_the_container(&machine);
     failed_update_is_tried_again(&machine);
     volume_of_one_service_is_replaced_and_deleted(&machine);
@@ -65,17 +66,33 @@ fn edited_file_and_new_dependency_replace_a_task(machine: &Machine) {
 }
 
 fn replaced_folder_and_namesake_are_noticed(machine: &Machine) {
-    let clone_and_deploy = |folder: &str| {
+    let clone_and_deploy = |folder: &str, mode: &str| {
         fs::remove_dir_all(machine.folder.path().join(folder)).ok();
         machine.write(&format!("{folder}/site/page"), "");
         let file = format!("{folder}/compose.yml");
-        machine.write_project(&file, &format!("image: '{IMAGE}', volumes: [./site:/site:ro]"));
+        machine.write_project(&file, &format!("image: '{IMAGE}', volumes: [./site:/site:{mode}]"));
         machine.run(&format!("-f {file} up --remove-orphans"))
     };
-    clone_and_deploy("a/shop");
+    clone_and_deploy("a/shop", "ro");
 
-    assert_has(&clone_and_deploy("a/shop"), "a folder that it mounts was replaced");
-    assert_has(&clone_and_deploy("b/shop"), "the project shop was last deployed from");
+    assert_has(&clone_and_deploy("a/shop", "ro"), "a folder that it mounts was replaced");
+    assert_has(&clone_and_deploy("b/shop", "rw"), "the project shop was last deployed from");
+
+    let with_data = clone_and_deploy("b/shop", "rw");
+    assert_has(&with_data, "its running tasks still have the old folder");
+    assert_has(&with_data, "Keeping service shop_web");
+}
+
+fn run_can_have_the_image_that_was_just_built(machine: &Machine) {
+    machine.write_project("compose.yml", "build: ./app");
+    machine.write("app/Dockerfile", &format!("FROM {IMAGE}\nCOPY schema /\n"));
+    machine.write("app/schema", "old schema");
+    machine.run("up");
+    machine.write("app/schema", "new schema");
+    machine.run("build");
+
+    assert_has(&machine.run("run web cat /schema"), "add --build");
+    assert_has(&machine.run("run --build web cat /schema"), "new schema");
 }
 
 fn undone_scaling_is_reported(machine: &Machine) {
