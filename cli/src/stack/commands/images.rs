@@ -3,8 +3,7 @@
 
 use clap::Args;
 use compose::{Dependencies, Stack};
-use protocol::{cluster_image::PREFIX, image::is_host, swarm::ImageRequest, wire::ServiceSpec};
-use rollout::compare::named_image;
+use protocol::{cluster_image, image::is_host, swarm::ImageRequest, wire::ServiceSpec};
 use swarm_client::{Client, Error, object::task::image};
 
 use super::SelectedServices;
@@ -81,14 +80,14 @@ pub(super) async fn build_for_run(
 
 /// Warns if the cluster has a later version of the image with which a service is deployed.
 pub(super) async fn warn_of_newer_image(client: &mut Client, spec: &ServiceSpec) {
-    let reference = image(spec.task.as_ref());
-    let Some(named) = named_image(spec).filter(|_| reference.starts_with(PREFIX)) else { return };
+    let Some(deployed) = cluster_image::reference(image(spec.task.as_ref())) else { return };
     let Ok(stored) = client.stored_images(ImageRequest::default()).await else { return };
 
-    let wanted = stored_name(named);
-    let tagged =
-        stored.images.iter().find(|one| one.name == wanted.name && one.tags.contains(&wanted.tag));
-    if tagged.is_some_and(|newest| !reference.ends_with(&newest.digest)) {
+    // Builds have no tags.
+    let builds =
+        stored.images.iter().filter(|one| one.name == deployed.name && one.tags.is_empty());
+    let newest = builds.max_by_key(|one| one.pushed_at.map(|time| (time.seconds, time.nanos)));
+    if newest.is_some_and(|newest| deployed.digest != Some(newest.digest.as_str())) {
         text::warn_line(format!(
             "the run has the deployed image of {}, although another one was pushed since: to \
              run the present source, add --build",

@@ -140,6 +140,7 @@ fn volume_of_one_service_is_replaced_and_deleted(machine: &Machine) {
         "db: {<<: *quick, volumes: [/own, data:/shared]}, web: {<<: *quick, volumes: [data:/shared]}",
     );
     machine.run("up");
+    machine.shell("web", "echo row >/shared/rows");
     machine.run("volume export shop_data --output data.tar");
     machine.run("volume import shop_data --input data.tar --replace");
 
