@@ -37,7 +37,8 @@ pub(crate) struct DownProject {
     remove_orphans: bool,
 }
 
-/// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`.
+/// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`
+/// and `--profile`.
 pub(super) async fn run(
     flags: DownProject,
     files: ProjectFiles,

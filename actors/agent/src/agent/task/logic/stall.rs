@@ -83,7 +83,7 @@ fn can_leave(task: &wire::Task, may_have_started: bool) -> bool {
     !may_have_started || can_run_twice(task) || injected_bug!(StartedTaskAbandoned)
 }
 
-/// Whether a task writes to a folder of its node that another node would create anew. It waits while the disk of that
+/// Whether a task writes to a folder of its node that another node would create empty. It waits while the disk of that
 /// folder is not mounted.
 fn may_wait_for_disk(task: &wire::Task) -> bool {
     let mut mounts = task.container().into_iter().flat_map(|container| &container.mounts);
