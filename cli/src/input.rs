@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     fs::File,
     io::{self, Read},
-    path::Path,
+    path::{Path, PathBuf},
 };
 use swarm_client::{Error, error};
 
@@ -25,19 +25,42 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(data)
 }
 
-/// The files that flags name. An update applies its flags several times, and a pipe can be read only once.
+/// Keeps the files that a command needs several times, because a pipe can be read only once.
 #[derive(Default)]
-pub(crate) struct FileCache(RefCell<BTreeMap<String, Vec<u8>>>);
+pub(crate) struct FileCache(RefCell<BTreeMap<PathBuf, Vec<u8>>>);
 
 impl FileCache {
     /// Returns the content that a file had at the first call.
     pub(crate) fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        self.read_with(Path::new(path), read_file)
+    }
+
+    fn read_with(
+        &self,
+        path: &Path,
+        read: impl FnOnce(&Path) -> io::Result<Vec<u8>>,
+    ) -> io::Result<Vec<u8>> {
         let mut files = self.0.borrow_mut();
         if !files.contains_key(path) {
-            files.insert(path.to_owned(), read_file(Path::new(path))?);
+            files.insert(path.to_owned(), read(path)?);
         }
         Ok(files[path].clone())
     }
+}
+
+/// Reads a compose file, or a file that it names. Commands load their project several times, so the content of a pipe
+/// is kept. Otherwise a later load would find an empty env file, and could arrive at the name of another project.
+pub(crate) fn read_project_file(path: &Path) -> io::Result<Vec<u8>> {
+    thread_local! {
+        /// All commands run on one thread.
+        static PIPES: FileCache = FileCache::default();
+    }
+
+    let is_standard_input = path == Path::new("-");
+    if path.is_file() && !is_standard_input {
+        return compose::read_file(path);
+    }
+    PIPES.with(|pipes| pipes.read_with(path, compose::read_file))
 }
 
 /// Reads the beginning of a file, or of standard input if there is no file or it is `-`.

@@ -6,7 +6,7 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::{Options, Project, Stack};
 use swarm_client::{Error, error};
 
-use crate::text;
+use crate::{input::read_project_file, text};
 
 /// The files of a stack.
 #[derive(Args)]
@@ -83,13 +83,11 @@ impl ProjectFiles {
         Ok(project.name().expect("a project has a name").to_owned())
     }
 
-    /// Like `load`, but returns `None` if there is no compose file. A separate search beforehand would use up an env
-    /// file that is a pipe.
+    /// Like `load`, but returns `None` if there is no compose file.
     fn load_if_found(&self) -> Result<Option<Project<'static>>, Error> {
         let options = self.compose_files().options()?;
 
-        match compose::load_as_compose(&options, self.project_name.as_deref(), &compose::read_file)
-        {
+        match compose::load_as_compose(&options, self.project_name.as_deref(), &read_project_file) {
             Err(error) if compose::is_no_file_error(&error) => Ok(None),
             loaded => Ok(Some(loaded?)),
         }
@@ -113,11 +111,9 @@ impl ProjectFiles {
     pub(super) fn services_of_other_profiles_if_known(
         &self,
     ) -> Result<Option<BTreeSet<String>>, Error> {
-        if let Some(name) = &self.project_name
-            && !self.selection.profile.is_empty()
-        {
-            let Some(project) = self.load_if_found()? else { return Ok(None) };
-            return Ok(Some(compose::convert(project, name)?.inactive_services));
+        let has_profiles = !self.selection.profile.is_empty();
+        if has_profiles && self.load_if_found()?.is_none() {
+            return Ok(None);
         }
 
         self.services_of_other_profiles().map(Some)
@@ -153,9 +149,9 @@ impl ComposeFiles {
         let options = self.options()?;
 
         if is_compose {
-            Ok(compose::load_as_compose(&options, name, &compose::read_file)?)
+            Ok(compose::load_as_compose(&options, name, &read_project_file)?)
         } else {
-            Ok(compose::load(&options, &compose::read_file)?)
+            Ok(compose::load(&options, &read_project_file)?)
         }
     }
 
@@ -213,7 +209,7 @@ mod tests {
 
     /// As in `--env-file <(decrypt production.env)`, which can be read only once.
     #[test]
-    fn env_file_in_a_pipe_names_the_project() {
+    fn env_file_in_a_pipe_names_the_project_in_every_load() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "services: {web: {image: nginx}}").unwrap();
 
@@ -226,6 +222,7 @@ mod tests {
         files.selection.env_file.push(format!("/dev/fd/{}", reader.as_raw_fd()).into());
 
         assert_eq!(files.project_name().unwrap(), "staging");
+        assert_eq!(files.stack_without_warnings().unwrap().name, "staging");
     }
 
     #[test]

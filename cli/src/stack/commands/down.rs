@@ -37,7 +37,8 @@ pub(crate) struct DownProject {
     remove_orphans: bool,
 }
 
-/// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`.
+/// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`
+/// and `--profile`.
 pub(super) async fn run(
     flags: DownProject,
     files: ProjectFiles,
@@ -85,7 +86,7 @@ fn selected_part(
     let Some(of_other_profiles) = files.services_of_other_profiles_if_known()? else {
         // Release 0.3 removes the whole project in this case.
         text::warn_line(
-            "no compose file was found: --profile is ignored, and all services are removed",
+            "no compose file was found: --profile is ignored, and `down` applies to all services",
         );
         return Ok(None);
     };

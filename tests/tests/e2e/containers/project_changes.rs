@@ -57,7 +57,9 @@ fn down_ignores_a_profile_only_without_files(machine: &Machine) {
 
     fs::remove_file(machine.folder.path().join("compose.yml")).expect("it exists");
     assert_has(&machine.try_run("down").expect_err("no project is named"), "`swarmctl -p NAME ");
-    machine.try_run("-p shop --profile a stop").expect_err("the profiles are unknown");
+    let refusal =
+        machine.try_run("-p shop --profile a stop").expect_err("the profiles are unknown");
+    assert_has(&refusal, "no such file in this folder");
     assert_has(&machine.run(down), "--profile is ignored");
 
     assert_eq!(machine.run("service ls -q"), "");
