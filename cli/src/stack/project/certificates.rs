@@ -1,19 +1,19 @@
 //! Fails a deployment whose certificate is not served, so that a script that renews it notices.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use protocol::swarm::{HttpOverview, ListHttpRoutesRequest};
-use swarm_client::{
-    Client, Error,
-    convergence::{POLL_TIMEOUT, within},
-};
+use swarm_client::{Client, Error, convergence::within};
+
+/// Limits the wait for a leader that hangs. It leaves room for the 30 seconds of retries during an election.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Fails if a route of these services does not serve the newest version of its secret.
 pub(crate) async fn check_served(
     client: &mut Client,
     services: &BTreeSet<String>,
 ) -> Result<(), Error> {
-    let answer = within(POLL_TIMEOUT, Box::pin(client.until_answered(all_routes))).await;
+    let answer = within(CHECK_TIMEOUT, Box::pin(client.until_answered(all_routes))).await;
     let overview = answer.map_err(|error| {
         Error::Failed(format!(
             "the project is deployed, but its certificates could not be checked: {error}; see \
