@@ -1,7 +1,11 @@
 //! Keeps a task with HTTP routes starting until its container listens on one of their targets. Otherwise an update
 //! would replace a working task by one that answers no request.
 
-use std::{cell::OnceCell, net::SocketAddr, time::Duration};
+use std::{
+    cell::{Cell, OnceCell},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use actors_agent::agent::traits::ExecutorError;
 use node_os::listening_sockets;
@@ -30,8 +34,8 @@ const EXIT_NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct TargetWait {
     /// When the container was first seen running and healthy.
     since: OnceCell<Instant>,
-    /// When the container was first seen to have a port besides its targets, which clients may use.
-    has_other_port_since: OnceCell<Instant>,
+    /// Since when the container has had an open port that its routes do not reach, but that other clients may use.
+    has_other_port_since: Cell<Option<Instant>>,
 }
 
 impl TargetWait {
@@ -39,13 +43,14 @@ impl TargetWait {
     /// taken to be open.
     fn record(&self, obstacle: &str, published: &[PortConfig], now: Instant) {
         let has_other_protocol = published.iter().any(|port| port.protocol() != Protocol::Tcp);
-        if has_other_protocol || obstacle.starts_with(WRONG_TARGET) {
-            self.has_other_port_since.get_or_init(|| now);
-        }
+        let has_other_port = has_other_protocol || obstacle.starts_with(WRONG_TARGET);
+
+        let since = self.has_other_port_since.get().unwrap_or(now);
+        self.has_other_port_since.set(has_other_port.then_some(since));
     }
 
     fn has_expired(&self, now: Instant) -> bool {
-        self.has_other_port_since.get().is_some_and(|since| now - *since >= TARGET_TIMEOUT)
+        self.has_other_port_since.get().is_some_and(|since| now - since >= TARGET_TIMEOUT)
     }
 }
 
@@ -153,9 +158,21 @@ mod tests {
 
         wait.record(&no_listener(), &[], start);
         wait.record(&wrong_port(), &[], opened);
+        wait.record(&wrong_port(), &[], opened + TARGET_TIMEOUT / 2);
 
         assert!(!wait.has_expired(opened));
         assert!(wait.has_expired(opened + TARGET_TIMEOUT));
+    }
+
+    #[test]
+    fn port_that_has_closed_again_does_not_limit_the_wait() {
+        let wait = TargetWait::default();
+        let start = Instant::now();
+
+        wait.record(&wrong_port(), &[], start);
+        wait.record(&no_listener(), &[], start + TARGET_TIMEOUT / 2);
+
+        assert!(!wait.has_expired(start + TARGET_TIMEOUT * 10));
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Containers with routes whose process cannot be found, which is true of every container of the fake engine.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::{Controller, ExecutorError};
 use tokio::time::sleep;
 
-use super::{DockerNode, HOUR, run_node, task};
+use super::{DockerNode, run_node, task};
 
 /// Starts a container with a route, and checks that it does not count as running yet.
 async fn starting_container(node: &DockerNode) -> Rc<dyn Controller> {
@@ -32,12 +32,14 @@ fn container_that_has_crashed_before_its_engine_notices_never_runs() {
 }
 
 #[test]
-fn container_of_an_engine_on_another_machine_runs_after_a_delay() {
+fn container_of_an_engine_on_another_machine_runs_after_ten_seconds() {
     run_node(async |node: DockerNode| {
         let controller = starting_container(&node).await;
 
-        sleep(HOUR).await;
+        sleep(Duration::from_secs(9)).await;
+        controller.start().await.unwrap_err();
 
+        sleep(Duration::from_secs(1)).await;
         assert_eq!(controller.start().await, Ok(()));
     });
 }
