@@ -213,6 +213,13 @@ fn explanation_says_what_an_update_waits_for() {
 }
 
 #[test]
+fn paused_update_names_its_last_failure() {
+    let clauses = update_clauses(UpdateState::Paused, "update paused", TaskState::FAILED);
+
+    assert_eq!(clauses[1..], ["last failure: task t1 (FAILED, busy)"]);
+}
+
+#[test]
 fn explanation_names_the_delay_only_if_the_update_has_one() {
     for (seconds, desired_state, expected) in [
         (0, TaskState::SHUTDOWN, "waits until task t1 has stopped"),

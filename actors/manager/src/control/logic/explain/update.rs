@@ -1,7 +1,9 @@
 //! Explains why the update of a service waits or is paused.
 
+use std::sync::Arc;
+
 use actors_loops::orchestrator::{
-    task::{is_job, is_stopping, is_wanted},
+    task::{creation_order, is_job, is_stopping, is_wanted},
     updater::{UpdatePolicy, outdated},
 };
 use actors_state::store::View;
@@ -29,12 +31,27 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
             stops_first.into_iter().chain(waits(view, service)).collect()
         }
         UpdateState::Paused | UpdateState::RollbackPaused => {
-            vec![format!("{}: {remedy}", status.message)]
+            let mut clauses = vec![format!("{}: {remedy}", status.message)];
+            if let Some(task) = last_failure(view, service) {
+                clauses.push(format!("last failure: {}", described(view, task)));
+            }
+            clauses
         }
         UpdateState::Unknown | UpdateState::Completed | UpdateState::RollbackCompleted => {
             Vec::new()
         }
     }
+}
+
+/// Returns the newest task of the current update that has ended by itself. After a start-first update, the old task
+/// of its slot still runs, so no other part of the explanation shows this task.
+fn last_failure<'v>(view: &'v View, service: &Service) -> Option<&'v Arc<Task>> {
+    let own_ends = [TaskState::COMPLETE, TaskState::FAILED, TaskState::REJECTED];
+
+    view.tasks_of_service(&service.id)
+        .filter(|task| is_of_current_update(service, task))
+        .filter(|task| own_ends.contains(&task.status.state))
+        .max_by_key(|task| creation_order(task))
 }
 
 /// How many outdated tasks are left, and what the next step waits for.
@@ -68,11 +85,14 @@ fn between_steps(view: &View, service: &Service) -> String {
 
 /// Whether the current update has created a task that has not run yet.
 fn is_starting(service: &Service, task: &Task) -> bool {
-    task.update_iteration != 0
-        && task.update_iteration == service.update_iteration
+    is_of_current_update(service, task)
         && is_wanted(task)
         && task.running_since == 0
         && task.status.state < TaskState::RUNNING
+}
+
+fn is_of_current_update(service: &Service, task: &Task) -> bool {
+    task.update_iteration != 0 && task.update_iteration == service.update_iteration
 }
 
 fn described(view: &View, task: &Task) -> String {
