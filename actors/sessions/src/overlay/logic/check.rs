@@ -178,12 +178,15 @@ impl NetworkCheck {
         let headers = TUNNEL_BYTES + if encrypted { ENCRYPTION_BYTES } else { 0 };
 
         match size {
-            // Only the tunnels in plain text bypass connection tracking.
+            // Only the tunnels in plain text bypass connection tracking. They also accept the packets of any sender, so
+            // the rule must name its source.
             0 if !encrypted => format!(
-                "no packet is answered: allow UDP port {port} in both directions, also for \
-                 untracked packets, which rules with `--state NEW` or `ct state new` miss: \
-                 `iptables -I INPUT -p udp --dport {port} -j ACCEPT`, likewise for OUTPUT, or \
-                 `udp dport {port} accept` in nftables; behind NAT, set --data-path-addr"
+                "no packet is answered: allow UDP port {port} in both directions, only between \
+                 nodes, and also for untracked packets, which rules with `--state NEW` or `ct \
+                 state new` miss. With the address of the other node as PEER, that is `iptables \
+                 -I INPUT -s PEER -p udp --dport {port} -j ACCEPT`, or `ip saddr PEER udp dport \
+                 {port} accept` in nftables, and a matching rule if you filter outgoing packets. \
+                 Behind NAT, set --data-path-addr"
             ),
             0 => format!(
                 "no packet is answered: allow UDP port {port} in both directions; behind NAT, \

@@ -335,7 +335,10 @@ fn check_gives_all_machines_the_network_and_names_each_failed_pair_once() {
     assert!(
         blocked.starts_with("between a (192.0.2.1) and b") && blocked.contains("UDP port 4789")
     );
-    assert!(blocked.contains("`iptables -I INPUT -p udp --dport 4789 -j ACCEPT`"), "{blocked}");
+    assert!(
+        blocked.contains("`iptables -I INPUT -s PEER -p udp --dport 4789 -j ACCEPT`"),
+        "{blocked}"
+    );
     assert!(
         small.starts_with("between b (192.0.2.2) and d") && small.ends_with("mtu=1350"),
         "{small}"
