@@ -103,6 +103,11 @@ impl NodeUpdate {
 }
 
 impl Change {
+    /// Whether the change demotes a node that is a manager.
+    pub(super) fn asks_for_worker(&self) -> bool {
+        matches!(self, Self::Demote | Self::Update(NodeUpdate { role: Some(NodeRole::Worker), .. }))
+    }
+
     /// Returns the warning about the labels of a spec that `--label` drops.
     pub(super) fn dropped_warning(&self, before: &NodeSpec) -> Option<String> {
         let Self::Update(NodeUpdate { labels: Some(labels), added, .. }) = self else {

@@ -3,6 +3,7 @@
 mod change;
 mod drain;
 mod page;
+mod quorum;
 mod remove;
 #[cfg(test)]
 mod tests;
@@ -141,10 +142,23 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
     };
     let mut client = client.await?;
-    for_each(&nodes, async |node| {
-        retry_on_conflict(async || update(&mut client, node, &change).await).await
+    Box::pin(change_all(&mut client, &nodes, &change)).await
+}
+
+async fn change_all(client: &mut Client, names: &[String], change: &Change) -> Result<(), Error> {
+    // The managers are counted first, because a demoted manager closes the connection.
+    let leaves_two_managers =
+        change.asks_for_worker() && quorum::leaves_two_managers(client, names).await;
+
+    for_each(names, async |name| {
+        retry_on_conflict(async || update(client, name, change).await).await
     })
-    .await
+    .await?;
+
+    if leaves_two_managers {
+        text::warn_line(quorum::TWO_MANAGERS_WARNING);
+    }
+    Ok(())
 }
 
 async fn ls(

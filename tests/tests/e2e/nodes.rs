@@ -11,6 +11,7 @@ use crate::{
     docker_api,
     fleet::{attentive, await_exactly, await_nodes, cut_power, lasting, processes, processes_on},
     swarm::{self, Swarm, invitation, persist},
+    volume_data::{assert_has, said},
     volumes::await_output,
 };
 
@@ -361,4 +362,22 @@ fn start_first_service_spreads_to_a_new_node_and_never_drops_to_zero_in_a_drain(
     assert_eq!(processes(argument), [0; 0], "the deadline has passed");
     manager.swarmctl(&format!("node activate {}", from.0));
     await_exactly(manager, "web", argument, 1);
+}
+
+#[test]
+fn demotion_warns_only_if_two_managers_remain() {
+    let mut swarm = Swarm::of(3);
+    let leader_index = swarm.await_reachable(3);
+    swarm.managers.swap(0, leader_index);
+    let demote = |follower: &Daemon| {
+        let report = said(&swarm.managers[0], &format!("node demote {}", follower.node_id()));
+        await_demotion(follower);
+        report
+    };
+
+    let from_three = demote(&swarm.managers[1]);
+    let from_two = demote(&swarm.managers[2]);
+
+    assert_has(&from_three, "Warning: two managers remain");
+    assert_eq!(from_two, "");
 }
