@@ -122,6 +122,13 @@ fn check_names_what_a_machine_lacks_with_the_remedy() {
     }
 }
 
+/// The manual promises glibc 2.34, which RHEL 9 has, for a build on Debian 12. One call of a function such as `hypot`
+/// raises that version. So can a build on another system.
+fn expected_glibc() -> &'static str {
+    let debian_version = fs::read_to_string("/etc/debian_version").unwrap_or_default();
+    if debian_version.starts_with("12.") { "need glibc 2.34 " } else { "need glibc 2." }
+}
+
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs debhelper: --features tests/engine")]
 fn packages_have_the_programs_and_their_files() {
@@ -144,7 +151,7 @@ fn packages_have_the_programs_and_their_files() {
         "completions/swarmctl",
         "examples/alerts.yml\n",
         "_dh_action=restart",
-        "need glibc 2.",
+        expected_glibc(),
         ", stripped",
     ] {
         assert!(is_built && said.contains(text), "{text}: {said}");
