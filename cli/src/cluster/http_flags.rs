@@ -29,7 +29,8 @@ pub(super) struct HttpFlags {
     /// [default: all]
     #[arg(long, value_name = "CONSTRAINT")]
     http_nodes: Option<String>,
-    /// Addresses of proxies whose forwarding headers, such as X-Forwarded-For, are passed on [default: none]
+    /// Comma-separated addresses of all proxies whose forwarding headers, such as X-Forwarded-For, are passed on
+    /// [default: none]
     #[arg(long, value_name = "SUBNETS")]
     http_trusted_proxies: Option<String>,
     /// Accept the PROXY protocol from the trusted proxies [default: false]

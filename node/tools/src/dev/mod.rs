@@ -44,24 +44,24 @@ const WORKERS_MAX: i64 = 50;
 /// Options of `swarmd dev`.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// How many managers there are, which run tasks, too
+    /// Number of managers; they also run tasks
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=MANAGERS_MAX))]
     managers: u16,
-    /// How many more nodes there are that run tasks
+    /// Number of workers, in addition to the managers
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u16).range(0..=WORKERS_MAX))]
     workers: u16,
-    /// How many tasks the sample service has
+    /// Number of replicas of the sample service
     #[arg(long, default_value_t = 2)]
     replicas: u64,
-    /// Whether there is a sample service, and another one in a container if the Docker engine has a
+    /// Start a sample service as a process, and a second sample in a container if the Docker engine has a
     /// suitable image
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     sample: bool,
-    /// Compose file to deploy as the stack `dev`, instead of the sample services; a later one overrides
-    /// an earlier one
+    /// Compose file to deploy as the stack `dev`, instead of the sample services; can be repeated, and later
+    /// files override earlier ones
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["sample", "replicas"])]
     compose_file: Vec<PathBuf>,
-    /// Deploy as `swarmctl up` does; without a file, the Compose project of this folder
+    /// Deploy as `swarmctl up` does; without --compose-file, deploy the Compose project of this folder
     #[arg(long, conflicts_with_all = ["sample", "replicas"])]
     compose: bool,
 }
