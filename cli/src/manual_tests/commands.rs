@@ -9,7 +9,7 @@ use crate::arguments;
 fn command_lines(example: &Example) -> Vec<String> {
     let prompt = match example.language.as_str() {
         "console" => "$ ",
-        "sh" => "",
+        "sh" | "bash" => "",
         _ => return Vec::new(),
     };
 

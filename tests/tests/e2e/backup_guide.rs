@@ -35,8 +35,16 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
     let mut restored = Daemon::at(Place::here("m2"));
-    let [prepare, nightly, restore_manager, replace_nodes, restore_volumes, take_back, load_dump] =
-        scripts(folder, &restored.state());
+    let [
+        prepare,
+        nightly,
+        list_snapshots,
+        restore_manager,
+        replace_nodes,
+        restore_volumes,
+        take_back,
+        load_dump,
+    ] = scripts(folder, &restored.state());
 
     let swarm = Swarm::of(1);
     let worker = swarm.worker(Place::here("server-3"));
@@ -50,7 +58,9 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
     drop((swarm, worker));
     fs::remove_dir_all(folder.join("backups")).expect("the local copies");
 
-    assert_has(&shell(&restored, &restore_manager), "`swarmctl volume restore ");
+    // The second script uses the variables of the first.
+    let report = shell(&restored, &format!("{list_snapshots}{restore_manager}"));
+    assert_has(&report, "`swarmctl volume restore ");
     restored.launch();
     let swarm = Swarm { managers: vec![restored] };
     let manager = &swarm.managers[0];
@@ -68,9 +78,9 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
     assert_all_orders(folder);
 }
 
-/// Returns the scripts of the guide, with all files below `folder`, and `state` for the new manager. The blocks with
-/// a prompt are left out, because they need systemd or a container.
-fn scripts(folder: &Path, state: &Path) -> [String; 7] {
+/// Returns the scripts of the guide, with all files below `folder`, and `state` for the new manager. The blocks that are
+/// not marked as `sh` are left out, because they need systemd or a container.
+fn scripts(folder: &Path, state: &Path) -> [String; 8] {
     let top = folder.display();
     let guide = GUIDE
         .replace(
@@ -84,7 +94,7 @@ fn scripts(folder: &Path, state: &Path) -> [String; 7] {
 
     let blocks = guide.split("```").skip(1).step_by(2);
     let left_out = blocks.clone().filter(|block| !block.starts_with("sh\n"));
-    assert_eq!(left_out.count(), 3, "the test runs all further blocks");
+    assert_eq!(left_out.count(), 3, "mark a new block as `sh`, so that this test runs it");
 
     let scripts: Vec<_> =
         blocks.filter_map(|block| block.strip_prefix("sh\n")).map(str::to_owned).collect();
