@@ -213,10 +213,14 @@ fn explanation_says_what_an_update_waits_for() {
 }
 
 #[test]
-fn paused_update_names_its_last_failure() {
-    let clauses = update_clauses(UpdateState::Paused, "update paused", TaskState::FAILED);
+fn paused_update_shows_only_the_task_that_has_paused_it() {
+    let paused_by = |task: &str| {
+        let message = format!("update paused due to failure or early termination of task {task}");
+        update_clauses(UpdateState::Paused, &message, TaskState::FAILED)
+    };
 
-    assert_eq!(clauses[1..], ["last failure: task t1 (FAILED, busy)"]);
+    assert_eq!(paused_by("t1")[1..], ["the cause is task t1 (FAILED, busy)"]);
+    assert_eq!(paused_by("deleted").len(), 1);
 }
 
 #[test]

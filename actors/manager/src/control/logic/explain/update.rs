@@ -1,9 +1,7 @@
 //! Explains why the update of a service waits or is paused.
 
-use std::sync::Arc;
-
 use actors_loops::orchestrator::{
-    task::{creation_order, is_job, is_stopping, is_wanted},
+    task::{is_job, is_stopping, is_wanted},
     updater::{UpdatePolicy, outdated},
 };
 use actors_state::store::View;
@@ -32,8 +30,8 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
         }
         UpdateState::Paused | UpdateState::RollbackPaused => {
             let mut clauses = vec![format!("{}: {remedy}", status.message)];
-            if let Some(task) = last_failure(view, service) {
-                clauses.push(format!("last failure: {}", described(view, task)));
+            if let Some(task) = failed_task(view, &status.message) {
+                clauses.push(format!("the cause is {}", described(view, task)));
             }
             clauses
         }
@@ -43,15 +41,11 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
     }
 }
 
-/// Returns the newest task of the current update that has ended by itself. After a start-first update, the old task
-/// of its slot still runs, so no other part of the explanation shows this task.
-fn last_failure<'v>(view: &'v View, service: &Service) -> Option<&'v Arc<Task>> {
-    let own_ends = [TaskState::COMPLETE, TaskState::FAILED, TaskState::REJECTED];
-
-    view.tasks_of_service(&service.id)
-        .filter(|task| is_of_current_update(service, task))
-        .filter(|task| own_ends.contains(&task.status.state))
-        .max_by_key(|task| creation_order(task))
+/// Returns the task that has paused an update, which only the message of the status records. After a start-first
+/// update, the old task of its slot still runs, so no other part of the explanation shows the failure.
+fn failed_task<'v>(view: &'v View, message: &str) -> Option<&'v Task> {
+    let (_, id) = message.rsplit_once(" of task ")?;
+    view.task(&id.into()).map(AsRef::as_ref)
 }
 
 /// How many outdated tasks are left, and what the next step waits for.
@@ -85,14 +79,11 @@ fn between_steps(view: &View, service: &Service) -> String {
 
 /// Whether the current update has created a task that has not run yet.
 fn is_starting(service: &Service, task: &Task) -> bool {
-    is_of_current_update(service, task)
+    task.update_iteration != 0
+        && task.update_iteration == service.update_iteration
         && is_wanted(task)
         && task.running_since == 0
         && task.status.state < TaskState::RUNNING
-}
-
-fn is_of_current_update(service: &Service, task: &Task) -> bool {
-    task.update_iteration != 0 && task.update_iteration == service.update_iteration
 }
 
 fn described(view: &View, task: &Task) -> String {
