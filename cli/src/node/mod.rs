@@ -8,6 +8,8 @@ mod remove;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use protocol::{
     swarm::{Actor, ListActorsRequest},
@@ -19,6 +21,7 @@ use swarm_client::{Client, Error, object::task::is_wanted, retry::retry_on_confl
 use self::{
     change::{Change, NodeUpdate, UpdateNode},
     drain::DrainOptions,
+    quorum::Managers,
     remove::remove,
 };
 use crate::{
@@ -146,19 +149,20 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
 }
 
 async fn change_all(client: &mut Client, names: &[String], change: &Change) -> Result<(), Error> {
-    // The managers are counted first, because a demoted manager closes the connection.
-    let leaves_two_managers =
-        change.asks_for_worker() && quorum::leaves_two_managers(client, names).await;
+    let managers = if change.asks_for_worker() { Managers::read(client).await } else { None };
 
-    for_each(names, async |name| {
-        retry_on_conflict(async || update(client, name, change).await).await
+    let mut changed_ids = BTreeSet::new();
+    let outcome = for_each(names, async |name| {
+        let id = retry_on_conflict(async || update(client, name, change).await).await?;
+        changed_ids.insert(id);
+        Ok(())
     })
-    .await?;
+    .await;
 
-    if leaves_two_managers {
-        text::warn_line(quorum::TWO_MANAGERS_WARNING);
+    if let Some(managers) = managers {
+        managers.warn_if_two_remain(&changed_ids);
     }
-    Ok(())
+    outcome
 }
 
 async fn ls(
@@ -191,20 +195,21 @@ async fn ps(client: &mut Client, names: &[String], options: &PsOptions) -> Resul
     task::ps::print(client, options, |filters| filters.node_ids = ids).await
 }
 
-async fn update(client: &mut Client, name: &str, change: &Change) -> Result<(), Error> {
+/// Changes the spec of a node, and returns the node's ID.
+async fn update(client: &mut Client, name: &str, change: &Change) -> Result<String, Error> {
     let node = client.node(name).await?;
     let mut spec = node.spec.clone().unwrap_or_default();
     let mut warnings = Vec::from_iter(change.dropped_warning(&spec));
     change.apply(name, &mut spec)?;
     warnings.extend(change::demotion_warning(name, &node, &spec));
     let request = UpdateNodeRequest {
-        node_id: node.id,
+        node_id: node.id.clone(),
         node_version: node.meta.and_then(|meta| meta.version),
         spec: Some(spec),
     };
     client.control.update_node(request).await?;
     text::warn(&warnings);
-    Ok(())
+    Ok(node.id)
 }
 
 /// Shows a node with its tasks, the actors of the daemon behind the socket, or both.

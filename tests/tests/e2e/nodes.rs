@@ -11,7 +11,7 @@ use crate::{
     docker_api,
     fleet::{attentive, await_exactly, await_nodes, cut_power, lasting, processes, processes_on},
     swarm::{self, Swarm, invitation, persist},
-    volume_data::{assert_has, said},
+    volume_data::assert_has,
     volumes::await_output,
 };
 
@@ -370,7 +370,12 @@ fn demotion_warns_only_if_two_managers_remain() {
     let leader_index = swarm.await_reachable(3);
     swarm.managers.swap(0, leader_index);
     let demote = |follower: &Daemon| {
-        let report = said(&swarm.managers[0], &format!("node demote {}", follower.node_id()));
+        let line = format!("node demote {}", swarm::node_id(follower));
+        let report = eventually(&line, || {
+            let output = swarm.managers[0].run(&line);
+            let report = String::from_utf8_lossy(&output.stderr).into_owned();
+            if output.status.success() { Ok(report) } else { Err(report) }
+        });
         await_demotion(follower);
         report
     };
