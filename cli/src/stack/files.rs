@@ -112,7 +112,7 @@ impl ProjectFiles {
         &self,
     ) -> Result<Option<BTreeSet<String>>, Error> {
         let has_profiles = !self.selection.profile.is_empty();
-        if has_profiles && self.load_if_found()?.is_none() {
+        if has_profiles && self.project_name.is_some() && self.load_if_found()?.is_none() {
             return Ok(None);
         }
 
