@@ -79,7 +79,7 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
 }
 
 /// Returns the scripts of the guide, with all files below `folder`, and `state` for the new manager. The blocks that are
-/// not marked as `sh` are left out, because they need systemd or a container.
+/// marked as `console` or `bash` are left out, because they need systemd or a container.
 fn scripts(folder: &Path, state: &Path) -> [String; 8] {
     let top = folder.display();
     let guide = GUIDE
