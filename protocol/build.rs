@@ -102,6 +102,23 @@ const METHODS_WITH_DEFAULTS: &[(&str, &str)] = &[
     ("Updates", "stop_run"),
 ];
 
+/// Messages that were `Eq` and `Hash` in a release, and the messages that they now contain. prost no longer derives
+/// these traits once a message contains a map or a list of messages.
+const HASHABLE_MESSAGES: &[&str] = &[
+    ".swarm.v1.BackupPart",
+    ".swarm.v1.ExecInput",
+    ".swarm.v1.HostCertificate",
+    ".swarm.v1.LocalVolume",
+    ".swarm.v1.SavedGroup",
+    ".swarm.v1.SavedVolume",
+    ".swarm.v1.VolumeCatalog",
+    ".swarm.v1.VolumePart",
+    ".swarm.v1.VolumeTransfer",
+];
+
+/// The `oneof` fields of the `HASHABLE_MESSAGES` that lack the traits for the same reason.
+const HASHABLE_ONEOFS: &[&str] = &[".swarm.v1.ExecInput.input", ".swarm.v1.VolumePart.content"];
+
 const DEFAULT_BODY: &str = r#" {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not implement the method"))
@@ -165,14 +182,13 @@ fn configure() -> tonic_prost_build::Builder {
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
     let mut builder = builder.codec_path("crate::codec::CompactCodec");
 
-    // Programs that were built on an older release may rely on `ExecInput` being `Eq` and `Hash`. It now
-    // contains a map, through the two other messages, and prost does not derive these traits for such a
-    // message.
     let traits = "#[derive(Eq, Hash)]";
-    for message in [".swarm.v1.ExecInput", ".swarm.v1.VolumeTransfer", ".swarm.v1.LocalVolume"] {
+    for message in HASHABLE_MESSAGES {
         builder = builder.message_attribute(message, traits);
     }
-    builder = builder.enum_attribute(".swarm.v1.ExecInput.input", traits);
+    for oneof in HASHABLE_ONEOFS {
+        builder = builder.enum_attribute(oneof, traits);
+    }
 
     // Few services and tasks have these fields. Unboxed, the fields would make all of them larger.
     builder

@@ -10,6 +10,10 @@ use crate::{
     wire::{Mount, TaskSpec, mount::Type},
 };
 
+/// The metadata key of a warning in the response to `RemoveLocalVolume`, in UTF-8. The message itself was released as
+/// `Copy`, so it cannot have a field with text.
+pub const REMOVAL_WARNING_KEY: &str = "swarm-warning-bin";
+
 /// The feature of nodes that can find, send and receive volumes.
 pub const FEATURE: &str = "sticky";
 

@@ -1,6 +1,7 @@
 //! Finds cluster volumes and local volumes. Also provides the client for the data of local volumes.
 
 use protocol::{
+    local_volume::REMOVAL_WARNING_KEY,
     swarm::{
         ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest,
         local_volumes_client::LocalVolumesClient, volume_backups_client::VolumeBackupsClient,
@@ -103,7 +104,11 @@ impl Client {
         request: RemoveLocalVolumeRequest,
     ) -> Result<Vec<String>, Error> {
         let answer = self.local_volumes_client().remove_local_volume(request).await;
-        Ok(answer.map_err(failed)?.into_inner().warnings)
+        let response = answer.map_err(failed)?;
+
+        let values = response.metadata().get_all_bin(REMOVAL_WARNING_KEY);
+        let warnings = values.iter().filter_map(|value| value.to_bytes().ok());
+        Ok(warnings.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).collect())
     }
 
     /// Returns a client that binds, moves, exports and imports local volumes.

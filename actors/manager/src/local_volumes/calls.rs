@@ -19,7 +19,6 @@ use protocol::{
     swarm::{
         BindVolumeRequest, ListLocalVolumesRequest, ListLocalVolumesResponse,
         ListVolumeWarningsResponse, LocalVolume, RemoveLocalVolumeRequest,
-        RemoveLocalVolumeResponse,
     },
 };
 use rand::rngs::StdRng;
@@ -135,12 +134,12 @@ impl VolumeCalls {
         Ok(listed)
     }
 
-    /// Deletes a copy and its bindings. The outer error is a refusal by the leader, and the inner
-    /// one comes from the call to the node.
+    /// Deletes a copy and its bindings, and returns a warning if tasks had their data there. The outer error is a
+    /// refusal by the leader, and the inner one comes from the call to the node.
     pub async fn remove(
         self,
         mut request: RemoveLocalVolumeRequest,
-    ) -> Result<Result<RemoveLocalVolumeResponse, NodeCallError>, Error> {
+    ) -> Result<Result<Option<String>, NodeCallError>, Error> {
         let view = self.store.view();
         let name = request.name.clone();
         let node = request.node_id.clone();
@@ -161,12 +160,12 @@ impl VolumeCalls {
             return Ok(Err(error));
         }
         if keeps_other_copy {
-            return Ok(Ok(RemoveLocalVolumeResponse::default()));
+            return Ok(Ok(None));
         }
 
-        let warnings = Vec::from_iter(standing::describe_removal(&view, &name, &node));
+        let warning = standing::describe_removal(&view, &name, &node);
         self.write(move |tx| Ok(removal::forget_copy(tx, &name, &node)?)).await?;
-        Ok(Ok(RemoveLocalVolumeResponse { warnings }))
+        Ok(Ok(warning))
     }
 
     /// Whether a bound copy was deleted by other means. Its removal then only ends the bindings, for a fresh start.

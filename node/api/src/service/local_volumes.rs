@@ -8,17 +8,21 @@ use actors_manager::{
 };
 use actors_sessions::node_calls::NodeCallError;
 use futures_util::{StreamExt, TryFutureExt, stream};
-use protocol::swarm::{
-    ArchivePart, BindVolumeRequest, CancelMoveRequest, CompareFolderRequest, CompareFolderResponse,
-    ExportVolumeRequest, FollowMoveRequest, ImportVolumeRequest, ListLocalVolumesRequest,
-    ListLocalVolumesResponse, ListVolumeWarningsRequest, ListVolumeWarningsResponse, MoveProgress,
-    RemoveLocalVolumeRequest, RemoveLocalVolumeResponse, VolumeChange,
-    local_volumes_server::LocalVolumes, sent_folders_server::SentFolders,
-    volume_data_server::VolumeData, volume_moves_server::VolumeMoves,
+use protocol::{
+    local_volume::REMOVAL_WARNING_KEY,
+    swarm::{
+        ArchivePart, BindVolumeRequest, CancelMoveRequest, CompareFolderRequest,
+        CompareFolderResponse, ExportVolumeRequest, FollowMoveRequest, ImportVolumeRequest,
+        ListLocalVolumesRequest, ListLocalVolumesResponse, ListVolumeWarningsRequest,
+        ListVolumeWarningsResponse, MoveProgress, RemoveLocalVolumeRequest,
+        RemoveLocalVolumeResponse, VolumeChange, local_volumes_server::LocalVolumes,
+        sent_folders_server::SentFolders, volume_data_server::VolumeData,
+        volume_moves_server::VolumeMoves,
+    },
 };
 use rand::{SeedableRng, rngs::StdRng};
 use tokio::sync::mpsc;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
 
 use super::{
     Control,
@@ -111,13 +115,22 @@ impl LocalVolumes for LocalVolumeService {
         checked(node::get(&calls.store.view(), &request.node_id))?;
 
         match checked(calls.remove(request).await)? {
-            Ok(response) => Ok(Response::new(response)),
+            Ok(warning) => Ok(removal_response(warning)),
             // The node may have deleted the volume already. The code is not `Unavailable`, because
             // clients would repeat the call, and could delete a new volume with the same name.
             Err(NodeCallError::Broker(error)) => Err(Status::aborted(error.to_string())),
             Err(error) => Err(Status::failed_precondition(error.to_string())),
         }
     }
+}
+
+fn removal_response(warning: Option<String>) -> Response<RemoveLocalVolumeResponse> {
+    let mut response = Response::new(RemoveLocalVolumeResponse {});
+    if let Some(warning) = warning {
+        let value = MetadataValue::from_bytes(warning.as_bytes());
+        response.metadata_mut().insert_bin(REMOVAL_WARNING_KEY, value);
+    }
+    response
 }
 
 #[tonic::async_trait]
