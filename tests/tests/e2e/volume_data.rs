@@ -269,3 +269,25 @@ fn await_left_behind_metric(manager: &Daemon, value: u32) {
         require(page.lines().any(is_expected), page)
     });
 }
+
+#[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+fn warning_of_a_removal_passes_through_a_follower() {
+    let swarm = Swarm::of(2);
+    let folder = tempfile::tempdir().expect("a folder");
+    let follower = &swarm.managers[1];
+
+    let mount = format!("--mount source=data,target={}/data", folder.path().display());
+    let flags = format!("--name db --sticky require --constraint node.hostname==m1 {mount}");
+    create(follower, &flags, "exec sleep 7219");
+    follower.await_replicas("db", "1/1");
+    follower.swarmctl("node drain m1 --wait");
+
+    let report = eventually("a volume that is no longer in use", || {
+        let output = follower.run("volume rm data --node m1");
+        let report = String::from_utf8_lossy(&output.stderr).into_owned();
+        if output.status.success() { Ok(report) } else { Err(report) }
+    });
+
+    assert_has(&report, "Warning: tasks had their data in data on m1");
+}
