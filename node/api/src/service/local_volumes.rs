@@ -124,10 +124,14 @@ impl LocalVolumes for LocalVolumeService {
     }
 }
 
+/// Clients accept 16 KiB of metadata, and a warning contains host names, which can be longer.
+const WARNING_CHARS_MAX: usize = 2000;
+
 fn removal_response(warning: Option<String>) -> Response<RemoveLocalVolumeResponse> {
     let mut response = Response::new(RemoveLocalVolumeResponse {});
     if let Some(warning) = warning {
-        let value = MetadataValue::from_bytes(warning.as_bytes());
+        let shortened: String = warning.chars().take(WARNING_CHARS_MAX).collect();
+        let value = MetadataValue::from_bytes(shortened.as_bytes());
         response.metadata_mut().insert_bin(REMOVAL_WARNING_KEY, value);
     }
     response
@@ -235,5 +239,18 @@ impl SentFolders for LocalVolumeService {
     ) -> Result<Response<CompareFolderResponse>, Status> {
         let comparison = self.calls().await?.compare_folder(request.into_inner()).await;
         Ok(Response::new(checked(comparison)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_warning_fits_into_the_metadata() {
+        let response = removal_response(Some("€".repeat(100_000)));
+
+        let warning = response.metadata().get_bin(REMOVAL_WARNING_KEY).unwrap();
+        assert!(warning.as_encoded_bytes().len() < 12 * 1024);
     }
 }
