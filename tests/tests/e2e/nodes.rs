@@ -11,7 +11,7 @@ use crate::{
     docker_api,
     fleet::{attentive, await_exactly, await_nodes, cut_power, lasting, processes, processes_on},
     swarm::{self, Swarm, invitation, persist},
-    volume_data::assert_has,
+    volume_data::{assert_has, stderr_once_accepted},
     volumes::await_output,
 };
 
@@ -371,11 +371,7 @@ fn demotion_warns_only_if_two_managers_remain() {
     swarm.managers.swap(0, leader_index);
     let demote = |follower: &Daemon| {
         let line = format!("node demote {}", swarm::node_id(follower));
-        let report = eventually(&line, || {
-            let output = swarm.managers[0].run(&line);
-            let report = String::from_utf8_lossy(&output.stderr).into_owned();
-            if output.status.success() { Ok(report) } else { Err(report) }
-        });
+        let report = stderr_once_accepted(&swarm.managers[0], &line);
         await_demotion(follower);
         report
     };

@@ -38,6 +38,16 @@ pub(crate) fn said(manager: &Daemon, line: &str) -> String {
     text
 }
 
+/// Repeats a call of `swarmctl` until it succeeds, and returns the standard error of that call.
+#[track_caller]
+pub(crate) fn stderr_once_accepted(manager: &Daemon, line: &str) -> String {
+    eventually(line, || {
+        let output = manager.run(line);
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        if output.status.success() { Ok(stderr) } else { Err(stderr) }
+    })
+}
+
 #[track_caller]
 pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{text}");
@@ -283,11 +293,7 @@ fn warning_of_a_removal_passes_through_a_follower() {
     follower.await_replicas("db", "1/1");
     follower.swarmctl("node drain m1 --wait");
 
-    let report = eventually("a volume that is no longer in use", || {
-        let output = follower.run("volume rm data --node m1");
-        let report = String::from_utf8_lossy(&output.stderr).into_owned();
-        if output.status.success() { Ok(report) } else { Err(report) }
-    });
+    let report = stderr_once_accepted(follower, "volume rm data --node m1");
 
     assert_has(&report, "Warning: tasks had their data in data on m1");
 }
