@@ -25,12 +25,12 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(data)
 }
 
-/// Keeps the files that a command needs several times, because a pipe can be read only once.
+/// Keeps the files that a command needs several times, because a file can change and a pipe can be read only once.
 #[derive(Default)]
-pub(crate) struct FileCache(RefCell<BTreeMap<PathBuf, Vec<u8>>>);
+pub(crate) struct FileCache(RefCell<BTreeMap<PathBuf, io::Result<Vec<u8>>>>);
 
 impl FileCache {
-    /// Returns the content that a file had at the first call.
+    /// Returns the content or the error of the first call for this path.
     pub(crate) fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         self.read_with(Path::new(path), read_file)
     }
@@ -41,26 +41,33 @@ impl FileCache {
         read: impl FnOnce(&Path) -> io::Result<Vec<u8>>,
     ) -> io::Result<Vec<u8>> {
         let mut files = self.0.borrow_mut();
-        if !files.contains_key(path) {
-            files.insert(path.to_owned(), read(path)?);
+
+        match files.entry(path.to_owned()).or_insert_with(|| read(path)) {
+            Ok(content) => Ok(content.clone()),
+            Err(error) => Err(copy_error(error)),
         }
-        Ok(files[path].clone())
     }
 }
 
-/// Reads a compose file, or a file that it names. Commands load their project several times, so the content of a pipe
-/// is kept. Otherwise a later load would find an empty env file, and could arrive at the name of another project.
+/// Stands in for `Clone`, which `io::Error` lacks.
+fn copy_error(error: &io::Error) -> io::Error {
+    match error.raw_os_error() {
+        Some(code) => io::Error::from_raw_os_error(code),
+        None => io::Error::new(error.kind(), error.to_string()),
+    }
+}
+
+/// Reads a compose file, or a file that it names, at most once for each command.
+///
+/// A command can load its project several times, for example with different profiles. If the loads saw different
+/// files, `down --volumes` could remove the services of one project and the volumes of another.
 pub(crate) fn read_project_file(path: &Path) -> io::Result<Vec<u8>> {
     thread_local! {
         /// All commands run on one thread.
-        static PIPES: FileCache = FileCache::default();
+        static FILES: FileCache = FileCache::default();
     }
 
-    let is_standard_input = path == Path::new("-");
-    if path.is_file() && !is_standard_input {
-        return compose::read_file(path);
-    }
-    PIPES.with(|pipes| pipes.read_with(path, compose::read_file))
+    FILES.with(|files| files.read_with(path, compose::read_file))
 }
 
 /// Reads the beginning of a file, or of standard input if there is no file or it is `-`.

@@ -203,6 +203,7 @@ mod tests {
         fs,
         io::{self, Write},
         os::fd::AsRawFd,
+        path::Path,
     };
 
     use super::*;
@@ -223,6 +224,37 @@ mod tests {
 
         assert_eq!(files.project_name().unwrap(), "staging");
         assert_eq!(files.stack_without_warnings().unwrap().name, "staging");
+    }
+
+    fn project_named_shop(folder: &Path) -> ProjectFiles {
+        let file = folder.join("compose.yaml");
+        fs::write(&file, "{name: shop, services: {web: {image: nginx}}}").unwrap();
+
+        ProjectFiles { file: vec![file], ..Default::default() }
+    }
+
+    #[test]
+    fn env_file_that_is_edited_during_a_command_does_not_change_the_project() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = project_named_shop(folder.path());
+        let env_file = folder.path().join(".env");
+        fs::write(&env_file, "COMPOSE_PROJECT_NAME=staging").unwrap();
+        assert_eq!(files.project_name().unwrap(), "staging");
+
+        fs::write(&env_file, "COMPOSE_PROJECT_NAME=production").unwrap();
+
+        assert_eq!(files.stack_without_warnings().unwrap().name, "staging");
+    }
+
+    #[test]
+    fn env_file_that_is_created_during_a_command_does_not_change_the_project() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = project_named_shop(folder.path());
+        assert_eq!(files.project_name().unwrap(), "shop");
+
+        fs::write(folder.path().join(".env"), "COMPOSE_PROJECT_NAME=production").unwrap();
+
+        assert_eq!(files.stack_without_warnings().unwrap().name, "shop");
     }
 
     #[test]
