@@ -159,8 +159,8 @@ async fn change_all(client: &mut Client, names: &[String], change: &Change) -> R
     })
     .await;
 
-    if let Some(managers) = managers {
-        managers.warn_if_two_remain(&changed_ids);
+    if let Some(warning) = managers.and_then(|managers| managers.warning_after(&changed_ids)) {
+        text::warn_line(warning);
     }
     outcome
 }

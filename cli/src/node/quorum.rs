@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use protocol::wire::{ListNodesRequest, Node, NodeRole};
 use swarm_client::Client;
 
-use crate::text;
+const TWO_REMAIN: &str = "two managers remain, and the cluster has no leader if either fails: add \
+                          a third with `swarmctl node promote NODE`";
 
 /// The IDs of the managers before a command. They are read first, because a demoted manager closes the connection.
 pub(super) struct Managers(BTreeSet<String>);
@@ -20,18 +21,37 @@ impl Managers {
         Some(Self(managers.map(|node| node.id).collect()))
     }
 
-    pub(super) fn warn_if_two_remain(&self, demoted_ids: &BTreeSet<String>) {
+    pub(super) fn warning_after(&self, demoted_ids: &BTreeSet<String>) -> Option<&'static str> {
         let remaining = self.0.difference(demoted_ids).count();
+        let has_dropped_to_two = remaining == 2 && self.0.len() > 2;
 
-        if remaining == 2 && self.0.len() > 2 {
-            text::warn_line(
-                "two managers remain, and the cluster has no leader if either fails: add a third \
-                 with `swarmctl node promote NODE`",
-            );
-        }
+        has_dropped_to_two.then_some(TWO_REMAIN)
     }
 }
 
 fn is_meant_to_manage(node: &Node) -> bool {
     node.spec.as_ref().is_some_and(|spec| spec.desired_role() == NodeRole::Manager)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warning(managers: &[&str], demoted: &[&str]) -> Option<&'static str> {
+        let to_set = |ids: &[&str]| ids.iter().map(ToString::to_string).collect();
+
+        Managers(to_set(managers)).warning_after(&to_set(demoted))
+    }
+
+    #[test]
+    fn several_demotions_are_counted_together() {
+        assert_eq!(warning(&["a", "b", "c", "d"], &["a", "b"]), Some(TWO_REMAIN));
+        assert_eq!(warning(&["a", "b", "c"], &["a", "b"]), None);
+    }
+
+    #[test]
+    fn change_of_a_worker_causes_no_warning() {
+        assert_eq!(warning(&["a", "b"], &["worker"]), None);
+        assert_eq!(warning(&["a", "b", "c"], &["worker"]), None);
+    }
 }
