@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use compose::{Stack, StackService};
+use compose::{NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
     image_volume::VolumeOwner,
     local_volume::SLOT_SUFFIX,
@@ -23,6 +23,9 @@ use crate::{image::push::blocking, permissions, stack::files::ProjectFiles, text
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The label in which Docker Compose records the project that created a volume.
+const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// The copies of volumes to delete.
 #[derive(Default)]
@@ -75,7 +78,7 @@ impl ProjectVolumes {
             |service: &Service| removed.iter().chain(&ended_runs).any(|gone| gone.id == service.id);
         others.extend(all.into_iter().filter(|one| !goes(one)).filter_map(|one| one.spec));
         let is_own = |volume: &str| is_own(volume, &stack, removed);
-        let copies = deletable(listed.volumes, is_own, &others);
+        let copies = deletable(listed.volumes, &project.name, is_own, &others);
 
         let nodes = client.volume_nodes(&[], &copies).await;
         let volumes = Self { copies, ended_runs, nodes };
@@ -143,9 +146,10 @@ fn stack_around(part: &[Service], files: &ProjectFiles) -> Result<Stack, Error> 
     })
 }
 
-/// Returns the own copies that nothing else uses, and names related ones that stay.
+/// Returns the copies that belong to the project alone, and warns of related copies that stay.
 fn deletable(
     listed: Vec<LocalVolume>,
+    project: &str,
     is_own: impl Fn(&str) -> bool,
     others: &[ServiceSpec],
 ) -> Vec<LocalVolume> {
@@ -153,20 +157,32 @@ fn deletable(
     for copy in listed {
         let name = &copy.name;
         let original = name.rsplit_once(".before-").map(|(original, _)| original);
+        let removal = format!("swarmctl volume rm {name} --node {}", copy.node_id);
 
         if !is_own(name) {
             if original.is_some_and(&is_own) {
-                text::warn_line(format!(
-                    "volume {name} stays: delete it with `swarmctl volume rm`"
-                ));
+                text::warn_line(format!("volume {name} stays: delete it with `{removal}`"));
             }
         } else if let Some(user) = other_user(&copy, others) {
             text::warn_line(format!("volume {name} stays, because {user} uses it"));
+        } else if let Some(creator) = creating_project(&copy)
+            && creator != project
+        {
+            text::warn_line(format!(
+                "volume {name} stays, because project {creator} created it: if no project needs \
+                 its data, delete it with `{removal}`"
+            ));
         } else {
             copies.push(copy);
         }
     }
     copies
+}
+
+/// Returns the project that created a copy, if its labels name one. The compose files cannot tell, because a volume with
+/// `name:` has the same name in every project.
+fn creating_project(copy: &LocalVolume) -> Option<&String> {
+    copy.labels.get(NAMESPACE_LABEL).or(copy.labels.get(COMPOSE_PROJECT_LABEL))
 }
 
 /// Fails while a one-off run of one of the project's services is active, because it has their volumes and networks.
@@ -303,6 +319,22 @@ mod tests {
 
         for volume in ["shared", &volume_name("p", "dir"), "p_data-2", &of_earlier_image] {
             assert!(!is_own(volume, &stack(), &[]), "{volume}");
+        }
+    }
+
+    #[test]
+    fn project_deletes_only_the_copy_that_it_has_created() {
+        for label in [NAMESPACE_LABEL, COMPOSE_PROJECT_LABEL] {
+            let created_by = |project: &str| LocalVolume {
+                name: "orders".into(),
+                labels: [(label.into(), project.into())].into(),
+                ..Default::default()
+            };
+            let copies = vec![created_by("production"), created_by("staging")];
+
+            let deleted = deletable(copies, "staging", |_| true, &[]);
+
+            assert_eq!(deleted, [created_by("staging")], "{label}");
         }
     }
 

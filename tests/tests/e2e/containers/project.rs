@@ -20,6 +20,7 @@ fn project_runs_what_its_folder_and_its_engine_have() {
     slow_first_start_outlasts_its_health_check(&machine);
     pull_lets_the_next_up_follow_the_tag(&machine);
     down_deletes_only_the_own_volumes(&machine);
+    down_keeps_a_volume_that_another_project_has_created(&machine);
 }
 
 fn image_of_this_machine_is_deployed(machine: &Machine) {
@@ -99,4 +100,21 @@ fn down_deletes_only_the_own_volumes(machine: &Machine) {
             _ => Err(listed),
         }
     });
+}
+
+/// A volume with `name:` has that name under every project, so the files do not tell whose it is.
+fn down_keeps_a_volume_that_another_project_has_created(machine: &Machine) {
+    let file = "name: shop\nvolumes: {data: {name: orders}}\nservices:
+      db: {image: 'app:2', command: sleep 1000, stop_signal: SIGKILL, volumes: [data:/data]}";
+    let has_volume = || machine.engine.docker("volume ls --quiet").contains("orders");
+    machine.write("compose.yml", file);
+    machine.run("up");
+    machine.run("down");
+
+    let output = machine.run("-p other down -v --yes");
+    assert!(has_volume(), "{output}");
+    assert_has(&output, "volume orders stays, because project shop created it");
+
+    machine.run("down -v --yes");
+    assert!(!has_volume());
 }
