@@ -161,7 +161,9 @@ fn deletable(
 
         if !is_own(name) {
             if original.is_some_and(&is_own) {
-                text::warn_line(format!("volume {name} stays: delete it with `{removal}`"));
+                text::warn_line(format!(
+                    "volume {name} stays: if no project needs its data, delete it with `{removal}`"
+                ));
             }
         } else if let Some(user) = other_user(&copy, others) {
             text::warn_line(format!("volume {name} stays, because {user} uses it"));

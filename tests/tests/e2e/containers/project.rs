@@ -114,6 +114,7 @@ fn down_keeps_a_volume_that_another_project_has_created(machine: &Machine) {
     let output = machine.run("-p other down -v --yes");
     assert!(has_volume(), "{output}");
     assert_has(&output, "volume orders stays, because project shop created it");
+    assert_has(&output, "`swarmctl volume rm orders --node ");
 
     machine.run("down -v --yes");
     assert!(!has_volume());
