@@ -118,18 +118,14 @@ impl Writer {
         Self { is_over, acknowledged, thread: Some(thread) }
     }
 
-    /// Waits until `count` further writes are acknowledged. The timeout applies to each write, so a cluster that
-    /// stands still fails the test, and a slow machine does not.
+    /// Waits until `count` further writes are acknowledged.
     #[track_caller]
     pub(crate) fn await_more(&self, count: usize) {
         let before = self.acknowledged.load(Ordering::Relaxed);
-
-        for wanted in 1..=count {
-            eventually("a further acknowledged write", || {
-                let more = self.acknowledged.load(Ordering::Relaxed) - before;
-                if more >= wanted { Ok(()) } else { Err(format!("{more} of {count}")) }
-            });
-        }
+        eventually("writes that are acknowledged", || {
+            let more = self.acknowledged.load(Ordering::Relaxed) - before;
+            if more >= count { Ok(()) } else { Err(format!("{more} of {count}")) }
+        });
     }
 
     /// Ends the client, and returns the results.
