@@ -4,7 +4,7 @@
 profile := 'dist'
 
 # The last release, with which `api-check` and `bench` compare.
-last_release := 'fb62fae'
+last_release := '8d703e65'
 
 # Where the programs of releases are kept: outside the tree, so that they outlast a checkout.
 releases := env_var_or_default('SWARM_RELEASES', env_var('HOME') + '/.cache/swarm-releases')
