@@ -42,6 +42,15 @@ pub struct ServiceSnapshot {
 }
 
 impl ServiceSnapshot {
+    /// Returns the running tasks whose specs mount a local volume. [`Self::bound_to_nodes`] also considers constraints
+    /// and the volumes of images.
+    pub fn with_volumes(&self) -> impl Iterator<Item = &Task> {
+        let mounts_volume = |spec: &TaskSpec| spec.binding_mounts().next().is_some();
+
+        let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
+        running.filter(move |task| task.spec.as_ref().is_some_and(mounts_volume))
+    }
+
     /// Returns the running tasks that local volumes or constraints may bind to their nodes. If its node goes down, such a
     /// task can stay there instead of being replaced, and still shows its last state, RUNNING.
     pub fn bound_to_nodes(&self) -> impl Iterator<Item = &Task> {

@@ -4,6 +4,7 @@ mod abandoned;
 mod group;
 mod modes;
 mod updates;
+mod volumes;
 mod waits;
 
 use std::time::Duration;
