@@ -6,6 +6,9 @@ profile := 'dist'
 # The last release, with which `api-check` and `bench` compare.
 last_release := '8d703e65'
 
+# The crates whose Rust interfaces stay compatible.
+public_crates := '-p backup -p logins -p protocol -p rollout -p tests'
+
 # Where the programs of releases are kept: outside the tree, so that they outlast a checkout.
 releases := env_var_or_default('SWARM_RELEASES', env_var('HOME') + '/.cache/swarm-releases')
 
@@ -60,11 +63,11 @@ sim-record:
 soak: && busy (churn '20')
     for setup in '' --loops --swarm --networks; do cargo run --release --quiet -p tests --bin sim -- --seeds 200 $setup || exit; done
 
-# What breaks programs that use `protocol` or the simulator of the last release. Needs cargo-semver-checks.
+# What breaks programs that use the public crates of the last release. Needs cargo-semver-checks.
 api-check release=last_release:
     #!/usr/bin/env bash
     set -uo pipefail
-    report=$(cargo semver-checks --color never --release-type minor --baseline-rev {{release}} --default-features -p protocol -p tests)
+    report=$(cargo semver-checks --color never --release-type minor --baseline-rev {{release}} --default-features {{public_crates}})
     status=$?
     # 100 stands for findings.
     ((status == 100)) || exit "$status"

@@ -1,5 +1,7 @@
 //! All decisions and all actors, from the crates beside this folder. None of them opens a socket or a
 //! file. The simulation and other programs use these paths; the daemon uses the crates.
+//!
+//! The interface of this crate is internal, except for the items that the interface of the simulator uses.
 
 pub use actors_agent::agent;
 pub use actors_loops::{orchestrator, roles, volumes};

@@ -1,5 +1,7 @@
 //! Messages and text formats that are sent or stored. This crate opens no sockets or files and
 //! needs no runtime.
+//!
+//! The interface of this crate is public: programs that use it compile with later releases.
 
 pub mod address;
 pub mod bulk;

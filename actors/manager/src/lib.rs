@@ -1,4 +1,6 @@
 //! The control API of a manager, and the trees that start its actors.
+//!
+//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

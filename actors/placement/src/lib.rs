@@ -1,4 +1,6 @@
 //! Which node, ports and addresses a task gets.
+//!
+//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

@@ -1,4 +1,6 @@
 //! Runs tasks as containers of a Docker engine on this machine (`docs/internals/design/docker-executor.md`).
+//!
+//! The interface of this crate is internal, and may change in any release.
 
 mod answers;
 mod api_socket;

@@ -5,6 +5,8 @@
 //!
 //! A backup with volumes begins with `swarm backup 2`, so that a release which would ignore their data refuses it.
 //! Its last part is the catalog, because only then is it known which volumes the nodes have delivered.
+//!
+//! The interface of this crate is public: programs that use it compile with later releases.
 
 mod error;
 mod inventory;

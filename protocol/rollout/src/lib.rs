@@ -1,5 +1,7 @@
 //! When a service has converged, in which order a stack is written, and what becomes of the bind mounts of a Compose
 //! project. It works on the messages of the API and has no I/O, so that clients, leaders and the simulator decide alike.
+//!
+//! The interface of this crate is public: programs that use it compile with later releases.
 
 pub mod compare;
 pub mod convergence;

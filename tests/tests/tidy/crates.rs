@@ -1,7 +1,10 @@
 //! Rules for dependencies that `cargo deny` cannot check: which crate may depend on which, what the crates
 //! without I/O may reach, and, because CI has no internet, known advisories.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+};
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package, PackageId, semver};
 use serde::Deserialize;
@@ -128,7 +131,13 @@ const ARROWS: &[(&str, &[&str])] = &[
 const TEST_ARROWS: &[(&str, &str)] =
     &[("actors-loops", "actors-manager"), ("actors-security", "actors-manager")];
 
-fn metadata() -> Metadata {
+/// Returns cargo's description of the workspace, which all tests share.
+pub(crate) fn metadata() -> &'static Metadata {
+    static METADATA: OnceLock<Metadata> = OnceLock::new();
+    METADATA.get_or_init(ask_cargo)
+}
+
+fn ask_cargo() -> Metadata {
     MetadataCommand::new()
         .manifest_path(root().join("Cargo.toml"))
         .other_options(["--locked".into(), "--filter-platform".into(), host()])
@@ -164,7 +173,7 @@ fn known_advisories_are_named_with_a_reason() {
             continue;
         };
         let affected = semver::VersionReq::parse(affected).expect("a version requirement");
-        for package in packages(&metadata) {
+        for package in packages(metadata) {
             if package.name != name || !affected.matches(&package.version) {
                 continue;
             }
@@ -225,7 +234,7 @@ fn actors_and_protocol_perform_no_io() {
         |package: &&Package| package.name == "protocol" || package.name.starts_with("actors");
     for package in metadata.workspace_packages().into_iter().filter(is_pure) {
         let name = &package.name;
-        for (path, found) in closure(&metadata, &package.id) {
+        for (path, found) in closure(metadata, &package.id) {
             if WORLD.contains(&found.as_str()) {
                 complaints.push(format!("{name} reaches {found} by {path}"));
             }

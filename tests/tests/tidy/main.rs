@@ -3,6 +3,7 @@
 mod crates;
 mod decoders;
 mod imports;
+mod interfaces;
 mod operating;
 mod output;
 mod references;
