@@ -31,7 +31,7 @@ pub(crate) const IMAGE: &str = "swarm-test:1";
 
 /// The command of the image. The first process of a container ignores signals that it does not
 /// handle.
-const COMMAND: &str = r#"CMD ["sh","-c","trap exit TERM; sleep 1000000 & wait"]"#;
+pub(crate) const COMMAND: &str = r#"CMD ["sh","-c","trap exit TERM; sleep 1000000 & wait"]"#;
 
 /// The names of the program in the image.
 const PROGRAMS: [&str; 11] =

@@ -115,14 +115,29 @@ fn tls_client(host: &str, root_pem: &str) -> anyhow::Result<ClientConnection> {
 
 /// Requests `/` of a host whose certificate must come from `root`. Any status but 200 is an error.
 pub(crate) fn https_get(ip: &str, port: u16, host: &str, root: &str) -> Result<HttpsPage, String> {
+    let page = https_get_with_headers(ip, port, host, root, "")?;
+    if !page.response.starts_with("HTTP/1.1 200") {
+        return Err(format!("{ip}: {}", page.response));
+    }
+    Ok(page)
+}
+
+/// Requests the page `/` with further header lines, and returns the response whatever its status is.
+pub(crate) fn https_get_with_headers(
+    ip: &str,
+    port: u16,
+    host: &str,
+    root: &str,
+    headers: &str,
+) -> Result<HttpsPage, String> {
     let get = || -> anyhow::Result<HttpsPage> {
         let mut stream = StreamOwned::new(tls_client(host, root)?, connect(ip, port)?);
-        let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        let request =
+            format!("GET / HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\n\r\n");
         stream.write_all(request.as_bytes())?;
 
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
-        anyhow::ensure!(response.starts_with("HTTP/1.1 200"), response);
 
         let chain = stream.conn.peer_certificates().expect("it was verified");
         Ok(HttpsPage { certificate: chain[0].to_vec(), response })

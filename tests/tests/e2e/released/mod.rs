@@ -1,6 +1,7 @@
 //! This version opens the state directories, backups and operator files of releases, with all data.
 
 mod project;
+mod project_data;
 
 use std::{fs, io::Write, path::Path, process::Command};
 
@@ -35,10 +36,14 @@ fn unpacked(archive: &str) -> Daemon {
 
 /// Creates the state directory of a daemon from an archive in `tests/data`.
 fn unpack_state(daemon: &Daemon, archive: &str) {
-    let state = daemon.state();
-    fs::create_dir(&state).expect("a state directory");
+    unpack(archive, &daemon.state());
+}
+
+/// Creates a folder from an archive in `tests/data`.
+fn unpack(archive: &str, folder: &Path) {
+    fs::create_dir(folder).expect("a new folder");
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(archive);
-    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(state).status();
+    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(folder).status();
     assert!(unpacked.expect("tar starts").success(), "the archive can be unpacked");
 }
 

@@ -22,7 +22,7 @@ const STATE: &str = "state-fb62fae.tar.gz";
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/fb62fae");
 
 /// The address that the machine of an isolated engine has.
-const IP: &str = "10.77.0.1";
+pub(super) const IP: &str = "10.77.0.1";
 
 /// The two managers run one after the other, because they have the same node ID, and so the same folder for secrets.
 #[test]
@@ -55,7 +55,7 @@ fn check_backup(engine: &Engine) {
 }
 
 /// A manager that is not started yet. It shares the network of the engine, so its route can have ports 80 and 443.
-fn manager_beside(engine: &Engine) -> Daemon {
+pub(super) fn manager_beside(engine: &Engine) -> Daemon {
     Daemon::at(Place {
         address: format!("{IP}:4242"),
         network: Some(engine.network()),
