@@ -2,6 +2,7 @@
 
 mod crates;
 mod decoders;
+mod doc_tests;
 mod imports;
 mod interfaces;
 mod operating;
