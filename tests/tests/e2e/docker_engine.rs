@@ -156,6 +156,9 @@ impl Engine {
             .arg(path("pid"))
             .args(["--host", &self.host()])
             .args(flags)
+            // The engine starts its own program again for each container and layer, and such a short process spends
+            // half of its time collecting garbage.
+            .env("GOGC", "800")
             .stdout(Stdio::null())
             .stderr(fs::File::create(path("log"))?)
             .spawn()?;
