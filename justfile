@@ -59,7 +59,17 @@ sim-check:
 sim-record:
     cargo run --quiet -p tests --bin sim -- --record 1 2 3 5 8 13 21 34 > tests/data/traces.tsv
 
-# The long runs: 200 fixed seeds of each setup, then a busy worker and many kills.
+# Record a seed that finds each injected bug, so that its test need not search.
+bug-seeds:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    if ! output=$(cargo test --workspace --features tests/engine,tests/injected-bugs --test injected_bugs -- --show-output); then
+        echo "$output"
+        exit 1
+    fi
+    sed -n 's/^found: //p' <<<"$output" | LC_ALL=C sort >tests/data/bug-seeds.tsv
+
+# The long runs: 200 fixed seeds of each setup and 50 of each story, then a busy worker and many kills.
 soak: && busy (churn '20')
     for setup in '' --loops --swarm --networks; do cargo run --release --quiet -p tests --bin sim -- --seeds 200 $setup || exit; done
 

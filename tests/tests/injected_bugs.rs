@@ -4,6 +4,7 @@
 #![cfg(feature = "injected-bugs")]
 
 use std::{
+    fs,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::Duration,
@@ -19,6 +20,9 @@ use tests::{
 /// The number of fixed seeds within which one of its checkers must find a bug. Other checkers may find its
 /// consequences in earlier seeds.
 const SEEDS_MAX: u64 = 60;
+
+/// The file with a seed that has found each bug. `just bug-seeds` writes it from the output of these tests.
+const RECORDED_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/bug-seeds.tsv");
 
 /// The checkers of each bug in the seeds with members and clients. One of them must find it.
 const FOUND_BY: &[(Bug, &[&str])] = &[
@@ -69,17 +73,50 @@ const FOUND_IN_A_SWARM_BY: &[(Bug, &[&str])] = &[
 /// The same for the seeds with overlay networks.
 const FOUND_WITH_NETWORKS_BY: &[(Bug, &[&str])] = &[(Bug::DrainNotAwaited, &["drains"])];
 
-/// Runs the fixed seeds until one of these checkers fails. Returns the seed, the checker and its error text.
-fn hunt(bug: Bug, family: ClusterSetup, checkers: &[&str]) -> Option<(u64, String, String)> {
+fn recorded_seed(bug: Bug) -> Option<u64> {
+    let table = fs::read_to_string(RECORDED_SEEDS).expect("test data");
+    let first_column = format!("{bug:?}\t");
+
+    let seed = table.lines().find_map(|row| row.strip_prefix(&first_column))?;
+    Some(seed.parse().expect("a seed"))
+}
+
+/// Returns the fixed seeds, with the recorded one first. The others are needed after the order of events has changed.
+fn search_order(recorded: Option<u64>) -> Vec<u64> {
+    let mut seeds = Vec::from_iter(1..=SEEDS_MAX);
+    seeds.sort_by_key(|seed| Some(*seed) != recorded);
+    seeds
+}
+
+/// Injects a bug, and returns whether one of the fixed seeds reveals it.
+#[expect(clippy::print_stdout, reason = "`just bug-seeds` reads the seeds from the output")]
+fn is_found(bug: Bug, reveals_bug: impl Fn(u64) -> bool) -> bool {
     inject(Some(bug));
-    let found = (1..=SEEDS_MAX).find_map(|seed| {
-        let plan = RunPlan::drawn(family, seed, Duration::from_secs(60), &[]);
-        let failure = plan.attempt(&Filter::default()).err()?;
-        let found = (seed, failure.checker, failure.text);
-        checkers.contains(&found.1.as_str()).then_some(found)
-    });
+    let found = search_order(recorded_seed(bug)).into_iter().find(|seed| reveals_bug(*seed));
     inject(None);
-    found
+
+    let Some(seed) = found else { return false };
+    println!("found: {bug:?}\t{seed}");
+
+    // Other tests run only the first seeds, so they could miss a real bug of this kind.
+    if seed > 1 {
+        assert!(!reveals_bug(seed), "seed {seed} fails even without {bug:?}");
+    }
+    true
+}
+
+/// Whether one of these checkers fails in the run of a seed.
+fn fails_checker(family: ClusterSetup, seed: u64, checkers: &[&str]) -> bool {
+    let plan = RunPlan::drawn(family, seed, Duration::from_secs(60), &[]);
+    let outcome = plan.attempt(&Filter::default());
+
+    outcome.is_err_and(|failure| checkers.contains(&failure.checker.as_str()))
+}
+
+#[test]
+fn recorded_seed_changes_only_the_order_of_the_search() {
+    assert_eq!(search_order(Some(3))[..4], [3, 1, 2, 4]);
+    assert_eq!(search_order(Some(SEEDS_MAX + 1)), Vec::from_iter(1..=SEEDS_MAX));
 }
 
 #[test]
@@ -98,9 +135,7 @@ fn every_injected_bug_is_found() {
     let worker = || {
         let mut missed = Vec::new();
         while let Some((bug, checkers, family)) = hunts.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let found = hunt(*bug, *family, checkers);
-            println!("{bug:?}: {found:?}");
-            if found.is_none() {
+            if !is_found(*bug, |seed| fails_checker(*family, seed, checkers)) {
                 missed.push(format!("{bug:?} by {checkers:?}"));
             }
         }
@@ -109,7 +144,8 @@ fn every_injected_bug_is_found() {
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let missed: Vec<_> = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
-        let missed = workers.into_iter().map(|worker| worker.join().expect("a run catches panics"));
+        let missed =
+            workers.into_iter().map(|worker| worker.join().expect("no seed fails without its bug"));
         missed.flatten().collect()
     });
     assert!(missed.is_empty(), "not found as they should be:\n{}", missed.join("\n"));
@@ -136,9 +172,8 @@ fn every_injected_bug_of_a_story_is_found() {
         (Bug::ImageCopiesUnconfirmed, Story::Images, "IMAGE-1"),
         (Bug::LostImageNotFetched, Story::Images, "IMAGE-2"),
     ] {
-        inject(Some(bug));
-        let mut failures = (1..=SEEDS_MAX).filter_map(|seed| story.failure(seed));
-        assert!(failures.any(|text| text.starts_with(invariant)), "{bug:?} is not found");
+        let violates_invariant =
+            |seed| story.failure(seed).is_some_and(|text| text.starts_with(invariant));
+        assert!(is_found(bug, violates_invariant), "{bug:?} is not found");
     }
-    inject(None);
 }
