@@ -12,6 +12,9 @@ public_crates := '-p backup -p logins -p protocol -p rollout -p tests'
 # Where the programs of releases are kept: outside the tree, so that they outlast a checkout.
 releases := env_var_or_default('SWARM_RELEASES', env_var('HOME') + '/.cache/swarm-releases')
 
+# The simulator in an optimised build that keeps debug assertions and overflow checks.
+checked_sim := 'cargo run --profile soak --quiet -p tests --bin sim --'
+
 # List the recipes.
 default:
     @just --list
@@ -71,7 +74,8 @@ bug-seeds:
 
 # The long runs: 200 fixed seeds of each setup and 50 of each story, then a busy worker and many kills.
 soak: && busy (churn '20')
-    for setup in '' --loops --swarm --networks; do cargo run --release --quiet -p tests --bin sim -- --seeds 200 $setup || exit; done
+    for setup in '' --loops --swarm --networks; do {{checked_sim}} --seeds 200 $setup || exit; done
+    for story in data writers copies engines automation images; do {{checked_sim}} --seeds 50 --story $story || exit; done
 
 # What breaks programs that use the public crates of the last release. Needs cargo-semver-checks.
 api-check release=last_release:

@@ -1,7 +1,8 @@
 //! The fixed seeds of CI, each with a virtual minute of faults. All invariants must hold, every fault must
-//! fire and every checker must compare something.
+//! fire and every checker must compare something. `just soak` runs more seeds.
 
 use std::{
+    ops::RangeInclusive,
     sync::atomic::{AtomicU64, Ordering},
     thread,
     time::Duration,
@@ -13,14 +14,13 @@ use tests::{
     run::{ClusterSetup, Report, RunPlan, run},
 };
 
-/// The number of seeds of members. The first ones have recorded traces.
-const SEEDS: u64 = 60;
-/// The number of seeds with control loops over an agent.
-const SEEDS_WITH_LOOPS: u64 = 30;
-/// Further such seeds in which the deadline of a drain passes, which is rare.
+/// How many consecutive seeds of each setup form a batch.
+const BATCH: [(ClusterSetup, u64); 3] =
+    [(ClusterSetup::Members, 20), (ClusterSetup::Loops, 10), (ClusterSetup::Swarm, 10)];
+/// A further batch runs only while a fault has not fired or a checker has compared nothing.
+const BATCHES_MAX: u64 = 3;
+/// Further seeds with control loops in which the deadline of a drain passes, which is rare.
 const SEEDS_WITH_DRAIN_DEADLINES: [u64; 2] = [52, 58];
-/// The number of seeds whose machines have certificates, too.
-const SEEDS_OF_SWARMS: u64 = 30;
 /// The number of seeds with containers in overlay networks.
 const SEEDS_WITH_NETWORKS: u64 = 7;
 /// The number of further such seeds in which nodes are DOWN. Under other faults, few leaders lead that long.
@@ -30,13 +30,14 @@ const VIRTUAL_TIME: Duration = Duration::from_secs(60);
 /// Recorded by `sim --record`; `just sim-check` compares the same file with a release build.
 const TRACES: &str = include_str!("../data/traces.tsv");
 
-fn run_all(seeds: u64, run: fn(u64) -> Report) -> Vec<Report> {
-    let next = AtomicU64::new(1);
+/// Runs seeds on all processors.
+fn run_all(seeds: RangeInclusive<u64>, run: impl Fn(u64) -> Report + Sync) -> Vec<Report> {
+    let next = AtomicU64::new(*seeds.start());
     let worker = || {
         let mut reports = Vec::new();
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed > seeds {
+            if !seeds.contains(&seed) {
                 return reports;
             }
             reports.push(run(seed));
@@ -54,20 +55,38 @@ fn hold(family: ClusterSetup, seed: u64) -> Report {
     RunPlan::drawn(family, seed, VIRTUAL_TIME, &[]).hold()
 }
 
+/// Runs a batch, counted from 0, and adds its events to the total.
+fn run_batch(number: u64, total: &mut Total) {
+    for (setup, size) in BATCH {
+        let seeds_before = number * size;
+        let reports = run_all(seeds_before + 1..=seeds_before + size, |seed| hold(setup, seed));
+
+        assert_eq!(reports.len() as u64, size);
+        reports.iter().for_each(|report| total.add(&report.counts));
+    }
+}
+
 #[test]
 fn all_invariants_hold() {
-    let reports = run_all(SEEDS, |seed| run(seed, VIRTUAL_TIME));
-    assert_eq!(reports.len() as u64, SEEDS);
-    let with_loops = run_all(SEEDS_WITH_LOOPS, |seed| hold(ClusterSetup::Loops, seed));
-    assert_eq!(with_loops.len() as u64, SEEDS_WITH_LOOPS);
-    let swarms = run_all(SEEDS_OF_SWARMS, |seed| hold(ClusterSetup::Swarm, seed));
-    assert_eq!(swarms.len() as u64, SEEDS_OF_SWARMS);
     let mut total = Total::default();
-    let rare = SEEDS_WITH_DRAIN_DEADLINES.map(|seed| hold(ClusterSetup::Loops, seed));
-    let all = reports.iter().chain(&with_loops).chain(&swarms).chain(&rare);
-    all.for_each(|report| total.add(&report.counts));
+    for seed in SEEDS_WITH_DRAIN_DEADLINES {
+        total.add(&hold(ClusterSetup::Loops, seed).counts);
+    }
+
+    for number in 0..BATCHES_MAX {
+        run_batch(number, &mut total);
+        if total.missing().is_empty() {
+            break;
+        }
+        println!("missing after batch {number}: {:?}", total.missing());
+    }
+
     println!("{total}");
     assert_eq!(total.missing(), Vec::<&str>::new(), "never fired, or never compared");
+}
+
+#[test]
+fn runs_have_their_recorded_traces() {
     let recorded: Vec<(u64, &str)> = TRACES
         .lines()
         .map(|line| line.split_once('\t').expect("SEED, a tab, TRACE"))
@@ -75,7 +94,7 @@ fn all_invariants_hold() {
         .collect();
     assert!(recorded.len() >= 8, "some seeds have a recorded trace");
     for (seed, trace) in recorded {
-        let report = reports.iter().find(|report| report.seed == seed).expect("one of the seeds");
+        let report = run(seed, VIRTUAL_TIME);
         assert_eq!(
             format!("{:016x}", report.hash),
             trace,
@@ -94,7 +113,7 @@ fn invariants_of_overlay_networks_hold() {
         plan.hold()
     };
     let mut total = Total::default();
-    for report in run_all(SEEDS_WITH_NETWORKS + SEEDS_WITH_LOST_ROUTERS, run) {
+    for report in run_all(1..=SEEDS_WITH_NETWORKS + SEEDS_WITH_LOST_ROUTERS, run) {
         total.add(&report.counts);
     }
     println!("{total}");
