@@ -4,10 +4,9 @@ mod autoscaling;
 mod canaries;
 mod runs;
 
-use tests::{
-    automation::{self, AutomationWorld},
-    run::simulate,
-};
+use std::time::Duration;
+
+use tests::{automation::AutomationWorld, run::simulate, stories::Story};
 
 /// Long enough for tasks to start or to stop.
 const SETTLE_SECONDS: u64 = 8;
@@ -42,5 +41,7 @@ fn assert_decided(sim: &AutomationWorld, name: &str, expected: &str) {
 /// policy, the mode of the job and the update order.
 #[test]
 fn invariants_hold_under_faults() {
-    (0..12).for_each(automation::run);
+    for (seed, failure) in Story::Automation.hunt(0, 12, Duration::MAX) {
+        assert_eq!(failure, None, "seed {seed}");
+    }
 }
