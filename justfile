@@ -23,6 +23,11 @@ default:
 ci:
     bash .ci/run
 
+# Format, then lint and test the crates that differ from a commit: `just check`, `just check HEAD~3`.
+[positional-arguments]
+check commit='HEAD' *test_flags:
+    @.ci/check "$@"
+
 # Format, and apply what clippy can mend by itself.
 fix:
     cargo fmt
