@@ -12,5 +12,8 @@ pub fn command() -> Command {
             cargo.env_remove(name);
         }
     }
+
+    // CI sets this for the test harness, and several build scripts watch it.
+    cargo.env_remove("RUSTC_BOOTSTRAP");
     cargo
 }

@@ -2,4 +2,5 @@
 
 mod api_check;
 mod check;
+mod test_times;
 mod unoptimised_tests;
