@@ -3,11 +3,10 @@
 
 use super::{await_containers, beside, create};
 use crate::{
-    checks::require,
-    daemon::{Daemon, eventually},
+    daemon::Daemon,
     docker_engine::{Engine, IMAGE},
     swarm::Swarm,
-    volume_data::said,
+    volume_data::{assert_has, said},
     volumes::await_output,
 };
 
@@ -53,21 +52,14 @@ fn volume_moves_with_its_task_and_leaves_a_copy(manager: &Daemon, target: &Engin
     manager.swarmctl("volume rm data --node w1");
 }
 
-/// Mounts one tmpfs volume with `o=size=1m` and then with a larger size. An engine keeps the options
+/// Mounts one tmpfs volume with `o=size=1m` and then with `o=size=2m`. An engine keeps the options
 /// with which it has created a volume, so the second size has no effect and deserves a warning.
 fn changed_driver_options_cause_a_warning(manager: &Daemon) {
     let mount =
         "source=fast,target=/fast,volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=size";
+    let mount_with_size =
+        |size| said(manager, &format!("service update db --wait --mount-add {mount}={size}"));
 
-    let first = said(manager, &format!("service update db --wait --mount-add {mount}=1m"));
-    assert!(!first.contains("other driver options"));
-
-    // The leader gives no warning if a busy engine takes more than a second to list its volumes.
-    let mut size = 1;
-    eventually("a warning about the options", || {
-        size += 1;
-        let output =
-            said(manager, &format!("service update db --wait --mount-add {mount}={size}m"));
-        require(output.contains("volume fast exists on m1 with other driver options (o)"), output)
-    });
+    assert!(!mount_with_size("1m").contains("other driver options"));
+    assert_has(&mount_with_size("2m"), "volume fast exists on m1 with other driver options (o)");
 }
