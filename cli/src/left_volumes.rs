@@ -1,20 +1,22 @@
 //! Warns before a change is written that it takes data from a service, as renaming a local volume does.
 
 use protocol::{
+    finding::{Finding, FindingCode},
     local_volume::is_system_path,
     wire::{Mount, ServiceSpec, mount::Type},
 };
 
 /// Returns a warning for each path at which `after` lacks the volume that `before` writes to.
-pub(crate) fn warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+pub(crate) fn warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Finding> {
     let describe = |old: &Mount| {
-        format!(
+        let message = format!(
             "service {}: {} will no longer have the data of volume {}; nothing is copied or \
              deleted, so keep that mount if the data is needed there",
             after.name(),
             old.target,
             old.source
-        )
+        );
+        FindingCode::DataLeftBehind.about(after.name(), message)
     };
 
     lost_writable_mounts(before, after).filter(|old| old.binds()).map(describe).collect()
@@ -22,19 +24,20 @@ pub(crate) fn warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String>
 
 /// Returns a warning for each volume or folder that a service writes to, and that a rollback takes from it. Folders
 /// count here because a rollback can undo `up --reset-mounts`, and so return to an outdated copy.
-pub(crate) fn rollback_warnings(running: &ServiceSpec, restored: &ServiceSpec) -> Vec<String> {
+pub(crate) fn rollback_warnings(running: &ServiceSpec, restored: &ServiceSpec) -> Vec<Finding> {
     let holds_data = |mount: &&Mount| {
         let is_own_folder = mount.r#type() == Type::Bind && !is_system_path(&mount.source);
         is_own_folder || mount.binds()
     };
     let describe = |mount: &Mount| {
-        format!(
+        let message = format!(
             "service {}: after the rollback, {} no longer has the data in {}; nothing is copied \
              or deleted, so mount that data again if the service needs it",
             running.name(),
             mount.target,
             mount.source
-        )
+        );
+        FindingCode::DataLeftBehind.about(running.name(), message)
     };
 
     lost_writable_mounts(running, restored).filter(holds_data).map(describe).collect()
@@ -73,7 +76,7 @@ mod tests {
     #[test]
     fn renamed_moved_or_removed_volume_is_named() {
         for after in [spec_with("pg", "/db"), spec_with("data", "/pg"), ServiceSpec::default()] {
-            let said = warnings(&spec_with("data", "/db"), &after).concat();
+            let said = warnings(&spec_with("data", "/db"), &after)[0].to_string();
 
             assert!(said.contains("/db will no longer have the data of volume data"), "{said}");
         }

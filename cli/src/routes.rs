@@ -3,8 +3,14 @@
 
 use clap::Subcommand;
 use prost_types::Timestamp;
-use protocol::swarm::{HttpOverview, HttpTraffic, ListHttpRoutesRequest, RenewHostRequest};
-use swarm_client::{Client, Error, routes::problems};
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{HttpOverview, HttpRoute, HttpTraffic, ListHttpRoutesRequest, RenewHostRequest},
+};
+use swarm_client::{
+    Client, Error,
+    routes::{access, problems},
+};
 use tonic::Status;
 
 use crate::{
@@ -15,9 +21,6 @@ use crate::{
         table::{Layout, Table},
     },
 };
-
-/// How many URLs and problems follow a deployment.
-const REPORTED_MAX: usize = 20;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -91,8 +94,16 @@ async fn renew(client: &Client, host: &str) -> Result<(), Error> {
 
 /// Returns the table of `http ls`, with the problems below it.
 fn listing(overview: &HttpOverview) -> Page {
-    let mut table =
-        Table::new(&["URL", "Service", "Target", "Tasks", "Certificate", "Expires", "Next Order"]);
+    let mut table = Table::new(&[
+        "URL",
+        "Service",
+        "Target",
+        "Tasks",
+        "Certificate",
+        "Expires",
+        "Next Order",
+        "Access",
+    ]);
     for status in &overview.routes {
         let route = status.route.clone().unwrap_or_default();
         let target = if route.is_redirect() { route.redirect } else { route.target.to_string() };
@@ -104,6 +115,7 @@ fn listing(overview: &HttpOverview) -> Page {
             &certificate_cell(status),
             &time_cell(status.expires_at),
             &time_cell(status.next_attempt_at),
+            &access(status),
         ]);
     }
 
@@ -151,27 +163,34 @@ pub(crate) fn traffic_table(traffic: &[HttpTraffic]) -> Page {
     table.align(Layout::LIST)
 }
 
-/// Prints the problems of up to `REPORTED_MAX` routes after a deployment. With `with_urls`, the URLs of these
-/// routes are printed first.
-pub(crate) fn report(mut overview: HttpOverview, with_urls: bool) {
+/// Returns the problems of routes after a deployment and, with `with_urls`, their URLs and restrictions.
+pub(crate) fn findings(overview: &HttpOverview, with_urls: bool) -> Vec<Finding> {
     if overview.routes.is_empty() {
-        return;
-    }
-    let others = overview.routes.len().saturating_sub(REPORTED_MAX);
-    overview.routes.truncate(REPORTED_MAX);
-
-    if with_urls {
-        for route in &overview.routes {
-            text::report_line(format!("{}: {}", route.service, route.url));
-        }
-        if others > 0 {
-            text::report_line(format!("... and {others} more routes, see `swarmctl http ls`"));
-        }
+        return Vec::new();
     }
 
-    // Right after a deployment, a route without tasks is no problem: the tasks may still be starting.
-    for route in &mut overview.routes {
-        route.problems.retain(|problem| !problem.starts_with(protocol::http::NO_TASK));
+    let general = overview.warnings.iter();
+    let mut findings = Vec::from_iter(general.map(|text| FindingCode::RouteProblem.general(text)));
+
+    for status in &overview.routes {
+        let url = &status.url;
+        if with_urls {
+            let address = match status.route.as_ref().and_then(HttpRoute::restrictions) {
+                Some(restrictions) => format!("{url} ({restrictions})"),
+                None => url.clone(),
+            };
+            findings.push(FindingCode::RouteAddress.of_service(&status.service, address));
+        }
+
+        // Right after a deployment, a route without tasks is no problem: the tasks may still be starting.
+        for problem in
+            status.problems.iter().filter(|text| !text.starts_with(protocol::http::NO_TASK))
+        {
+            findings.push(
+                FindingCode::RouteProblem.about(&status.service, format!("{url}: {problem}")),
+            );
+        }
     }
-    text::warn(&problems(&overview));
+
+    findings
 }

@@ -21,7 +21,7 @@ const SERVICE_KEY_LABEL: &str = "com.docker.compose.service";
 const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
 const OWN_PREFIX: &str = "swarmctl.";
-const CONTAINER_NAME_LABEL: &str = "swarmctl.container-name";
+pub const CONTAINER_NAME_LABEL: &str = "swarmctl.container-name";
 const EXPOSE_LABEL: &str = "swarmctl.expose";
 /// The target of a mount follows.
 const MOUNT_OPTIONS_PREFIX: &str = "swarmctl.mount-options.";

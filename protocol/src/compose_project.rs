@@ -5,12 +5,17 @@
 use std::time::Duration;
 
 use crate::{
+    container_option::Instruction,
+    image::is_host,
     wire::{Annotations, ServiceSpec},
     writers::COMPOSE_LABEL,
 };
 
 /// The feature of a leader whose rollouts run a service again if the client raises its counter of forced updates.
 pub const RERUNS_FEATURE: &str = "reruns";
+
+/// The feature of a manager that can continue every step of a deployment's plan, should it become the leader.
+pub const PLANS_FEATURE: &str = "plans";
 
 /// The label of a secret that carries a sent file. Those of release 0.3 lack it.
 pub const SENT_FILE_LABEL: &str = "swarm.sent-file";
@@ -46,6 +51,19 @@ pub fn label_progress_deadline(spec: &mut ServiceSpec) {
 
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     labels.insert(DEADLINE_LABEL.to_owned(), deadline.seconds.to_string());
+}
+
+/// Lets the tasks of a service hand on the volumes that the image declares, as Compose does. That excludes jobs,
+/// processes, and tasks that overlap and would have the volumes open together.
+pub fn keep_image_volumes(spec: &mut ServiceSpec) {
+    let has_overlapping_tasks = spec.uses_canaries() || spec.has_start_first_order();
+    if has_overlapping_tasks || spec.is_job() {
+        return;
+    }
+
+    if let Some(container) = spec.container_mut().filter(|container| !is_host(&container.image)) {
+        container.add_instruction(Instruction::KeepImageVolumes).expect("it is valid");
+    }
 }
 
 #[cfg(test)]

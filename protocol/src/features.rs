@@ -7,7 +7,7 @@ use std::{cell::LazyCell, collections::BTreeSet};
 
 use crate::{
     cluster_image,
-    compose_project::RERUNS_FEATURE,
+    compose_project::{PLANS_FEATURE, RERUNS_FEATURE},
     container_option::NETWORK_OF,
     exec, sent_folder,
     settings::{CLUSTER, RELEASED_LEVEL, SERVICE, SERVICE_PARTS, Setting},
@@ -22,10 +22,11 @@ pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 7] = [
+const OTHERS: [&str; 8] = [
     cluster_image::FEATURE,
     exec::SETTINGS_FEATURE,
     NETWORK_OF,
+    PLANS_FEATURE,
     RERUNS_FEATURE,
     RunStreams::FEATURE,
     sent_folder::FEATURE,

@@ -26,6 +26,9 @@ pub const DATA_AWAITED: &str = "waiting for its data";
 /// The error of a running task whose container is dead, while only its engine could tell whether it has completed.
 pub const EXIT_CODE_AWAITED: &str = "the container has ended, waiting for its exit code";
 
+/// How the error of a starting task begins whose container runs, and has only failed its health checks so far.
+pub const NOT_HEALTHY_YET: &str = "not healthy yet";
+
 /// The beginnings of errors whose colon does not yet introduce the cause.
 const ERROR_PREFIXES: [&str; 2] = ["task: ", "dockerexec: "];
 

@@ -5,8 +5,8 @@
 use prost::Message;
 
 use crate::swarm::{
-    CopyRecord, HostCertificate, HttpIssuer, ServiceImages, Stack, StackPart, StackPlaces,
-    StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
+    CopyRecord, HostCertificate, HttpIssuer, MountedFiles, ServiceImages, Stack, StackPart,
+    StackPlaces, StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -28,6 +28,10 @@ impl State for HostCertificate {
 
 impl State for HttpIssuer {
     const KIND: &'static str = "swarm.state.issuer";
+}
+
+impl State for MountedFiles {
+    const KIND: &'static str = "swarm.state.mounted-files";
 }
 
 impl State for ServiceImages {

@@ -261,6 +261,7 @@ fn only_methods_that_read_are_marked_as_read_only() {
         "History",
         "HoldBlobs",
         "NodeCertificateStatus",
+        "ObserveService",
         "PlaceGroup",
         "ResolveAddress",
         "SubscribeLogs",

@@ -13,6 +13,7 @@ pub mod clock;
 pub mod cluster;
 pub mod counts;
 pub mod data;
+mod deployments;
 pub mod ending;
 pub mod fault_plan;
 pub mod faults;

@@ -4,7 +4,7 @@ use std::{panic::catch_unwind, thread, time::Duration};
 
 use clap::ValueEnum;
 
-use crate::{automation, data, images, run::wall_clock};
+use crate::{automation, data, deployments, images, run::wall_clock};
 
 /// The subject of a simulation without a plan of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -22,6 +22,8 @@ pub enum Story {
     Copies,
     /// Container engines that stop, hang or cannot prepare tasks.
     Engines,
+    /// Deployments whose client is gone, and routes that reach no task.
+    Deployments,
 }
 
 impl Story {
@@ -34,6 +36,7 @@ impl Story {
             Self::Writers => data::writers::run(seed),
             Self::Copies => data::copies::run(seed),
             Self::Engines => data::engines::run(seed),
+            Self::Deployments => deployments::run(seed),
         });
 
         // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it

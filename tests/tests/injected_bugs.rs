@@ -171,6 +171,8 @@ fn every_injected_bug_of_a_story_is_found() {
         (Bug::ImageOnLeaderOnly, Story::Images, "IMAGE-1"),
         (Bug::ImageCopiesUnconfirmed, Story::Images, "IMAGE-1"),
         (Bug::LostImageNotFetched, Story::Images, "IMAGE-2"),
+        (Bug::ObstaclesIgnored, Story::Deployments, "WAIT-1"),
+        (Bug::HandoverLeftToClient, Story::Deployments, "PLAN-1"),
     ] {
         let violates_invariant =
             |seed| story.failure(seed).is_some_and(|text| text.starts_with(invariant));

@@ -90,7 +90,7 @@ fn comparable(spec: &TaskSpec, has_image: bool) -> TaskSpec {
 }
 
 /// Whether a task has reported that its image adds no volume, so that it does not matter whether such volumes are kept.
-fn has_no_image_volumes(task: &Task) -> bool {
+pub fn has_no_image_volumes(task: &Task) -> bool {
     let declared = task.status.container.as_ref().and_then(|status| status.image_volumes.as_ref());
     declared.is_some_and(|declared| declared.paths.iter().all(|path| task.spec.has_mount_at(path)))
 }

@@ -131,6 +131,10 @@ mod bugs {
         StartsBesideEarlierWriter,
         /// A node gives a singleton up although its engine may have started it.
         StartedTaskAbandoned,
+        /// A rollout takes every RUNNING task to serve.
+        ObstaclesIgnored,
+        /// The leader leaves it to the client to give a renamed service its routes.
+        HandoverLeftToClient,
     }
 
     thread_local! {

@@ -3,6 +3,7 @@
 //!
 //! The interface of this crate is internal, and may change in any release.
 
+pub mod attention;
 mod canaries;
 pub mod connect;
 pub mod context;
@@ -17,6 +18,7 @@ pub mod json;
 pub mod listing;
 pub mod logs;
 pub mod payload;
+mod plans;
 mod remote;
 pub mod resolve;
 pub mod retry;
@@ -27,6 +29,6 @@ pub mod time;
 mod volumes;
 pub mod writers;
 
-pub use rollout::object;
+pub use rollout::{health, object};
 
 pub use self::{connect::Client, error::Error};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use protocol::swarm::{
-    HttpOverview, HttpTraffic, ListHttpRoutesRequest, http_routes_client::HttpRoutesClient,
+    HttpOverview, HttpRoute, HttpRouteStatus, HttpTraffic, ListHttpRoutesRequest,
+    http_routes_client::HttpRoutesClient,
 };
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -33,6 +34,11 @@ impl Client {
             Ok(Err(_)) | Err(_) => HttpOverview::default(),
         }
     }
+}
+
+/// Says who may use a route.
+pub fn access(status: &HttpRouteStatus) -> String {
+    status.route.as_ref().and_then(HttpRoute::restrictions).unwrap_or_else(|| "public".to_owned())
 }
 
 /// Returns one line for each problem: first the general warnings, then each route's own problems as `URL: PROBLEM`.

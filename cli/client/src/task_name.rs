@@ -5,9 +5,10 @@ use protocol::wire::{Task, list_tasks_request::Filters};
 use crate::{
     connect::Client,
     error::Error,
+    health::TaskCondition,
     object::{
         self, mode,
-        task::{Instance, created, is_running},
+        task::{Instance, created},
     },
     resolve::only,
 };
@@ -41,7 +42,9 @@ fn select(mut tasks: Vec<Task>, text: &str, is_global: bool) -> Vec<String> {
         let is_in_place = place == task.slot.to_string() || is_global && place == task.node_id;
         is_in_place && id.is_none_or(|id| id == task.id)
     });
-    tasks.sort_by_key(|task| (Instance::of(task, is_global), !is_running(task), created(task)));
+    tasks.sort_by_key(|task| {
+        (Instance::of(task, is_global), !TaskCondition::of(task).is_serving(), created(task))
+    });
     tasks.dedup_by_key(|task| Instance::of(task, is_global));
     tasks.into_iter().map(|task| task.id).collect()
 }

@@ -2,15 +2,13 @@
 //! updates is changed to prevent that.
 
 use protocol::{
+    finding::Finding,
     wire::{ListServicesRequest, Mount, ServiceSpec, update_config::UpdateOrder},
     writers::{StopFirstNotice, Writer, WrittenData, enforce_stop_first},
 };
-use rollout::second_writer::{SecondWriter, WriterChange, continuously_written};
+use rollout::second_writer::{WriterChange, continuously_written, sharing_findings};
 
 use crate::{Client, Error};
-
-/// The most warnings about other services that write to the same data.
-const WARNINGS_MAX: usize = 10;
 
 impl Client {
     /// Whether the cluster makes `sticky: require` the default. False if its settings cannot be read.
@@ -40,11 +38,11 @@ impl Client {
     }
 
     /// Warns if a change lets a service write to the data of another one, as when it is scaled up from 0.
-    pub async fn second_writer_warnings(
+    pub async fn second_writers(
         &mut self,
         before: &ServiceSpec,
         after: &ServiceSpec,
-    ) -> Vec<String> {
+    ) -> Vec<Finding> {
         if continuously_written(after).is_subset(&continuously_written(before)) {
             return Vec::new();
         }
@@ -56,20 +54,8 @@ impl Client {
         change.deployed.extend(&deployed);
         change.is_required_by_default = Box::pin(self.is_required_by_default()).await;
 
-        sharing_warnings(&change.second_writers())
+        sharing_findings(&change.second_writers())
     }
-}
-
-/// Returns the warnings about services that begin to write to the data of others.
-pub fn sharing_warnings(writers: &[SecondWriter<'_>]) -> Vec<String> {
-    let warning = |SecondWriter { new, old, data, .. }: &SecondWriter<'_>| {
-        format!(
-            "service {}: {} also writes to {data}, and two writers on one node corrupt a database",
-            new.name(),
-            old.name()
-        )
-    };
-    writers.iter().take(WARNINGS_MAX).map(warning).collect()
 }
 
 /// Returns the mounts that a service writes to, unless it has declared that an overlap is safe.

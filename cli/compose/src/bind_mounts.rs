@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use protocol::finding::Finding;
 use rollout::mounts::{
     self, ClusterSnapshot, FileFacts, FileKind, MountPlan, ProjectFolder, bind_mounts,
 };
@@ -13,8 +14,11 @@ use crate::{Diagnostic, Stack};
 
 impl Stack {
     /// Rewrites the bind mounts of a Compose project for a cluster. The specs of a plain stack stay as they are.
-    pub fn plan_mounts(&mut self, cluster: &ClusterSnapshot<'_>) -> Result<MountPlan, Diagnostic> {
-        let Some(path) = &self.project_folder else { return Ok(MountPlan::default()) };
+    pub fn plan_mounts(
+        &mut self,
+        cluster: &ClusterSnapshot<'_>,
+    ) -> Result<(MountPlan, Vec<Finding>), Diagnostic> {
+        let Some(path) = &self.project_folder else { return Ok(Default::default()) };
 
         let mut files = BTreeMap::new();
         for mount in self.services.iter().flat_map(|service| bind_mounts(&service.spec)) {
@@ -26,7 +30,7 @@ impl Stack {
             ProjectFolder { stack: &self.name, path, relative_sources, unselected, files };
 
         let specs = self.services.iter_mut().map(|service| &mut service.spec).collect();
-        mounts::plan(&project, specs, cluster).map_err(|refusal| {
+        mounts::plan_with_findings(&project, specs, cluster).map_err(|refusal| {
             let refused = self.service(&refusal.service).expect("the plan has got only these");
             refused.place.diagnostic(refusal.reason)
         })

@@ -10,6 +10,7 @@ mod lock;
 mod membership;
 mod operator;
 mod page;
+mod status;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +70,8 @@ pub(crate) enum Command {
         #[arg(value_name = "HOST:PORT")]
         manager: String,
     },
+    /// Show what needs attention, and exit with an error if anything does
+    Status(status::StatusArguments),
     /// Unlock a locked manager; the key is read from standard input
     Unlock,
     /// Print the unlock key of the managers
@@ -122,6 +125,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Leave { force } => membership::leave(client.await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
         Command::Reconnect { manager } => membership::reconnect(client.await?, manager).await,
+        Command::Status(arguments) => Box::pin(status::run(client.await?, arguments)).await,
         Command::Unlock => lock::unlock(client.await?).await,
         Command::UnlockKey(arguments) => lock::print_key(&mut client.await?, arguments).await,
         Command::Update(flags) => {

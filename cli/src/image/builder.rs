@@ -14,7 +14,10 @@ use protocol::wire::Platform;
 use swarm_client::Error;
 use tempfile::NamedTempFile;
 
-use super::archive::{ImageArchive, scratch_file};
+use super::{
+    archive::{ImageArchive, scratch_file},
+    build_output::{self, BuildOutput},
+};
 use crate::text;
 
 /// The first version of Docker's client that builds with buildx by default.
@@ -68,8 +71,13 @@ impl Builder {
         }
     }
 
-    /// Builds an image, and returns its ID. The builder shows its own progress.
-    pub(crate) fn build(self, build: &Build, platform: &str, is_quiet: bool) -> io::Result<String> {
+    /// Builds an image, and returns its ID.
+    pub(crate) fn build(
+        self,
+        build: &Build,
+        platform: &str,
+        output: BuildOutput,
+    ) -> io::Result<String> {
         let mut command = self.build_command();
         command.envs(build.secrets.iter().map(|(name, data)| (name, OsStr::from_bytes(data))));
 
@@ -80,12 +88,30 @@ impl Builder {
         }
 
         command.args(&build.flags);
-        if is_quiet {
+        if output == BuildOutput::OnlyErrors {
             command.arg("--quiet").stdout(Stdio::null());
         } else {
             command.stdout(text::raw::stderr_for_child());
         }
         command.args(["--platform", platform, "--tag", &build.image, "--", &build.context]);
+
+        let name = super::stored_name(&build.image).name;
+        let heading = text::Page::of_lines([format!("Building {name} for {platform}")]);
+
+        if output == BuildOutput::UnlessCached
+            && let Ok(earlier_id) = self.image_id(&build.image)
+        {
+            let held = build_output::run_held(command, heading.as_bytes())?;
+            let id = self.image_id(&build.image)?;
+            if id != earlier_id {
+                build_output::show(&held);
+            }
+            return Ok(id);
+        }
+
+        if output != BuildOutput::OnlyErrors {
+            text::report(&heading);
+        }
         run(command.stderr(Stdio::inherit()))?;
 
         self.image_id(&build.image)

@@ -1,6 +1,7 @@
 //! `swarmctl image`: the images that the cluster keeps itself.
 
 pub(crate) mod archive;
+pub(crate) mod build_output;
 pub(crate) mod builder;
 mod file_range;
 mod listing;

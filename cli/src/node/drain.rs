@@ -1,7 +1,7 @@
 //! `node drain`: what happens to the tasks of a node, and the wait until none runs there. Local volumes are moved
 //! first on request, and cause a warning if they stay behind.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
 use prost_types::Timestamp;
@@ -15,7 +15,8 @@ use serde_json::Value;
 use swarm_client::{
     Client, Error,
     convergence::{
-        CHANGE_TIMEOUT, ChangeSignal, POLL_TIMEOUT, Unreachable, unreachable, watch, within,
+        CHANGE_TIMEOUT, ChangeSignal, POLL_TIMEOUT, ServiceWaits, Stage, Unreachable, unreachable,
+        watch, within,
     },
     drain::{is_held, services},
     object::{
@@ -67,7 +68,7 @@ pub(crate) struct DrainOptions {
     /// First move the local volumes of services to other nodes
     #[arg(long, conflicts_with = "dry_run")]
     move_volumes: bool,
-    /// Wait until no task runs on the node
+    /// Wait until no task runs on the node, and the services with moved volumes run again
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait, 0 for no limit; implies --wait [default: 10m after the deadline]
@@ -117,10 +118,10 @@ pub(super) async fn run(
     }
 
     if !options.move_volumes {
-        return Box::pin(drain(client, name, node, options, Ok(()))).await;
+        return Box::pin(drain(client, name, node, options, Ok(ServiceWaits::default()))).await;
     }
 
-    let moved = Box::pin(move_all(client, &node.id)).await;
+    let moved = Box::pin(move_volumes(client, &node.id)).await;
     // The moves have caught Ctrl-C, so it no longer ends the process by itself.
     tokio::select! {
         biased;
@@ -131,13 +132,51 @@ pub(super) async fn run(
     }
 }
 
+/// Moves the volumes off a node. Returns the waits for the services whose tasks have left it with their data.
+async fn move_volumes(client: &mut Client, node_id: &str) -> Result<ServiceWaits, Error> {
+    let mut left = wanted_tasks(client, node_id).await?;
+    Box::pin(move_all(client, node_id)).await?;
+    let staying = wanted_tasks(client, node_id).await?;
+    left.retain(|id, task| !staying.contains_key(id) && task.job_iteration.is_none());
+
+    let mut waits = ServiceWaits::default();
+    for task in left.values() {
+        waits.add(service_name(task), &task.service_id, None, Stage::Running);
+    }
+    Ok(waits)
+}
+
+/// Returns the tasks of services that should run on a node, by ID.
+async fn wanted_tasks(client: &mut Client, node_id: &str) -> Result<BTreeMap<String, Task>, Error> {
+    let filters =
+        list_tasks_request::Filters { node_ids: vec![node_id.to_owned()], ..Default::default() };
+
+    let tasks = client.tasks(filters).await?.into_iter();
+    let wanted = tasks.filter(|task| is_wanted(task) && !task.service_id.is_empty());
+    Ok(wanted.map(|task| (task.id.clone(), task)).collect())
+}
+
+async fn await_moved(
+    client: &mut Client,
+    mut waits: ServiceWaits,
+    limit: Duration,
+) -> Result<(), Error> {
+    timeout(limit, waits.finish(client)).await.unwrap_or_else(|_| {
+        Err(Error::Failed(format!(
+            "timed out (--wait-timeout): the node is drained, but a moved service does not run \
+             yet; last status of {}",
+            waits.status().unwrap_or_default()
+        )))
+    })
+}
+
 /// Begins the drain unless a move of volumes has failed, and waits for its end if the flags say so.
 async fn drain(
     client: &mut Client,
     name: &str,
     node: Node,
     options: DrainOptions,
-    moved: Result<(), Error>,
+    moved: Result<ServiceWaits, Error>,
 ) -> Result<(), Error> {
     // The plan only serves the warnings, so its error is no reason to fail. They may explain a failed move.
     let is_immediate = false;
@@ -147,7 +186,7 @@ async fn drain(
             warn_of_volumes(&plan.tasks);
         }
     }
-    moved?;
+    let moved_services = moved?;
 
     // `update` refuses a node that is already drained. The user should get that error, unless the command has
     // another purpose: to wait (up to `limit`) or to move volumes.
@@ -160,7 +199,10 @@ async fn drain(
     }
 
     if let Some(limit) = limit {
+        let start = Instant::now();
         Box::pin(wait(client, &node, limit)).await?;
+        Box::pin(await_moved(client, moved_services, limit.saturating_sub(start.elapsed())))
+            .await?;
         text::report_line(format!("Node {name} is drained"));
     }
     Ok(())
@@ -187,6 +229,7 @@ async fn plan(client: &mut Client, node: &Node, options: DrainOptions) -> Result
     let is_immediate = options.deadline == Some(Duration::ZERO);
     let PlanDrainResponse { tasks, warnings } = client.plan_drain(&node.id, is_immediate).await?;
     text::warn(&warnings);
+    text::findings::print(&client.plan_node_change(&node.id, None).await);
 
     if options.format == Format::Json {
         let tasks = tasks.iter().map(|task| json::ours("DrainedTask", task));

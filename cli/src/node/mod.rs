@@ -202,13 +202,22 @@ async fn update(client: &mut Client, name: &str, change: &Change) -> Result<Stri
     let mut warnings = Vec::from_iter(change.dropped_warning(&spec));
     change.apply(name, &mut spec)?;
     warnings.extend(change::demotion_warning(name, &node, &spec));
+
+    // A change of the role moves no task.
+    let mut stopping = Vec::new();
+    if matches!(change, Change::Drain { .. } | Change::Update(_)) {
+        stopping = client.plan_node_change(&node.id, Some(spec.clone())).await;
+    }
+
     let request = UpdateNodeRequest {
         node_id: node.id.clone(),
         node_version: node.meta.and_then(|meta| meta.version),
         spec: Some(spec),
     };
     client.control.update_node(request).await?;
+
     text::warn(&warnings);
+    text::findings::print(&stopping);
     Ok(node.id)
 }
 

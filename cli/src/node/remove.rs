@@ -8,6 +8,7 @@ use crate::text;
 /// Removes a node from the cluster, and warns of the volumes that are still bound to it.
 pub(super) async fn remove(client: &mut Client, name: &str, force: bool) -> Result<(), Error> {
     let node_id = client.node(name).await?.id;
+    let stopping = client.plan_node_change(&node_id, None).await;
     client.control.remove_node(RemoveNodeRequest { node_id: node_id.clone(), force }).await?;
 
     match client.volumes_of_removed_node(node_id).await {
@@ -17,6 +18,7 @@ pub(super) async fn remove(client: &mut Client, name: &str, force: bool) -> Resu
             "cannot tell whether {name} had volumes ({error}): check `swarmctl volume ls`"
         )),
     }
+    text::findings::print(&stopping);
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 use std::{io::IsTerminal, time::Duration};
 
 use clap::Args;
-use protocol::wire::Version;
+use protocol::{finding::FindingCode, wire::Version};
 use serde_json::json;
 use swarm_client::{Client, Error};
 
@@ -114,15 +114,20 @@ impl ApplyOptions {
             outcome = Box::pin(wait::wait(client, wait)).await;
         }
 
+        let mut findings = Vec::new();
         if let Ok(Ok(service)) = tokio::time::timeout(OUTLOOK_TIMEOUT, client.service(id)).await
             && let Some(outlook) = workload::outlook(&service)
         {
-            text::report_line(outlook);
+            findings.push(FindingCode::Outlook.about(name, outlook));
         }
-        text::warn(&client.service_warnings(id).await);
+        for warning in client.service_warnings(id).await {
+            findings.push(FindingCode::ServiceProblem.about(name, warning));
+        }
 
         let with_urls = outcome.is_ok();
-        routes::report(client.http_overview(id).await, with_urls);
+        findings.extend(routes::findings(&client.http_overview(id).await, with_urls));
+
+        text::findings::print(&findings);
         outcome
     }
 }

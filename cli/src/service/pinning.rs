@@ -1,6 +1,7 @@
 //! `--resolve-image`.
 
 use protocol::{
+    finding::{Finding, FindingCode},
     image::{ImageReference, has_tag, is_host},
     wire::ServiceSpec,
 };
@@ -9,16 +10,21 @@ use swarm_client::{Client, Error, image::PinnedImage, object::task::image};
 use super::flags::ServiceChanges;
 use crate::{text, value};
 
-/// Looks up the tag of a container's spec. Warns if that fails.
-pub(crate) async fn resolve(client: &Client, spec: &ServiceSpec) -> Option<PinnedImage> {
+/// Looks up the tag of a container's spec. A failure becomes a finding.
+pub(crate) async fn resolve(
+    client: &Client,
+    spec: &ServiceSpec,
+    findings: &mut Vec<Finding>,
+) -> Option<PinnedImage> {
     let container = spec.container().filter(|container| !is_host(&container.image))?;
     let image = ImageReference::of(&container.image).without_digest;
 
     let warn = |error: &Error| {
-        text::warn_line(format!(
+        let message = format!(
             "image {image} is not resolved to a digest, so nodes may run different versions of \
              it: {error}"
-        ));
+        );
+        findings.push(FindingCode::ImageUnresolved.about(spec.name(), message));
     };
     look_up(client, spec).await.inspect_err(warn).ok()
 }
@@ -62,7 +68,10 @@ pub(super) async fn apply(
         return;
     }
 
-    let Some(pinned) = resolve(client, spec).await else { return };
+    let mut findings = Vec::new();
+    let Some(pinned) = resolve(client, spec, &mut findings).await else {
+        return text::findings::print(&findings);
+    };
     // Pinning has limited the service to the platforms of its earlier image, which need not fit the new one.
     let is_replaced =
         |old: &ServiceSpec| has_digest(old) && image(old.task.as_ref()) != pinned.image;

@@ -3,6 +3,8 @@
 use std::str::FromStr;
 
 use protocol::{
+    finding::{Finding, FindingCode},
+    http::restriction,
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{
@@ -10,6 +12,7 @@ use protocol::{
         update_service_request::Rollback,
     },
 };
+use rollout::plan::consequences;
 use swarm_client::{
     Client, Error,
     object::mode::{AUTOSCALED, is_job, scale_spec},
@@ -108,6 +111,29 @@ impl SpecChange<'_> {
         };
         let default = UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
         (!is_job(service)).then(|| config.unwrap_or(default))
+    }
+
+    /// Names what the change puts at risk: the tasks, the data, or the restrictions of a route.
+    async fn consequences(
+        &self,
+        client: &mut Client,
+        before: &ServiceSpec,
+        after: &ServiceSpec,
+    ) -> Vec<Finding> {
+        let mut findings = restriction::removed(&[before], &[after]);
+        findings.extend(client.second_writers(before, after).await);
+
+        if before.constraints() != after.constraints() {
+            // If the manager is gone, the next call reports that.
+            let nodes = client.nodes_for_constraints().await.unwrap_or_default();
+            findings.extend(consequences::without_node(before, after, &Vec::from_iter(&nodes)));
+        }
+
+        // With any other change, the user has typed the 0.
+        if matches!(self, Self::Previous | Self::Earlier(_)) {
+            findings.extend(consequences::scaled_to_zero(before, after));
+        }
+        findings
     }
 
     fn warnings(&self, service: &Service, after: &ServiceSpec) -> Vec<String> {
@@ -242,14 +268,16 @@ async fn write(
     spec_warnings::check_route_options(client, &[&spec]).await?;
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
+    let mut findings = Box::pin(change.consequences(client, &before, &spec)).await;
+    findings.extend(warnings.iter().map(|text| FindingCode::Spec.about(name, text)));
 
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
-        warnings.extend(left_volumes::warnings(&before, &spec));
+        findings.extend(left_volumes::warnings(&before, &spec));
         let settings = change.settings(&service, &spec);
         let request = PlanRequest { spec: Some(spec), service_id: service.id, service_version };
         Box::pin(explain::plan(client, &before, request, settings, manner.format)).await?;
-        text::warn(&warnings);
+        text::findings::print(&findings);
         return Ok(None);
     }
     if spec == before {
@@ -268,7 +296,7 @@ async fn write(
     if notice.is_some() && written.is_some_and(ServiceSpec::has_start_first_order) {
         text::warn_line("the leader has restored start-first all the same: upgrade the managers");
     }
-    text::warn(&warnings);
+    text::findings::print(&findings);
 
     // `rollback --to` is sent as an ordinary update, so the manager may have started canaries (a trial). A rollback
     // must not wait for canaries, so they are promoted at once.
@@ -289,7 +317,7 @@ async fn warnings_of_new_spec(
     after: &ServiceSpec,
 ) -> Vec<String> {
     let mut warnings = spec_warnings::new_warnings(before, after);
-    warnings.extend(client.second_writer_warnings(before, after).await);
+
     warnings.extend(client.lost_setting(SERVICE, before, &[after]).await);
 
     let replaces_tasks = before.task != after.task;

@@ -1,10 +1,17 @@
 //! Shows what a deployment changes: the result of `--dry-run`, and of `--format json`.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use compose::plan::{PayloadWrite, PlannedService, StackPlan};
-use protocol::wire::ServiceSpec;
-use rollout::compare::canonical;
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{ReplaceCause, RolloutStep},
+    wire::ServiceSpec,
+};
+use rollout::{
+    compare::canonical,
+    plan::{describe_cause, force_new_tasks, is_forced},
+};
 use serde::Serialize;
 use serde_json::json;
 use swarm_client::{
@@ -19,6 +26,9 @@ use crate::{
     output::{Format, json},
     text::{self, Page},
 };
+
+/// The parts of a spec that the plan of mounts writes.
+const LAYOUT_FIELDS: [&str; 4] = ["mounts", "secrets", "constraints", "options"];
 
 /// What a deployment does with an object.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -50,11 +60,34 @@ pub(super) struct ObjectChange {
     pub(super) name: String,
     /// The differences in the spec of a service that is updated.
     pub(super) fields: Vec<FieldDiff>,
+    /// Why a service gets new tasks.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "cause_name")]
+    cause: Option<ReplaceCause>,
 }
 
 impl ObjectChange {
     pub(super) fn new(action: ChangeAction, kind: &'static str, name: &str) -> Self {
-        Self { action, kind, name: name.to_owned(), fields: Vec::new() }
+        Self { action, kind, name: name.to_owned(), fields: Vec::new(), cause: None }
+    }
+
+    /// Adds the cause that the step of a service has.
+    pub(super) fn with_cause(self, cause: ReplaceCause) -> Self {
+        if cause == ReplaceCause::NoReplacement {
+            return self;
+        }
+        Self { action: ChangeAction::Update, cause: Some(cause), ..self }
+    }
+
+    /// Whether this creates, updates or removes the service with a name.
+    pub(super) fn changes_service(&self, name: &str) -> bool {
+        self.kind == "service" && self.name == name && self.action != ChangeAction::Keep
+    }
+
+    /// Whether this can change where a service runs, or what it mounts.
+    pub(super) fn changes_layout(&self) -> bool {
+        let is_of_layout =
+            |field: &FieldDiff| LAYOUT_FIELDS.iter().any(|name| field.field.contains(name));
+        self.action == ChangeAction::Create || self.fields.iter().any(is_of_layout)
     }
 
     /// Describes how a service gets from one spec to another. `None` means that the service does not exist. Specs
@@ -71,8 +104,8 @@ impl ObjectChange {
 }
 
 /// Returns the changes of a plan in their order, and the services that stay.
-pub(super) fn changes(plan: &StackPlan) -> Vec<ObjectChange> {
-    use ChangeAction::{Create, Keep, Remove, Update};
+pub(super) fn changes(plan: &StackPlan, steps: &[RolloutStep]) -> Vec<ObjectChange> {
+    use ChangeAction::{Create, Remove, Update};
 
     let change = ObjectChange::new;
     let pruned = plan.pruned.iter().map(|service| change(Remove, "service", name(service)));
@@ -85,27 +118,63 @@ pub(super) fn changes(plan: &StackPlan) -> Vec<ObjectChange> {
         }
         PayloadWrite::Relabel(object) => change(Update, kind.noun(), versions::name(object)),
     });
+
+    let causes = BTreeMap::from_iter(steps.iter().map(|step| (step.name.as_str(), step.cause())));
     let service = |service: &PlannedService| {
-        let running = service.running.as_ref().and_then(|running| running.spec.as_ref());
-        match &service.spec {
-            None => change(Keep, "service", service.name()),
-            Some(spec) => ObjectChange::of_service(running, Some(spec)),
-        }
+        service_change(service, causes.get(service.name()).copied().unwrap_or_default())
     };
 
     pruned.chain(networks).chain(payloads).chain(plan.services.iter().map(service)).collect()
 }
 
-pub(super) fn print(changes: &[ObjectChange], format: Format) -> Result<(), Error> {
+fn service_change(service: &PlannedService, cause: ReplaceCause) -> ObjectChange {
+    let running = service.running_spec();
+    let mut written = service.spec.clone();
+    if is_forced(cause)
+        && let Some(running) = running
+    {
+        force_new_tasks(written.get_or_insert_with(|| running.clone()), running);
+    }
+
+    let change = match &written {
+        Some(spec) => ObjectChange::of_service(running, Some(spec)),
+        None => ObjectChange::new(ChangeAction::Keep, "service", service.name()),
+    };
+    change.with_cause(cause)
+}
+
+fn cause_name<S: serde::Serializer>(
+    cause: &Option<ReplaceCause>,
+    output: S,
+) -> Result<S::Ok, S::Error> {
+    output.serialize_str(cause.unwrap_or_default().as_str_name())
+}
+
+/// Prints the changes to standard output. Only JSON has the findings and the causes there.
+pub(super) fn print(
+    changes: &[ObjectChange],
+    findings: &[Finding],
+    format: Format,
+) -> Result<(), Error> {
     if format == Format::Json {
-        return json::print(&json!({ "changes": changes }));
+        return json::print(
+            &json!({ "changes": changes, "findings": text::findings::to_json(findings) }),
+        );
     }
     let mut page = Page::default();
-    for ObjectChange { action, kind, name, fields } in changes {
+    for ObjectChange { action, kind, name, fields, .. } in changes {
         page.line(format!("{action} {kind} {name}"));
         for field in fields {
             page.line(format!("  {field}"));
         }
     }
     text::print(&page)
+}
+
+/// Names the services whose tasks a new spec replaces. The plan has findings for all other causes.
+pub(super) fn replacements_by_spec(changes: &[ObjectChange]) -> impl Iterator<Item = Finding> {
+    let statement = format!("gets new tasks ({})", describe_cause(ReplaceCause::ChangedSpec));
+    let replaced = changes.iter().filter(|change| change.cause == Some(ReplaceCause::ChangedSpec));
+
+    replaced.map(move |change| FindingCode::NewTasks.of_service(&change.name, &statement))
 }

@@ -1,35 +1,29 @@
 //! `stack deploy`: its flags, and the steps from the files to a deployment.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::BTreeMap;
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::Stack;
 use protocol::{
-    swarm::{GetStackRequest, GetStackResponse},
+    finding::{Finding, FindingCode},
+    swarm::{DeployStackRequest, GetStackRequest, GetStackResponse},
     wire::{Service, ServiceSpec, container_spec::PullOptions},
 };
 use rollout::compare::named_image;
-use swarm_client::{
-    Client, Error,
-    convergence::{POLL_TIMEOUT, within},
-    spec_warnings,
-};
+use swarm_client::{self, Client, Error, spec_warnings};
 use tonic::Code;
 
 use super::{
+    aftermath,
     deployment::Deployment,
-    files::ComposeFiles,
+    files::{ComposeFiles, file_findings},
     images::ImageResolution,
     objects,
-    project::{self, PreparedProject},
+    options::DeployOptions,
+    project::{self},
+    report::Report,
 };
-use crate::{connection::Connection, left_volumes, service::ApplyOptions, text, value};
-
-/// How long the report about the volumes of images may take. The leader waits 20 s for a node that hangs.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::{connection::Connection, left_volumes, value};
 
 /// `stack deploy`.
 #[derive(Args)]
@@ -43,70 +37,36 @@ pub(crate) struct DeployStack {
     pub(super) options: DeployOptions,
 }
 
-/// The flags that `stack deploy` and `up` share.
-#[derive(Args)]
-pub(super) struct DeployOptions {
-    /// Remove services that are no longer in the compose files
-    #[arg(long, visible_alias = "remove-orphans")]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(super) prune: Option<bool>,
-    /// Remove the stack's secrets and configs that no stored revision or earlier service spec uses
-    #[arg(long)]
-    pub(super) prune_secrets: bool,
-    /// Roll back to the last good revision if this deployment fails or times out; implies --wait
-    #[arg(long)]
-    pub(super) rollback_on_failure: bool,
-    /// Send the credentials of `docker login` to the nodes that pull the images
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    with_registry_auth: Option<bool>,
-    /// When to ask the registries for the digests of the images [default: `changed` for Compose projects, otherwise
-    /// `always`]
-    #[arg(long, value_enum)]
-    pub(super) resolve_image: Option<ImageResolution>,
-    /// Let `up` take over a stack from `stack deploy`, or the reverse; the two commands interpret compose files
-    /// differently
-    #[arg(long)]
-    change_reading: bool,
-    #[command(flatten)]
-    pub(super) mounts: project::MountFlags,
-    #[command(flatten)]
-    pub(super) manner: ApplyOptions,
-    /// The value of `up --pull`. Unlike `--resolve-image never`, it does not turn off the use of local images.
-    #[arg(skip)]
-    pub(super) pull: Option<ImageResolution>,
-    /// Whether `up` has `--no-build`.
-    #[arg(skip)]
-    pub(super) skips_builds: bool,
-    /// The names of the services that `up --force-recreate` gives new tasks.
-    #[arg(skip)]
-    pub(super) recreated: BTreeSet<String>,
-    /// The names of the services that `up --renew-anon-volumes` gives empty anonymous volumes.
-    #[arg(skip)]
-    pub(super) renewed: BTreeSet<String>,
-}
-
-impl DeployOptions {
-    /// Returns when the tags of a Compose project's images are resolved to digests. By default, a service keeps its
-    /// digest until the files name another image, as under Compose.
-    pub(super) fn image_resolution(&self) -> ImageResolution {
-        self.pull.or(self.resolve_image).unwrap_or(ImageResolution::Changed)
-    }
-}
-
 /// Reads the compose files and deploys their stack.
 pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Result<(), Error> {
     let stack = command.files.stack(command.stack)?;
     Box::pin(deploy_stack(stack, command.options, connection)).await
 }
 
-/// Deploys a stack. For a Compose project, its images and mounted files are first brought into the cluster.
+/// Deploys a stack, and prints what has come of it.
 pub(super) async fn deploy_stack(
-    mut stack: Stack,
+    stack: Stack,
     mut flags: DeployOptions,
     connection: &Connection,
 ) -> Result<(), Error> {
+    let mut report =
+        Report { changes: None, findings: file_findings(&stack), is_verbose: flags.verbose };
+
+    let outcome = Box::pin(attempt(stack, &mut flags, connection, &mut report)).await;
+    let printed = report.print(flags.manner, outcome.is_ok());
+    outcome.and(printed)
+}
+
+/// Deploys a stack. For a Compose project, its images and mounted files are first brought into the cluster.
+async fn attempt(
+    mut stack: Stack,
+    flags: &mut DeployOptions,
+    connection: &Connection,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let findings = &mut report.findings;
     if flags.with_registry_auth == Some(true) {
-        add_credentials(&mut stack)?;
+        add_credentials(&mut stack, findings)?;
     }
 
     let client = &mut connection.open().await?;
@@ -129,77 +89,53 @@ pub(super) async fn deploy_stack(
         stack.pulled_always.extend(pulled.names.iter().cloned());
     }
 
-    let preparation = project::prepare(client, &mut stack, &running, stored.places, &flags);
-    let PreparedProject { places, image_volumes, sent_folders, mounted_files, last_folders } =
-        Box::pin(preparation).await?;
+    let preparation =
+        project::prepare(client, &mut stack, &running, stored.places, flags, findings);
+    let mut prepared = Box::pin(preparation).await?;
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     spec_warnings::check_route_options(client, &specs).await?;
-    text::warn(&spec_warnings::of_stack(client, &specs).await);
-    warn_of_left_volumes(&stack, &running);
+    for warning in spec_warnings::of_stack(client, &specs).await {
+        findings.push(FindingCode::Spec.general(warning));
+    }
+    findings.extend(find_left_volumes(&stack, &running));
 
-    let name = stack.name.clone();
-    let manner = flags.manner;
-    let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
-    let mut routes = specs.iter().flat_map(|spec| &spec.http);
-    let has_own_certificate = routes.any(|route| route.secret().is_some());
     let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
-    let deployment = Deployment::new(stack, flags, stored.ticket, places);
-    let outcome = Box::pin(deployment.run(client)).await;
-    if manner.dry_run {
+    let request = DeployStackRequest {
+        ticket: stored.ticket,
+        places: prepared.places.take(),
+        facts: Some(prepared.facts.clone()),
+        ..Default::default()
+    };
+    let outcome = Box::pin(Deployment::new(&stack, flags, request, report).run(client)).await;
+    if flags.manner.dry_run || report.changes.is_none() {
         return outcome.and(reading_check);
     }
 
-    // An empty volume may be the cause of a failed rollout.
-    let is_complete = outcome.is_ok() && manner.wait_unless_detached().is_some();
-    Box::pin(report_image_volumes(client, image_volumes, &name, is_complete)).await;
-    if is_complete {
-        Box::pin(sent_folders.confirm(client)).await;
-    } else if outcome.is_err() {
-        Box::pin(sent_folders.withdraw_overwriting(client)).await;
-    }
-    if is_complete && is_compose {
-        within(POLL_TIMEOUT, Box::pin(project::warn_of_taken_names(client, &name))).await.ok();
-    }
-
-    if outcome.is_ok() {
-        mounted_files.save();
-        last_folders.save(&name);
-        pulled.forget(&names)?;
-        if is_compose && has_own_certificate {
-            Box::pin(project::check_served(client, &names)).await?;
-        }
-        return Ok(());
-    }
-    if is_compose && let Some(began) = began {
-        // The error of the rollout matters more than one in showing its details.
-        within(POLL_TIMEOUT, Box::pin(project::show_failed_tasks(client, &name, began))).await.ok();
-    }
-    outcome
-}
-
-/// Prints what the nodes have reported about the volumes that images declare.
-async fn report_image_volumes(
-    client: &mut Client,
-    image_volumes: project::ImageVolumes,
-    stack: &str,
-    is_rollout_complete: bool,
-) {
-    let (progress, limit) = if is_rollout_complete {
-        (project::RolloutProgress::Complete, REPORT_TIMEOUT)
-    } else {
-        (project::RolloutProgress::Unfinished, POLL_TIMEOUT)
+    let ended = aftermath::EndedDeployment {
+        stack: &stack,
+        before: &running,
+        began,
+        has_succeeded: outcome.is_ok(),
+        has_waited: flags.manner.wait_unless_detached().is_some(),
     };
+    Box::pin(ended.examine(client, &mut prepared, &mut report.findings)).await;
+    outcome?;
 
-    let report = Box::pin(image_volumes.finish(client, stack, progress));
-    if let Err(error) = within(limit, report).await {
-        text::warn_line(format!("cannot check the volumes that the images declare: {error}"));
+    let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
+    prepared.last_folders.save(&stack.name);
+    pulled.forget(&names)?;
+
+    let mut routes = specs.iter().flat_map(|spec| &spec.http);
+    if is_compose && routes.any(|route| route.secret().is_some()) {
+        Box::pin(project::check_served(client, &names)).await?;
     }
+    Ok(())
 }
 
-/// Warns of the volumes that the files take from their services. A new service counts as renamed if a service with
+/// Names the volumes that the files take from their services. A new service counts as renamed if a service with
 /// its image has left the files.
-fn warn_of_left_volumes(stack: &Stack, running: &[Service]) {
+fn find_left_volumes(stack: &Stack, running: &[Service]) -> Vec<Finding> {
     let specs = running.iter().filter_map(|service| service.spec.as_ref());
     let deployed: BTreeMap<&str, &ServiceSpec> = specs.map(|spec| (spec.name(), spec)).collect();
 
@@ -209,12 +145,14 @@ fn warn_of_left_volumes(stack: &Stack, running: &[Service]) {
         orphans.remove(name);
     }
 
+    let mut findings = Vec::new();
     for new in stack.services.iter().map(|service| &service.spec) {
         let renamed = || orphans.values().find(|old| named_image(old) == named_image(new));
         if let Some(old) = deployed.get(new.name()).or_else(renamed) {
-            text::warn(&left_volumes::warnings(old, new));
+            findings.extend(left_volumes::warnings(old, new));
         }
     }
+    findings
 }
 
 /// Returns what the leader has stored about a stack, and a ticket, which identifies the deployment that begins now.
@@ -228,7 +166,7 @@ async fn stored_stack(client: &mut Client, name: &str) -> Result<GetStackRespons
 }
 
 /// Adds the credentials of `docker login` to each service, so that nodes can pull private images.
-fn add_credentials(stack: &mut Stack) -> Result<(), Error> {
+fn add_credentials(stack: &mut Stack, findings: &mut Vec<Finding>) -> Result<(), Error> {
     let mut has_any = false;
     for container in stack.services.iter_mut().filter_map(|service| service.spec.container_mut()) {
         let registry_auth = match protocol::image::is_host(&container.image) {
@@ -240,7 +178,8 @@ fn add_credentials(stack: &mut Stack) -> Result<(), Error> {
             (!registry_auth.is_empty()).then_some(PullOptions { registry_auth });
     }
     if !has_any {
-        text::warn(&["no credentials for any image: `docker login` has stored none".to_owned()]);
+        let message = "no credentials for any image: `docker login` has stored none";
+        findings.push(FindingCode::IneffectiveFlag.general(message));
     }
     Ok(())
 }

@@ -11,8 +11,9 @@ use compose::{
     plan::{Orphans, PayloadVersion, PayloadWrite, PlannedService, StackPlan},
 };
 use protocol::{
+    finding::FindingCode,
     swarm::{
-        DeployStackRequest, DeploymentTicket, ListUnusedRequest, RolloutOptions, StackPlaces,
+        DeployStackRequest, DeploymentPlan, ListUnusedRequest, RolloutOptions,
         rollout_options::Wait,
     },
     wire::CreateNetworkRequest,
@@ -20,34 +21,36 @@ use protocol::{
 use rollout::{SERVICE_KEY, planner::Planner};
 use swarm_client::{
     Client, Error,
-    convergence::POLL_TIMEOUT,
     object::service::name,
     payload::{PayloadKind, versions},
 };
-use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::{
     changes::{self, ChangeAction, ObjectChange},
-    deploy::DeployOptions,
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
-    plan, renewal, rights, sent_files, service_warnings,
+    older_leader,
+    options::DeployOptions,
+    plan,
+    report::Report,
+    rights,
 };
-use crate::{annotations, output::Format, text};
+use crate::annotations;
 
 /// How often a deployment plans again because another one has just created one of its objects.
 const REPLANS_MAX: u32 = 5;
 
 /// A stack on its way into the cluster.
-pub(super) struct Deployment {
-    stack: Stack,
-    flags: DeployOptions,
+pub(super) struct Deployment<'d> {
+    stack: &'d Stack,
+    flags: &'d DeployOptions,
     /// The first message for the leader. Without a ticket, this process rolls the stack out.
     request: DeployStackRequest,
     view: RolloutView,
-    /// The changes of the first plan. A later plan lacks the objects that an earlier attempt has created.
-    changes: Option<Vec<ObjectChange>>,
+    /// Whether the leader makes the plan. Otherwise this process does, and sends only specs.
+    leader_plans: bool,
+    report: &'d mut Report,
 }
 
 /// A plan whose networks, secrets and configs are written.
@@ -57,120 +60,76 @@ struct Submission {
     revision: Option<SubmittedRevision>,
 }
 
-impl Deployment {
-    /// Prepares a deployment. `places` records where a Compose project has put the files that it mounts; `None` if
-    /// the leader's record needs no change.
+impl<'d> Deployment<'d> {
+    /// Prepares a deployment. `request` has the ticket, the facts, and the places if the leader's record must change.
     pub(super) fn new(
-        stack: Stack,
-        flags: DeployOptions,
-        ticket: Option<DeploymentTicket>,
-        places: Option<StackPlaces>,
+        stack: &'d Stack,
+        flags: &'d DeployOptions,
+        request: DeployStackRequest,
+        report: &'d mut Report,
     ) -> Self {
-        let view = rollout_view(&stack, &flags);
+        let view = rollout_view(stack, flags);
         let request = DeployStackRequest {
             name: stack.name.clone(),
-            ticket,
-            places,
-            options: Some(rollout_options(&view, &flags)),
+            options: Some(rollout_options(&view, flags)),
             prune: flags.prune == Some(true),
             inactive_services: stack.inactive_services.iter().cloned().collect(),
             service_count: stack.services.len() as u64,
-            ..Default::default()
+            ..request
         };
-        Self { stack, flags, request, view, changes: None }
+
+        Self { stack, flags, leader_plans: request.ticket.is_some(), request, view, report }
     }
 
-    /// Deploys the stack, or with `--dry-run` only prints what that would change.
+    /// Deploys the stack, or with `--dry-run` only plans that.
     pub(super) async fn run(mut self, client: &mut Client) -> Result<(), Error> {
-        let manner = self.flags.manner;
-        if manner.dry_run {
-            Box::pin(self.checked_plan(client)).await?;
-            if !self.flags.renewed.is_empty() {
-                text::warn_line("--dry-run does not show which volumes -V empties");
-            }
-            if self.flags.prune_secrets {
-                text::warn_line("--dry-run does not show what --prune-secrets removes");
-            }
-        } else {
-            self.warn_of_unawaited_dependencies();
-            if !self.flags.renewed.is_empty() {
-                // No service stops for a deployment that would be refused.
-                Box::pin(self.checked_plan(client)).await?;
-                Box::pin(renewal::set_aside(client, &self.stack, &self.flags.renewed)).await?;
-            }
-            let outcome = Box::pin(self.roll_out(client)).await;
-            if outcome.is_err() && !self.flags.renewed.is_empty() {
-                text::warn_line(
-                    "services that -V has stopped may still be stopped: run `swarmctl up` again \
-                     to start them",
-                );
-            }
-            outcome?;
-            if self.flags.prune_secrets {
-                self.prune_payloads(client).await?;
-            }
+        if let Some(message) = self.ineffective_flag() {
+            self.report.findings.push(FindingCode::IneffectiveFlag.general(message));
+        }
+        if self.flags.manner.dry_run {
+            return Box::pin(self.checked_plan(client)).await.map(drop);
         }
 
-        if manner.dry_run || manner.format == Format::Json {
-            changes::print(&self.changes.unwrap_or_default(), manner.format)?;
+        let outcome = Box::pin(self.roll_out(client)).await;
+        self.report.findings.append(&mut self.view.findings);
+        if outcome.is_err() && !self.leader_plans {
+            older_leader::permit_overwrites(client, &self.request, false).await;
+        }
+        outcome?;
+
+        if self.flags.prune_secrets {
+            self.prune_payloads(client).await?;
         }
         Ok(())
     }
 
-    /// Warns if the files have `depends_on` although `--detach` turns off all waits.
-    fn warn_of_unawaited_dependencies(&self) {
-        let is_detached = self.view.limit.is_none();
-        if is_detached && self.stack.services.iter().any(|service| !service.depends_on.is_empty()) {
-            text::warn_line(
-                "with --detach, depends_on only sets the order in which services are created or \
-                 updated: no service waits for another",
-            );
+    /// Says what a flag does not do in this deployment.
+    fn ineffective_flag(&self) -> Option<&'static str> {
+        if self.flags.manner.dry_run {
+            return self
+                .flags
+                .prune_secrets
+                .then_some("--dry-run does not show what --prune-secrets removes");
         }
+
+        let is_detached = self.view.limit.is_none();
+        let has_dependencies =
+            self.stack.services.iter().any(|service| !service.depends_on.is_empty());
+        (is_detached && has_dependencies).then_some(
+            "with --detach, depends_on only sets the order in which services are created or \
+             updated: no service waits for another",
+        )
     }
 
-    /// Submits the stack, follows its rollout, and prints the warnings about its services. The warnings are printed
-    /// after a failed rollout too, because they may explain the failure.
+    /// Submits the stack, and follows its rollout.
     async fn roll_out(&mut self, client: &mut Client) -> Result<(), Error> {
         let Submission { plan, revision } = self.submit_with_retries(client).await?;
-
         let local_plan = LocalPlan {
             planner: Planner::new(plan.messages()),
             pruned: plan.pruned.iter().map(name).collect(),
         };
-        let outcome = Box::pin(self.view.follow(client, revision, Some(&local_plan))).await;
 
-        let created = plan.services.iter().filter(|service| service.running.is_none());
-        let created: Vec<_> = created.map(PlannedService::name).collect();
-        let conclusion = Box::pin(self.conclude(client, &created, outcome.is_ok()));
-        // A slow manager must not hold up the command. `service explain` shows the same warnings later, and the next
-        // deployment removes what remains.
-        let _ = timeout(POLL_TIMEOUT, conclusion).await;
-        outcome
-    }
-
-    /// Prints the warnings about the services, and removes old versions of sent files. A rollout that has failed
-    /// leaves such versions too, because its revision pushes an older one out of the history.
-    async fn conclude(&self, client: &mut Client, created: &[&str], has_succeeded: bool) {
-        let with_urls = has_succeeded;
-        service_warnings::print(client, &self.stack.name, created, with_urls).await;
-        if !self.removes_sent_files() {
-            return;
-        }
-
-        let removal = sent_files::remove_unused(client, &self.stack).await;
-        // A lost manager or a removed stack also fails the rollout, whose error says so.
-        if has_succeeded && let Err(error) = removal {
-            text::warn_line(format!(
-                "cannot remove old versions of sent files: {error}; the next deployment tries again"
-            ));
-        }
-    }
-
-    /// Whether the deployment removes old versions of sent files. Only Compose projects send files, only a leader with
-    /// revisions knows which are unused, and `--prune-secrets` removes and reports them with all others.
-    fn removes_sent_files(&self) -> bool {
-        let is_compose = self.stack.project_folder.is_some();
-        is_compose && self.request.ticket.is_some() && !self.flags.prune_secrets
+        Box::pin(self.view.follow(client, revision, Some(&local_plan))).await
     }
 
     /// Submits the stack. It plans again if the leader is lost, or if another client creates an object first.
@@ -179,6 +138,10 @@ impl Deployment {
         loop {
             match client.until_answered(async |client| self.submit(client).await).await {
                 Err(error) if is_name_taken(&error) && replans < REPLANS_MAX => replans += 1,
+                // An older manager has become the leader since the plan.
+                Err(error) if self.leader_plans && error.has_code(Code::Unimplemented) => {
+                    self.leader_plans = false
+                }
                 // `submit` prints "Removing service" before any service is removed, so the error corrects that.
                 Err(error) if self.has_pruned_services() => {
                     return Err(Error::Failed(format!("{error}; pruned services may still run")));
@@ -190,7 +153,7 @@ impl Deployment {
 
     /// Whether the plan removes services that are no longer in the files (`--prune`).
     fn has_pruned_services(&self) -> bool {
-        self.changes.iter().flatten().any(|change| change.action == ChangeAction::Remove)
+        self.report.changes.iter().flatten().any(|change| change.action == ChangeAction::Remove)
     }
 
     /// Plans the deployment, writes the objects that services refer to, and passes the services to the leader.
@@ -203,6 +166,9 @@ impl Deployment {
         Box::pin(self.create_networks(client, &mut plan)).await?;
         Box::pin(self.write_payloads(client, &mut plan)).await?;
 
+        if !self.leader_plans {
+            older_leader::permit_overwrites(client, &self.request, true).await;
+        }
         let revision = self.store_revision(client, &plan).await?;
         Ok(Submission { plan, revision })
     }
@@ -212,14 +178,12 @@ impl Deployment {
     /// separately.
     async fn checked_plan(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
         let orphans = if self.request.prune { Orphans::Pruned } else { Orphans::Kept };
-        let planning = plan::plan(client, self.stack.clone(), orphans, self.image_resolution());
-        let plan = Box::pin(planning).await?;
+        let resolution = self.image_resolution();
+        let planning =
+            plan::plan(client, self.stack.clone(), orphans, resolution, &mut self.report.findings);
+        let mut plan = Box::pin(planning).await?;
+        let outline = Box::pin(self.plan_services(client, &mut plan)).await?;
 
-        if self.request.ticket.is_some()
-            && let Err(status) = client.stacks.check(tokio_stream::iter(self.messages(&plan))).await
-        {
-            self.fall_back_or_fail(&plan, status)?;
-        }
         // The check above may have dropped the ticket.
         if self.request.ticket.is_none() {
             self.refuse_revision_flags("this manager or its leader stores none")?;
@@ -228,8 +192,32 @@ impl Deployment {
         Box::pin(rights::check_plan(client, &plan)).await?;
 
         // Only the first plan is recorded: a plan after a retry lacks the objects that are already written.
-        self.changes.get_or_insert_with(|| changes::changes(&plan));
+        self.report.changes.get_or_insert_with(|| changes::changes(&plan, &outline.steps));
+        self.report.findings.extend(outline.findings);
         Ok(plan)
+    }
+
+    /// Asks the leader for the steps of the rollout. An older leader only checks the specs that this process plans.
+    async fn plan_services(
+        &mut self,
+        client: &mut Client,
+        plan: &mut StackPlan,
+    ) -> Result<DeploymentPlan, Error> {
+        if self.leader_plans {
+            match client.plans().plan_deployment(tokio_stream::iter(self.messages(plan))).await {
+                Ok(answer) => return Ok(answer.into_inner()),
+                Err(status) if status.code() == Code::Unimplemented => self.leader_plans = false,
+                Err(status) => return Err(refusal(plan, status)),
+            }
+        }
+
+        let outline = Box::pin(older_leader::plan(client, &self.request, plan)).await?;
+        if self.request.ticket.is_some()
+            && let Err(status) = client.stacks.check(tokio_stream::iter(self.messages(plan))).await
+        {
+            self.fall_back_or_fail(plan, status)?;
+        }
+        Ok(outline)
     }
 
     /// Returns when the tags of images are resolved to digests. Without `--resolve-image`, a plain stack resolves them
@@ -250,16 +238,22 @@ impl Deployment {
     ) -> Result<Option<SubmittedRevision>, Error> {
         let Some(ticket) = &self.request.ticket else { return Ok(None) };
 
-        match client.stacks.deploy(tokio_stream::iter(self.messages(plan))).await {
-            Ok(answer) => {
-                let stack = answer.into_inner().stack.unwrap_or_default();
-                Ok(Some(SubmittedRevision { id: ticket.id.clone(), stack }))
+        let id = ticket.id.clone();
+        let messages = tokio_stream::iter(self.messages(plan));
+
+        let answer = if self.leader_plans {
+            client.plans().deploy(messages).await.map_err(|status| refusal(plan, status))?
+        } else {
+            match client.stacks.deploy(messages).await {
+                Ok(answer) => answer,
+                Err(status) => return self.fall_back_or_fail(plan, status).map(|()| None),
             }
-            Err(status) => {
-                self.fall_back_or_fail(plan, status)?;
-                Ok(None)
-            }
-        }
+        };
+
+        // The leader has planned again, and tasks may have ended since its first plan.
+        let answer = answer.into_inner();
+        self.report.findings.extend(answer.plan.unwrap_or_default().findings);
+        Ok(Some(SubmittedRevision { id, stack: answer.stack.unwrap_or_default() }))
     }
 
     /// Returns the request for the leader. Each service has a message of its own, so that a large stack does
@@ -275,23 +269,19 @@ impl Deployment {
     }
 
     /// Handles a refusal by the leader. If the leader cannot store revisions, the ticket is dropped, so that this
-    /// process rolls the stack out. Any other refusal is returned; if it concerns one service, the error names the
-    /// file and line of that service.
+    /// process rolls the stack out. Any other refusal is returned.
     fn fall_back_or_fail(&mut self, plan: &StackPlan, status: Status) -> Result<(), Error> {
-        let refused = refused_service(plan, &status);
-        let error = Error::from(status);
-        if let Some(service) = refused {
-            return Err(service.wanted.place.diagnostic(error).into());
-        }
+        let error = refusal(plan, status);
         if !error.has_code(Code::Unimplemented) {
             return Err(error);
         }
 
         self.refuse_revision_flags(&error.to_string())?;
-        text::warn_line(format!(
+        let message = format!(
             "{error}: no revision is stored, and the rollout continues only while this command \
              runs"
-        ));
+        );
+        self.report.findings.push(FindingCode::OlderManager.general(message));
         self.request.ticket = None;
         Ok(())
     }
@@ -368,14 +358,15 @@ impl Deployment {
                 match client.remove_payload(kind, &id).await {
                     // The deployment has succeeded, and the old versions of admins are theirs to remove.
                     Err(error) if error.has_code(Code::PermissionDenied) => {
-                        text::warn_line(format!("{name} stays: {error}"));
+                        let message = format!("{name} stays: {error}");
+                        self.report.findings.push(FindingCode::NotPermitted.about(&name, message));
                         continue;
                     }
                     outcome => outcome?,
                 }
 
                 let removal = ObjectChange::new(ChangeAction::Remove, kind.noun(), &name);
-                self.changes.get_or_insert_default().push(removal);
+                self.report.changes.get_or_insert_default().push(removal);
             }
         }
         Ok(())
@@ -418,6 +409,14 @@ fn rollout_options(view: &RolloutView, flags: &DeployOptions) -> RolloutOptions 
         options.timeout_seconds = limit.as_secs().max(1);
     }
     options
+}
+
+/// Converts a refusal by the leader. If it concerns one service, the error names the file and line of that service.
+fn refusal(plan: &StackPlan, status: Status) -> Error {
+    match refused_service(plan, &status) {
+        Some(service) => service.wanted.place.diagnostic(Error::from(status)).into(),
+        None => status.into(),
+    }
 }
 
 /// Returns the service that the leader has refused. The metadata of the status has that service's index in the

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, env, path::PathBuf};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::{Options, Project, Stack};
+use protocol::finding::{Finding, FindingCode};
 use swarm_client::{Error, error};
 
 use crate::{input::read_project_file, text};
@@ -155,21 +156,21 @@ impl ComposeFiles {
         }
     }
 
-    /// Returns the stack with a name, by default that in the files. Prints its warnings.
+    /// Returns the stack with a name, by default that in the files.
     pub(super) fn stack(self, name: Option<String>) -> Result<Stack, Error> {
         let project = self.load(name.as_deref())?;
         let name = name.or(project.name().map(str::to_owned));
         let name = name.ok_or_else(|| {
             Error::usage("name the stack, as an argument or with `name:` in the file")
         })?;
-        convert_and_warn(project, &name)
+        checked_stack(project, &name)
     }
 
     /// Prints the files as one.
     pub(super) fn print(self) -> Result<(), Error> {
         let project = self.load(None)?;
         let (merged, name) = (project.to_yaml(), project.name().unwrap_or("stack").to_owned());
-        convert_and_warn(project, &name)?;
+        text::findings::print_all(&file_findings(&checked_stack(project, &name)?));
         text::print(&text::Page::of_document(merged))
     }
 }
@@ -182,19 +183,24 @@ fn separated(path: PathBuf) -> Vec<PathBuf> {
     }
 }
 
-/// Converts a project to the stack with a name, and prints its warnings. Fails if a cluster would refuse it.
-pub(super) fn convert_and_warn(project: Project<'_>, name: &str) -> Result<Stack, Error> {
+/// Converts a project to the stack with a name. Fails if a cluster would refuse it.
+pub(super) fn checked_stack(project: Project<'_>, name: &str) -> Result<Stack, Error> {
     let stack = compose::convert(project, name)?;
     if let Some(refusal) = stack.refusals.first() {
         return Err(refusal.clone().into());
     }
 
-    if stack.project_folder.is_some() {
-        text::warn(&compose::folded(&stack.warnings));
-    } else {
-        stack.warnings.iter().for_each(text::warn_line);
-    }
     Ok(stack)
+}
+
+/// Returns the warnings about the files of a stack.
+pub(super) fn file_findings(stack: &Stack) -> Vec<Finding> {
+    let texts = match stack.project_folder {
+        Some(_) => compose::folded(&stack.warnings),
+        None => stack.warnings.iter().map(ToString::to_string).collect(),
+    };
+
+    texts.iter().map(|text| FindingCode::ComposeFile.general(text)).collect()
 }
 
 #[cfg(test)]

@@ -6,11 +6,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use protocol::swarm::{
-    GetStackRequest, RolloutStep, Stack, StackRevision, rollout_options::Wait,
-    rollout_step::Action, stack_revision::State,
+use protocol::{
+    finding::Finding,
+    swarm::{
+        GetStackRequest, RolloutStep, Stack, StackRevision, rollout_options::Wait,
+        rollout_step::Action, stack_revision::State,
+    },
 };
-use rollout::planner::{Planner, goal, is_change};
+use rollout::planner::{Planner, awaited_version, goal, is_change};
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, ServiceWaits, Stage, within},
@@ -83,6 +86,8 @@ pub(super) struct RolloutView {
     is_local: bool,
     /// During an automatic rollback, the beginning of the final error, which says why the revision has failed.
     failure: Option<String>,
+    /// What the leader has found during the rollout.
+    pub(super) findings: Vec<Finding>,
 }
 
 impl RolloutView {
@@ -112,6 +117,7 @@ impl RolloutView {
             bars: ServiceBars::new(manner.quiet),
             is_local: false,
             failure: None,
+            findings: Vec::new(),
         }
     }
 
@@ -145,7 +151,7 @@ impl RolloutView {
         let goal = goal(step, self.wait);
         // The step has already written the service, so only a later stage needs a wait.
         if goal > Stage::Written {
-            self.waits.add(name, service_id, Some(step.spec_version), goal);
+            self.waits.add(name, service_id, awaited_version(step), goal);
         }
 
         self.report(&match step.action() {
@@ -174,11 +180,11 @@ impl RolloutView {
             outcome = Box::pin(self.run(client, revision, plan)) => WaitEnd::Finished(outcome),
         };
 
+        let has_succeeded = matches!(end, WaitEnd::Finished(Ok(()))) && self.failure.is_none();
+        self.bars.finish(has_succeeded);
+
         let summary = match end {
-            WaitEnd::Finished(Ok(())) if self.failure.is_none() => {
-                self.bars.finish();
-                return Ok(());
-            }
+            _ if has_succeeded => return Ok(()),
             // It is the rollback that has completed, so the deployment has still failed.
             WaitEnd::Finished(Ok(())) => "completed".to_owned(),
             WaitEnd::Finished(Err(error)) => error.to_string(),
@@ -336,6 +342,7 @@ impl RolloutView {
             self.show(step)?;
         }
         self.steps = stack.steps;
+        self.findings = stack.findings;
         Ok(newest)
     }
 

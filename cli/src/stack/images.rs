@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::ValueEnum;
 use compose::StackService;
 use futures_util::{StreamExt, stream};
-use protocol::wire::{Service, ServiceSpec};
+use protocol::{
+    finding::Finding,
+    wire::{Service, ServiceSpec},
+};
 use rollout::compare::named_image;
 use swarm_client::{Client, object::task::image};
 
@@ -35,7 +38,7 @@ pub(super) async fn pin(
     services: &mut [StackService],
     pulled_always: &BTreeSet<String>,
     running: &BTreeMap<String, Service>,
-) {
+) -> Vec<Finding> {
     let before = |spec: &ServiceSpec| {
         running.get(annotations::name(spec.annotations.as_ref()))?.spec.as_ref()
     };
@@ -57,7 +60,8 @@ pub(super) async fn pin(
     }
 
     let pin = async |specs: Vec<&mut ServiceSpec>| {
-        let Some(pinned) = resolve(client, specs[0]).await else { return };
+        let mut findings = Vec::new();
+        let Some(pinned) = resolve(client, specs[0], &mut findings).await else { return findings };
         for spec in specs {
             let is_same = |old: &ServiceSpec| {
                 image(old.task.as_ref()) == pinned.image && named_image(old) == named_image(spec)
@@ -66,6 +70,7 @@ pub(super) async fn pin(
                 pinned.apply(spec);
             }
         }
+        findings
     };
-    stream::iter(by_image.into_values()).for_each_concurrent(LOOKUPS_MAX, pin).await;
+    stream::iter(by_image.into_values()).map(pin).buffer_unordered(LOOKUPS_MAX).concat().await
 }

@@ -1,7 +1,8 @@
 //! `swarmctl stack`: applications from compose files.
 
+mod aftermath;
 mod changes;
-mod claims;
+mod command_line;
 mod commands;
 mod deploy;
 mod deployment;
@@ -10,15 +11,15 @@ mod follow;
 mod images;
 mod local;
 mod objects;
-mod one_writer;
+mod older_leader;
+mod options;
 mod plan;
 mod project;
 mod remove;
-mod renewal;
+mod report;
 mod revisions;
 mod rights;
-mod sent_files;
-mod service_warnings;
+
 #[cfg(test)]
 mod tests;
 mod transition;
@@ -160,7 +161,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let client = &mut client.await?;
             for stack in &stacks {
                 let services = objects::services(client, stack).await?;
-                Box::pin(project::warn_of_removal(client, &services)).await;
+                text::findings::print(&Box::pin(project::left_by_removal(client, &services)).await);
             }
             Box::pin(remove::remove(client, &stacks, &wait)).await
         }

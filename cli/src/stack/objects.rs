@@ -7,20 +7,10 @@ use protocol::wire::{
     ListNetworksRequest, ListServicesRequest, Network, Service, Task, list_networks_request,
     list_services_request, list_tasks_request,
 };
+pub(super) use rollout::object::listed;
 use swarm_client::{Client, Error, object::service::name};
 
 use crate::annotations;
-
-/// The maximum number of names in a message.
-const LISTED_MAX: usize = 10;
-
-/// Returns names for a message: the first ones, and the number of the others.
-pub(super) fn listed(mut names: Vec<&str>) -> String {
-    match names.split_off(names.len().min(LISTED_MAX)).len() {
-        0 => names.join(", "),
-        others => format!("{} and {others} more", names.join(", ")),
-    }
-}
 
 /// The filter for the objects of a stack. For managers, an empty name matches every stack.
 pub(super) fn label(stack: &str) -> BTreeMap<String, String> {

@@ -1,4 +1,4 @@
-//! Reads what the plan of a deployment needs from the cluster, and prints its warnings. Writes nothing.
+//! Reads what the plan of a deployment needs from the cluster, and finds what the plan leaves as it is. Writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use compose::{
     },
 };
 use protocol::{
+    finding::{Finding, FindingCode},
     http::passwords,
     swarm::{HttpRoute, PlanRequest},
     wire::{ContainerSpec, NetworkSpec, ServiceSpec, list_secrets_request::Filters},
@@ -26,7 +27,7 @@ use super::{
     images::{self, ImageResolution},
     objects,
 };
-use crate::{annotations, output::json, text};
+use crate::{annotations, output::json};
 
 /// Pins the images of a stack, and plans its deployment.
 pub(super) async fn plan(
@@ -34,6 +35,7 @@ pub(super) async fn plan(
     mut stack: Stack,
     orphans: Orphans,
     resolution: ImageResolution,
+    findings: &mut Vec<Finding>,
 ) -> Result<StackPlan, Error> {
     let services = objects::services(client, &stack.name).await?;
     let cluster = StackSnapshot {
@@ -45,20 +47,27 @@ pub(super) async fn plan(
             .map(|service| (name(&service).to_owned(), service))
             .collect(),
     };
-    images::pin(client, resolution, &mut stack.services, &stack.pulled_always, &cluster.services)
-        .await;
+    let pinning = images::pin(
+        client,
+        resolution,
+        &mut stack.services,
+        &stack.pulled_always,
+        &cluster.services,
+    );
+    findings.extend(pinning.await);
 
     let pruning_flag = if stack.project_folder.is_some() { "--remove-orphans" } else { "--prune" };
     let plan = StackPlan::new(stack, cluster, orphans)?;
     check_password_files(&plan)?;
-    plan.kept_networks.iter().for_each(warn_of_other_settings);
-    warn_of_postponed_settings(&plan);
+    findings.extend(plan.kept_networks.iter().filter_map(other_settings));
+    findings.extend(postponed_settings(&plan));
     if !plan.orphans.is_empty() {
         let names = objects::listed(plan.orphans.iter().map(String::as_str).collect());
-        text::warn_line(format!(
+        let message = format!(
             "services that are not in the compose files are kept unless you add {pruning_flag}: \
              {names}"
-        ));
+        );
+        findings.push(FindingCode::Orphans.general(message));
     }
     Ok(plan)
 }
@@ -114,7 +123,7 @@ fn check_password_files(plan: &StackPlan) -> Result<(), Error> {
 }
 
 /// Names the services whose tasks from release 0.3 lack settings of the files, and are kept all the same.
-fn warn_of_postponed_settings(plan: &StackPlan) {
+fn postponed_settings(plan: &StackPlan) -> Option<Finding> {
     let has_settings =
         |spec: &ServiceSpec| spec.container().is_some_and(ContainerSpec::has_labelled_settings);
     let is_postponed = |service: &&PlannedService| {
@@ -123,25 +132,27 @@ fn warn_of_postponed_settings(plan: &StackPlan) {
     };
 
     let names = Vec::from_iter(plan.services.iter().filter(is_postponed).map(PlannedService::name));
-    if !names.is_empty() {
-        text::warn_line(format!(
-            "{}: the tasks from release 0.3 lack container_name, expose, :z and the options of a \
-             tmpfs until their next change, or `up --force-recreate`",
-            objects::listed(names)
-        ));
+    if names.is_empty() {
+        return None;
     }
+
+    let message = format!(
+        "{}: the tasks from release 0.3 lack container_name, expose, :z and the options of a \
+         tmpfs until their next change, or `up --force-recreate`",
+        objects::listed(names)
+    );
+    Some(FindingCode::SettingsPostponed.general(message))
 }
 
-fn warn_of_other_settings(network: &KeptNetwork) {
-    let Some(difference) = network_difference(&network.present, &network.declared.value) else {
-        return;
-    };
-
+fn other_settings(network: &KeptNetwork) -> Option<Finding> {
+    let difference = network_difference(&network.present, &network.declared.value)?;
     let name = annotations::name(network.present.annotations.as_ref());
-    text::warn_line(network.declared.place.diagnostic(format!(
-        "the network {name} exists with other settings and keeps them ({difference}): rename it, \
-         or remove the stack first"
-    )));
+
+    let message =
+        format!("the network {name} exists with other settings and keeps them ({difference})");
+    let finding =
+        FindingCode::NetworkDiffers.about(name, network.declared.place.diagnostic(message));
+    Some(finding.with_remedy("rename it, or remove the stack first"))
 }
 
 /// Returns a setting in which a network differs from that in a file.

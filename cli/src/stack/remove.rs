@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use protocol::{
+    stop,
     swarm::ForgetStackRequest,
     wire::{
         ListServicesRequest, RemoveNetworkRequest, RemoveServiceRequest, Service, Task, TaskState,
@@ -20,8 +21,8 @@ use tonic::{Code, Status};
 use super::{objects, rights};
 use crate::text;
 
-/// How long tasks may take to stop beyond their grace period. It covers the drain of their connections.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node may take to report the end of a task that it has killed.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the tasks of removed services may keep a network from being removed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -208,12 +209,8 @@ impl StackRemoval<'_> {
 
 /// Waits until no node that is up has a task of the services. Such tasks hold ports, addresses and volumes.
 pub(super) async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), Error> {
-    let grace = |service: &Service| {
-        let period = service.spec.as_ref()?.container()?.stop_grace_period?;
-        Duration::try_from(period).ok()
-    };
-    let limit =
-        STOP_TIMEOUT.saturating_add(services.iter().filter_map(grace).max().unwrap_or_default());
+    let tasks = services.iter().filter_map(|service| service.spec.as_ref()?.task.as_ref());
+    let limit = REPORT_TIMEOUT.saturating_add(tasks.map(stop::deadline).max().unwrap_or_default());
     let start = Instant::now();
     loop {
         let poll_start = Instant::now();

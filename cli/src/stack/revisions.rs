@@ -1,8 +1,12 @@
 //! `stack history`, `inspect` and `rollback`.
 
-use protocol::swarm::{
-    GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
-    ServiceDifference, StackRevision, StackService,
+use protocol::{
+    finding::Finding,
+    http::restriction,
+    swarm::{
+        GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
+        ServiceDifference, StackRevision, StackService,
+    },
 };
 use rollout::planner::is_change;
 use serde_json::json;
@@ -10,9 +14,10 @@ use swarm_client::{Client, Error};
 use tonic::Code;
 
 use super::{
-    changes::{self, ChangeAction, ObjectChange},
+    changes::{ChangeAction, ObjectChange},
     follow::{OnFailure, RolloutView, SubmittedRevision, pending_services},
     objects,
+    report::Report,
 };
 use crate::{
     left_volumes,
@@ -193,12 +198,20 @@ pub(super) async fn roll_back(
         revision: number.unwrap_or_default(),
         dry_run: true,
     };
-    let planned =
-        client.stacks.rollback(dry_run.clone()).await?.into_inner().stack.unwrap_or_default();
+    let answer = client.stacks.rollback(dry_run.clone()).await?.into_inner();
+    let planned = answer.stack.unwrap_or_default();
     let target = planned.revisions.first().map(|rollback| rollback.restores);
     let differences = read_revision(client, name, target).await?.differences;
-    warn_of_left_data(&differences);
 
+    let change = |step: &RolloutStep| rollback_change(step, &differences).with_cause(step.cause());
+    let mut report = Report {
+        changes: Some(planned.steps.iter().map(change).collect()),
+        findings: answer.plan.map_or_else(|| lost_restrictions(&differences), |plan| plan.findings),
+        is_verbose: false,
+    };
+    report.findings.extend(left_data(&differences));
+
+    let mut outcome = Ok(());
     if !manner.dry_run {
         let revision = target.unwrap_or_default();
         let request = RollbackStackRequest { revision, dry_run: false, ..dry_run };
@@ -206,24 +219,30 @@ pub(super) async fn roll_back(
         let stack = client.until_answered(call).await?.into_inner().stack.unwrap_or_default();
 
         view.report(&format!("Rolling back to revision {revision}"))?;
-        Box::pin(view.follow(client, Some(SubmittedRevision { id, stack }), None)).await?;
+        outcome = Box::pin(view.follow(client, Some(SubmittedRevision { id, stack }), None)).await;
     }
 
-    if manner.dry_run || manner.format == Format::Json {
-        let changes: Vec<_> =
-            planned.steps.iter().map(|step| rollback_change(step, &differences)).collect();
-        changes::print(&changes, manner.format)?;
-    }
-    Ok(())
+    let printed = report.print(manner, outcome.is_ok());
+    outcome.and(printed)
 }
 
-/// Warns of the services that have other data after a rollback.
-fn warn_of_left_data(differences: &[ServiceDifference]) {
+/// Names the restrictions that a rollback removes, for a leader that returns no plan.
+fn lost_restrictions(differences: &[ServiceDifference]) -> Vec<Finding> {
+    let running = Vec::from_iter(differences.iter().flat_map(|difference| &difference.running));
+    let restored = Vec::from_iter(differences.iter().flat_map(|difference| &difference.deployed));
+
+    restriction::removed(&running, &restored)
+}
+
+/// Names the services that have other data after a rollback.
+fn left_data(differences: &[ServiceDifference]) -> Vec<Finding> {
+    let mut findings = Vec::new();
     for difference in differences {
         if let ServiceDifference { deployed: Some(restored), running: Some(running) } = difference {
-            text::warn(&left_volumes::rollback_warnings(running, restored));
+            findings.extend(left_volumes::rollback_warnings(running, restored));
         }
     }
+    findings
 }
 
 /// Describes what a step of a rollback does to its service: the change from the `running` spec back to the spec

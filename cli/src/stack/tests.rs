@@ -4,7 +4,7 @@ use compose::{Options, Stack};
 use protocol::wire::{Platform, ServiceSpec, container_spec::PullOptions};
 use rollout::compare::updated;
 
-use super::service_warnings::{is_networked, warning_lines};
+use super::aftermath::is_networked;
 
 const KEYS: &str = "image: web, ports: ['80:80', '81:81'], healthcheck: {test: 'true'}, \
                     volumes: ['/b:/b', {type: bind, source: /a, target: /a, bind: {}, consistency: cached}], \
@@ -86,11 +86,7 @@ fn message_names_ten_services() {
 }
 
 #[test]
-fn network_warnings_name_their_service_and_are_limited() {
+fn containers_and_published_ports_depend_on_networks() {
     assert!(is_networked(&spec("image: x")) && !is_networked(&spec("image: host")));
     assert!(is_networked(&spec("image: host, ports: ['80:80']")));
-    let warnings = vec!["w".to_owned(); 2];
-    assert_eq!(warning_lines("a", &warnings, 18), ["service a: w"; 2]);
-    let lines = warning_lines("a", &warnings, 19);
-    assert!(lines.len() == 2 && lines[1].starts_with("more warnings"), "{lines:?}");
 }

@@ -2,18 +2,9 @@
 //!
 //! A stopped service has no replicas, and a label with the number that it had.
 
-use protocol::wire::{Service, ServiceSpec, Task, TaskState, UpdateServiceRequest};
-use rollout::ended::has_ended;
-use swarm_client::{
-    Client, Error,
-    object::{
-        mode::{is_global, scale_spec},
-        service::name,
-    },
-    retry::retry_on_conflict,
-};
-
-use crate::text;
+use protocol::wire::{Service, ServiceSpec, UpdateServiceRequest};
+use rollout::plan::force_new_tasks;
+use swarm_client::{Client, Error, object::mode::scale_spec, retry::retry_on_conflict};
 
 /// The label of a stopped service, with the replicas that `start` restores.
 const STOPPED_LABEL: &str = "swarm.stack.stopped-replicas";
@@ -27,33 +18,6 @@ pub(super) enum Transition {
 
 pub(super) fn spec_of(service: &Service) -> &ServiceSpec {
     service.spec.as_ref().expect("a service of a stack has a spec with its label")
-}
-
-/// Whether a service is a job that runs nothing, and will not run anything again by itself.
-pub(super) fn is_finished_job(service: &Service, tasks: &[Task]) -> bool {
-    let is_delayed =
-        |task: &Task| task.service_id == service.id && task.desired_state() < TaskState::Running;
-    spec_of(service).is_job() && has_ended(service, tasks) && !tasks.iter().any(is_delayed)
-}
-
-/// Fails for a service whose number of tasks the user does not set.
-pub(super) fn check_can_stop(service: &Service) -> Result<(), Error> {
-    let spec = spec_of(service);
-    let kind = if spec.is_job() {
-        "a job that has not completed"
-    } else if is_global(service) {
-        "global"
-    } else if spec.is_autoscaled() {
-        "autoscaled"
-    } else {
-        return Ok(());
-    };
-
-    let name = name(service);
-    Err(Error::Failed(format!(
-        "nothing was stopped, because {name} is {kind}: name the other services, or \
-         remove it with `swarmctl service rm {name}` until the next `up`"
-    )))
 }
 
 /// Writes the change of one service. Returns the new version of its spec, or `None` if it needs no change.
@@ -79,16 +43,7 @@ pub(super) async fn write(
         let written = client.control.update_service(request).await?.into_inner().service;
         Ok(Some(written.and_then(|written| written.spec_version).unwrap_or_default().index))
     };
-    let written = Box::pin(retry_on_conflict(attempt)).await?;
-
-    let verb = match transition {
-        _ if written.is_none() => "Keeping",
-        Transition::Stop => "Stopping",
-        Transition::Start => "Starting",
-        Transition::Restart => "Restarting",
-    };
-    text::print_line(format!("{verb} service {}", name(service)))?;
-    Ok(written)
+    Box::pin(retry_on_conflict(attempt)).await
 }
 
 /// Returns the spec of a service after a transition.
@@ -97,7 +52,7 @@ fn changed_spec(present: &ServiceSpec, transition: Transition, needs_rerun: bool
     let replicas = spec.replicas();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
 
-    // Scaling fails only for services that `check_can_stop` refuses, or that have changed since.
+    // Scaling fails only for services that have a `stop_obstacle`, or that have changed since.
     if transition == Transition::Stop {
         if let Some(replicas @ 1..) = replicas {
             labels.insert(STOPPED_LABEL.to_owned(), replicas.to_string());
@@ -115,7 +70,7 @@ fn changed_spec(present: &ServiceSpec, transition: Transition, needs_rerun: bool
 
     let restarts_tasks = transition == Transition::Restart && restored_replicas.is_none();
     if restarts_tasks || needs_rerun {
-        spec.task.get_or_insert_default().force_update += 1;
+        force_new_tasks(&mut spec, present);
     }
     spec
 }

@@ -8,12 +8,20 @@ use serde::{
     ser::{self, SerializeSeq},
 };
 use serde_json::Value;
-use swarm_client::{Client, Error, listing::Objects, object::task::state, resolve::NodeNames};
+use swarm_client::{
+    Client, Error, health::TaskCondition, listing::Objects, object::task::state, resolve::NodeNames,
+};
 
 use crate::output::{docker, json};
 
 pub(crate) fn is_lost(task: &Task, nodes: &NodeNames) -> bool {
     nodes.has_lost(&task.node_id, state(task))
+}
+
+/// Returns how a listed task is doing.
+pub(crate) fn condition<'t>(task: &'t Task, nodes: &NodeNames) -> TaskCondition<'t> {
+    let reported = TaskCondition::of(task);
+    if is_lost(task, nodes) { reported.on_lost_node() } else { reported }
 }
 
 /// Returns the last reported state of a task, with a warning if that report is outdated.

@@ -1,5 +1,6 @@
 //! All output: formats of values, pages, tables and warnings. Only `raw` writes anything but a `Page`.
 
+pub(crate) mod findings;
 mod hints;
 pub(crate) mod human;
 mod page;

@@ -4,7 +4,7 @@ mod progress_bars;
 #[cfg(test)]
 mod tests;
 
-use std::{io::IsTerminal, time::Duration};
+use std::time::Duration;
 
 use swarm_client::{
     Client, Error,
@@ -12,7 +12,7 @@ use swarm_client::{
 };
 use tokio::time::sleep;
 
-use self::progress_bars::ProgressBars;
+use self::progress_bars::{BarRow, Progress};
 
 /// A wait for one service.
 #[derive(Clone, Copy, Debug)]
@@ -33,10 +33,14 @@ pub(crate) struct Wait<'w> {
 pub(crate) async fn wait(client: &mut Client, wait: Wait<'_>) -> Result<(), Error> {
     let name = wait.name;
     let mut waits_for = "no response from a manager yet".to_owned();
-    let mut bars = ProgressBars::new(std::io::stderr().is_terminal(), wait.is_quiet);
+    let mut progress = Progress::new(wait.is_quiet);
     let show = |slots: &[Slot], status: &str, now| {
-        progress_bars::draw(&bars.next(slots, status, now, progress_bars::size()));
+        let rows = Vec::from_iter(
+            slots.iter().map(|slot| BarRow { label: slot.number.to_string(), slot }),
+        );
+        progress.show(&rows, status, now);
     };
+
     let outcome = tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => return Err(Error::Failed(format!(
@@ -51,9 +55,8 @@ pub(crate) async fn wait(client: &mut Client, wait: Wait<'_>) -> Result<(), Erro
         outcome = client.wait_for_service(wait.id, wait.written, show, &mut waits_for) => outcome,
     };
 
-    if outcome.is_ok() {
-        progress_bars::draw(bars.finish());
-    }
+    progress.finish(outcome.is_ok());
+
     match outcome {
         Err(Error::Failed(why)) => {
             Err(Error::Failed(format!("{why}; `swarmctl service explain {name}` tells more")))
@@ -66,40 +69,30 @@ pub(crate) async fn wait(client: &mut Client, wait: Wait<'_>) -> Result<(), Erro
 }
 
 /// One progress bar for each of several services.
-pub(crate) struct ServiceBars(ProgressBars);
+pub(crate) struct ServiceBars(Progress);
 
 impl ServiceBars {
     pub(crate) fn new(is_quiet: bool) -> Self {
-        Self(ProgressBars::new(std::io::stderr().is_terminal(), is_quiet))
+        Self(Progress::new(is_quiet))
     }
 
     /// Erases the bars, so that a line can be printed.
     pub(crate) fn erase(&mut self) {
-        progress_bars::draw(&self.0.erase());
+        self.0.erase();
     }
 
-    /// Ends the output of a wait that has succeeded.
-    pub(crate) fn finish(&self) {
-        progress_bars::draw(self.0.finish());
+    /// Ends the output of the wait.
+    pub(crate) fn finish(&mut self, has_succeeded: bool) {
+        self.0.finish(has_succeeded);
     }
 
     pub(crate) fn draw(&mut self, waits: &ServiceWaits) {
         let width = waits.progress().map(|(name, ..)| name.len()).max().unwrap_or_default();
-        let (labels, slots): (Vec<_>, Vec<_>) = waits
-            .progress()
-            .zip(0..)
-            .map(|((name, count, slowest), number)| {
-                (format!("{name:<width$} {count:>7}"), Slot { number, ..slowest.clone() })
-            })
-            .unzip();
-        let label = |slot: &Slot| labels[slot.number as usize].clone();
-        let (status, now) = (waits.status().unwrap_or_default(), waits.elapsed());
-        progress_bars::draw(&self.0.next_labelled(
-            &slots,
-            label,
-            &status,
-            now,
-            progress_bars::size(),
-        ));
+        let rows = waits.progress().map(|(name, count, slot)| BarRow {
+            label: format!("{name:<width$} {count:>7}"),
+            slot,
+        });
+
+        self.0.show(&Vec::from_iter(rows), &waits.status().unwrap_or_default(), waits.elapsed());
     }
 }

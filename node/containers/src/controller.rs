@@ -65,6 +65,10 @@ impl Controller for DockerController {
         self.0.container_status()
     }
 
+    fn obstacle(&self) -> Option<String> {
+        self.0.route_obstacle()
+    }
+
     fn port_status(&self) -> Option<wire::PortStatus> {
         self.0.port_status()
     }

@@ -1,11 +1,11 @@
 //! The steps of a container that concern the routers of its node. They also tell the node's resolver where to look
 //! up names outside the cluster.
 
-use std::{future::pending, path::Path};
+use std::{future::pending, net::Ipv4Addr, path::Path};
 
 use actors_agent::agent::traits::ExecutorError;
 use network::{ContainerSetup, GATEWAY, NameSources, NodeNetwork, NotRouted};
-use protocol::wire;
+use protocol::{http::proxy_address, wire};
 use tokio::net::UnixStream;
 
 use super::{
@@ -45,6 +45,11 @@ impl TaskOverlays<'_> {
 
         let is_routed = pid != NO_PROCESS && setup.addresses().next().is_some();
         is_routed.then_some((network, pid, setup))
+    }
+
+    /// Returns the address at which the HTTP proxy of this machine reaches a container, if it can.
+    pub(super) fn proxy_address(&self, container: &ObservedContainer) -> Option<Ipv4Addr> {
+        Some(proxy_address(self.setup(Some(container)).ingress?.address))
     }
 
     /// Waits for the routers. A new container that only has ports in ingress mode does without them on a

@@ -43,7 +43,7 @@ use actors_agent::published_ports::{
 };
 use actors_runtime::supervision::{Address, Tree};
 use node_os::background::supervise;
-use protocol::id::TaskId;
+use protocol::{id::TaskId, stop};
 use rand::{Rng, rngs::OsRng};
 use tokio::{
     net::TcpSocket,
@@ -66,9 +66,6 @@ const OWN_PORTS: RangeInclusive<u16> = 61_000..=u16::MAX;
 
 /// The port number that lets the kernel choose a free port.
 const ANY_PORT: u16 = 0;
-
-/// The longest drain. A SwarmKit leader waits only a minute for a task that stops.
-const DRAIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// The executor's handle on the proxy. Clones share it, and any thread may use it.
 #[derive(Clone)]
@@ -248,7 +245,7 @@ impl Ingress {
         let mut drain = None;
         self.state.tasks.send_modify(|tasks| {
             let Some(task) = tasks.get_mut(task) else { return };
-            let end = *task.drain_end.get_or_insert(Instant::now() + limit.min(DRAIN_TIMEOUT_MAX));
+            let end = *task.drain_end.get_or_insert(Instant::now() + stop::drain_timeout(limit));
             drain = Some(TaskDrain {
                 end,
                 connections: task.connections.clone(),

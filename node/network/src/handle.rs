@@ -15,6 +15,7 @@ use actors_runtime::supervision::{Address, Tree};
 use ipnet::Ipv4Net;
 use protocol::{
     overlay::{DataPath, PRIVATE_ADDRESS_LABEL, SUBNETS_LABEL, key_label},
+    stop,
     swarm::{OverlayEndpoint, overlay_endpoint::State},
 };
 use tokio::{
@@ -39,12 +40,6 @@ use crate::{
 
 /// How long a task waits for its routers before it reports why.
 const ROUTER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long a task that stops waits for the leader, which gives the other machines two seconds.
-const DRAINED_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The longest wait for the connections of a task.
-const DRAIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// How often a task that stops looks for its connections.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -355,7 +350,7 @@ impl NodeNetwork {
         let is_drained = |applied: &AppliedNetworks| {
             endpoints(applied, task_id).all(|endpoint| endpoint.state() == State::Drained)
         };
-        timeout(DRAINED_TIMEOUT, applied.wait_for(is_drained)).await.ok();
+        timeout(stop::WITHDRAWAL_TIMEOUT, applied.wait_for(is_drained)).await.ok();
 
         let is_service_down = |applied: &AppliedNetworks| {
             applied.state.networks.networks.values().any(|network| has_outage(network, task_id))
@@ -371,7 +366,7 @@ impl NodeNetwork {
                 sleep(DRAIN_POLL_INTERVAL.max(start.elapsed())).await;
             }
         };
-        if timeout(limit.min(DRAIN_TIMEOUT_MAX), ended).await.is_err() && connections > 0 {
+        if timeout(stop::drain_timeout(limit), ended).await.is_err() && connections > 0 {
             tracing::info!(task_id, connections, "task stops with open connections");
         }
     }

@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     cluster_image,
+    finding::{Finding, FindingCode},
     image::ImageReference,
     wire::ServiceSpec,
     writers::{Writer, WrittenData},
 };
 
 use crate::NAMESPACE_LABEL;
+
+/// The most findings about other services that write to the same data.
+const FINDINGS_MAX: usize = 10;
 
 /// The slot that stands for all replicas. If two services have volumes in common, their first slots do.
 const FIRST_SLOT: u64 = 1;
@@ -138,6 +142,20 @@ impl<'s> WriterChange<'s> {
 
         keeps_own_data && !self.delayed.contains(old.name())
     }
+}
+
+/// Names the services that begin to write to the data of others.
+pub fn sharing_findings(writers: &[SecondWriter<'_>]) -> Vec<Finding> {
+    let describe = |SecondWriter { new, old, data, .. }: &SecondWriter<'_>| {
+        let message = format!(
+            "service {}: {} also writes to {data}, and two writers on one node corrupt a database",
+            new.name(),
+            old.name()
+        );
+        FindingCode::SecondWriter.about(new.name(), message)
+    };
+
+    writers.iter().take(FINDINGS_MAX).map(describe).collect()
 }
 
 /// Returns the data that a service keeps open. A job, such as a backup, is meant to run beside a server.

@@ -3,6 +3,7 @@
 pub mod authority;
 pub mod passwords;
 pub mod readiness;
+pub mod restriction;
 mod route;
 pub(crate) mod settings;
 mod table;

@@ -1,7 +1,7 @@
-//! When a container with routes is ready: once it listens on one of their targets.
+//! When a container with routes is ready: once it accepts connections on the path that requests take.
 //!
-//! The node decides that, and says in the status of the task what it waits for. The commands that wait for a service
-//! read that text.
+//! The node decides that, and says in the status of the task what is in the way, for as long as it is. This module
+//! writes and recognizes these texts.
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
@@ -9,18 +9,18 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 /// its predecessor serves meanwhile.
 pub const SUCCESSOR_LABEL: &str = "swarm.replaces-running-task";
 
-/// How long any other task waits for its target while it listens elsewhere. It then counts as running, because its other
+/// How long any other task waits for its target while it listens elsewhere. It then becomes RUNNING, because its other
 /// ports may be in use. A task that listens nowhere serves no one, and waits without a limit.
 pub const TARGET_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a container may listen elsewhere until a wait for its service fails. Some programs open a port for
-/// metrics long before their main one. The wait must fail before [`TARGET_TIMEOUT`] has passed.
+/// metrics long before their main one.
 pub const WRONG_TARGET_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How the error of a starting task begins whose container listens, but not where its routes lead.
+/// How the error of a task begins whose container listens, but not where its routes lead.
 pub const WRONG_TARGET: &str = "the route does not reach the container";
 
-/// How the error of a starting task begins whose container does not listen yet.
+/// How the error of a task begins whose container does not listen yet.
 const NO_LISTENER: &str = "waiting for the container to listen";
 
 /// How many of a container's ports an error names.
@@ -54,7 +54,22 @@ pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<String> {
     ))
 }
 
-/// Whether the error of a starting task says that its container runs, and lacks only an open target.
+/// Says why a container that has these listening sockets has accepted no connection on `target`.
+pub fn explain_refusal(target: u32, listeners: &[SocketAddr]) -> String {
+    if let Some(explanation) = obstacle(&[target], listeners) {
+        return explanation;
+    }
+
+    let on_target = listeners.iter().filter(|listener| u32::from(listener.port()) == target);
+    let addresses = Vec::from_iter(on_target.take(NAMED_PORTS_MAX).map(SocketAddr::to_string));
+    format!(
+        "{WRONG_TARGET}: it listens on {}, and accepts no connection from the proxy; have it \
+         listen on 0.0.0.0, or see `swarmctl network check ingress`",
+        addresses.join(", ")
+    )
+}
+
+/// Whether the error of a task says that its container runs, and lacks only an open target.
 pub fn is_obstacle(error: &str) -> bool {
     error.starts_with(NO_LISTENER) || error.starts_with(WRONG_TARGET)
 }

@@ -143,7 +143,7 @@ fn parse_auth(text: &str) -> Result<String, Invalid> {
 }
 
 /// Whether `pattern` is a wildcard that matches `host`. The star stands for exactly one label.
-fn is_wildcard_for(pattern: &str, host: &str) -> bool {
+pub(super) fn is_wildcard_for(pattern: &str, host: &str) -> bool {
     let Some(domain) = pattern.strip_prefix("*.") else { return false };
     host.split_once('.').is_some_and(|(_first_label, parent)| parent == domain)
 }

@@ -368,6 +368,7 @@ fn on_terminal(daemon: &Daemon, line: &str, no_color: &str, is_piped: bool) -> S
         .args(line.split_whitespace())
         .env("SWARM_SOCKET", daemon.socket())
         .env("NO_COLOR", no_color)
+        .env("TERM", "xterm")
         .stdout(output)
         .stderr(terminal.slave)
         .spawn()

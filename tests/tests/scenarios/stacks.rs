@@ -12,6 +12,7 @@ use protocol::{
 use tests::{
     application::{NodeProfile, running},
     run::simulate,
+    stories::Story,
     world::{Crash, World},
 };
 
@@ -325,4 +326,30 @@ fn first_user_of_a_volume_goes_where_a_later_one_may_run() {
             }
         });
     }
+}
+
+#[test]
+fn rename_needs_no_client_and_a_broken_route_fails_the_rollout() {
+    for seed in [1, 5, 12] {
+        assert_eq!(Story::Deployments.failure(seed), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn automatic_rollback_keeps_the_allow_list() {
+    let site = |option: &str, keys: &str| {
+        let route = format!("x-swarm: {{http: 'host=a.test,tls=off{option}'}}");
+        format!("services: {{web: {{image: web, {route}, {keys}}}}}")
+    };
+
+    simulate(async || {
+        let mut world = with_stack(&site("", "user: first"), 1).await;
+        world.deploy_with(STACK, &site(",allow=10.0.0.0/8", FAILS), ROLLS_BACK).await;
+        complete_rollout(&mut world).await;
+
+        let view = world.view();
+        let restored = &view.service_named("a_web").expect("it stays").spec;
+        assert_eq!(restored.container().expect("a container").user, "first");
+        assert_eq!(restored.http[0].allow, ["10.0.0.0/8"]);
+    });
 }

@@ -7,7 +7,7 @@ use crate::{assert_none, sources::sources};
 const RAW_WRITERS: [(&str, &str); 9] = [
     ("cli/src/cluster/backup/mod.rs", "a backup for a pipe"),
     ("cli/src/image/builder.rs", "the progress of a build"),
-    ("cli/src/wait/progress_bars.rs", "moves the cursor"),
+    ("cli/src/image/build_output.rs", "the output of a build"),
     ("cli/src/events/mod.rs", "JSON"),
     ("cli/src/logs/printer.rs", "the output of tasks"),
     ("cli/src/output/json.rs", "JSON"),
@@ -33,4 +33,21 @@ fn swarmctl_writes_only_pages() {
         }
     }
     assert_none("output that is no `text::Page`", &complaints);
+}
+
+#[test]
+fn code_that_plans_a_deployment_returns_findings() {
+    let mut complaints = Vec::new();
+
+    for source in sources().iter().filter(|source| source.path.starts_with("cli/src/stack/")) {
+        let only_plans = source.path.starts_with("cli/src/stack/project/");
+        let prints =
+            |line: &&str| line.contains("text::warn") || (only_plans && line.contains(" text::"));
+
+        for line in source.shipped().lines().filter(prints) {
+            complaints.push(format!("{}: {}", source.path, line.trim()));
+        }
+    }
+
+    assert_none("output that should be a `Finding`", &complaints);
 }

@@ -288,6 +288,11 @@ pub trait Controller: 'static {
     /// The process ID and the exit code of the task, as far as they are known.
     fn container_status(&self) -> Option<wire::ContainerStatus>;
 
+    /// What keeps a task from serving although `start` has succeeded. Its first RUNNING status carries this error.
+    fn obstacle(&self) -> Option<String> {
+        None
+    }
+
     /// The ports of the task on this host.
     fn port_status(&self) -> Option<wire::PortStatus>;
 

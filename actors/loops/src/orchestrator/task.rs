@@ -19,6 +19,7 @@ use protocol::{
     },
     workload::TaskRole,
 };
+use rollout::health::TaskCondition;
 
 use super::time;
 
@@ -187,6 +188,16 @@ pub fn creation_order(task: &Task) -> (u64, Option<i128>, &TaskId) {
 /// never lower a desired state.
 pub(super) fn with_desired_state(task: &Task, to: TaskState) -> Option<Arc<Task>> {
     (task.desired_state < to).then(|| Arc::new(Task { desired_state: to, ..task.clone() }))
+}
+
+/// Whether a task serves, by the last report of its node.
+pub fn is_serving(task: &Task) -> bool {
+    TaskCondition::of_stored(task).is_serving()
+}
+
+/// Whether a task gets connections, by the last report of its node. Its other ports do even if a route does not work.
+pub fn takes_connections(task: &Task) -> bool {
+    task.status.state == TaskState::RUNNING && TaskCondition::of_stored(task).is_alive()
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ use protocol::id::NodeId;
 use super::meter::NodeMeter;
 use crate::{
     http::{CertificateKeeper, traits::SharedAuthorities},
-    local_volumes::{VolumeBinder, VolumeMover, VolumeSurveyor},
+    local_volumes::{ChoreRunner, VolumeBinder, VolumeMover, VolumeSurveyor},
     stacks::StackController,
 };
 
@@ -165,6 +165,7 @@ impl LeaderLoops {
         let surveyed = dispatcher_handle.exec_broker().node_calls();
         control_loop!(move |_| VolumeSurveyor::new(surveyed.clone()));
         let stacks = control_loop!(StackController::new);
+        start_chore_runner(&tree, store, dependencies);
 
         // The loops for the certificates and roles of nodes.
         let (signs, reads) = (signer.clone(), signer.clone());
@@ -239,6 +240,16 @@ fn start_volume_mover(tree: &Tree, store: &Store, dependencies: &LeaderDependenc
 
     ControlLoop::start(tree, store, &dependencies.environment, move |environment| {
         VolumeMover::new(own_store.clone(), broker.clone(), environment.clone())
+    });
+}
+
+/// Starts the loop that calls nodes for the rollouts of stacks.
+fn start_chore_runner(tree: &Tree, store: &Store, dependencies: &LeaderDependencies) {
+    let own_store = store.clone();
+    let broker = dependencies.dispatcher_handle.exec_broker().clone();
+
+    ControlLoop::start(tree, store, &dependencies.environment, move |environment| {
+        ChoreRunner::new(own_store.clone(), broker.clone(), environment.clone())
     });
 }
 

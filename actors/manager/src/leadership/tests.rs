@@ -17,8 +17,10 @@ use actors_runtime::{
         testing::{PanicPoint, schedule_panic},
     },
 };
-use actors_security::bootstrap::BootstrapConfig;
-use actors_security::{bootstrap::testing::founding, ca::traits::testing::signer};
+use actors_security::{
+    bootstrap::{BootstrapConfig, testing::founding},
+    ca::traits::testing::signer,
+};
 use actors_sessions::dispatcher::{DispatcherHandle, LocalSelector};
 use actors_state::store::{View, testing};
 use protocol::{
@@ -31,7 +33,7 @@ use super::*;
 use crate::tree::LoopsTree;
 
 /// The number of actors that run while this manager leads.
-const LOOPS: usize = 25;
+const LOOPS: usize = 26;
 
 const SECOND: Duration = Duration::from_secs(1);
 const BUDGET: RestartBudget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };

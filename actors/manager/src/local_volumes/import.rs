@@ -12,7 +12,7 @@ use futures_util::{
 };
 use protocol::{
     image::is_host,
-    local_volume::{DOCKER, PROCESS},
+    local_volume::{ArchiveChecksum, DOCKER, PROCESS},
     swarm::{ArchivePart, ImportVolumeRequest, LocalVolume},
 };
 use tokio::sync::mpsc;
@@ -74,6 +74,16 @@ impl VolumeCalls {
         clauses.extend(earlier_files);
         clauses.extend(superseded);
         Ok(clauses.join("; "))
+    }
+
+    /// Sets the files of a copy aside. Returns the message for the operator, which names the volume that has them now.
+    pub(crate) async fn empty(self, copy: LocalVolume) -> Result<String, Error> {
+        let mut checksum = ArchiveChecksum::default();
+        let parts = [empty_archive(), Vec::new()].map(|data| checksum.part(data.into()));
+
+        let LocalVolume { node_id, name, executor, .. } = copy;
+        let request = ImportVolumeRequest { node_id, name, executor, part: None, replace: true };
+        self.import(request, stream::iter(parts).boxed()).await
     }
 
     /// Has a node fill a volume from the next archive of a client. If the volume had files, says where they are now.
@@ -151,4 +161,18 @@ fn executor_of_users(view: &View, volume: &str) -> Option<&'static str> {
     let user = bound.chain(first_slots).find(|user| user.mounts(volume))?;
 
     Some(if is_host(&user.service.spec.container()?.image) { PROCESS } else { DOCKER })
+}
+
+/// Returns the archive of an empty folder as an engine creates it for a volume.
+fn empty_archive() -> Vec<u8> {
+    let mut header = tar::Header::new_gnu();
+    header.set_entry_type(tar::EntryType::Directory);
+    header.set_mode(0o755);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(0);
+
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_data(&mut header, "./", std::io::empty()).expect("it is written to memory");
+    archive.into_inner().expect("it is written to memory")
 }

@@ -11,11 +11,13 @@ mod mover;
 mod moves;
 mod outside_users;
 mod sent_folders;
+mod stack_chores;
 mod surveyor;
 #[cfg(test)]
 mod tests;
 mod transfers;
 
+pub(crate) use self::stack_chores::ChoreRunner;
 pub use self::{
     binder::VolumeBinder, calls::VolumeCalls, mover::VolumeMover, surveyor::VolumeSurveyor,
 };

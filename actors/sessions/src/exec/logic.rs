@@ -37,8 +37,9 @@ pub(super) fn node_of(view: &View, start: &ExecStart) -> Result<NodeId, Error> {
     let task = view.task(&TaskId::from(start.task_id.as_str()));
     let task = task.ok_or_else(|| Error::UnknownTask(start.task_id.clone()))?;
     // The client of a run attaches before the program starts, so that it misses no output.
-    let expected = if start.attach { TaskState::STARTING } else { TaskState::RUNNING };
-    if task.status.state != expected {
+    // A container also stays STARTING until it is healthy, and only its node knows whether it has started.
+    let last_state = if start.attach { TaskState::STARTING } else { TaskState::RUNNING };
+    if !(TaskState::STARTING..=last_state).contains(&task.status.state) {
         return Err(Error::NotRunning(start.task_id.clone(), task.status.state));
     }
     check_node(view, &task.node_id)?;

@@ -86,7 +86,7 @@ impl Selection {
             service_ids.iter().flat_map(|id| view.tasks_of_service(&id.as_str().into()));
         // A task that has not started has no lines yet.
         let of_services =
-            of_services.filter(|task| self.follows() || task.status.state >= TaskState::RUNNING);
+            of_services.filter(|task| self.follows() || task.status.state >= TaskState::STARTING);
         let mut nodes: BTreeSet<_> = node_ids.iter().map(|id| NodeId::from(id.as_str())).collect();
         let mut unscheduled = BTreeSet::new();
         for task in by_id.chain(of_services) {

@@ -53,6 +53,14 @@ impl ServiceWaits {
         Some(format!("{name}: {}", service.wait.status))
     }
 
+    /// Polls until every service has reached its goal. Fails if one cannot.
+    pub async fn finish(&mut self, client: &mut Client) -> Result<(), Error> {
+        while self.status().is_some() {
+            self.poll(client).await?;
+        }
+        Ok(())
+    }
+
     /// Polls every service that has not reached its goal. Fails if one cannot.
     pub async fn poll(&mut self, client: &mut Client) -> Result<(), Error> {
         sleep(self.next_poll.saturating_duration_since(Instant::now())).await;

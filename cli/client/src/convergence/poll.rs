@@ -8,16 +8,19 @@ use std::{
     time::Duration,
 };
 
-use protocol::wire::{
-    GetServiceRequest, Service, Task, TaskState, Version, list_tasks_request,
-    node_spec::Availability, select_by::By,
+use protocol::{
+    swarm::{ObserveServiceRequest, conditions_client::ConditionsClient},
+    wire::{
+        GetServiceRequest, Service, Task, TaskState, Version, list_tasks_request,
+        node_spec::Availability, select_by::By,
+    },
 };
 use rollout::convergence::ServiceSnapshot;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use crate::{
-    connect::Client,
+    connect::{ANSWER_BYTES_MAX, Client},
     error::Error,
     object::{
         mode::{is_global, is_job},
@@ -90,6 +93,21 @@ impl ServicePoller {
             true => watch_service(client, &self.id).await,
             false => Box::pin(ready(())),
         };
+
+        let request = ObserveServiceRequest { service_id: self.id.clone() };
+        let mut leader = ConditionsClient::new(client.channel.clone())
+            .max_decoding_message_size(ANSWER_BYTES_MAX);
+        let seen = match Box::pin(leader.observe_service(request)).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Box::pin(self.assemble(client)).await?
+            }
+            observed => observed?.into_inner().into(),
+        };
+        Ok((seen, changed))
+    }
+
+    /// Puts the snapshot together from listings, for Docker and for leaders before 0.5.0.
+    async fn assemble(&mut self, client: &mut Client) -> Result<ServiceSnapshot, Error> {
         let id = self.id.clone();
         let request = GetServiceRequest { service_id: id.clone(), insert_defaults: false };
         let service = client.control.get_service(request).await?.into_inner().service;
@@ -129,7 +147,7 @@ impl ServicePoller {
             }
         }
         (self.version, self.has_looked) = (version, true);
-        Ok((seen, changed))
+        Ok(seen)
     }
 }
 

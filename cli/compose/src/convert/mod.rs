@@ -38,7 +38,7 @@ pub use self::{
     networks::overlay_subnets,
     order::Condition,
     payloads::SECRET_BYTES_MAX,
-    project::{COMPOSE_LABEL, keep_image_volumes},
+    project::COMPOSE_LABEL,
     scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, project_service_name},
 };
 

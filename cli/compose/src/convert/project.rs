@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use protocol::{
     compose_container::is_container_name,
-    compose_project::label_progress_deadline,
+    compose_project::{keep_image_volumes, label_progress_deadline},
     container_option::Instruction,
     image::is_host,
     swarm::Sticky,
@@ -120,18 +120,6 @@ fn add_labels(
         .map(|(port, protocol)| format!("{port}/{}", protocol.as_str_name().to_lowercase()));
     container.set_exposed_ports(&Vec::from_iter(names));
     Ok(())
-}
-
-/// Lets the tasks of a service hand on the volumes that the image declares, as Compose does. That excludes jobs,
-/// processes, and tasks that overlap and would have the volumes open together.
-pub fn keep_image_volumes(spec: &mut ServiceSpec) {
-    if has_overlapping_tasks(spec) || spec.is_job() {
-        return;
-    }
-
-    if let Some(container) = spec.container_mut().filter(|container| !is_host(&container.image)) {
-        container.add_instruction(Instruction::KeepImageVolumes).expect("it is valid");
-    }
 }
 
 /// Fails if two tasks of a service would need its fixed address at the same time.

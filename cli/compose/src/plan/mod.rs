@@ -80,11 +80,6 @@ impl PlannedService {
     pub fn running_spec(&self) -> Option<&ServiceSpec> {
         self.running.as_ref()?.spec.as_ref()
     }
-
-    fn keeps_tasks(&self) -> bool {
-        let Some(running) = self.running_spec() else { return false };
-        self.spec.as_ref().is_none_or(|new| compare::has_same_tasks(running, new))
-    }
 }
 
 impl StackPlan {
@@ -129,24 +124,9 @@ impl StackPlan {
         let mut service = PlannedService { wanted, running, spec: None };
         check_mode(&service)?;
 
-        // A container loses its network with the container that it shares it with.
-        if self.replaces_network_owner(&service.wanted.spec)
-            && let Some(deployed) = service.running_spec().and_then(|spec| spec.task.as_ref())
-        {
-            service.wanted.spec.task.get_or_insert_default().force_update =
-                deployed.force_update + 1;
-        }
-
         service.spec = self.changed_spec(&service);
         self.services.push(service);
         Ok(())
-    }
-
-    /// Whether a service shares the network of one that gets new tasks. That one is planned first.
-    fn replaces_network_owner(&self, spec: &ServiceSpec) -> bool {
-        let owner = spec.container().and_then(|container| container.instructions().network_owner());
-        let Some(owner) = owner else { return false };
-        self.services.iter().any(|service| service.name() == owner && !service.keeps_tasks())
     }
 
     /// Returns the spec that a service gets with the objects that are known now; none if it has it.

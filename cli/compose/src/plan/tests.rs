@@ -2,8 +2,14 @@
 
 use std::path::Path;
 
-use protocol::wire::{IpamConfig, IpamOptions, privileges::credential_spec::Source};
-use rollout::payload::versions;
+use protocol::{
+    swarm::{DeployStackRequest, ProjectFacts, ReplaceCause},
+    wire::{IpamConfig, IpamOptions, privileges::credential_spec::Source},
+};
+use rollout::{
+    payload::versions,
+    plan::{ClusterFacts, Plan},
+};
 
 use super::{networks::check_subnets, *};
 use crate::{Options, convert, load, load_as_compose};
@@ -46,11 +52,20 @@ fn running(stack: Stack) -> StackSnapshot {
     }
 }
 
-/// Returns the names of the services that get new tasks.
+/// Returns the names of the services to which the leader gives new tasks.
 fn replaced(wanted: Stack, cluster: StackSnapshot) -> Vec<String> {
-    let plan = StackPlan::new(wanted, cluster, Orphans::Kept).unwrap();
-    let replaced = plan.services.iter().filter(|service| !service.keeps_tasks());
-    replaced.map(|service| service.name().to_owned()).collect()
+    let mut leader = ClusterFacts::default();
+    leader.running = cluster.services.clone();
+
+    let services = leader.running.keys().map(|name| (name.clone(), Default::default())).collect();
+    let request = DeployStackRequest {
+        services: StackPlan::new(wanted, cluster, Orphans::Kept).unwrap().messages(),
+        facts: Some(ProjectFacts { services, ..Default::default() }),
+        ..Default::default()
+    };
+
+    let steps = Plan::of_deployment(request, &leader).unwrap().steps(&leader.running).into_iter();
+    steps.filter(|step| step.cause() != ReplaceCause::NoReplacement).map(|step| step.name).collect()
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl Cluster {
             is_compose: false,
             is_pinned: false,
         };
-        let plan = stack.plan_mounts(&ClusterSnapshot {
+        let (plan, _findings) = stack.plan_mounts(&ClusterSnapshot {
             nodes: &["n1", "n2"].map(node),
             local_node: from,
             places: self.places.clone(),

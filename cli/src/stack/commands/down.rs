@@ -1,7 +1,10 @@
 //! `swarmctl down`: removes a project, its clients before their databases.
 
 use clap::Args;
-use protocol::wire::Service;
+use protocol::{
+    finding::{Finding, FindingCode},
+    wire::Service,
+};
 use swarm_client::{Client, Error, object::service::name};
 
 use super::{
@@ -13,7 +16,7 @@ use crate::{
     stack::{
         files::ProjectFiles,
         objects,
-        project::warn_of_removal,
+        project::left_by_removal,
         remove::{TaskWait, remove, remove_some},
     },
     text,
@@ -46,17 +49,22 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.files);
     let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
-    let part = selected_part(&project, &files, &flags.services.keys)?;
+    let mut findings = Vec::new();
+    let part = selected_part(&project, &files, &flags.services.keys, &mut findings)?;
     let removed = part.clone().unwrap_or_else(|| project.services.clone());
 
     let mut volumes = ProjectVolumes::default();
     if flags.volumes {
-        volumes = Box::pin(ProjectVolumes::find(&mut project, &files, part.as_deref())).await?;
-        if !flags.yes {
-            volumes.confirm().await?;
-        }
+        let search = ProjectVolumes::find(&mut project, &files, part.as_deref(), &mut findings);
+        volumes = Box::pin(search).await?;
     } else {
-        Box::pin(warn_of_removal(&mut project.client, &removed)).await;
+        findings.extend(Box::pin(left_by_removal(&mut project.client, &removed)).await);
+    }
+
+    text::findings::print_all(&findings);
+    volumes.announce();
+    if !flags.yes {
+        volumes.confirm().await?;
     }
 
     let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;
@@ -78,6 +86,7 @@ fn selected_part(
     project: &DeployedProject,
     files: &ProjectFiles,
     keys: &[String],
+    findings: &mut Vec<Finding>,
 ) -> Result<Option<Vec<Service>>, Error> {
     if !keys.is_empty() {
         return project.selected(keys).map(Some);
@@ -85,9 +94,9 @@ fn selected_part(
 
     let Some(of_other_profiles) = files.services_of_other_profiles_if_known()? else {
         // Release 0.3 removes the whole project in this case.
-        text::warn_line(
-            "no compose file was found: --profile is ignored, and `down` applies to all services",
-        );
+        let message =
+            "no compose file was found: --profile is ignored, and `down` applies to all services";
+        findings.push(FindingCode::IneffectiveFlag.general(message));
         return Ok(None);
     };
 
@@ -99,7 +108,8 @@ fn selected_part(
     }
 
     let names = objects::listed(staying.iter().map(name).collect());
-    text::report_line(format!("Keeping the services of other profiles: {names}"));
+    let message = format!("Keeping the services of other profiles: {names}");
+    findings.push(FindingCode::ServiceKept.general(message));
     Ok(Some(selected))
 }
 

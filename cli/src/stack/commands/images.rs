@@ -3,13 +3,19 @@
 
 use clap::Args;
 use compose::{Dependencies, Stack};
-use protocol::{cluster_image, image::is_host, swarm::ImageRequest, wire::ServiceSpec};
+use protocol::{
+    cluster_image,
+    finding::{Finding, FindingCode},
+    image::is_host,
+    swarm::ImageRequest,
+    wire::ServiceSpec,
+};
 use swarm_client::{Client, Error, object::task::image};
 
 use super::SelectedServices;
 use crate::{
     connection::Connection,
-    image::{push::Pusher, stored_name},
+    image::{build_output::BuildOutput, push::Pusher, stored_name},
     service::pinning,
     stack::{
         files::ProjectFiles,
@@ -48,14 +54,15 @@ pub(super) async fn build(
 ) -> Result<(), Error> {
     let mut stack = selected_stack(flags.selected, files)?;
     if stack.builds.is_empty() {
-        text::warn_line("nothing to build: no service has the key `build`");
+        let message = "nothing to build: no service has the key `build`";
+        text::findings::print(&[FindingCode::IneffectiveFlag.general(message)]);
         return Ok(());
     }
 
     let client = &mut connection.open().await?;
     let pusher = Pusher::new(client, flags.quiet).await?;
     let mut images = ProjectImages::new(client, &pusher, false);
-    Box::pin(images.build(&mut stack)).await
+    Box::pin(images.build(&mut stack, BuildOutput::Always)).await
 }
 
 /// Builds and pushes the image of a deployed service for `run --build`, and returns its reference.
@@ -75,26 +82,30 @@ pub(super) async fn build_for_run(
 
     let is_quiet = true;
     let pusher = Pusher::new(client, is_quiet).await?;
-    Box::pin(ProjectImages::new(client, &pusher, false).build(&mut stack)).await?;
+    Box::pin(ProjectImages::new(client, &pusher, false).build(&mut stack, BuildOutput::Always))
+        .await?;
     Ok(image(stack.services[0].spec.task.as_ref()).to_owned())
 }
 
-/// Warns if the cluster has a later version of the image with which a service is deployed.
-pub(super) async fn warn_of_newer_image(client: &mut Client, spec: &ServiceSpec) {
-    let Some(deployed) = cluster_image::reference(image(spec.task.as_ref())) else { return };
-    let Ok(stored) = client.stored_images(ImageRequest::default()).await else { return };
+/// Returns a warning if the cluster has a later version of the image with which a service is deployed.
+pub(super) async fn newer_image(client: &mut Client, spec: &ServiceSpec) -> Option<Finding> {
+    let deployed = cluster_image::reference(image(spec.task.as_ref()))?;
+    let stored = client.stored_images(ImageRequest::default()).await.ok()?;
 
     // Builds have no tags.
     let builds =
         stored.images.iter().filter(|one| one.name == deployed.name && one.tags.is_empty());
     let newest = builds.max_by_key(|one| one.pushed_at.map(|time| (time.seconds, time.nanos)));
-    if newest.is_some_and(|newest| deployed.digest != Some(newest.digest.as_str())) {
-        text::warn_line(format!(
-            "this command uses the deployed image of {}, although a newer build was pushed: to \
-             run the current source, add --build",
-            spec.name()
-        ));
+    if deployed.digest == Some(newest?.digest.as_str()) {
+        return None;
     }
+
+    let message = format!(
+        "this command uses the deployed image of {}, although a newer build was pushed",
+        spec.name()
+    );
+    let remedy = "to run the current source, add --build";
+    Some(FindingCode::ImageUnused.about(spec.name(), message).with_remedy(remedy))
 }
 
 /// Checks that the registries have the images, and has the next `up` follow their tags. A failed look-up does not stop

@@ -2,8 +2,14 @@
 
 use std::time::Duration;
 
-use protocol::wire::Service;
-use rollout::ended::{has_ended, has_failed_update};
+use protocol::{
+    finding::{Finding, FindingCode},
+    wire::Service,
+};
+use rollout::{
+    health::{has_ended, has_failed_update},
+    plan::stop_obstacle,
+};
 use swarm_client::{
     Client, Error,
     convergence::{ServiceWaits, Stage},
@@ -19,7 +25,7 @@ use crate::{
         files::ProjectFiles,
         objects,
         remove::await_stopped,
-        transition::{Transition, check_can_stop, is_finished_job, spec_of, write},
+        transition::{Transition, spec_of, write},
     },
     text,
 };
@@ -49,11 +55,17 @@ pub(super) async fn run(
     if !keys.is_empty() {
         services.iter().try_for_each(check_not_scheduled)?;
     }
-    services.retain(|service| !is_left_to_its_schedule(service, transition));
+    let scheduled =
+        Vec::from_iter(services.extract_if(.., |service| spec_of(service).has_schedule()));
     if transition == Transition::Stop {
-        services.retain(|service| !is_finished_job(service, &tasks));
-        services.iter().try_for_each(check_can_stop)?;
+        text::findings::print(&Vec::from_iter(scheduled.iter().map(kept_schedule)));
+
+        if let Some(obstacle) = services.iter().find_map(|service| stop_obstacle(service, &tasks)) {
+            return Err(Error::Failed(obstacle));
+        }
+        services.retain(|service| !spec_of(service).is_job());
     }
+
     let ids = Vec::from_iter(services.iter().map(|service| service.id.clone()));
     GuardedKind::Service.check_all(client, &ids).await?;
 
@@ -70,6 +82,8 @@ pub(super) async fn run(
         for service in &level {
             let needs_rerun = has_ended(service, &tasks) || has_failed_update(service);
             let written = Box::pin(write(client, service, transition, needs_rerun)).await?;
+            announce(service, written.map(|_| transition))?;
+
             let goal = if spec_of(service).is_job() { Stage::Converged } else { Stage::Running };
             waits.add(name(service), &service.id, written, goal);
         }
@@ -97,27 +111,26 @@ fn check_not_scheduled(service: &Service) -> Result<(), Error> {
     )))
 }
 
-/// Whether a service is a scheduled job, which these commands leave alone. `stop` says so.
-fn is_left_to_its_schedule(service: &Service, transition: Transition) -> bool {
-    let is_scheduled = spec_of(service).has_schedule();
-    if is_scheduled && transition == Transition::Stop {
-        let name = name(service);
-        text::warn_line(format!(
-            "{name} keeps its schedule: pause it with `swarmctl service update {name} \
-             --schedule-paused true`"
-        ));
-    }
-    is_scheduled
+fn kept_schedule(job: &Service) -> Finding {
+    let name = name(job);
+    let message = format!("{name} keeps its schedule");
+    let remedy = format!("pause it with `swarmctl service update {name} --schedule-paused true`");
+    FindingCode::ScheduleKept.about(name, message).with_remedy(remedy)
+}
+
+/// Prints which transition a service has got, if any.
+fn announce(service: &Service, written: Option<Transition>) -> Result<(), Error> {
+    let verb = match written {
+        None => "Keeping",
+        Some(Transition::Stop) => "Stopping",
+        Some(Transition::Start) => "Starting",
+        Some(Transition::Restart) => "Restarting",
+    };
+    text::print_line(format!("{verb} service {}", name(service)))
 }
 
 async fn await_running(client: &mut Client, mut waits: ServiceWaits) -> Result<(), Error> {
-    let wait = async {
-        while waits.status().is_some() {
-            waits.poll(client).await?;
-        }
-        Ok(())
-    };
-    if let Ok(outcome) = timeout(START_TIMEOUT, wait).await {
+    if let Ok(outcome) = timeout(START_TIMEOUT, waits.finish(client)).await {
         return outcome;
     }
 

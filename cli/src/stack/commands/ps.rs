@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use protocol::wire::{Task, TaskState};
+use rollout::health::TaskCondition;
 use swarm_client::{
     Error,
-    object::task::{created, is_wanted, state, states},
+    object::task::{created, is_wanted, states},
 };
 
 use super::target::DeployedProject;
@@ -54,21 +55,19 @@ fn wanted_and_failed(tasks: &[Task]) -> Vec<Task> {
     let mut listed = Vec::new();
     for of_replica in replicas.into_values() {
         let (ended, mut shown): (Vec<_>, Vec<_>) =
-            of_replica.into_iter().partition(|task| state(task) > TaskState::Running);
+            of_replica.into_iter().partition(|task| TaskCondition::of(task).has_ended());
         shown.retain(|task| is_wanted(task));
 
-        if !shown.iter().any(|task| state(task) == TaskState::Running) {
+        if !shown.iter().any(|task| TaskCondition::of(task).is_serving()) {
             // `created` sorts the newest task first.
             let last = ended.into_iter().min_by_key(|task| created(task));
-            shown.extend(last.filter(|task| is_wanted(task) || has_failed(task)));
+            shown.extend(last.filter(|task| {
+                is_wanted(task) || TaskCondition::of(task) == TaskCondition::Failed
+            }));
         }
         listed.extend(shown.into_iter().cloned());
     }
     listed
-}
-
-fn has_failed(task: &Task) -> bool {
-    matches!(state(task), TaskState::Failed | TaskState::Rejected)
 }
 
 #[cfg(test)]

@@ -6,14 +6,16 @@ use clap::Args;
 use protocol::{
     exec::SETTINGS_FEATURE,
     features,
-    wire::{ListNodesRequest, Task},
+    wire::{ListNodesRequest, Task, TaskState},
 };
+use rollout::health::TaskCondition;
 use swarm_client::{
     Client, Error,
     object::{
         service::name,
-        task::{created, is_running, is_wanted},
+        task::{created, is_wanted, state},
     },
+    resolve::NodeNames,
 };
 
 use super::{ServiceKeys, images, target::DeployedProject};
@@ -22,8 +24,11 @@ use crate::{
     logs::{self, LogFlags},
     service::runs::{self, RunFlags},
     stack::{files::ProjectFiles, objects},
-    task::exec::{self, CommandSettings, ExecArguments, StreamFlags},
-    value,
+    task::{
+        exec::{self, CommandSettings, ExecArguments, StreamFlags},
+        lost::condition,
+    },
+    text, value,
 };
 
 /// `swarmctl logs`.
@@ -137,11 +142,10 @@ pub(super) async fn exec(
     let service = project.service(&key)?.clone();
     let tasks = objects::tasks(&mut project.client, &[service]).await?;
 
-    let is_candidate =
-        |task: &&Task| is_running(task) && flags.index.is_none_or(|slot| slot == task.slot);
-    let candidates = tasks.iter().filter(is_candidate);
-    let Some(task) = candidates.min_by_key(|task| (!is_wanted(task), task.slot, created(task)))
-    else {
+    let mut nodes = NodeNames::default();
+    nodes.request(&mut project.client, tasks.iter().map(|task| task.node_id.as_str())).await;
+
+    let Some(task) = task_for_command(&tasks, flags.index, &nodes) else {
         let slot = flags.index.map(|slot| format!(" in slot {slot}")).unwrap_or_default();
         return Err(Error::Failed(format!(
             "service {key} has no running task{slot}: see `swarmctl ps --all {key}`, or use \
@@ -157,6 +161,24 @@ pub(super) async fn exec(
     let arguments =
         ExecArguments { streams, settings: flags.settings, task: task.id.clone(), command };
     Box::pin(exec::run(project.client.channel, &arguments)).await
+}
+
+/// Selects among the started tasks, of one slot or of all, the one that is most likely to answer.
+fn task_for_command<'t>(
+    tasks: &'t [Task],
+    slot: Option<u64>,
+    nodes: &NodeNames,
+) -> Option<&'t Task> {
+    let candidates = tasks.iter().filter(|task| {
+        let has_started = matches!(state(task), TaskState::Starting | TaskState::Running);
+        has_started && slot.is_none_or(|slot| slot == task.slot)
+    });
+
+    candidates.min_by_key(|task| {
+        let condition = condition(task, nodes);
+        let may_answer = condition.is_alive() || condition == TaskCondition::Starting;
+        (!may_answer, !is_wanted(task), !condition.is_serving(), task.slot, created(task))
+    })
 }
 
 /// Fails if the node of a task or a manager would drop the settings of a command, and so run it as another user.
@@ -191,7 +213,8 @@ pub(super) async fn run(
             Box::pin(images::build_for_run(&mut project.client, &files, name(&service))).await?,
         );
     } else if let Some(spec) = &service.spec {
-        Box::pin(images::warn_of_newer_image(&mut project.client, spec)).await;
+        let finding = Box::pin(images::newer_image(&mut project.client, spec)).await;
+        text::findings::print(finding.as_slice());
     }
 
     // Without a command, the leader runs only scheduled jobs.

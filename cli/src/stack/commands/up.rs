@@ -10,9 +10,10 @@ use super::ServiceKeys;
 use crate::{
     connection::Connection,
     stack::{
-        deploy::{DeployOptions, deploy_stack},
-        files::{ProjectFiles, convert_and_warn},
+        deploy::deploy_stack,
+        files::{ProjectFiles, checked_stack},
         images::ImageResolution,
+        options::DeployOptions,
     },
     value::Invalid,
 };
@@ -90,7 +91,7 @@ pub(super) async fn run(
     }
 
     let name = project.name().expect("a project has a name").to_owned();
-    let mut stack = convert_and_warn(project, &name)?;
+    let mut stack = checked_stack(project, &name)?;
     stack.select(keys, if flags.no_deps { Dependencies::Excluded } else { Dependencies::Included });
 
     let mut options = flags.options;

@@ -7,6 +7,7 @@ use std::{
 
 use compose::{NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
+    finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     local_volume::SLOT_SUFFIX,
     swarm::{LocalVolume, RemoveLocalVolumeRequest},
@@ -37,12 +38,13 @@ pub(super) struct ProjectVolumes {
 }
 
 impl ProjectVolumes {
-    /// Finds and lists the copies of the project, or of a `part` of its services. Fails before anything is removed if
+    /// Finds the copies of the project, or of a `part` of its services. Fails before anything is removed if
     /// a node does not answer, or if the operator may not delete volumes.
     pub(super) async fn find(
         project: &mut DeployedProject,
         files: &ProjectFiles,
         part: Option<&[Service]>,
+        findings: &mut Vec<Finding>,
     ) -> Result<Self, Error> {
         let removed = part.unwrap_or(&project.services);
         let mut stack = match part {
@@ -78,14 +80,17 @@ impl ProjectVolumes {
             |service: &Service| removed.iter().chain(&ended_runs).any(|gone| gone.id == service.id);
         others.extend(all.into_iter().filter(|one| !goes(one)).filter_map(|one| one.spec));
         let is_own = |volume: &str| is_own(volume, &stack, removed);
-        let copies = deletable(listed.volumes, &project.name, is_own, &others);
+        let copies = deletable(listed.volumes, &project.name, is_own, &others, findings);
 
         let nodes = client.volume_nodes(&[], &copies).await;
-        let volumes = Self { copies, ended_runs, nodes };
-        for copy in &volumes.copies {
-            text::report_line(format!("To be deleted: {}", volumes.describe(copy)));
+        Ok(Self { copies, ended_runs, nodes })
+    }
+
+    /// Lists the copies for the user.
+    pub(super) fn announce(&self) {
+        for copy in &self.copies {
+            text::report_line(format!("To be deleted: {}", self.describe(copy)));
         }
-        Ok(volumes)
     }
 
     /// Fails unless the user agrees on a terminal, or there is nothing to delete.
@@ -152,6 +157,7 @@ fn deletable(
     project: &str,
     is_own: impl Fn(&str) -> bool,
     others: &[ServiceSpec],
+    findings: &mut Vec<Finding>,
 ) -> Vec<LocalVolume> {
     let mut copies = Vec::new();
     for copy in listed {
@@ -161,19 +167,19 @@ fn deletable(
 
         if !is_own(name) {
             if original.is_some_and(&is_own) {
-                text::warn_line(format!(
-                    "volume {name} stays: if no project needs its data, delete it with `{removal}`"
-                ));
+                let message = format!("volume {name} stays");
+                let remedy = format!("if no project needs its data, delete it with `{removal}`");
+                findings.push(FindingCode::VolumeKept.about(name, message).with_remedy(remedy));
             }
         } else if let Some(user) = other_user(&copy, others) {
-            text::warn_line(format!("volume {name} stays, because {user} uses it"));
+            let message = format!("volume {name} stays, because {user} uses it");
+            findings.push(FindingCode::VolumeKept.about(name, message));
         } else if let Some(creator) = creating_project(&copy)
             && creator != project
         {
-            text::warn_line(format!(
-                "volume {name} stays, because project {creator} created it: if no project needs \
-                 its data, delete it with `{removal}`"
-            ));
+            let message = format!("volume {name} stays, because project {creator} created it");
+            let remedy = format!("if no project needs its data, delete it with `{removal}`");
+            findings.push(FindingCode::VolumeKept.about(name, message).with_remedy(remedy));
         } else {
             copies.push(copy);
         }
@@ -334,7 +340,7 @@ mod tests {
             };
             let copies = vec![created_by("production"), created_by("staging")];
 
-            let deleted = deletable(copies, "staging", |_| true, &[]);
+            let deleted = deletable(copies, "staging", |_| true, &[], &mut Vec::new());
 
             assert_eq!(deleted, [created_by("staging")], "{label}");
         }

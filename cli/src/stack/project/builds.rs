@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use compose::{Build, Declared, Stack};
 use protocol::{
+    finding::Finding,
     swarm::StoredImage,
     wire::{Platform, ServiceSpec},
 };
@@ -14,6 +15,7 @@ use super::pack;
 use crate::image::{
     StoredName,
     archive::ImageArchive,
+    build_output::BuildOutput,
     builder::Builder,
     push::{Pusher, blocking, platform_name, platform_of},
     saved_images::SavedImages,
@@ -30,6 +32,7 @@ pub(crate) struct ProjectImages<'p> {
     pub(super) built: BTreeMap<StoredName, BuiltImage>,
     /// The images of the cluster that services have got.
     pub(super) used: Vec<StoredImage>,
+    pub(super) findings: Vec<Finding>,
 }
 
 /// An image that this command has built, and what from.
@@ -41,11 +44,22 @@ pub(super) struct BuiltImage {
 
 impl<'p> ProjectImages<'p> {
     pub(crate) fn new(client: &'p mut Client, pusher: &'p Pusher, is_dry: bool) -> Self {
-        Self { client, pusher, is_dry, built: BTreeMap::new(), used: Vec::new() }
+        Self {
+            client,
+            pusher,
+            is_dry,
+            built: BTreeMap::new(),
+            used: Vec::new(),
+            findings: Vec::new(),
+        }
     }
 
     /// Gives the services with the key `build` their images. Services with equal builds share one.
-    pub(crate) async fn build(&mut self, stack: &mut Stack) -> Result<(), Error> {
+    pub(crate) async fn build(
+        &mut self,
+        stack: &mut Stack,
+        output: BuildOutput,
+    ) -> Result<(), Error> {
         if stack.builds.is_empty() {
             return Ok(());
         }
@@ -63,7 +77,8 @@ impl<'p> ProjectImages<'p> {
             let stored = match self.built.get(&name).filter(is_same) {
                 Some(earlier) => earlier.stored.clone(),
                 None => {
-                    let built = Box::pin(self.build_one(builder, build.clone(), platform.clone()));
+                    let built =
+                        Box::pin(self.build_one(builder, build.clone(), platform.clone(), output));
                     built.await.map_err(|error| place.diagnostic(error))?
                 }
             };
@@ -91,6 +106,7 @@ impl<'p> ProjectImages<'p> {
         builder: Builder,
         build: Build,
         platform: Platform,
+        output: BuildOutput,
     ) -> Result<StoredImage, Error> {
         let name = stored_name(&build.image).name;
         let target = if build.platform.is_empty() {
@@ -98,11 +114,9 @@ impl<'p> ProjectImages<'p> {
         } else {
             build.platform.clone()
         };
-        self.pusher.report(format!("Building {name} for {target}"));
-
-        let is_quiet = self.pusher.is_quiet;
+        let output = if self.pusher.is_quiet { BuildOutput::OnlyErrors } else { output };
         let build = move || {
-            let built = builder.build(&build, &target, is_quiet);
+            let built = builder.build(&build, &target, output);
             built.map_err(|error| Error::Failed(format!("the build has failed ({error})")))
         };
         let id = blocking(build).await?;

@@ -2,15 +2,18 @@
 //! Compose. A stack is deployed all the same, as in Docker, but with a warning.
 
 use compose::Stack;
+use protocol::finding::{Finding, FindingCode};
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, within},
 };
 
-use crate::text;
-
 /// Fails if no node has one of the external volumes that the services of a project mount.
-pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
+pub(super) async fn check(
+    client: &Client,
+    stack: &Stack,
+    findings: &mut Vec<Finding>,
+) -> Result<(), Error> {
     if stack.external_volumes.is_empty() {
         return Ok(());
     }
@@ -31,12 +34,12 @@ pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
         }
     }
 
-    text::warn(&answer.warnings);
+    findings.extend(answer.warnings.iter().map(|text| FindingCode::CheckIncomplete.general(text)));
     Ok(())
 }
 
 /// Warns of the external volumes of a stack that may start empty. A search that fails or hangs stops no deployment.
-pub(super) async fn warn(client: &Client, stack: &Stack) {
+pub(super) async fn search(client: &Client, stack: &Stack, findings: &mut Vec<Finding>) {
     if stack.external_volumes.is_empty() {
         return;
     }
@@ -45,14 +48,23 @@ pub(super) async fn warn(client: &Client, stack: &Stack) {
     match within(POLL_TIMEOUT, client.search_local_volumes(names)).await {
         Ok(answer) => {
             for name in &answer.absent_names {
-                text::warn_line(format!(
+                let message = format!(
                     "the external volume {name} was not found, so its tasks may start with an \
-                     empty one: if it should have data, correct its name, or fill it with \
-                     `swarmctl volume import {name} --node NODE --input FILE --replace`"
-                ));
+                     empty one"
+                );
+                let remedy = format!(
+                    "if it should have data, correct its name, or fill it with `swarmctl volume \
+                     import {name} --node NODE --input FILE --replace`"
+                );
+                findings.push(FindingCode::VolumeEmpty.about(name, message).with_remedy(remedy));
             }
-            text::warn(&answer.warnings);
+            findings.extend(
+                answer.warnings.iter().map(|text| FindingCode::CheckIncomplete.general(text)),
+            );
         }
-        Err(error) => text::warn_line(format!("cannot check the external volumes: {error}")),
+        Err(error) => {
+            let message = format!("cannot check the external volumes: {error}");
+            findings.push(FindingCode::CheckIncomplete.general(message));
+        }
     }
 }

@@ -1,68 +1,126 @@
-//! Shows what the tasks of a deployment report: the last output of those that have kept it from succeeding, and names that
-//! their containers could not get.
+//! Finds what the tasks of a deployment report: their failures with their last output, and names that their containers
+//! could not get.
 
 use protocol::{
     compose_container::NAME_TAKEN,
+    finding::{Finding, FindingCode},
     objects::unix_nanos,
-    wire::{Task, TaskState},
+    wire::{Service, Task, TaskState},
 };
+use rollout::{health::TaskCondition, second_writer::continuously_written};
 use swarm_client::{
     Client, Error,
-    object::task::{created, failure, is_running, service_name, state},
+    object::task::{created, failure, is_wanted, service_name, state},
 };
 
-use crate::{logs, stack::objects, text};
+use crate::{logs, stack::objects};
 
 /// How many lines of a task are shown, and of how many services.
 const LINES_MAX: u32 = 15;
-const SERVICES_MAX: usize = 3;
+const SERVICES_WITH_LINES_MAX: usize = 3;
 
-/// Warns of each running task whose `container_name` another container has.
-pub(crate) async fn warn_of_taken_names(client: &mut Client, stack: &str) -> Result<(), Error> {
-    let services = objects::services(client, stack).await?;
-
-    for task in objects::tasks(client, &services).await?.iter().filter(|task| is_running(task)) {
-        let remarks = task.status.iter().flat_map(|status| status.err.split("; "));
-        for remark in remarks.filter(|remark| remark.starts_with(NAME_TAKEN)) {
-            text::warn_line(format!("{}: {remark}", service_name(task)));
-        }
-    }
-    Ok(())
-}
-
-/// Prints the cause and the last lines for each service that has a failed or unhealthy task of the deployment which
-/// began at `since`, in nanoseconds of the leader's clock.
-pub(crate) async fn show_failed_tasks(
+/// Adds the findings about the tasks of a stack. Its deployment has changed the services `before`, and began at `since`,
+/// in nanoseconds of the leader's clock.
+pub(crate) async fn examine_tasks(
     client: &mut Client,
     stack: &str,
+    before: &[Service],
     since: i64,
+    findings: &mut Vec<Finding>,
 ) -> Result<(), Error> {
     let services = objects::services(client, stack).await?;
     let mut tasks = objects::tasks(client, &services).await?;
-    tasks.retain(|task| has_failed(task) && is_created_since(task, since));
-
     // `created` sorts the newest task first.
-    tasks.sort_by(|one, other| {
-        (&one.service_id, created(one)).cmp(&(&other.service_id, created(other)))
+    tasks.sort_by_key(created);
+    findings.extend(tasks.iter().filter_map(taken_name));
+
+    let mut failures = Vec::new();
+    for service in &services {
+        let own = tasks
+            .iter()
+            .filter(|task| task.service_id == service.id && is_created_since(task, since));
+        let earlier = before.iter().find(|earlier| earlier.id == service.id);
+        failures.extend(failure_of(service, earlier, &Vec::from_iter(own)));
+    }
+
+    // The services that have not recovered get their lines first.
+    let serving = Vec::from_iter(tasks.iter().filter(|task| TaskCondition::of(task).is_serving()));
+    failures.sort_by_cached_key(|(failed, _)| {
+        serving.iter().any(|task| task.service_id == failed.service_id)
     });
-    tasks.dedup_by(|later, first| later.service_id == first.service_id);
 
-    for task in tasks.iter().take(SERVICES_MAX) {
-        let lines = Box::pin(logs::last_lines(client, &task.id, LINES_MAX)).await?;
+    // The findings are added before any log is read, because a node may not answer.
+    let first = findings.len();
+    let (failed_tasks, found): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
+    findings.extend(found);
 
-        let output = if lines.is_empty() { "it has printed nothing" } else { "its last lines:" };
-        text::report_line(format!("{}: {}; {output}", service_name(task), failure(task)));
-        for line in lines {
-            text::report_line(format!("  {line}"));
+    for (finding, task) in
+        findings[first..].iter_mut().zip(failed_tasks).take(SERVICES_WITH_LINES_MAX)
+    {
+        let Ok(lines) = Box::pin(logs::last_lines(client, &task.id, LINES_MAX)).await else {
+            continue;
+        };
+        finding.details = lines;
+        if finding.remedy.is_empty() {
+            let has_lines = !finding.details.is_empty();
+            finding.message +=
+                if has_lines { "; its last lines:" } else { "; it has printed nothing" };
         }
     }
     Ok(())
 }
 
-/// Whether a task has run and failed, or is kept from running by its health check.
-fn has_failed(task: &Task) -> bool {
-    let is_unhealthy = state(task) == TaskState::Starting && !failure(task).is_empty();
-    state(task) == TaskState::Failed || is_unhealthy
+/// Names a task whose `container_name` another container has.
+fn taken_name(task: &Task) -> Option<Finding> {
+    let status = task.status.as_ref().filter(|_| TaskCondition::of(task).is_alive())?;
+    let remark = status.err.split("; ").find(|remark| remark.starts_with(NAME_TAKEN))?;
+
+    Some(FindingCode::NameTaken.of_service(service_name(task), remark))
+}
+
+/// Returns the task that best shows what has gone wrong with a service. `tasks` are its new ones, the newest first.
+fn failure_of<'t>(
+    service: &Service,
+    earlier: Option<&Service>,
+    tasks: &[&'t Task],
+) -> Option<(&'t Task, Finding)> {
+    // A rejected task has no output. The first failure is the cause of later ones.
+    let first_failed = tasks.iter().rfind(|task| state(task) == TaskState::Failed);
+    let is_unready = |task: &Task| {
+        is_wanted(task) && matches!(TaskCondition::of(task), TaskCondition::Unready(_))
+    };
+    let task = first_failed.or_else(|| tasks.iter().find(|task| is_unready(task)))?;
+
+    let name = service_name(task);
+    let serving = tasks.iter().find(|task| TaskCondition::of(task).is_serving());
+    if first_failed.is_none()
+        || !serving.is_some_and(|serving| has_new_data(service, earlier, serving))
+    {
+        return Some((task, FindingCode::TaskFailed.of_service(name, failure(task))));
+    }
+
+    let statement = format!(
+        "its first start has failed ({}) and it runs now, so a new volume may be half initialised",
+        failure(task)
+    );
+    let remedy = "check its data; if a volume was empty before, correct the cause, and deploy with \
+                  another name for that volume";
+    Some((task, FindingCode::HalfInitialised.of_service(name, statement).with_remedy(remedy)))
+}
+
+/// Whether a service writes to data that it did not have before the deployment.
+fn has_new_data(service: &Service, earlier: Option<&Service>, task: &Task) -> bool {
+    let written =
+        |service: &Service| service.spec.as_ref().map(continuously_written).unwrap_or_default();
+
+    match earlier {
+        Some(earlier) => !written(service).is_subset(&written(earlier)),
+        None => {
+            let has_image_volumes =
+                task.declared_volumes().is_some_and(|declared| !declared.paths.is_empty());
+            has_image_volumes || !written(service).is_empty()
+        }
+    }
 }
 
 fn is_created_since(task: &Task, since: i64) -> bool {

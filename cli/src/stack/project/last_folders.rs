@@ -7,10 +7,13 @@ use std::{
 };
 
 use compose::Stack;
-use protocol::local_volume::is_name;
+use protocol::{
+    finding::{Finding, FindingCode},
+    local_volume::is_name,
+};
 use swarm_client::Client;
 
-use crate::{text, user_state};
+use crate::user_state;
 
 /// The folders of the projects of one cluster. Without a record, only warnings are lost.
 #[derive(Default)]
@@ -33,18 +36,21 @@ impl LastFolders {
     }
 
     /// Warns if a running project was last deployed from another folder that has its name, and that still exists.
-    pub(super) fn warn_of_namesake(&self, project: &str) {
+    pub(super) fn find_namesake(&self, project: &str, findings: &mut Vec<Finding>) {
         let Some((earlier, present)) = self.of(project).zip(self.present.as_ref()) else { return };
 
         let is_named_after = |folder: &Path| folder.ends_with(project);
         let is_other = earlier != *present && earlier.exists();
         if is_other && is_named_after(present) && is_named_after(&earlier) {
-            text::warn_line(format!(
+            let message = format!(
                 "the project {project} was last deployed from {}, and this deployment replaces it \
-                 and takes over its volumes: if the folders are separate projects, rename this \
-                 project with `name:` or -p, and run `up` in the other folder again",
+                 and takes over its volumes",
                 earlier.display()
-            ));
+            );
+            let remedy = "if the folders are separate projects, rename this project with `name:` or -p, \
+                 and run `up` in the other folder again";
+            let finding = FindingCode::ProjectNamesake.about(project, message);
+            findings.push(finding.with_remedy(remedy));
         }
     }
 

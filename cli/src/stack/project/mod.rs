@@ -1,61 +1,57 @@
 //! Brings what a Compose project has on this machine into the cluster: its images, and the files that it mounts.
 
+mod anonymous_volumes;
 mod builds;
 mod certificates;
-mod edited_files;
 mod external_volumes;
+mod facts;
 mod failures;
 mod image_volumes;
 mod last_folders;
 mod local_engine;
+mod mounted_files;
 mod named_images;
 mod pack;
 mod pulled;
 mod renamed;
-mod reruns;
+
 mod sent;
 mod sent_folders;
 mod stale_mounts;
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::collections::BTreeSet;
 
-use clap::Args;
 use compose::{COMPOSE_LABEL, Stack};
 use protocol::{
+    finding::Finding,
     local_volume::is_name,
-    swarm::StackPlaces,
+    swarm::{ProjectFacts, StackPlaces},
     wire::{Node, Service},
 };
-use rollout::mounts::{ClusterSnapshot, DeployedMounts, MountPlan};
+use rollout::{
+    mounts::{ClusterSnapshot, DeployedMounts, MountPlan},
+    plan::keep_one_writer,
+};
 use swarm_client::{Client, Error, object::service::name};
 
 pub(super) use self::{
     builds::ProjectImages,
     certificates::check_served,
-    failures::{show_failed_tasks, warn_of_taken_names},
-    image_volumes::{ImageVolumes, RolloutProgress, warn_of_removal},
+    failures::examine_tasks,
+    image_volumes::{ImageVolumes, left_by_removal},
     pulled::PulledServices,
+    sent_folders::compare as compare_folder,
 };
 use self::{
-    edited_files::MountedFiles, last_folders::LastFolders, named_images::Deployed,
+    facts::FactSources, last_folders::LastFolders, named_images::Deployed,
     sent_folders::SentFolders,
 };
-use super::{claims, deploy::DeployOptions, objects, one_writer, rights};
-use crate::{image::push::Pusher, text};
-
-#[derive(Args)]
-pub(super) struct MountFlags {
-    /// Send copies of the project's bind-mounted files to the cluster, even if this machine is a node that could mount
-    /// them
-    #[arg(long)]
-    send_files: bool,
-    /// Choose the node and path of each bind mount again, as on a first deployment; existing data is not moved
-    #[arg(long)]
-    reset_mounts: bool,
-    /// Send a writable bind-mounted folder, such as ./conf, even if this replaces files that tasks have changed
-    #[arg(long, value_name = "FOLDER", conflicts_with = "rollback_on_failure")]
-    overwrite: Vec<PathBuf>,
-}
+use super::{
+    objects,
+    options::{DeployOptions, MountFlags},
+    rights,
+};
+use crate::image::{build_output::BuildOutput, push::Pusher};
 
 /// What remains to be done for a project with and after its rollout.
 #[derive(Default)]
@@ -64,7 +60,7 @@ pub(super) struct PreparedProject {
     pub(super) places: Option<StackPlaces>,
     pub(super) image_volumes: ImageVolumes,
     pub(super) sent_folders: SentFolders,
-    pub(super) mounted_files: MountedFiles,
+    pub(super) facts: ProjectFacts,
     pub(super) last_folders: LastFolders,
 }
 
@@ -97,8 +93,8 @@ pub(super) async fn prepare(
     running: &[Service],
     stored: Option<StackPlaces>,
     options: &DeployOptions,
+    findings: &mut Vec<Finding>,
 ) -> Result<PreparedProject, Error> {
-    let prunes = options.prune == Some(true);
     if stack.project_folder.is_none() {
         let MountFlags { send_files, reset_mounts, overwrite } = &options.mounts;
         if *send_files || *reset_mounts || !overwrite.is_empty() {
@@ -106,30 +102,29 @@ pub(super) async fn prepare(
                 "--send-files, --reset-mounts and --overwrite need --compose",
             ));
         }
-        Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
-        Box::pin(external_volumes::warn(client, stack)).await;
-        return Ok(PreparedProject::default());
+        findings.extend(Box::pin(settle_orders(client, stack, running)).await);
+        Box::pin(external_volumes::search(client, stack, findings)).await;
+        return Ok(PreparedProject { facts: facts::of_command(stack), ..Default::default() });
     }
 
-    Box::pin(external_volumes::check(client, stack)).await?;
+    Box::pin(external_volumes::check(client, stack, findings)).await?;
     let pusher = Pusher::new(client, options.manner.quiet).await?;
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
 
     let stored = stored.unwrap_or_default();
-    let planning = plan_mounts(client, stack, deployed, &pusher.nodes, &stored, &options.mounts);
+    let planning =
+        plan_mounts(client, stack, deployed, &pusher.nodes, &stored, &options.mounts, findings);
     let plan = Box::pin(planning).await?;
     let mut sent_folders = SentFolders::new(&plan, options)?;
 
-    // The mounts are final now, and no image has been pushed yet.
-    Box::pin(one_writer::enforce(client, stack, running, prunes)).await?;
-    claims::check(stack, running, prunes)?;
+    findings.extend(Box::pin(settle_orders(client, stack, running)).await);
+
     let last_folders = Box::pin(LastFolders::open(client, stack)).await;
     if running.is_empty() {
-        Box::pin(renamed::warn(client, stack, &last_folders)).await;
+        findings.extend(Box::pin(renamed::find(client, stack, &last_folders)).await);
     } else {
-        last_folders.warn_of_namesake(&stack.name);
-        report_changed_replicas(stack, running);
+        last_folders.find_namesake(&stack.name, findings);
     }
     if !stack.builds.is_empty() || !plan.fills.is_empty() {
         Box::pin(rights::check_before_push(client, stack, running)).await?;
@@ -137,10 +132,12 @@ pub(super) async fn prepare(
 
     let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
     if !options.skips_builds {
-        Box::pin(images.build(stack)).await?;
+        let output = if options.verbose { BuildOutput::Always } else { BuildOutput::UnlessCached };
+        Box::pin(images.build(stack, output)).await?;
     }
     Box::pin(images.find_named(stack, deployed, options)).await?;
     Box::pin(sent_folders.send(&mut images, stack, &plan, running)).await?;
+    findings.append(&mut images.findings);
 
     let mut image_volumes = ImageVolumes::default();
     for stored in &images.used {
@@ -148,23 +145,23 @@ pub(super) async fn prepare(
     }
     Box::pin(image_volumes.plan(client, stack, running)).await?;
 
-    // A build can take minutes, in which tasks may have ended.
-    let tasks = objects::tasks(client, running).await?;
-    let deployed = Deployed { services: running, tasks: &tasks };
-    let mounted_files = MountedFiles::read(stack, &plan, &tasks);
-    let causes = reruns::RerunCauses {
-        with_edited_files: &mounted_files.edited,
-        plan: &plan,
-        recreated: &options.recreated,
-        with_changed_folders: &sent_folders.services_without_new_image,
+    findings.append(&mut image_volumes.findings);
+
+    let sources = FactSources {
+        stack,
+        running,
+        options,
+        mounts: &plan,
+        sent_folders: &sent_folders,
+        image_volumes: &image_volumes,
     };
-    Box::pin(reruns::request(client, stack, deployed, &pusher.nodes, causes)).await?;
+    let facts = Box::pin(sources.collect(client, findings)).await?;
 
     let places = Some(plan.places).filter(|places| *places != stored);
-    Ok(PreparedProject { places, image_volumes, sent_folders, mounted_files, last_folders })
+    Ok(PreparedProject { places, image_volumes, sent_folders, facts, last_folders })
 }
 
-/// Replaces the bind mounts of a project, packs the files to send, and prints what becomes of each mount.
+/// Replaces the bind mounts of a project, packs the files to send, and says what becomes of each mount.
 async fn plan_mounts(
     client: &Client,
     stack: &mut Stack,
@@ -172,12 +169,13 @@ async fn plan_mounts(
     nodes: &[Node],
     stored: &StackPlaces,
     flags: &MountFlags,
+    findings: &mut Vec<Finding>,
 ) -> Result<MountPlan, Error> {
     let has_folder = client.is_local() && !flags.send_files && !client.node_id.is_empty();
     let mounts_of =
         |service| Some((name(service).to_owned(), DeployedMounts::of(service, deployed.tasks)?));
     let new_folder_volumes = new_folder_volumes(client, stack).await?;
-    let plan = stack.plan_mounts(&ClusterSnapshot {
+    let (plan, of_mounts) = stack.plan_mounts(&ClusterSnapshot {
         new_folder_volumes,
         nodes,
         local_node: has_folder.then_some(client.node_id.as_str()),
@@ -185,10 +183,8 @@ async fn plan_mounts(
         resets_places: flags.reset_mounts,
         deployed: deployed.services.iter().filter_map(mounts_of).collect(),
     })?;
-    sent::add_secrets(stack, &plan.sent_files)?;
-
-    plan.notes.iter().for_each(text::report_line);
-    text::warn(&plan.warnings);
+    findings.extend(of_mounts);
+    sent::add_secrets(stack, &plan.sent_files, findings)?;
     Ok(plan)
 }
 
@@ -208,19 +204,23 @@ async fn new_folder_volumes(client: &Client, stack: &Stack) -> Result<BTreeSet<S
     Ok(answer.absent_names.into_iter().filter(|_| is_certain).collect())
 }
 
-/// Names the services whose number of replicas changes, because that may undo a `--scale` or a `service scale`.
-fn report_changed_replicas(stack: &Stack, running: &[Service]) {
-    for deployed in running.iter().filter_map(|service| service.spec.as_ref()) {
-        let wanted = stack.service(deployed.name()).map(|service| &service.spec);
-        let wanted = wanted.filter(|spec| !spec.is_autoscaled()).and_then(|spec| spec.replicas());
-
-        if let (Some(before @ 1..), Some(after)) = (deployed.replicas(), wanted)
-            && before != after
-        {
-            text::report_line(format!(
-                "{}: goes from {before} to {after} replicas",
-                deployed.name()
-            ));
-        }
+/// Gives the specs the orders of updates that the leader's plan will, because the volumes of images and the changes
+/// that a dry run shows depend on them. The mounts must be final.
+async fn settle_orders(
+    client: &mut Client,
+    stack: &mut Stack,
+    running: &[Service],
+) -> Vec<Finding> {
+    if stack.services.iter().all(|service| !service.spec.has_start_first_order()) {
+        return Vec::new();
     }
+    let is_required_by_default = client.is_required_by_default().await;
+
+    let mut findings = Vec::new();
+    for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
+        let deployed = running.iter().find(|service| name(service) == spec.name());
+        let deployed = deployed.and_then(|service| service.spec.as_ref());
+        findings.extend(keep_one_writer(deployed, spec, is_required_by_default));
+    }
+    findings
 }

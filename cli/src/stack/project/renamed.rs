@@ -7,22 +7,30 @@ use std::{
 };
 
 use compose::Stack;
-use protocol::swarm::LocalVolume;
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::LocalVolume,
+};
 use rollout::NAMESPACE_LABEL;
 use swarm_client::{Client, Error};
 use tokio::time::timeout;
 
 use super::last_folders::LastFolders;
-use crate::text;
 
 /// How long a node that hangs can delay the deployment.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Names the unused volumes that a new project would have under another name. A failed search stops no deployment.
-pub(super) async fn warn(client: &mut Client, stack: &Stack, folders: &LastFolders) {
-    if let Ok(Ok(warnings)) = timeout(SEARCH_TIMEOUT, search(client, stack, folders)).await {
-        text::warn(&warnings);
-    }
+pub(super) async fn find(
+    client: &mut Client,
+    stack: &Stack,
+    folders: &LastFolders,
+) -> Vec<Finding> {
+    let Ok(Ok(warnings)) = timeout(SEARCH_TIMEOUT, search(client, stack, folders)).await else {
+        return Vec::new();
+    };
+
+    warnings.iter().map(|text| FindingCode::VolumeEmpty.about(&stack.name, text)).collect()
 }
 
 /// Returns a warning for each volume that no node has, but that another project has under its own name. That project

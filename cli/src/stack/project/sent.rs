@@ -6,16 +6,20 @@ use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
     compose_project::SENT_FILE_LABEL,
     container_option::Instruction,
+    finding::{Finding, FindingCode},
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
 };
 use rollout::mounts::SentFile;
 use swarm_client::Error;
 
 use super::pack::{self, SecretFile};
-use crate::text;
 
 /// Adds a secret for each sent file to a stack. Services that mount the same file share its secret.
-pub(super) fn add_secrets(stack: &mut Stack, sent_files: &[SentFile]) -> Result<(), Error> {
+pub(super) fn add_secrets(
+    stack: &mut Stack,
+    sent_files: &[SentFile],
+    findings: &mut Vec<Finding>,
+) -> Result<(), Error> {
     let mut secrets = BTreeMap::new();
     for sent in sent_files {
         let service = stack.services.iter_mut().find(|service| service.spec.name() == sent.service);
@@ -27,12 +31,11 @@ pub(super) fn add_secrets(stack: &mut Stack, sent_files: &[SentFile]) -> Result<
         let container = spec.container_mut().expect("every service of a stack has one");
         // The node gives such a file to the user of the container, but cannot know of a later change of user.
         if let Some(path) = private_path.filter(|_| container.user.is_empty()) {
-            text::warn_line(format!(
-                "{}: not everyone may read {}: if the container switches from root to another \
-                 user, run `chmod a+rX` on that path, or set `user`",
-                sent.service,
-                path.display()
-            ));
+            let statement = format!("not everyone may read {}", path.display());
+            let remedy = "if the container switches from root to another user, run `chmod a+rX` on that \
+                 path, or set `user`";
+            let finding = FindingCode::FileUnreadable.of_service(&sent.service, statement);
+            findings.push(finding.with_remedy(remedy));
         }
         if is_packed {
             let unpack = Instruction::Unpack { target: &sent.target };

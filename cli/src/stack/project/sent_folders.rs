@@ -9,6 +9,7 @@ use std::{
 use compose::Stack;
 use protocol::{
     container_option::Instruction,
+    finding::{Finding, FindingCode},
     swarm::{
         CompareFolderRequest, FolderComparison, folder_comparison::State,
         sent_folders_client::SentFoldersClient,
@@ -23,7 +24,7 @@ use super::{
     ProjectImages,
     pack::{self, FolderContent},
 };
-use crate::{image::push::blocking, stack::deploy::DeployOptions, text};
+use crate::{image::push::blocking, stack::options::DeployOptions};
 
 /// What one deployment does with the folders of a project.
 #[derive(Default)]
@@ -37,6 +38,8 @@ pub(crate) struct SentFolders {
     sent: BTreeMap<String, CompareFolderRequest>,
     /// The services that need new tasks for a folder, although their specs stay.
     pub(super) services_without_new_image: BTreeSet<String>,
+    /// The announcements with which the leader permits `--overwrite`.
+    pub(super) overwrites: Vec<CompareFolderRequest>,
 }
 
 /// What the answers of the nodes mean for a folder.
@@ -107,23 +110,13 @@ impl SentFolders {
         Ok(())
     }
 
-    /// Warns of each folder that was sent, and has not arrived.
-    pub(crate) async fn confirm(&self, client: &Client) {
+    /// Names each folder that was sent, and has not arrived.
+    pub(crate) async fn unsent(&self, client: &Client) -> Vec<Finding> {
+        let mut findings = Vec::new();
         for (key, request) in &self.sent {
-            for copy in compare(client, request.clone()).await {
-                if let Some(warning) = describe_unsent(key, &copy) {
-                    text::warn_line(warning);
-                }
-            }
+            findings.extend(unsent_copies(key, &compare(client, request.clone()).await));
         }
-    }
-
-    /// Ends the permission to overwrite after a failed deployment, so that no later restart of a task uses it.
-    pub(crate) async fn withdraw_overwriting(&self, client: &Client) {
-        for request in self.overwritten.iter().filter_map(|key| self.sent.get(key)) {
-            let announced_image = request.deployed_images.concat();
-            compare(client, CompareFolderRequest { announced_image, ..request.clone() }).await;
-        }
+        findings
     }
 
     /// Returns the image for a volume; `None` if its services keep what they have.
@@ -135,7 +128,9 @@ impl SentFolders {
         let FolderTarget { volume, folder, deployed, user } = target;
         let overwrites = self.overwritten.contains(&folder.key);
         let is_deployed = !deployed.is_empty();
-        let Some(content) = read_content(folder, is_deployed && !overwrites).await? else {
+        let Some(content) =
+            read_content(folder, is_deployed && !overwrites, &mut images.findings).await?
+        else {
             return Ok(None);
         };
 
@@ -155,19 +150,19 @@ impl SentFolders {
         let key = &folder.key;
         let is_confirmed_later = verdict == Verdict::Send && self.confirms;
         if overwrites {
-            text::report_line(format!(
+            let message = format!(
                 "{key}: if --overwrite replaces files that tasks have written, the old files are \
                  kept on the node, in `overwritten-TIME` beside the data of volume {volume}"
-            ));
+            );
+            images.findings.push(FindingCode::FolderOverwritten.about(key, message));
         } else if !content.has_files && copies.iter().any(|copy| copy.state() == State::Outdated) {
-            text::warn_line(format!(
-                "{key} is empty, and is not sent: `up --overwrite {key}` deletes the files sent earlier"
-            ));
+            let message = format!("{key} is empty, and is not sent");
+            let remedy = format!("`up --overwrite {key}` deletes the files sent earlier");
+            let finding = FindingCode::FolderUnsent.about(key, message);
+            images.findings.push(finding.with_remedy(remedy));
             return Ok(None);
         } else if content.has_files && !is_confirmed_later {
-            text::warn(&Vec::from_iter(
-                copies.iter().filter_map(|copy| describe_unsent(key, copy)),
-            ));
+            images.findings.extend(unsent_copies(key, &copies));
         }
 
         match verdict {
@@ -179,11 +174,15 @@ impl SentFolders {
         let platform = images.platform(user);
         let image = Box::pin(images.push_folder(volume, &folder.source, platform)).await?;
         if !self.is_dry && !copies.is_empty() {
-            let announcement = CompareFolderRequest {
-                announced_image: image.clone(),
-                overwrites,
-                ..request.clone()
-            };
+            let announcement =
+                CompareFolderRequest { announced_image: image.clone(), ..request.clone() };
+            if overwrites {
+                // Viewers can read what the leader stores, and the permission needs no digest.
+                self.overwrites.push(CompareFolderRequest {
+                    content_digest: String::new(),
+                    ..announcement.clone()
+                });
+            }
             compare(images.client, announcement).await;
         }
 
@@ -232,7 +231,11 @@ fn is_same_folder(named: &Path, folder: &SentFolder) -> bool {
 
 /// Reads a folder; `None` if there is nothing to send. A folder with the data of a local Compose often belongs to
 /// another user, so one that `may_stay` unsent only causes a warning if it cannot be read.
-async fn read_content(folder: &SentFolder, may_stay: bool) -> Result<Option<FolderContent>, Error> {
+async fn read_content(
+    folder: &SentFolder,
+    may_stay: bool,
+    findings: &mut Vec<Finding>,
+) -> Result<Option<FolderContent>, Error> {
     if !folder.source.is_dir() {
         return Ok(None);
     }
@@ -241,7 +244,8 @@ async fn read_content(folder: &SentFolder, may_stay: bool) -> Result<Option<Fold
     let read = move || pack::content(&source).map_err(|error| Error::Failed(error.to_string()));
     match blocking(read).await {
         Err(error) if may_stay => {
-            text::warn_line(format!("{} stays as it is in the cluster: {error}", folder.key));
+            let message = format!("{} stays as it is in the cluster: {error}", folder.key);
+            findings.push(FindingCode::FolderUnsent.about(&folder.key, message));
             Ok(None)
         }
         content => content.map(Some),
@@ -249,7 +253,10 @@ async fn read_content(folder: &SentFolder, may_stay: bool) -> Result<Option<Fold
 }
 
 /// Asks the nodes that have a volume. A failed call counts as the answer of a node that cannot tell.
-async fn compare(client: &Client, request: CompareFolderRequest) -> Vec<FolderComparison> {
+pub(crate) async fn compare(
+    client: &Client,
+    request: CompareFolderRequest,
+) -> Vec<FolderComparison> {
     let failure = match SentFoldersClient::new(client.channel.clone()).compare_folder(request).await
     {
         Ok(answer) => return answer.into_inner().copies,
@@ -277,6 +284,11 @@ fn judge<'c>(copies: &'c [FolderComparison], deployed_images: &BTreeSet<String>)
         Some(_) => Verdict::Send,
         None => Verdict::Keep,
     }
+}
+
+fn unsent_copies(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
+    let messages = copies.iter().filter_map(|copy| describe_unsent(key, copy));
+    messages.map(|message| FindingCode::FolderUnsent.about(key, message)).collect()
 }
 
 /// Says why a node lacks the content of a folder, and what the user can do. Returns `None` if it has that content.

@@ -9,14 +9,14 @@ use std::{
 };
 
 use protocol::{
+    finding::{Finding, FindingCode},
     local_volume::is_system_path,
     wire::{Mount, Service, Task},
 };
 use rollout::mounts::bind_mounts;
 use swarm_client::object::task::{is_running, is_wanted};
 
-use super::edited_files::INIT_SCRIPTS;
-use crate::text;
+use super::mounted_files::INIT_SCRIPTS;
 
 /// Whether a task is older than a link in the path of one of its read-only sources, such as `current`.
 pub(super) fn mounts_earlier_release(
@@ -41,7 +41,11 @@ fn newest_link(path: &Path) -> Option<(i64, i64)> {
 
 /// Whether a service should get new tasks because a read-only folder of it was replaced, as by a fresh clone. If a
 /// writable one was replaced too, it only gets a warning: the old folder may have its data.
-pub(super) fn follows_replaced_folders(service: &Service, tasks: &[Task]) -> bool {
+pub(super) fn follows_replaced_folders(
+    service: &Service,
+    tasks: &[Task],
+    findings: &mut Vec<Finding>,
+) -> bool {
     let Some(spec) = &service.spec else { return false };
     let running = tasks.iter().filter(|task| task.service_id == service.id && is_running(task));
     let starts = running.filter_map(|task| task.status.as_ref()?.timestamp);
@@ -53,14 +57,18 @@ pub(super) fn follows_replaced_folders(service: &Service, tasks: &[Task]) -> boo
     let replaced = mounts.filter(|mount| is_replaced(mount, first_start));
     let (read_only, writable): (Vec<_>, Vec<_>) = replaced.partition(|mount| mount.readonly);
 
+    let name = spec.name();
     for mount in &writable {
-        text::warn_line(format!(
-            "{name}: {} was replaced or removed, and its running tasks still have the old folder. \
-             Every new task mounts the new folder, even a task of this deployment. If you have \
-             moved the old folder, copy its data back. Then run `swarmctl restart {name}`",
-            mount.source,
-            name = spec.name()
-        ));
+        let statement = format!(
+            "{} was replaced or removed, and its running tasks still have the old folder. Every \
+             new task mounts the new folder, even a task of this deployment",
+            mount.source
+        );
+        let remedy = format!(
+            "if you have moved the old folder, copy its data back, and then run `swarmctl restart \
+             {name}`"
+        );
+        findings.push(FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy));
     }
     writable.is_empty() && read_only.iter().any(|mount| !mount.target.starts_with(INIT_SCRIPTS))
 }

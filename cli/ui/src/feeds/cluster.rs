@@ -3,12 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use prost_types::Timestamp;
-use protocol::{
-    swarm::{ClusterSummary, GetSummaryRequest, MemberSummary},
-    wire::{
-        ListNodesRequest, NodeRole, list_nodes_request::Filters, raft_member_status::Reachability,
-    },
-};
+use protocol::swarm::{ClusterSummary, MemberSummary};
 use swarm_client::{Client, Error, time};
 use tokio::{
     sync::watch,
@@ -18,7 +13,7 @@ use tonic::Code;
 
 use super::{Publisher, REFRESH_INTERVAL, in_time, pause, reconnect};
 
-/// How long the leader may take to say which managers it reaches.
+/// How long the search for a manager with a leader may take.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Default)]
@@ -56,9 +51,9 @@ pub(super) async fn follow(
 ) {
     let mut state = ClusterState::default();
     loop {
-        let (client, mut began_at) = (current.borrow().clone(), Instant::now());
+        let (mut client, mut began_at) = (current.borrow().clone(), Instant::now());
         let node_id = client.node_id.clone();
-        match in_time(read(client, &state)).await {
+        match in_time(client.cluster_summary(state.members())).await {
             Ok(summary) => {
                 state = ClusterState { summary, read_at: Some(time::now()), error: None }
             }
@@ -87,33 +82,4 @@ pub(super) async fn follow(
         }
         pause(REFRESH_INTERVAL, began_at).await;
     }
-}
-
-async fn read(mut client: Client, before: &ClusterState) -> Result<ClusterSummary, Error> {
-    let summary = client.summaries.get_summary(GetSummaryRequest {}).await;
-    let mut summary = summary.map_err(|status| Error::of_call("dashboards", status))?.into_inner();
-    let members = &mut summary.raft.get_or_insert_default().members;
-    if members.iter().any(|member| member.is_leader && !member.is_local) {
-        // A follower hears only from the leader.
-        let filters = Some(Filters { roles: vec![NodeRole::Manager.into()], ..Default::default() });
-        let answer =
-            timeout(LEADER_TIMEOUT, client.control.list_nodes(ListNodesRequest { filters })).await;
-        let nodes =
-            answer.ok().and_then(Result::ok).map(|it| it.into_inner().nodes).unwrap_or_default();
-        for member in members {
-            if nodes.is_empty() {
-                member.is_reachable |= before
-                    .members()
-                    .iter()
-                    .all(|it| it.node_id != member.node_id || it.is_reachable);
-                continue;
-            }
-            let node = nodes.iter().find(|node| node.id == member.node_id);
-            let status = node.and_then(|node| node.manager_status.clone()).unwrap_or_default();
-            member.is_leader = status.leader;
-            member.is_reachable =
-                member.is_local || status.reachability() == Reachability::Reachable;
-        }
-    }
-    Ok(summary)
 }

@@ -148,7 +148,7 @@ fn row(&EventRow { event, node_name, count }: &EventRow<'_>) -> Markup {
                 }
             }
             td {
-                span.state.(severity(event).class()) { (event.event) }
+                span.state.(severity(event).name()) { (event.event) }
                 @if count > 1 { " " span.tag { (count) " times" } }
             }
             td { (node_link(&event.node_id, node_name)) }

@@ -119,7 +119,7 @@ fn missing_tasks_card(services: &[ServiceSummary]) -> Markup {
             @for MissingTasks { service, count, health } in groups.iter().take(TILES_MAX as usize) {
                 @let Health(severity, state) = health;
                 @let address = path("services", &service.name);
-                a.state.(severity.class()) href=(address) title=(service.error) {
+                a.state.(severity.name()) href=(address) title=(service.error) {
                     (service.name) ": " (count) " " (state)
                 }
             }
@@ -181,7 +181,7 @@ fn tile(node: &NodeSummary, task: &TaskSummary) -> Markup {
     let without_node = name.strip_suffix(&node.name).and_then(|rest| rest.strip_suffix('.'));
 
     html! {
-        a.state.(severity.class()) href=(address) title={ (name) ": " (state.to_lowercase()) } {
+        a.state.(severity.name()) href=(address) title={ (name) ": " (state.to_lowercase()) } {
             @if shows_name { (without_node.unwrap_or(&name)) }
         }
     }

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use protocol::swarm::{NetworkSummary, NodeSummary, ServiceSummary};
-use swarm_client::Error;
+use protocol::swarm::ServiceSummary;
+use swarm_client::{
+    Error,
+    attention::{self, Problem, Subject},
+};
 
 use crate::{
     feeds::ClusterState,
@@ -45,108 +48,31 @@ pub(crate) async fn render(Visit { cluster, query, .. }: Visit) -> Result<Conten
     Ok(Content { title: "Overview".to_owned(), body })
 }
 
-/// Something that needs the attention of an operator.
-struct Problem {
-    health: Health,
-    subject: Markup,
-    reason: String,
-}
-
-/// Returns the problems of all objects, the most severe first.
-fn find_problems(cluster: &ClusterState) -> Vec<Problem> {
-    let summary = &cluster.summary;
-
-    let mut found = Vec::from_iter(unreachable_managers(cluster));
-    found.extend(summary.services.iter().filter_map(unhealthy_service));
-    found.extend(summary.services.iter().filter_map(service_without_data));
-    found.extend(summary.nodes.iter().filter_map(unhealthy_node));
-    found.extend(summary.networks.iter().filter_map(nearly_full_network));
-
-    found.sort_by_key(|&Problem { health: Health(severity, _), .. }| severity);
-    found
-}
-
-/// Reports the unreachable voters, each of which brings the cluster closer to losing its quorum.
-fn unreachable_managers(cluster: &ClusterState) -> impl Iterator<Item = Problem> {
-    let voters = cluster.members().iter().filter(|member| member.is_voter);
-    voters.filter(|member| !member.is_reachable).map(|member| {
-        let node = node_link(&member.node_id, cluster.node_name(&member.node_id));
-        Problem {
-            health: Health(Severity::Bad, "unreachable"),
-            subject: html! { "Manager " (node) },
-            reason: format!("no raft messages from {}", member.address),
+/// Renders the object that has a problem.
+fn subject_of(problem: &Problem<'_>, cluster: &ClusterState) -> Markup {
+    match problem.subject {
+        Subject::Manager(member) => {
+            html! { "Manager " (node_link(&member.node_id, cluster.node_name(&member.node_id))) }
         }
-    })
-}
-
-/// Reports an unhealthy service with its error, or else with the message of its update.
-fn unhealthy_service(service: &ServiceSummary) -> Option<Problem> {
-    let health = Health::of_service(service);
-    if !health.is_problem() {
-        return None;
+        Subject::Service(service) => {
+            html! { "Service " (link("services", &service.name)) ", " (task_counts(service)) }
+        }
+        Subject::Node(node) => html! { "Node " (node_link(&node.id, &node.name)) },
+        Subject::Network(network) => html! { "Network " a href="/networks" { (network.name) } },
     }
-
-    let update = service.update.as_ref().map_or("", |update| &update.message);
-    let reason = if service.error.is_empty() { update } else { &service.error };
-    let subject =
-        html! { "Service " (link("services", &service.name)) ", " (task_counts(service)) };
-    Some(Problem { health, subject, reason: reason.to_owned() })
-}
-
-/// Reports a service whose tasks have moved away from the node that has the data of their volumes. The tasks run,
-/// so the service looks healthy and `unhealthy_service` misses it.
-fn service_without_data(service: &ServiceSummary) -> Option<Problem> {
-    if service.data_left_behind.is_empty() {
-        return None;
-    }
-
-    Some(Problem {
-        health: Health(Severity::Bad, "without its data"),
-        subject: html! { "Service " (link("services", &service.name)) },
-        reason: service.data_left_behind.clone(),
-    })
-}
-
-/// Reports a node that does not respond, or has a condition.
-fn unhealthy_node(node: &NodeSummary) -> Option<Problem> {
-    let health = Health::of_node(node);
-    if !health.is_problem() {
-        return None;
-    }
-
-    let status = node.status.as_ref().map_or("", |status| &status.message);
-    let conditions = node.conditions();
-    let fault = conditions.first().map_or(&node.disk_error, |worst| &worst.message);
-    Some(Problem {
-        health,
-        subject: html! { "Node " (node_link(&node.id, &node.name)) },
-        reason: format!("{status} {fault}"),
-    })
-}
-
-/// Reports a network that uses more than nine tenths of its addresses, before new tasks get none.
-fn nearly_full_network(network: &NetworkSummary) -> Option<Problem> {
-    let NetworkSummary { addresses, used_addresses, .. } = *network;
-    let is_nearly_full = addresses > 0 && 10 * used_addresses > 9 * addresses;
-    if !is_nearly_full {
-        return None;
-    }
-
-    Some(Problem {
-        health: Health(Severity::Warning, "nearly full"),
-        subject: html! { "Network " a href="/networks" { (network.name) } },
-        reason: format!("{used_addresses} of {addresses} addresses are in use"),
-    })
 }
 
 /// Renders the list of problems. An empty list is shown as good news only while the cluster has a leader, because
 /// the state may otherwise be outdated.
 fn problems(cluster: &ClusterState) -> Markup {
-    let found = find_problems(cluster);
+    let found = attention::problems(&cluster.summary);
     let list = html! {
         ul.problems {
-            @for Problem { health, subject, reason } in found.iter().take(PROBLEMS_MAX) {
-                li { div { (health) } div { (subject) div.muted { (short(reason)) } } }
+            @for problem in found.iter().take(PROBLEMS_MAX) {
+                li {
+                    div { (Health(problem.severity, problem.label)) }
+                    div { (subject_of(problem, cluster)) div.muted { (short(&problem.reason)) } }
+                }
             }
         }
         (more(found.len(), PROBLEMS_MAX))
@@ -223,28 +149,4 @@ fn stacks(services: &[&ServiceSummary]) -> Markup {
         (more(stacks.len(), STACKS_MAX))
     };
     html! { @if !stacks.is_empty() { (card("Stacks", list)) } }
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::wire::{NodeStatus, node_status::State};
-
-    use super::*;
-
-    #[test]
-    fn ready_node_with_a_condition_is_a_problem() {
-        for (name, health) in [
-            ("engine_stopped", Health(Severity::Bad, "engine stopped")),
-            ("engine_disk_low", Health(Severity::Warning, "engine disk low")),
-        ] {
-            let node = NodeSummary {
-                status: Some(NodeStatus { state: State::Ready.into(), ..Default::default() }),
-                condition_messages: [(name.to_owned(), "details".to_owned())].into(),
-                ..Default::default()
-            };
-
-            let problem = unhealthy_node(&node).expect("a problem");
-            assert_eq!((problem.health, problem.reason.trim()), (health, "details"));
-        }
-    }
 }

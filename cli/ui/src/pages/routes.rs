@@ -5,7 +5,7 @@ use protocol::{
     swarm::{HttpOverview, HttpRouteStatus},
     workload::utc,
 };
-use swarm_client::Error;
+use swarm_client::{Error, routes};
 
 use super::{answered, list_page, paged_table};
 use crate::{
@@ -13,7 +13,8 @@ use crate::{
     widgets::{link, short},
 };
 
-const HEADINGS: &[&str] = &["Route", "Service", "Tasks", "Certificate", "Expires", "Problems"];
+const HEADINGS: &[&str] =
+    &["Route", "Service", "Tasks", "Access", "Certificate", "Expires", "Problems"];
 
 /// The length of the date at the beginning of a time in UTC.
 const DATE_CHARS: usize = "2000-01-01".len();
@@ -43,6 +44,7 @@ fn cells(route: &HttpRouteStatus) -> Markup {
         th scope="row" { (short(&route.url)) }
         td { (link("services", &route.service)) }
         td { (route.serving_tasks) }
+        td { (short(&routes::access(route))) }
         td { (route.issuer) }
         td { @if has_certificate { (format!("{:.DATE_CHARS$}", utc(route.expires_at))) } }
         td.text { @for problem in &route.problems { div { (short(problem)) } } }

@@ -27,7 +27,7 @@ const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 impl Render for Health {
     fn render(&self) -> Markup {
-        html! { span.state.(self.0.class()) { (self.1.to_lowercase()) } }
+        html! { span.state.(self.0.name()) { (self.1.to_lowercase()) } }
     }
 }
 

@@ -72,7 +72,7 @@ fn service_row(
                 (labelled_box(PORTS_X, y, &published, &format!("to port {targets}")))
             }
             @for (index, _) in joined { (edge((SERVICES_X + WIDTH, y), (NETWORKS_X, middle(index, networks.len(), rows)))) }
-            g.(health.0.class()) { (labelled_box(SERVICES_X, y, &service.name, health.1)) }
+            g.(health.0.name()) { (labelled_box(SERVICES_X, y, &service.name, health.1)) }
         }
     }
 }

@@ -85,7 +85,8 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "VolumeData/ExportVolume"
         | "VolumeData/ImportVolume" => LocalVolume,
         "Exec/Run" => Exec,
-        "Stacks/Deploy"
+        "Plans/Deploy"
+        | "Stacks/Deploy"
         | "Stacks/Rollback"
         | "Stacks/Forget"
         | "HttpRoutes/RenewHost"

@@ -9,6 +9,7 @@ mod attachments;
 mod audit;
 mod backup;
 mod ca;
+mod conditions;
 mod control;
 mod demotion;
 mod diagnostics;
@@ -58,14 +59,15 @@ use node_transport::{
 };
 use protocol::{
     swarm::{
-        advisor_server::AdvisorServer, diagnostics_server::DiagnosticsServer,
-        doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
+        advisor_server::AdvisorServer, conditions_server::ConditionsServer,
+        diagnostics_server::DiagnosticsServer, doubt_server::DoubtServer,
+        exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
         local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
-        permissions_server::PermissionsServer, replication_server::ReplicationServer,
-        sent_folders_server::SentFoldersServer, stacks_server::StacksServer,
-        summaries_server::SummariesServer, updates_server::UpdatesServer,
-        usage_server::UsageServer, viewer_server::ViewerServer,
+        permissions_server::PermissionsServer, plans_server::PlansServer,
+        replication_server::ReplicationServer, sent_folders_server::SentFoldersServer,
+        stacks_server::StacksServer, summaries_server::SummariesServer,
+        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
         volume_backups_server::VolumeBackupsServer, volume_data_server::VolumeDataServer,
         volume_moves_server::VolumeMovesServer,
     },
@@ -92,7 +94,6 @@ use self::{
     local_volumes::LocalVolumeService, raft::Replication, viewer::ViewerService,
 };
 
-pub use self::http_routes::HttpRouteCalls;
 pub use self::{
     access::{Access, CallerAddress},
     advisor::Advisor,
@@ -105,6 +106,7 @@ pub use self::{
     dispatcher::Dispatcher,
     exec::ExecService,
     health::Health,
+    http_routes::HttpRouteCalls,
     images::{ImageCalls, ImageCopies, dial_for_images},
     ingress::IngressService,
     local_manager::LocalManagerService,
@@ -217,7 +219,11 @@ impl Services {
     fn shared_routes(&self) -> Routes {
         let control = ControlServer::new(self.control.clone());
         let updates = UpdatesServer::new(self.control.clone());
-        let stacks = StacksServer::new(stacks::StackCalls::new(self.control.clone()));
+        let stack_calls = Arc::new(stacks::StackCalls::new(self.control.clone()));
+        let plans = PlansServer::from_arc(stack_calls.clone());
+        let stacks = StacksServer::from_arc(stack_calls);
+        let conditions =
+            ConditionsServer::new(conditions::ConditionService::new(self.control.clone()));
         let permissions = permissions::PermissionService::new(self.control.clone());
         let advisor = AdvisorServer::new(self.advisor.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
@@ -238,6 +244,8 @@ impl Services {
             .add_service(limited!(updates))
             .add_service(limited!(PermissionsServer::new(permissions)))
             .add_service(limited!(stacks).max_encoding_message_size(ANSWER_BYTES_MAX))
+            .add_service(limited!(plans).max_encoding_message_size(ANSWER_BYTES_MAX))
+            .add_service(limited!(conditions).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(SummariesServer::new(self.monitor.clone())))
             .add_service(limited!(UsageServer::new(self.monitor.clone())))
             .add_service(limited!(ExtensionsServer::new(self.control.clone())))

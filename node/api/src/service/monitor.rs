@@ -22,6 +22,7 @@ use protocol::{
     },
     usage::TASKS_MAX,
 };
+use rollout::health::service_condition;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 use tonic::{Request, Response, Status};
 
@@ -107,6 +108,7 @@ impl Summaries for MonitorService {
         for service in &mut cluster.services {
             service.restarts = restarts.of_service(&service.id);
             service.keeps_restarting = restarts.keeps_restarting(&service.id, now);
+            service.set_condition(service_condition(service));
         }
 
         redact(role, cluster.services.iter_mut().map(|service| &mut service.error));

@@ -1,4 +1,4 @@
-//! `swarm.v1.Stacks`: checks, stores, reads and deletes the revisions of stacks, rolls back to an earlier revision,
+//! `swarm.v1.Stacks` and `Plans`: plans, stores, reads and deletes the revisions of stacks, rolls back to an earlier revision,
 //! and lists the secrets and configs that a stack no longer uses.
 //!
 //! The specs of a stack can take much memory, so a call waits for a turn before it holds them. A
@@ -7,11 +7,14 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use actors_manager::{
-    control::{Error, logic::viewer::Redact},
+    control::{
+        Error,
+        logic::{plan::node_change, viewer::Redact},
+    },
     stacks::logic::{
         read,
         rights::author,
-        submit::{ServiceRefusal, Submission, check_forget, unsupported_beyond},
+        submit::{ServiceRefusal, Submission, check_forget, forget, unsupported_beyond},
     },
 };
 use actors_state::{
@@ -22,9 +25,11 @@ use prost::Message;
 use protocol::{
     operator::OperatorRole,
     swarm::{
-        CheckStackResponse, DeployStackRequest, DeployStackResponse, DeploymentTicket,
-        ForgetStackRequest, ForgetStackResponse, GetStackRequest, GetStackResponse,
-        ListUnusedRequest, ListUnusedResponse, RollbackStackRequest, Stack, stacks_server::Stacks,
+        CheckStackResponse, DeployStackRequest, DeployStackResponse, DeploymentPlan,
+        DeploymentTicket, ForgetStackRequest, ForgetStackResponse, GetStackRequest,
+        GetStackResponse, ListUnusedRequest, ListUnusedResponse, PlanNodeChangeRequest,
+        PlanNodeChangeResponse, RollbackStackRequest, Stack, plans_server::Plans,
+        stacks_server::Stacks,
     },
 };
 use rand::rngs::OsRng;
@@ -115,16 +120,16 @@ impl StackCalls {
             // After a mere check, the client can still create the objects that the services refer to.
             let needs_objects = mode == SubmitMode::Deploy;
             let verdict = submission.check(&view, needs_objects, &mut OsRng);
-            Ok((verdict.map(|()| submission), turn))
+            Ok((verdict.map(|()| (submission.outline(&view), submission)), turn))
         });
         let (verdict, _turn) = prepared.await?.into_inner();
-        let submission = verdict.map_err(deployment_refusal)?;
+        let (plan, submission) = verdict.map_err(deployment_refusal)?;
 
         let stack = match mode {
             SubmitMode::Check => None,
             SubmitMode::Deploy => self.store(submission).await?.state(&name),
         };
-        Ok(Response::new(DeployStackResponse { stack }))
+        Ok(Response::new(DeployStackResponse { stack, plan: Some(plan) }))
     }
 
     /// Stores a revision, and returns the view after the write. `uploads` are the parts that do not fit into
@@ -172,7 +177,7 @@ fn forget_unless_deployed(
         return Err(Error::FailedPrecondition(text));
     }
 
-    Ok(tx.remove_state::<Stack>(name)?)
+    Ok(forget(tx, name)?)
 }
 
 /// Joins the messages of a deployment into one request: the first message, with the services of all. The limits are
@@ -263,10 +268,10 @@ impl Stacks for StackCalls {
             let submission = Submission::rollback(&view, request, author(&view, &caller)?, now)?;
             let needs_objects = true;
             let verdict = submission.check(&view, needs_objects, &mut OsRng);
-            Ok((verdict.map(|()| submission), turn))
+            Ok((verdict.map(|()| (submission.outline(&view), submission)), turn))
         });
         let (verdict, _turn) = prepared.await?.into_inner();
-        let submission = verdict.map_err(rollback_refusal)?;
+        let (plan, submission) = verdict.map_err(rollback_refusal)?;
 
         let stack = if is_dry_run {
             // This transaction never reaches the store.
@@ -275,7 +280,7 @@ impl Stacks for StackCalls {
         } else {
             self.store(submission).await?.state(&name)
         };
-        Ok(Response::new(DeployStackResponse { stack }))
+        Ok(Response::new(DeployStackResponse { stack, plan: Some(plan) }))
     }
 
     /// Ends the rollout of a stack and deletes its revisions, if the caller has the right. Its objects stay.
@@ -310,6 +315,38 @@ impl Stacks for StackCalls {
         run_blocking(move || {
             let _turn = turn;
             read::unused(&view, &request.get_ref().name)
+        })
+        .await
+    }
+}
+
+#[tonic::async_trait]
+impl Plans for StackCalls {
+    async fn plan_deployment(
+        &self,
+        request: Request<Streaming<DeployStackRequest>>,
+    ) -> StackResult<DeploymentPlan> {
+        let checked = self.submit(request, SubmitMode::Check).await?;
+        Ok(checked.map(|answer| answer.plan.unwrap_or_default()))
+    }
+
+    async fn deploy(
+        &self,
+        request: Request<Streaming<DeployStackRequest>>,
+    ) -> StackResult<DeployStackResponse> {
+        self.submit(request, SubmitMode::Deploy).await
+    }
+
+    async fn plan_node_change(
+        &self,
+        request: Request<PlanNodeChangeRequest>,
+    ) -> StackResult<PlanNodeChangeResponse> {
+        let turn = self.turn(&caller(&request)?).await?;
+        let view = self.control.read().await?;
+
+        run_blocking(move || {
+            let _turn = turn;
+            node_change::answer(&view, request.into_inner())
         })
         .await
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actors_agent::agent::traits::ExecutorError;
 use node_task_inputs::values::INTERRUPTED;
-use protocol::compose_project::first_health_timeout;
+use protocol::{compose_project::first_health_timeout, reason::NOT_HEALTHY_YET};
 use tokio::time::timeout;
 
 use super::{TaskContainer, destroyed};
@@ -29,14 +29,14 @@ impl TaskContainer {
                 ContainerPhase::Running | ContainerPhase::Starting => {
                     Box::pin(self.check_manual_changes(&container, until_running)).await?;
                     if until_running && container.phase == ContainerPhase::Running {
-                        return Box::pin(self.await_route_target()).await;
+                        return Box::pin(self.await_route_target(&container)).await;
                     }
                 }
                 // The status of the task shows the failure, and the agent repeats this step.
                 ContainerPhase::Unhealthy(ref error)
                     if until_running && self.may_still_become_healthy(&container) =>
                 {
-                    return Err(ExecutorError::Temporary(format!("not healthy yet: {error}")));
+                    return Err(ExecutorError::Temporary(format!("{NOT_HEALTHY_YET}: {error}")));
                 }
                 ContainerPhase::Unhealthy(ref error) => {
                     return self.fail(&container, error.clone()).await;
@@ -57,6 +57,7 @@ impl TaskContainer {
             let loss = tokio::select! {
                 biased;
                 _ = changed => continue,
+                () = Box::pin(self.change_of_routes(&container)), if !until_running => continue,
                 loss = self.lost_connection(&container) => loss,
             };
 
@@ -125,7 +126,9 @@ impl TaskContainer {
             return if settings.is_paused { Err(paused) } else { Ok(()) };
         }
         let node = self.node.description().await.unwrap_or_default();
-        let mut remarks = vec![settings.describe(&self.task, &node, has_ingress)];
+        // The obstacle comes first, because managers recognize it by the beginning of the error.
+        let mut remarks = Vec::from_iter(Box::pin(self.known_route_obstacle(container)).await);
+        remarks.push(settings.describe(&self.task, &node, has_ingress));
         remarks.extend(name_remark);
         remarks.extend(self.folder_remarks.borrow().iter().cloned());
         remarks.retain(|remark| !remark.is_empty());

@@ -1,41 +1,67 @@
-//! Keeps a task with HTTP routes starting until its container listens on one of their targets. Otherwise an update
-//! would replace a working task by one that answers no request.
+//! Finds out whether the HTTP routes of a task reach its container, by connecting on the path that requests take.
+//!
+//! The task keeps starting until they do. Otherwise an update would replace a working task by one that answers no
+//! request. Afterwards, its status has an obstacle for as long as a route does not reach it.
 
 use std::{
-    cell::{Cell, OnceCell},
-    net::SocketAddr,
+    cell::{Cell, OnceCell, RefCell},
+    future::pending,
+    net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
 use actors_agent::agent::traits::ExecutorError;
+use futures_util::future::join_all;
 use node_os::listening_sockets;
 use protocol::{
     http::readiness::{self, SUCCESSOR_LABEL, TARGET_TIMEOUT, WRONG_TARGET},
     wire::{PortConfig, port_config::Protocol},
 };
 use tokio::{
+    net::TcpStream,
     task::spawn_blocking,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::TaskContainer;
+use crate::observed_container::ObservedContainer;
 
-/// For how long the sockets are read in quick succession. Afterwards the agent repeats the step every second.
+/// For how long the targets are tried in quick succession. Afterwards the agent repeats the step every second.
 const QUICK_START: Duration = Duration::from_secs(2);
 
-/// The first pause between two looks. Later ones grow, because each look makes the kernel walk all its connections.
+/// The first pause between two attempts. Later ones grow, because each failure makes the kernel list its sockets.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long an engine may take to notice the end of a container.
-const EXIT_NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection may take. This allows for one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// The times that limit the wait of one container for its target.
+/// How often the targets of a running task are tried: while all were reached, and after a failure.
+const REACHED_INTERVAL: Duration = Duration::from_secs(15);
+const FAILED_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After how many failures in a row a task that was reached has an obstacle. A server may close its port to reload.
+const FAILURES_MAX: u32 = 3;
+
+/// The result of one attempt on each target.
+#[derive(Debug, Default)]
+struct Probe {
+    /// Why the first of the unreached targets was not reached.
+    obstacle: Option<String>,
+    has_reached_any: bool,
+}
+
+/// What is known about the targets of one container.
 #[derive(Debug, Default)]
 pub(super) struct TargetWait {
     /// When the container was first seen running and healthy.
     since: OnceCell<Instant>,
     /// Since when the container has had an open port that its routes do not reach, but that other clients may use.
     has_other_port_since: Cell<Option<Instant>>,
+    /// When the running task was last tried. `None` before that, and in a daemon that has only adopted it.
+    probed_at: Cell<Option<Instant>>,
+    failures: Cell<u32>,
+    /// What the status of the running task says.
+    obstacle: RefCell<Option<String>>,
 }
 
 impl TargetWait {
@@ -49,6 +75,23 @@ impl TargetWait {
         self.has_other_port_since.set(has_other_port.then_some(since));
     }
 
+    /// Records an attempt on a running task. Returns whether its obstacle has changed.
+    fn record_probe(&self, obstacle: Option<String>, now: Instant) -> bool {
+        let is_first = self.probed_at.replace(Some(now)).is_none();
+        let failures = if obstacle.is_some() { self.failures.get().saturating_add(1) } else { 0 };
+        self.failures.set(failures);
+
+        if !is_first && (1..FAILURES_MAX).contains(&failures) {
+            return false;
+        }
+        self.obstacle.replace(obstacle.clone()) != obstacle
+    }
+
+    fn next_probe(&self) -> Instant {
+        let interval = if self.failures.get() == 0 { REACHED_INTERVAL } else { FAILED_INTERVAL };
+        self.probed_at.get().map_or_else(Instant::now, |last| last + interval)
+    }
+
     fn has_expired(&self, now: Instant) -> bool {
         self.has_other_port_since.get().is_some_and(|since| now - since >= TARGET_TIMEOUT)
     }
@@ -60,50 +103,109 @@ impl TaskContainer {
         self.task.spec.as_ref().map_or(&[], |spec| &spec.http_targets)
     }
 
-    /// Returns a temporary error, which the status of the task shows, while a running container has no open target.
-    pub(super) async fn await_route_target(&self) -> Result<(), ExecutorError> {
-        if self.route_targets().is_empty() {
-            return Ok(());
-        }
+    /// Returns a temporary error, which the status of the task shows, while a started container may not count as running.
+    pub(super) async fn await_route_target(
+        &self,
+        container: &ObservedContainer,
+    ) -> Result<(), ExecutorError> {
         let since = *self.target_wait.since.get_or_init(Instant::now);
 
         loop {
-            let Some(pid) = self.visible_pid() else { return without_process(since.elapsed()) };
-            let Some(listeners) = listeners_of(pid).await else { return self.without_sockets() };
-            let Some(obstacle) = readiness::obstacle(self.route_targets(), &listeners) else {
+            let probe = self.probe(container).await;
+            let Some(obstacle) = self.obstacle_to_start(&probe) else {
+                self.shown.replace(Some(probe.obstacle.clone().unwrap_or_default()));
+                self.target_wait.record_probe(probe.obstacle, Instant::now());
                 return Ok(());
             };
 
-            let now = Instant::now();
-            self.target_wait.record(&obstacle, self.endpoint_ports(), now);
-            if self.target_wait.has_expired(now) && !self.replaces_running_task() {
-                return Ok(());
-            }
-
             let waited = since.elapsed();
             if waited >= QUICK_START {
-                return Err(ExecutorError::Temporary(obstacle));
+                return Err(ExecutorError::Temporary(obstacle.to_owned()));
             }
             sleep(FIRST_PAUSE.max(waited / 2)).await;
         }
     }
 
+    /// Returns the obstacle of a probe, unless the task runs all the same for the sake of its other routes or ports.
+    fn obstacle_to_start<'p>(&self, probe: &'p Probe) -> Option<&'p str> {
+        let obstacle = probe.obstacle.as_deref()?;
+        let now = Instant::now();
+        self.target_wait.record(obstacle, self.endpoint_ports(), now);
+
+        let is_of_use = probe.has_reached_any || self.target_wait.has_expired(now);
+        (!is_of_use || self.replaces_running_task()).then_some(obstacle)
+    }
+
+    /// Why a route does not reach the running task.
+    pub(crate) fn route_obstacle(&self) -> Option<String> {
+        self.target_wait.obstacle.borrow().clone()
+    }
+
+    /// The same, also for a task that this daemon has adopted.
+    pub(super) async fn known_route_obstacle(
+        &self,
+        container: &ObservedContainer,
+    ) -> Option<String> {
+        if self.target_wait.probed_at.get().is_none() {
+            self.probe_running(container).await;
+        }
+        self.route_obstacle()
+    }
+
+    /// Returns when a route has stopped reaching the running task, or reaches it again.
+    pub(super) async fn change_of_routes(&self, container: &ObservedContainer) {
+        if self.route_targets().is_empty() {
+            return pending().await;
+        }
+
+        loop {
+            sleep_until(self.target_wait.next_probe()).await;
+            if self.probe_running(container).await {
+                return;
+            }
+        }
+    }
+
+    /// Tries the targets of the running task. Returns whether its obstacle has changed.
+    async fn probe_running(&self, container: &ObservedContainer) -> bool {
+        let probe = self.probe(container).await;
+        self.target_wait.record_probe(probe.obstacle, Instant::now())
+    }
+
+    async fn probe(&self, container: &ObservedContainer) -> Probe {
+        let targets = self.route_targets();
+        if targets.is_empty() {
+            return Probe::default();
+        }
+        let Some(address) = self.overlays().proxy_address(container) else {
+            let obstacle = format!("{WRONG_TARGET}: it has not joined the ingress network");
+            return Probe { obstacle: Some(obstacle), has_reached_any: false };
+        };
+
+        let reached =
+            join_all(targets.iter().map(|target| accepts_connection(address, *target))).await;
+        let obstacle = match reached.iter().position(|is_reached| !is_reached) {
+            Some(first) => {
+                let listeners = self.listeners().await.unwrap_or_default();
+                Some(readiness::explain_refusal(targets[first], &listeners))
+            }
+            None => None,
+        };
+
+        Probe { obstacle, has_reached_any: reached.contains(&true) }
+    }
+
+    /// Returns the addresses on which the container listens. They only explain a failure, because gVisor hides them.
+    async fn listeners(&self) -> Option<Vec<SocketAddr>> {
+        let pid = self.process.borrow().as_ref()?.identity.pid;
+        let sockets =
+            spawn_blocking(move || listening_sockets::of_process(pid)).await.ok()?.ok()?;
+
+        Some(sockets.iter().map(|socket| socket.local_address).collect())
+    }
+
     fn endpoint_ports(&self) -> &[PortConfig] {
         self.task.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
-    }
-
-    fn visible_pid(&self) -> Option<i32> {
-        self.process.borrow().as_ref().map(|process| process.identity.pid)
-    }
-
-    /// The result for a container whose sockets cannot be read. If it has just ended, the next attempt reports how.
-    fn without_sockets(&self) -> Result<(), ExecutorError> {
-        let is_alive =
-            self.process.borrow().as_ref().is_some_and(|main| main.identity.is_running());
-        if is_alive {
-            return Ok(());
-        }
-        Err(ExecutorError::Temporary("the container has ended before it listened".to_owned()))
     }
 
     fn replaces_running_task(&self) -> bool {
@@ -112,20 +214,10 @@ impl TaskContainer {
     }
 }
 
-/// The result for a container that runs according to its engine, but whose process was never found. Usually it has
-/// crashed at once. If the engine reports no end, the engine is on another machine, whose sockets cannot be seen.
-fn without_process(waited: Duration) -> Result<(), ExecutorError> {
-    if waited >= EXIT_NOTICE_TIMEOUT {
-        return Ok(());
-    }
-    Err(ExecutorError::Temporary("checking that the container keeps running".to_owned()))
-}
+async fn accepts_connection(address: Ipv4Addr, target: u32) -> bool {
+    let Ok(port) = u16::try_from(target) else { return false };
 
-/// Returns the addresses on which the programs in the container of a process listen.
-async fn listeners_of(pid: i32) -> Option<Vec<SocketAddr>> {
-    let sockets = spawn_blocking(move || listening_sockets::of_process(pid)).await.ok()?.ok()?;
-
-    Some(sockets.iter().map(|socket| socket.local_address).collect())
+    matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await, Ok(Ok(_)))
 }
 
 #[cfg(test)]
@@ -138,6 +230,23 @@ mod tests {
 
     fn wrong_port() -> String {
         readiness::obstacle(&[80], &["0.0.0.0:3000".parse().unwrap()]).unwrap()
+    }
+
+    #[test]
+    fn running_task_has_an_obstacle_from_the_third_failure_to_the_next_success() {
+        let wait = TargetWait::default();
+        let now = Instant::now();
+        wait.record_probe(None, now);
+
+        let changes = [(); 4].map(|()| wait.record_probe(Some(no_listener()), now));
+
+        assert_eq!(changes, [false, false, true, false]);
+        assert!(wait.record_probe(None, now));
+    }
+
+    #[test]
+    fn adopted_task_has_its_obstacle_at_once() {
+        assert!(TargetWait::default().record_probe(Some(wrong_port()), Instant::now()));
     }
 
     #[test]

@@ -1,116 +1,36 @@
 //! Decides from a snapshot whether a service has converged, is progressing, is blocked or has failed.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write,
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt::Write, time::Duration};
 
 use protocol::{
     defaults,
-    http::readiness::{WRONG_TARGET, WRONG_TARGET_TIMEOUT},
+    http::readiness::WRONG_TARGET_TIMEOUT,
+    stop,
     wire::{
         Service, Task, TaskSpec, TaskState, restart_policy::RestartCondition, service_spec::Mode,
     },
 };
 
-use super::task_exits::{InstanceExits, TaskExits};
-use crate::object::{
-    mode::{is_global, is_job, mode},
-    task::{Instance, created, is_running, is_wanted, state},
+use super::{
+    snapshot::{Instances, ServiceSnapshot, end, error, is_on_node, is_stopping, is_to_go},
+    task_exits::{InstanceExits, TaskExits},
+};
+use crate::{
+    health::{ObstacleKind, TaskCondition},
+    object::{
+        mode::{is_global, is_job, mode},
+        task::{Instance, is_running, is_wanted, state},
+    },
 };
 
 /// How long a blocker may last before the wait fails.
 pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a task may stay on a node that is down before the wait fails.
+const LOST_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// The number of tasks of one instance that end during a wait until the wait fails.
 pub(super) const ENDS_MAX: usize = 3;
-
-/// A service and its tasks, as the manager returned them in one poll.
-#[derive(Clone, Debug, Default)]
-pub struct ServiceSnapshot {
-    pub service: Service,
-    /// How many tasks should run.
-    pub desired: u64,
-    pub tasks: Vec<Task>,
-    /// The IDs of the tasks that match the current spec. Tasks that should stop are included only in the
-    /// first poll of a spec version.
-    pub up_to_date: BTreeSet<String>,
-    /// The nodes that are down or removed, and have tasks that should stop or that are bound to them.
-    /// They will not report whether these tasks have stopped. Filled in once all other tasks run.
-    pub lost_nodes: BTreeSet<String>,
-}
-
-impl ServiceSnapshot {
-    /// Returns the running tasks whose specs mount a local volume. [`Self::bound_to_nodes`] also considers constraints
-    /// and the volumes of images.
-    pub fn with_volumes(&self) -> impl Iterator<Item = &Task> {
-        let mounts_volume = |spec: &TaskSpec| spec.binding_mounts().next().is_some();
-
-        let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
-        running.filter(move |task| task.spec.as_ref().is_some_and(mounts_volume))
-    }
-
-    /// Returns the running tasks that local volumes or constraints may bind to their nodes. If its node goes down, such a
-    /// task can stay there instead of being replaced, and still shows its last state, RUNNING.
-    pub fn bound_to_nodes(&self) -> impl Iterator<Item = &Task> {
-        // A change of constraints need not replace a task, so both specs count.
-        let is_constrained =
-            self.service.spec.as_ref().is_some_and(|spec| !spec.constraints().is_empty());
-        let may_be_bound = move |spec: &TaskSpec| {
-            let constraints =
-                spec.placement.as_ref().map_or(&[][..], |placement| &placement.constraints);
-            let may_be_pinned = is_constrained || !constraints.is_empty();
-            spec.may_have_local_volumes() || (may_be_pinned && !is_global(&self.service))
-        };
-
-        let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
-        running.filter(move |task| task.spec.as_ref().is_some_and(may_be_bound))
-    }
-
-    /// Returns the tasks that should stop and have not stopped on their nodes.
-    pub fn leaving(&self) -> impl Iterator<Item = &Task> {
-        self.tasks.iter().filter(|task| is_stopping(task))
-    }
-
-    /// Whether every task that should run is running.
-    pub fn is_settled(&self) -> bool {
-        self.tasks.iter().filter(|task| is_wanted(task)).all(is_running)
-    }
-
-    /// Whether a task runs with the current spec or, for a job, has completed.
-    pub(super) fn is_done(&self, task: &Task) -> bool {
-        if is_job(&self.service) {
-            return state(task) == TaskState::Complete && !is_to_go(task);
-        }
-        is_wanted(task) && is_running(task) && self.up_to_date.contains(&task.id)
-    }
-
-    /// Whether a task has ended by itself although it should not have.
-    pub(super) fn has_failed(&self, task: &Task) -> bool {
-        if task.is_abandoned() {
-            return false;
-        }
-
-        let has_completed = state(task) == TaskState::Complete;
-        matches!(state(task), TaskState::Failed | TaskState::Rejected)
-            || has_completed && !is_job(&self.service)
-    }
-
-    /// Returns the tasks by instance, the newest first.
-    fn instances(&self) -> Instances<'_> {
-        let is_global = is_global(&self.service);
-        let mut instances = Instances::new();
-        for task in &self.tasks {
-            instances.entry(Instance::of(task, is_global)).or_default().push(task);
-        }
-        instances.values_mut().for_each(|tasks| tasks.sort_by_key(|task| created(task)));
-        instances
-    }
-}
-
-/// The tasks of each instance, the newest first.
-type Instances<'s> = BTreeMap<Instance, Vec<&'s Task>>;
 
 /// A condition that is an error if it lasts. Contains the ID of the task, because each task has its
 /// own time: the many short stops of a rolling update are no error.
@@ -122,7 +42,9 @@ pub(super) enum Blocker {
     Ended(String),
     /// A task that should stop does not.
     Stopping(String),
-    /// The container of a task listens, but not where its routes lead.
+    /// A task waits for its node, which is down.
+    Lost(String),
+    /// A route does not reach the container of a task.
     WrongTarget(String),
 }
 
@@ -167,41 +89,12 @@ pub fn slots(seen: &ServiceSnapshot) -> Vec<Slot> {
     instances.iter().zip(1..).filter_map(|(instance, position)| slot(instance, position)).collect()
 }
 
-/// Whether the task should be deleted from the store.
-pub(super) fn is_to_go(task: &Task) -> bool {
-    task.desired_state >= TaskState::Remove as i32
-}
-
-/// Whether a node has the task and has not reported its end.
-fn is_on_node(task: &Task) -> bool {
-    (TaskState::Assigned..=TaskState::Running).contains(&state(task))
-}
-
-/// Whether a task should stop and its node has not reported its end.
-fn is_stopping(task: &Task) -> bool {
-    !is_wanted(task) && is_on_node(task)
-}
-
-fn error(task: &Task) -> &str {
-    task.status
-        .as_ref()
-        .map_or("", |status| if status.err.is_empty() { &status.message } else { &status.err })
-}
-
-/// Describes how a task ended: its state, and its error if it has one.
-pub(super) fn end(task: &Task) -> String {
-    match (state(task).as_str_name(), error(task)) {
-        (state, "") => state.to_owned(),
-        (state, error) => format!("{state}: {error}"),
-    }
-}
-
 /// Evaluates a snapshot and the tasks that have ended during the wait.
 pub(super) fn evaluate(seen: &ServiceSnapshot, ends: &TaskExits) -> Verdict {
     let mut instances = seen.instances();
     instances.retain(|_, tasks| !tasks.iter().all(|task| is_to_go(task)));
     let failing = |(instance, tasks): (&Instance, &Vec<&Task>)| {
-        let is_done = tasks.iter().any(|task| seen.is_done(task));
+        let is_done = tasks.iter().any(|task| ends.is_done(seen, task));
         if is_done { None } else { crash_loop(instance, ends.of(instance)?) }
     };
     if let Some(why) = instances.iter().find_map(failing) {
@@ -210,15 +103,16 @@ pub(super) fn evaluate(seen: &ServiceSnapshot, ends: &TaskExits) -> Verdict {
     let desired = desired(seen, &instances, ends);
     let tasks: Vec<_> = instances.values().flatten().copied().collect();
     let done: BTreeSet<_> =
-        tasks.iter().filter(|task| seen.is_done(task)).map(|task| task.id.clone()).collect();
+        tasks.iter().filter(|task| ends.is_done(seen, task)).map(|task| task.id.clone()).collect();
     let is_done = done.len() as u64 == desired;
     if is_done && is_job(&seen.service) && !done.is_empty() {
         return Verdict::Completed;
     }
-    if is_done && tasks.iter().filter(|task| is_wanted(task)).count() as u64 == desired {
+    let standing = tasks.iter().filter(|task| is_wanted(task) || done.contains(&task.id));
+    if is_done && standing.count() as u64 == desired {
         return leaving(seen).unwrap_or(Verdict::Running(done));
     }
-    let blocked = stuck(seen, &instances, ends).or_else(|| with_wrong_target(&instances));
+    let blocked = stuck(seen, &instances, ends).or_else(|| unreachable(seen, &instances));
     blocked.unwrap_or_else(|| {
         Verdict::Progressing(progress(seen, &instances, ends, done.len(), desired))
     })
@@ -229,7 +123,7 @@ fn desired(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) 
     if is_global(&seen.service) {
         // The manager gives a task to every suitable node.
         let counts = |(instance, tasks): &(&Instance, &Vec<&Task>)| {
-            tasks.iter().any(|task| is_wanted(task) || seen.is_done(task))
+            tasks.iter().any(|task| is_wanted(task) || ends.is_done(seen, task))
                 || tasks.first().is_some_and(|task| has_ended(seen, instance, task, ends))
         };
         return instances.iter().filter(counts).count() as u64;
@@ -245,7 +139,7 @@ fn desired(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) 
 
 /// Whether the newest task of an instance ended before the wait and will not be replaced.
 fn is_past(seen: &ServiceSnapshot, tasks: &[&Task], ends: &TaskExits) -> bool {
-    let is_over = !tasks.iter().any(|task| is_wanted(task) || seen.is_done(task));
+    let is_over = !tasks.iter().any(|task| is_wanted(task) || ends.is_done(seen, task));
     let newest = tasks.first().filter(|_| is_over);
     newest
         .is_some_and(|task| ends.is_ignored(seen, task) && ends.is_current(task) && !is_to_go(task))
@@ -254,9 +148,9 @@ fn is_past(seen: &ServiceSnapshot, tasks: &[&Task], ends: &TaskExits) -> bool {
 /// Whether the newest task of an instance has ended during the wait, and another one should follow.
 fn has_ended(seen: &ServiceSnapshot, instance: &Instance, task: &Task, ends: &TaskExits) -> bool {
     let has_ended = match instance {
-        Instance::Slot(_) => state(task) > TaskState::Running && !seen.is_done(task),
+        Instance::Slot(_) => state(task) > TaskState::Running && !ends.is_done(seen, task),
         // If the manager has stopped the task, the node may not run it any more.
-        Instance::Node(_) => seen.has_failed(task),
+        Instance::Node(_) => ends.is_unexpected(seen, task),
     };
     has_ended && !is_to_go(task) && ends.is_current(task) && !ends.is_ignored(seen, task)
 }
@@ -279,9 +173,9 @@ fn progress(
     done: usize,
     desired: u64,
 ) -> String {
-    let what = if is_job(&seen.service) { "completed" } else { "tasks run" };
-    let mut text = format!("{done} of {desired} {what}");
-    let is_other = |(_, task): &(&Instance, &Task)| is_wanted(task) && !seen.is_done(task);
+    let mut text = counts(seen, done, desired);
+
+    let is_other = |(_, task): &(&Instance, &Task)| is_wanted(task) && !ends.is_done(seen, task);
     if let Some((instance, task)) = newest(instances).find(is_other) {
         let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
         if is_running(task) && !seen.up_to_date.contains(&task.id) {
@@ -299,40 +193,40 @@ fn progress(
     text
 }
 
-/// Returns `Stuck` if a task has yet to leave its node: it waits on a node that is down, or it should
-/// stop and still runs. Other tasks on lost nodes are ignored, because their stop will not be reported.
-fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
-    if let Some(task) = seen.bound_to_nodes().find(|task| seen.lost_nodes.contains(&task.node_id)) {
-        let why = format!("task {} waits for its node, which is down", task.id);
-        return Some(Verdict::Stuck {
-            obstacle: Blocker::Stopping(task.id.clone()),
-            why,
-            patience: stop_patience(task),
-        });
+/// Says how many tasks have completed or serve. During an update, the old tasks serve too.
+fn counts(seen: &ServiceSnapshot, done: usize, desired: u64) -> String {
+    if is_job(&seen.service) {
+        return format!("{done} of {desired} completed");
     }
 
-    let task = seen.leaving().find(|task| !seen.lost_nodes.contains(&task.node_id))?;
+    let serving = seen.tasks.iter().filter(|task| seen.serves(task)).count();
+    if serving > done {
+        return format!("{serving} of {desired} tasks run, {done} updated");
+    }
+    format!("{done} of {desired} tasks run")
+}
+
+/// Returns `Stuck` if a task should stop and still runs. A lost task is ignored, because its stop will not be reported.
+fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
+    let task = seen.leaving().find(|task| seen.condition(task) != TaskCondition::Lost)?;
     let instance = Instance::of(task, is_global(&seen.service));
+
     let why = format!("task {} {instance} has not stopped", task.id);
     let obstacle = Blocker::Stopping(task.id.clone());
     Some(Verdict::Stuck { obstacle, why, patience: stop_patience(task) })
 }
 
-/// Returns how long to wait for a task to stop. Its process may take the whole stop grace period.
+/// Returns how long to wait for a task to stop: until its node kills it, and has had time to report that.
 fn stop_patience(task: &Task) -> Duration {
-    let container = task.spec.as_ref().and_then(|task| task.container());
-    let given = container.and_then(|container| container.stop_grace_period);
-    WAIT_TIMEOUT.saturating_add(given.map_or(defaults::STOP_GRACE_PERIOD, duration))
+    let deadline = stop::deadline(task.spec.as_ref().unwrap_or(&TaskSpec::default()));
+    WAIT_TIMEOUT.saturating_add(deadline)
 }
 
 /// Returns the blocker, if there is one: a task that waits for a node and has an error, or an
 /// instance whose task has ended without being replaced.
 fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) -> Option<Verdict> {
-    let waits = |task: &Task| {
-        is_wanted(task)
-            && state(task) <= TaskState::Pending
-            && task.status.as_ref().is_some_and(|status| !status.err.is_empty())
-    };
+    let waits =
+        |task: &Task| is_wanted(task) && seen.condition(task).is_held_by(ObstacleKind::Placement);
     // The tasks of a job may have to wait until others have completed.
     let is_job_active =
         is_job(&seen.service) && newest(instances).any(|(_, task)| is_on_node(task));
@@ -358,18 +252,31 @@ fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) ->
     })
 }
 
-/// Returns `Stuck` if a starting task listens, but not where its routes lead.
-fn with_wrong_target(instances: &Instances<'_>) -> Option<Verdict> {
-    let (instance, task) = newest(instances).find(|(_, task)| {
-        let is_starting = is_wanted(task) && state(task) == TaskState::Starting;
-        is_starting && error(task).starts_with(WRONG_TARGET)
-    })?;
+/// Returns `Stuck` if a task should serve, and its node is down or a route does not reach it.
+fn unreachable(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verdict> {
+    for (instance, task) in newest(instances).filter(|(_, task)| is_wanted(task)) {
+        let id = &task.id;
+        let condition = seen.condition(task);
 
-    Some(Verdict::Stuck {
-        obstacle: Blocker::WrongTarget(task.id.clone()),
-        why: format!("task {} {instance}: {}", task.id, error(task)),
-        patience: WRONG_TARGET_TIMEOUT,
-    })
+        if condition == TaskCondition::Lost && !is_job(&seen.service) {
+            return Some(Verdict::Stuck {
+                obstacle: Blocker::Lost(id.clone()),
+                why: format!("task {id} waits for its node, which is down"),
+                patience: LOST_TIMEOUT,
+            });
+        }
+
+        // An outdated task is about to be replaced, perhaps by the correction of its route.
+        if condition.is_held_by(ObstacleKind::Route) && seen.up_to_date.contains(id) {
+            return Some(Verdict::Stuck {
+                obstacle: Blocker::WrongTarget(id.clone()),
+                why: format!("task {id} {instance}: {}", error(task)),
+                patience: WRONG_TARGET_TIMEOUT,
+            });
+        }
+    }
+
+    None
 }
 
 /// Returns the delay before an ended task is replaced; none if the restart policy excludes it. Without a

@@ -2,6 +2,7 @@
 
 mod evaluate;
 mod progress;
+mod snapshot;
 mod task_exits;
 #[cfg(test)]
 mod tests;
@@ -9,7 +10,8 @@ mod update;
 mod wait;
 
 pub use self::{
-    evaluate::{ServiceSnapshot, Slot, slots},
+    evaluate::{Slot, slots},
     progress::{ProgressTracker, Step},
+    snapshot::ServiceSnapshot,
     wait::{ServiceWait, Stage},
 };

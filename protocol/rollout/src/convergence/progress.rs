@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    evaluate::{Blocker, ServiceSnapshot, Verdict, evaluate},
+    evaluate::{Blocker, Verdict, evaluate},
+    snapshot::ServiceSnapshot,
     task_exits::TaskExits,
     update,
 };
@@ -30,7 +31,7 @@ pub enum Step {
 /// The state that a wait keeps between polls.
 #[derive(Debug, Default)]
 pub struct ProgressTracker {
-    ends: TaskExits,
+    pub(super) ends: TaskExits,
     /// The spec version that the wait is for: the written one, else that of the first poll.
     awaited: Option<u64>,
     /// The current blocker, and since when it has lasted. A different blocker restarts the time.
@@ -51,6 +52,11 @@ impl ProgressTracker {
     /// Evaluates a snapshot. `now` is the time since the start of the wait.
     pub fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> Step {
         self.ends.count(seen);
+        // This comes first, because the updater takes a quick exit for a failure.
+        if self.ends.have_all_completed(seen) {
+            return Step::Done;
+        }
+
         if let Some(silent) = self.silent.take()
             && let Some((_, since)) = &mut self.stuck
         {
@@ -63,7 +69,8 @@ impl ProgressTracker {
         }
 
         // The wait ends here, because the next run of a job, or an operator's promotion of canaries, may be days away.
-        if seen.service.runs().is_some() || seen.service.awaits_promotion() {
+        let waits_for_others = seen.service.runs().is_some() || seen.service.awaits_promotion();
+        if waits_for_others && seen.is_up() {
             return Step::Done;
         }
         // The leader judges canaries by its own deadlines, so this wait measures no time meanwhile.
@@ -126,8 +133,10 @@ impl ProgressTracker {
         if let Some(message) = update::in_progress(&seen.service) {
             return Step::Wait(message.to_owned());
         }
-        let has_failures = seen.tasks.iter().any(|task| seen.has_failed(task));
-        if count == 0 && is_global(&seen.service) && seen.desired > 0 && has_failures {
+        let has_failures = seen.tasks.iter().any(|task| self.ends.is_unexpected(seen, task));
+        let has_lost_all =
+            count == 0 && is_global(&seen.service) && seen.desired > 0 && has_failures;
+        if has_lost_all || !seen.is_up() {
             let why = format!("0 of {} tasks run: they have ended, and none follows", seen.desired);
             return wait_or_fail(why, now.saturating_sub(since), STABLE_PERIOD);
         }

@@ -1,17 +1,20 @@
 //! Counts the tasks of a service that end during a wait. The manager keeps only a few ended tasks, so the
 //! client counts them from poll to poll.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::wire::{Task, TaskState};
 
 use super::{
-    evaluate::{ServiceSnapshot, end, is_to_go},
+    snapshot::{ServiceSnapshot, end, is_to_go},
     update::is_rollback,
 };
-use crate::object::{
-    mode::{is_global, is_job},
-    task::{Instance, is_wanted, state},
+use crate::{
+    health::{TaskCondition, runs_once},
+    object::{
+        mode::{is_global, is_job},
+        task::{Instance, is_wanted, state},
+    },
 };
 
 /// The tasks that have ended during a wait.
@@ -26,6 +29,10 @@ pub(super) struct TaskExits {
     /// The spec version that was written right before the wait, if any. Its tasks count even if they ended
     /// before the first poll.
     written: Option<u64>,
+    /// Whether an exit with 0 is a success for a service that is no job, if its restart policy leaves it at that.
+    pub(super) accepts_completion: bool,
+    /// The IDs of the tasks that have had such a success, and are the newest of their instance.
+    completed: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -69,6 +76,40 @@ impl TaskExits {
         self.tasks.get(&task.id).is_some_and(|known| known.is_current)
     }
 
+    /// Whether a task is what the wait is for: it serves with the current spec, or has done its work.
+    pub(super) fn is_done(&self, seen: &ServiceSnapshot, task: &Task) -> bool {
+        seen.is_done(task) || self.completed.contains(&task.id)
+    }
+
+    /// Whether a task has ended by itself although it should not have.
+    pub(super) fn is_unexpected(&self, seen: &ServiceSnapshot, task: &Task) -> bool {
+        let condition = seen.condition(task);
+        if condition == TaskCondition::Completed {
+            return !is_job(&seen.service) && !self.may_complete(seen);
+        }
+        condition == TaskCondition::Failed
+    }
+
+    /// Whether every instance of a service that runs once has done its work.
+    pub(super) fn have_all_completed(&self, seen: &ServiceSnapshot) -> bool {
+        let count = self.completed.len();
+        count > 0 && count as u64 >= seen.desired && count == newest_tasks(seen).count()
+    }
+
+    fn may_complete(&self, seen: &ServiceSnapshot) -> bool {
+        self.accepts_completion && seen.service.spec.as_ref().is_some_and(runs_once)
+    }
+
+    fn find_completed(&self, seen: &ServiceSnapshot) -> BTreeSet<String> {
+        if !self.may_complete(seen) {
+            return BTreeSet::new();
+        }
+
+        let completed =
+            newest_tasks(seen).filter(|task| seen.has_completed(task) && self.is_current(task));
+        completed.map(|task| task.id.clone()).collect()
+    }
+
     /// Counts the tasks that have ended since the last poll. A running task that has disappeared
     /// counts as well: the manager has deleted it between two polls. Tasks that should be deleted do
     /// not count, nor do those that were asked to stop before they ended: an update replaces them.
@@ -88,7 +129,7 @@ impl TaskExits {
             let now = self.known(task, seen, known.filter(|_| is_same));
             let is_past = known.map_or(now.is_past, |known| known.is_past);
             let is_news = known.is_none_or(|known| known.is_wanted);
-            let has_failed = seen.has_failed(task) && !is_to_go(task);
+            let has_failed = self.is_unexpected(seen, task) && !is_to_go(task);
             if has_failed && is_news && now.is_current && !is_past {
                 self.add(now.instance.clone(), end(task));
             }
@@ -99,6 +140,8 @@ impl TaskExits {
                 self.add(known.instance, "it is gone, and so is its state".to_owned());
             }
         }
+
+        self.completed = self.find_completed(seen);
         self.has_looked = true;
     }
 
@@ -121,4 +164,10 @@ impl TaskExits {
         let exits = self.instances.entry(instance).or_default();
         *exits = InstanceExits { count: exits.count + 1, why };
     }
+}
+
+/// Returns the newest task of each instance, without those that are marked for deletion, as after scaling down.
+fn newest_tasks(seen: &ServiceSnapshot) -> impl Iterator<Item = &Task> {
+    let instances = seen.instances().into_values();
+    instances.filter_map(|tasks| tasks.into_iter().find(|task| !is_to_go(task)))
 }

@@ -4,18 +4,16 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use protocol::{
-    http::readiness,
-    wire::{Task, TaskState, restart_policy::RestartCondition, service_spec::Mode},
-};
+use protocol::wire::{Task, TaskState, service_spec::Mode};
 
 use super::{
-    evaluate::{self, ServiceSnapshot, Slot},
+    evaluate::{self, Slot},
     progress::{ProgressTracker, Step},
+    snapshot::ServiceSnapshot,
 };
 use crate::object::{
     mode::{is_global, is_job, mode},
-    task::{Instance, created, is_wanted, state},
+    task::{Instance, is_wanted, state},
 };
 
 /// How far the tasks of a service have come.
@@ -40,69 +38,40 @@ pub struct ServiceWait {
     /// The task that is furthest behind.
     pub slowest: Slot,
     pub status: String,
-    /// The IDs of the tasks that have matched the spec in any poll. Later polls omit those that have ended.
-    current: BTreeSet<String>,
 }
 
 impl ServiceWait {
     /// Begins a wait until a service reaches `goal`. `version` is the spec version that was just written, if any.
     pub fn new(version: Option<u64>, goal: Stage) -> Self {
+        let mut tracker = ProgressTracker::since(version);
+        tracker.ends.accepts_completion = true;
+
         Self {
-            tracker: ProgressTracker::since(version),
+            tracker,
             reached: Stage::Written,
             goal,
             count: String::new(),
             slowest: no_slot(),
             status: "no response from a manager yet".to_owned(),
-            current: BTreeSet::new(),
         }
     }
 
     /// Evaluates one poll, and advances `reached`. `now` is the time since the start of the wait. `goal` is the
     /// stage that the rollout needs, such as `Started`, and can come before `Done`. Once it is reached, a failure
     /// is returned as `Wait`, so that it does not fail the rollout.
-    pub fn update(&mut self, mut seen: ServiceSnapshot, now: Duration) -> Step {
-        self.current.extend(seen.up_to_date.iter().cloned());
-        let has_completed = is_one_shot(&seen) && self.count_completed_as_running(&mut seen);
+    pub fn update(&mut self, seen: ServiceSnapshot, now: Duration) -> Step {
         let step = self.tracker.update(&seen, now);
         self.record(&seen);
         match step {
-            // All tasks have exited with 0 and are not restarted, so there is no stability to wait for.
-            _ if has_completed => Step::Done,
             Step::Failed(why) if self.reached >= self.goal => Step::Wait(why),
             Step::Done | Step::Wait(_) | Step::Failed(_) => step,
         }
     }
 
-    /// For a service that is meant to run once: edits the snapshot so that tasks of the current spec which have exited
-    /// with 0 appear to run. The tracker would otherwise count their exit as a failure. Returns whether all instances
-    /// have completed.
-    fn count_completed_as_running(&self, seen: &mut ServiceSnapshot) -> bool {
-        let is_global = is_global(&seen.service);
-        let version = seen.service.spec_version;
-        let mut instances = BTreeSet::new();
-        let mut completed = 0;
-
-        // This key puts the newest task first.
-        seen.tasks.sort_by_key(created);
-        // Tasks that are marked for deletion, as after scaling down, do not count.
-        for task in seen.tasks.iter_mut().filter(|task| !evaluate::is_to_go(task)) {
-            let is_newest = instances.insert(Instance::of(task, is_global));
-            let is_current = self.current.contains(&task.id)
-                || version.is_some() && task.spec_version == version;
-            if is_newest && is_current && state(task) == TaskState::Complete {
-                task.desired_state = TaskState::Running.into();
-                task.status.get_or_insert_default().state = TaskState::Running.into();
-                seen.up_to_date.insert(task.id.clone());
-                completed += 1;
-            }
-        }
-        completed > 0 && completed == instances.len() && completed as u64 >= seen.desired
-    }
-
     /// Updates the progress to show (`count` and `slowest`) and the stage that the service has reached.
     fn record(&mut self, seen: &ServiceSnapshot) {
-        let done = seen.tasks.iter().filter(|task| seen.is_done(task)).count() as u64;
+        let done =
+            seen.tasks.iter().filter(|task| self.tracker.ends.is_done(seen, task)).count() as u64;
         let all = match mode(&seen.service) {
             Some(Mode::ReplicatedJob(job)) => job.total_completions,
             // Tasks that have completed are not desired any more.
@@ -129,14 +98,6 @@ fn no_slot() -> Slot {
     Slot { number: 0, state: TaskState::New, error: String::new() }
 }
 
-/// Whether a service is meant to run once, although its mode is not that of a job: its restart policy does not replace
-/// tasks that exit with 0. Compose files declare steps such as migrations in this way.
-fn is_one_shot(seen: &ServiceSnapshot) -> bool {
-    let restart = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref()?.restart);
-    !is_job(&seen.service)
-        && restart.is_some_and(|restart| restart.condition() != RestartCondition::Any)
-}
-
 /// Whether all desired tasks of the current spec have started; for a job, one task is enough. A task with a health
 /// check stays `STARTING` until the check passes, so that state counts as started for such a task. So it does for a
 /// container that has yet to listen for its routes, because it may need the services that wait for its start.
@@ -145,16 +106,15 @@ pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
     let has_check = task
         .and_then(|task| task.container())
         .is_some_and(|container| container.healthcheck.is_some());
-    let first = if has_check { TaskState::Starting } else { TaskState::Running };
+
     let is_started = |task: &&Task| {
         // `up_to_date` can omit a task that has ended, so its spec version counts too.
         let is_current = seen.up_to_date.contains(&task.id)
             || task.spec_version.is_some() && task.spec_version == seen.service.spec_version;
-        let awaits_target = state(task) == TaskState::Starting
-            && task.status.as_ref().is_some_and(|status| readiness::is_obstacle(&status.err));
-        let has_process = awaits_target || (first..=TaskState::Running).contains(&state(task));
-        let is_up = is_wanted(task) && has_process;
-        let has_completed = state(task) == TaskState::Complete && !evaluate::is_to_go(task);
+        let awaits_check = has_check && state(task) == TaskState::Starting;
+        let is_up = is_wanted(task) && (awaits_check || seen.condition(task).is_alive());
+        let has_completed = seen.has_completed(task);
+
         seen.is_done(task) || is_current && (is_up || has_completed)
     };
     let instance = |task| Instance::of(task, is_global(&seen.service));

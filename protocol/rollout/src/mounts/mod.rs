@@ -18,6 +18,7 @@ use std::{
 };
 
 use protocol::{
+    finding::Finding,
     swarm::StackPlaces,
     wire::{Node, ServiceSpec},
 };
@@ -85,7 +86,9 @@ pub struct MountPlan {
     /// The read-only sources that services mount from the project's folder, by the name of the service. Running
     /// containers do not notice if a link in such a path leads to another release.
     pub followed_sources: BTreeMap<String, Vec<PathBuf>>,
+    /// The findings that need no attention, as texts.
     pub notes: Vec<String>,
+    /// The other findings, as texts.
     pub warnings: Vec<String>,
 }
 
@@ -117,9 +120,18 @@ pub struct MountRefusal {
 /// Rewrites the mounts and constraints of a project's specs, and returns what else the deployment must do.
 pub fn plan(
     project: &ProjectFolder<'_>,
-    mut specs: Vec<&mut ServiceSpec>,
+    specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
 ) -> Result<MountPlan, MountRefusal> {
+    plan_with_findings(project, specs, cluster).map(|(plan, _findings)| plan)
+}
+
+/// As [`plan`], and also returns the notes and warnings as findings.
+pub fn plan_with_findings(
+    project: &ProjectFolder<'_>,
+    mut specs: Vec<&mut ServiceSpec>,
+    cluster: &ClusterSnapshot<'_>,
+) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
     let all = [&wanted[..], &project.unselected].concat();
     let mut planner = MountPlanner {
@@ -129,6 +141,7 @@ pub fn plan(
         shares_loopback: home::shares_loopback(&all),
         network_groups: together::network_groups(&all),
         plan: MountPlan { places: cluster.places.clone(), ..MountPlan::default() },
+        findings: Vec::new(),
     };
 
     for spec in wanted {
@@ -137,17 +150,23 @@ pub fn plan(
     for spec in &mut specs {
         let service = spec.name().to_owned();
         planner.add_service(spec).map_err(|reason| MountRefusal { service, reason })?;
-        planner.warn_of_replaced_sources(spec);
-        planner.warn_of_unplaced_host_gateway(spec);
-        planner.warn_of_bypassed_middlewares(spec);
+        planner.find_replaced_sources(spec);
+        planner.find_unplaced_host_gateway(spec);
+        planner.find_bypassed_middlewares(spec);
     }
-    planner.warn_of_sources_inside_volumes();
-    planner.warn_of_sources_apart_from_their_data();
+    planner.find_sources_inside_volumes();
+    planner.find_sources_apart_from_their_data();
 
     let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));
-    planner.warn_of_services_apart_from_traefik(&planned);
-    planner.warn_of_unnamed_traefik_networks(&planned);
-    Ok(planner.plan)
+    planner.find_services_apart_from_traefik(&planned);
+    planner.find_unnamed_traefik_networks(&planned);
+
+    let MountPlanner { mut plan, findings, .. } = planner;
+    for finding in &findings {
+        let texts = if finding.is_warning() { &mut plan.warnings } else { &mut plan.notes };
+        texts.push(finding.to_string());
+    }
+    Ok((plan, findings))
 }
 
 /// A plan while the services are added to it. The other files of this folder have its steps.
@@ -160,4 +179,5 @@ struct MountPlanner<'p> {
     /// The services that share a network, with the specs that they have in the files.
     network_groups: Vec<Vec<ServiceSpec>>,
     plan: MountPlan,
+    findings: Vec<Finding>,
 }

@@ -7,6 +7,7 @@ use std::{
 
 use protocol::{
     container_option::{Instruction, PortAddress, volume_name},
+    finding::FindingCode,
     swarm::{MountPlace, Sticky},
     wire::{
         ContainerSpec, Mount, ServiceSpec,
@@ -79,15 +80,16 @@ impl MountPlanner<'_> {
             };
             for PortAddress { port, address, .. } in container(spec).instructions().port_addresses()
             {
-                let note = format!("{name}: port {port} listens on {address} of {node}");
-                self.plan.notes.push(note);
+                let statement = format!("port {port} listens on {address} of {node}");
+                self.findings.push(FindingCode::PortAddress.of_service(&name, statement));
             }
             return Ok(());
         };
 
         self.check_home(spec, &home)?;
         let node = self.node_name(&home);
-        self.plan.notes.push(format!("{name}: runs on {node}, {reason}"));
+        let statement = format!("runs on {node}, {reason}");
+        self.findings.push(FindingCode::HomeNode.of_service(&name, statement));
 
         let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
         placement.constraints.push(format!("node.id=={home}"));
@@ -108,13 +110,14 @@ impl MountPlanner<'_> {
             is_linked && self.recorded_place(mount).is_some_and(|place| place.path == mount.source)
         });
         if let Some(mount) = data_behind_link {
-            self.plan.warnings.push(format!(
-                "{}: {} contains a symbolic link, so new tasks get other data if the link \
-                 changes: while the link points to the right data, run `up --reset-mounts` to \
-                 record its target",
-                spec.name(),
+            let statement = format!(
+                "{} contains a symbolic link, so new tasks get other data if the link changes",
                 mount.source
-            ));
+            );
+            let remedy = "while the link points to the right data, run `up --reset-mounts` to record its \
+                 target";
+            let finding = FindingCode::DataAtRisk.of_service(spec.name(), statement);
+            self.findings.push(finding.with_remedy(remedy));
             return;
         }
 
@@ -214,11 +217,12 @@ impl MountPlanner<'_> {
         }
 
         if present == recorded.path {
-            self.plan.warnings.push(format!(
-                "{service}: {} is read-only, so it is now mounted from this project folder: what \
-                 tasks have written earlier stays in {present}",
+            let statement = format!(
+                "{} is read-only, so it is now mounted from this project folder: what tasks have \
+                 written earlier stays in {present}",
                 self.sources.key(mount)
-            ));
+            );
+            self.findings.push(FindingCode::DataLeftBehind.of_service(service, statement));
         }
         MountPlace { path: mount.source.clone(), ..recorded }
     }
@@ -244,15 +248,15 @@ impl MountPlanner<'_> {
         if !is_on_this_machine || !self.is_source_of(&mount, &path) {
             let node = home.map_or("its nodes".to_owned(), |home| self.node_name(home));
             let advice = if mount.readonly { "" } else { "if no task writes to it, add :ro; " };
-            self.plan.warnings.push(format!(
-                "{name}: {key} is still {path} on {node}, and not the path in this project \
-                 folder: {advice}{RESET_ADVICE}"
-            ));
+            let statement =
+                format!("{key} is still {path} on {node}, and not the path in this project folder");
+            let remedy = format!("{advice}{RESET_ADVICE}");
+            let finding = FindingCode::MountElsewhere.of_service(name, statement);
+            self.findings.push(finding.with_remedy(remedy));
         }
         if home.is_none() {
-            self.plan
-                .notes
-                .push(format!("{name}: {key} is mounted from whichever node runs the task"));
+            let statement = format!("{key} is mounted from whichever node runs the task");
+            self.findings.push(FindingCode::NodePath.of_service(name, statement));
         }
 
         container(spec).mounts.push(Mount { source: path, ..mount });
@@ -264,7 +268,8 @@ impl MountPlanner<'_> {
         let key = self.sources.key(&mount);
         let volume = volume_name(stack, key.trim_start_matches("./"));
 
-        self.plan.notes.push(format!("{}: {key} is volume {volume}", spec.name()));
+        let statement = format!("{key} is volume {volume}");
+        self.findings.push(FindingCode::FolderVolume.of_service(spec.name(), statement));
         let folder = SentFolder { key: key.to_owned(), source: PathBuf::from(&mount.source) };
         self.plan.fills.insert(volume.clone(), folder);
 
@@ -293,12 +298,13 @@ impl MountPlanner<'_> {
         let (words, checksum) = long_name.rsplit_once('-').expect("it ends in a checksum");
         let secret = format!("{words:.SECRET_WORDS_BYTES_MAX$}-{checksum}");
 
-        let note = format!("{service}: {key} is sent to the cluster as secret {secret}");
+        let statement = format!("{key} is sent to the cluster as secret {secret}");
         if mount.readonly {
-            self.plan.notes.push(note);
+            self.findings.push(FindingCode::SentFile.of_service(service, statement));
         } else {
-            let warning = format!("{note}, which is read-only: add :ro, or mount its folder");
-            self.plan.warnings.push(warning);
+            let statement = format!("{statement}, which is read-only");
+            let finding = FindingCode::FileReadOnly.of_service(service, statement);
+            self.findings.push(finding.with_remedy("add :ro, or mount its folder"));
         }
 
         self.plan.sent_files.push(SentFile {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{docker_api::is_engine_socket, wire::ServiceSpec};
+use protocol::{docker_api::is_engine_socket, finding::FindingCode, wire::ServiceSpec};
 
 use super::{MountPlanner, RESET_ADVICE, can_run, home::is_active};
 
@@ -123,7 +123,7 @@ impl MountPlanner<'_> {
     }
 
     /// Warns of the services for which Traefik may choose a network that it has not joined.
-    pub(super) fn warn_of_unnamed_traefik_networks(&mut self, specs: &[&ServiceSpec]) {
+    pub(super) fn find_unnamed_traefik_networks(&mut self, specs: &[&ServiceSpec]) {
         let all = specs.iter().chain(&self.project.unselected);
         let traefik = all.copied().find(|spec| is_traefik(spec));
         if traefik.is_some_and(|spec| has_setting(spec, "providers.docker.network")) {
@@ -136,18 +136,20 @@ impl MountPlanner<'_> {
             let has_label =
                 spec.container().is_some_and(|one| one.labels.contains_key(NETWORK_LABEL));
             if own.len() > 1 && !own.is_subset(&joined) && !has_label {
-                self.plan.warnings.push(format!(
-                    "{}: is in several networks, and Traefik may pick one that it has not joined: \
-                     unless Traefik's settings name the right network, name it in the label \
-                     {NETWORK_LABEL}",
-                    spec.name()
-                ));
+                let statement =
+                    "is in several networks, and Traefik may pick one that it has not joined";
+                let remedy = format!(
+                    "unless Traefik's settings name the right network, name it in the label \
+                     {NETWORK_LABEL}"
+                );
+                let finding = FindingCode::Traefik.of_service(spec.name(), statement);
+                self.findings.push(finding.with_remedy(remedy));
             }
         }
     }
 
     /// Warns if Traefik may not see the containers of services with its labels.
-    pub(super) fn warn_of_services_apart_from_traefik(&mut self, specs: &[&ServiceSpec]) {
+    pub(super) fn find_services_apart_from_traefik(&mut self, specs: &[&ServiceSpec]) {
         let needs_traefik = |spec: &&&ServiceSpec| has_traefik_labels(spec) && spec.http.is_empty();
         let labelled = Vec::from_iter(specs.iter().filter(needs_traefik));
         let members = labelled.iter().copied().chain(specs.iter().filter(|spec| is_traefik(spec)));
@@ -160,11 +162,13 @@ impl MountPlanner<'_> {
         }
 
         let names = Vec::from_iter(labelled.iter().map(|spec| spec.name()));
-        self.plan.warnings.push(format!(
+        let message = format!(
             "{}: Traefik sees only the containers of its own node, and answers 404 for containers \
-             on other nodes: give Traefik and these services the same `node.hostname` constraint, \
-             or use `x-swarm: {{http: …}}`",
+             on other nodes",
             names.join(", ")
-        ));
+        );
+        let remedy = "give Traefik and these services the same `node.hostname` constraint, or use \
+             `x-swarm: {http: …}`";
+        self.findings.push(FindingCode::Traefik.general(message).with_remedy(remedy));
     }
 }

@@ -2,78 +2,77 @@
 
 use std::path::Path;
 
-use protocol::wire::ServiceSpec;
+use protocol::{finding::FindingCode, wire::ServiceSpec};
 
 use super::{MountPlanner, deployed::MountChange, home::is_global};
 
 impl MountPlanner<'_> {
     /// Warns if a service calls the machine that it runs on, and could run on any.
-    pub(super) fn warn_of_unplaced_host_gateway(&mut self, spec: &ServiceSpec) {
+    pub(super) fn find_unplaced_host_gateway(&mut self, spec: &ServiceSpec) {
         let mut hosts = spec.container().into_iter().flat_map(|container| &container.hosts);
         let calls_its_node = hosts.any(|entry| entry.contains("host-gateway"));
         let is_placed = is_global(spec) || !spec.constraints().is_empty();
 
         if calls_its_node && !is_placed && self.cluster.nodes.len() > 1 {
-            self.plan.warnings.push(format!(
-                "{}: host-gateway is whichever node runs the task: to reach a program on one \
-                 machine, add a `node.hostname` constraint under deploy.placement",
-                spec.name()
-            ));
+            let statement = "host-gateway is whichever node runs the task";
+            let remedy = "to reach a program on one machine, add a `node.hostname` constraint under \
+                 deploy.placement";
+            let finding = FindingCode::HostGateway.of_service(spec.name(), statement);
+            self.findings.push(finding.with_remedy(remedy));
         }
     }
 
     /// Warns if a service has routes, and labels with which Traefik would check its requests.
-    pub(super) fn warn_of_bypassed_middlewares(&mut self, spec: &ServiceSpec) {
+    pub(super) fn find_bypassed_middlewares(&mut self, spec: &ServiceSpec) {
         let mut labels = spec.container().into_iter().flat_map(|container| container.labels.keys());
         let has_middlewares =
             labels.any(|key| key.starts_with("traefik.") && key.contains("middlewares"));
 
         if has_middlewares && !spec.http.is_empty() {
-            self.plan.warnings.push(format!(
-                "{}: its routes do not pass Traefik, so no middleware protects them: use their \
-                 options `auth` and `allow`, or give the routes to a proxy of your own",
-                spec.name()
-            ));
+            let statement = "its routes do not pass Traefik, so no middleware protects them";
+            let remedy =
+                "use their options `auth` and `allow`, or give the routes to a proxy of your own";
+            let finding = FindingCode::MiddlewareBypassed.of_service(spec.name(), statement);
+            self.findings.push(finding.with_remedy(remedy));
         }
     }
 
     /// Warns if a writable target of a deployed service gets another source.
-    pub(super) fn warn_of_replaced_sources(&mut self, spec: &ServiceSpec) {
+    pub(super) fn find_replaced_sources(&mut self, spec: &ServiceSpec) {
         let Some(deployed) = self.cluster.deployed.get(spec.name()) else { return };
 
         for MountChange { old, new } in deployed.replaced_by(spec) {
             // Every deployment warns of the local volumes that it leaves, and a template cannot be compared.
             let is_covered = old.binds() || new.source.contains("{{");
             if old.source != new.source && !is_covered {
-                self.plan.warnings.push(format!(
-                    "{}: {} was {:?} and becomes {:?}: no data is copied",
-                    spec.name(),
-                    new.target,
-                    old.source,
-                    new.source
-                ));
+                let statement = format!(
+                    "{} was {:?} and becomes {:?}: no data is copied",
+                    new.target, old.source, new.source
+                );
+                self.findings.push(FindingCode::DataLeftBehind.of_service(spec.name(), statement));
             }
         }
     }
 
     /// Warns of sources inside a folder that has become a volume, because the two no longer share their files.
-    pub(super) fn warn_of_sources_inside_volumes(&mut self) {
+    pub(super) fn find_sources_inside_volumes(&mut self) {
         for (source, key) in &self.sources.keys {
             let Some(parent) = Path::new(source).parent() else { continue };
 
             let outer =
                 self.plan.fills.iter().find(|(_, folder)| parent.starts_with(&folder.source));
             if let Some((volume, _)) = outer {
-                self.plan.warnings.push(format!(
+                let message = format!(
                     "{key} is separate from its copy in volume {volume}: changes in one do not \
                      show in the other"
-                ));
+                );
+                self.findings.push(FindingCode::MountElsewhere.about(key, message));
             }
         }
     }
 
     /// Warns of read-only sources that follow this checkout, while the writable folder around them stays in another.
-    pub(super) fn warn_of_sources_apart_from_their_data(&mut self) {
+    pub(super) fn find_sources_apart_from_their_data(&mut self) {
         for source in self.plan.followed_sources.values().flatten() {
             let source_text = source.display().to_string();
             let resolved = Path::new(&self.project.files[&source_text].resolved);
@@ -84,11 +83,14 @@ impl MountPlanner<'_> {
                 let is_apart =
                     !source.starts_with(&place.path) && !resolved.starts_with(&place.path);
                 if is_inside && is_apart {
-                    self.plan.warnings.push(format!(
-                        "{} is mounted from this project folder, but {outer_key} stays in {}: to \
-                         read what tasks write there, mount {outer_key} itself",
+                    let message = format!(
+                        "{} is mounted from this project folder, but {outer_key} stays in {}",
                         self.sources.keys[&source_text], place.path
-                    ));
+                    );
+                    let remedy =
+                        format!("to read what tasks write there, mount {outer_key} itself");
+                    let finding = FindingCode::MountElsewhere.about(outer_key, message);
+                    self.findings.push(finding.with_remedy(remedy));
                 }
             }
         }

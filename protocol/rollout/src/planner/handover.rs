@@ -16,9 +16,6 @@ use super::{Planner, Running};
 /// and a rollback brings that service back.
 const HTTP_PORTS: [u32; 2] = [80, 443];
 
-/// The label from which a manager reads the routes of a service.
-const ROUTES_LABEL: &str = "swarm.http";
-
 impl Planner {
     /// Returns the running spec without the ports and routes that the planned spec lacks. Writing
     /// it frees them for another service before the holder itself can be updated, as when two
@@ -31,12 +28,8 @@ impl Planner {
             endpoint.ports.retain(|port| !gives_up_port(wanted, port));
         }
 
-        // The target ports in the task spec stay until the update, so this replaces no task.
-        spec.http.retain(|route| !gives_up_route(wanted, route));
-        if spec.http != running.http {
-            // The label would bring the routes back.
-            spec.annotations.get_or_insert_default().labels.remove(ROUTES_LABEL);
-        }
+        let kept = running.http.iter().filter(|route| !gives_up_route(wanted, route));
+        spec.set_routes_only(kept.cloned().collect());
 
         (spec != *running).then_some(spec)
     }
@@ -150,7 +143,7 @@ fn gives_up_route(wanted: &ServiceSpec, held: &HttpRoute) -> bool {
 
 /// Whether a manager refuses a spec while another service has the route `held`. Any route needs the
 /// HTTP ports, a path of a host has one owner, and all routes of a host must agree on TLS.
-fn conflicts_with_route(spec: &ServiceSpec, held: &HttpRoute) -> bool {
+pub(crate) fn conflicts_with_route(spec: &ServiceSpec, held: &HttpRoute) -> bool {
     if spec.ports().iter().any(|port| HTTP_PORTS.contains(&port.published_port)) {
         return true;
     }

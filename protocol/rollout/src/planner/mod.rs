@@ -17,9 +17,10 @@ use protocol::{
 };
 
 use self::handover::FreedClaims;
+pub(crate) use self::handover::conflicts_with_route;
 pub use self::{
     handover::ports_conflict,
-    order::{Operation, goal},
+    order::{Operation, awaited_version, goal, revives},
 };
 use crate::compare;
 
@@ -62,6 +63,11 @@ impl Planner {
     /// Returns the spec that the rollout has for a service.
     pub fn spec(&self, name: &str) -> Option<&ServiceSpec> {
         self.specs.get(self.position(name)?)
+    }
+
+    /// Returns all specs of the rollout, in their order.
+    pub fn specs(&self) -> &[ServiceSpec] {
+        &self.specs
     }
 
     /// Returns the spec to write for a service. Returns `None` if the running spec means the same,
@@ -110,7 +116,7 @@ impl Planner {
 
     /// Sets `awaited` in the step of each planned service that others depend on. If they wait for different conditions,
     /// such as started and healthy, the strictest counts.
-    fn mark_awaited(&self, steps: &mut [RolloutStep]) {
+    pub(crate) fn mark_awaited(&self, steps: &mut [RolloutStep]) {
         let mut strictest = BTreeMap::new();
         for (name, condition) in steps.iter().flat_map(|step| self.dependencies(step)) {
             let so_far = strictest.entry(name).or_insert(condition);

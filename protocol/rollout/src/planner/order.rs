@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use protocol::swarm::{
-    DependencyCondition, RolloutStep, rollout_options::Wait, rollout_step::Action,
+    DependencyCondition, ReplaceCause, RolloutStep, rollout_options::Wait, rollout_step::Action,
 };
 
 use super::Planner;
@@ -50,7 +50,9 @@ impl Planner {
                 let is_ready = || wait == Wait::Nothing || has_reached(name, stage(condition));
                 progress.is_written[dependency] && is_ready()
             });
-            if !are_dependencies_met {
+            let awaits_successor =
+                !step.successor.is_empty() && !has_reached(&step.successor, Stage::Converged);
+            if !are_dependencies_met || awaits_successor {
                 continue;
             }
 
@@ -127,4 +129,15 @@ pub fn goal(step: &RolloutStep, wait: Wait) -> Stage {
         (Wait::All, Action::Keep) if !step.is_job => Stage::Running.max(stage(step.awaited())),
         (Wait::All, _) => Stage::Converged,
     }
+}
+
+/// Returns the spec version whose tasks count for the wait of a step, even if they have ended before it. `None` if the
+/// step is there to replace such tasks.
+pub fn awaited_version(step: &RolloutStep) -> Option<u64> {
+    (!revives(step)).then_some(step.spec_version)
+}
+
+/// Whether a step starts what has ended or failed, without a new spec for the tasks.
+pub fn revives(step: &RolloutStep) -> bool {
+    matches!(step.cause(), ReplaceCause::EndedReplicas | ReplaceCause::ResumedUpdate)
 }

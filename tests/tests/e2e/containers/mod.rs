@@ -12,6 +12,7 @@ mod networks;
 mod payloads;
 mod project;
 mod project_changes;
+mod project_conditions;
 mod project_containers;
 mod project_folders;
 mod project_machine;

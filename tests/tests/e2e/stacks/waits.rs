@@ -87,6 +87,7 @@ pub(super) fn check_terminal(project: &Project<'_>) {
         let errors = terminal.slave.try_clone().expect("a descriptor");
         let child = project
             .command("stack deploy -c a.yml t")
+            .env("TERM", "xterm")
             .stdout(terminal.slave)
             .stderr(errors)
             .spawn();

@@ -38,6 +38,9 @@ use updates::SeenUpdates;
 /// The interval at which the node description is compared.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(20);
 
+/// The interval until the executor has first described the node, which gets hardly any task before that.
+const FIRST_DESCRIBE_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(super) struct Session {
     shared: Rc<AgentContext>,
     random: StdRng,
@@ -52,6 +55,8 @@ pub(super) struct Session {
     /// The current step before a session is open: a delay, the node description, or the
     /// registration.
     preparing: Option<AbortOnDrop>,
+    /// Whether the executor has described the node at least once.
+    is_described: bool,
     open: Option<ActiveSession>,
 }
 
@@ -94,6 +99,7 @@ impl Session {
             seen_updates: SeenUpdates::default(),
             session_number: 0,
             preparing: None,
+            is_described: false,
             open: None,
         }
     }
@@ -245,13 +251,14 @@ impl Session {
     fn describe_later(&mut self, ctx: &mut Context<Self>) {
         let (mut tls_info, mut disk) = (self.tls_info.clone(), self.disk_error.clone());
         let outdated = self.shared.dependencies.executor.description_changed();
+        let interval = if self.is_described { DESCRIBE_INTERVAL } else { FIRST_DESCRIBE_INTERVAL };
         let later = async move {
             tokio::select! {
                 biased;
                 Ok(()) = tls_info.changed() => {}
                 Ok(()) = disk.changed() => {}
                 () = outdated => {}
-                () = sleep(DESCRIBE_INTERVAL) => {}
+                () = sleep(interval) => {}
             }
         };
         let work = AbortOnDrop::spawn(ctx, later, |session: &mut Self, (), ctx| {
@@ -284,6 +291,8 @@ impl Session {
     }
 
     fn described(&mut self, found: Option<Box<wire::NodeDescription>>, ctx: &mut Context<Self>) {
+        self.is_described |= found.is_some();
+
         let is_outdated = self.open.as_ref().is_some_and(|open| open.manager.has_old_certificate());
         let input = if is_outdated {
             SessionEvent::CertificateReplaced(found)

@@ -197,6 +197,7 @@ impl TaskRunner {
         let mut runtime = RuntimeStatus {
             container: controller.container_status(),
             ports: controller.port_status(),
+            obstacle: controller.obstacle(),
             is_stalled: false,
         };
         runtime.is_stalled = self.stall.is_stalled(result, &runtime, Instant::now().into_std());

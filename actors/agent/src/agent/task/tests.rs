@@ -240,6 +240,7 @@ fn runtime(pid: i32, exit_code: i32) -> RuntimeStatus {
     RuntimeStatus {
         container: Some(container),
         ports: Some(wire::PortStatus::default()),
+        obstacle: None,
         is_stalled: false,
     }
 }
@@ -464,4 +465,14 @@ fn refused_update_is_logged_and_the_task_continues() {
     let failure = Command::LogFailure(Operation::Update, "unsupported".to_owned());
     let found = lifecycle.step(ended(failed("unsupported")), LATER);
     assert_eq!(found, [failure, Command::Run(Operation::Wait)]);
+}
+
+#[test]
+fn first_running_status_has_the_obstacle() {
+    let mut status = TaskStatus { state: Starting.into(), ..Default::default() };
+    let runtime = RuntimeStatus { obstacle: Some("no route".into()), ..Default::default() };
+
+    apply_result(&mut status, Operation::Start, Ok(()), runtime, Default::default());
+
+    assert_eq!((status.state(), status.err.as_str()), (Running, "no route"));
 }

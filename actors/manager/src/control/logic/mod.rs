@@ -9,6 +9,7 @@ pub mod features;
 mod http;
 pub mod network;
 pub mod node;
+pub mod observation;
 mod payload;
 pub mod plan;
 mod readonly_devices;

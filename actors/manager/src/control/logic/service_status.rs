@@ -20,7 +20,7 @@ pub fn count(view: &View, id: &str) -> ServiceStatus {
     let tasks = || view.tasks_of_service(&service.id).filter(|task| is_current(service, task));
     status.has_reachable_count = true;
     for task in tasks() {
-        status.reachable_tasks += u64::from(lost::is_running(view, task));
+        status.reachable_tasks += u64::from(lost::condition(view, task).is_serving());
 
         // A task that waits for its node keeps its last reported state.
         let is_running = task.status.state == TaskState::RUNNING && !awaits_its_node(view, task);

@@ -17,7 +17,7 @@ use protocol::{
 };
 
 use super::service;
-use rollout::ended::PAUSED_BY_USER;
+use rollout::health::PAUSED_BY_USER;
 
 use crate::control::{Error, validate::SERVICE_HISTORY_MAX};
 

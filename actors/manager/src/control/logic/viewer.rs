@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use prost::bytes::Bytes;
-use protocol::container_option::{self, without_confidential_values};
-use protocol::operator::OperatorRole;
-use protocol::wire::{self, object::Object, task_spec::Runtime, volume_access_mode::AccessType};
+use protocol::{
+    container_option::{self, without_confidential_values},
+    operator::OperatorRole,
+    wire::{self, object::Object, task_spec::Runtime, volume_access_mode::AccessType},
+};
 
 /// A message that may contain confidential values.
 pub trait Redact {
@@ -144,6 +146,13 @@ impl Redact for protocol::swarm::GetStackResponse {
     }
 }
 
+impl Redact for protocol::swarm::ServiceObservation {
+    fn redact(&mut self) {
+        self.service.redact();
+        self.tasks.redact();
+    }
+}
+
 impl Redact for protocol::swarm::ExplainResponse {
     /// Cuts the errors that nodes have reported. The reasons of the scheduler stay, because they quote no values.
     fn redact(&mut self) {
@@ -258,8 +267,10 @@ pub fn redact_changes(message: &mut wire::WatchMessage, role: OperatorRole) {
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use protocol::swarm::{ExplainResponse, TaskEnd, TaskExplanation};
-    use protocol::wire::{container_spec::PullOptions, mount::VolumeOptions, watch_message::Event};
+    use protocol::{
+        swarm::{ExplainResponse, TaskEnd, TaskExplanation},
+        wire::{container_spec::PullOptions, mount::VolumeOptions, watch_message::Event},
+    };
 
     use super::*;
 

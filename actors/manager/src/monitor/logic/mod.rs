@@ -8,7 +8,7 @@ pub mod summary;
 pub mod tasks;
 
 use actors_loops::orchestrator::task::is_wanted;
-use actors_placement::lost::{is_lost, is_running};
+use actors_placement::lost::{condition, is_lost};
 use protocol::objects::{Task, TaskState};
 
 /// Whether a task should run and has not ended.

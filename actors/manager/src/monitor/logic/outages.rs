@@ -9,7 +9,7 @@ use protocol::{
     wire::{node_status::State, service_spec::Mode},
 };
 
-use super::is_running;
+use super::condition;
 
 #[derive(Default)]
 pub(crate) struct OutageDetector {
@@ -54,7 +54,7 @@ impl OutageDetector {
     fn check<'v>(&mut self, view: &'v View, id: ServiceId) -> Option<&'v Service> {
         let was_up = self.up.remove(&id);
         let service = view.service(&id).filter(|service| needs_task(service))?;
-        if view.tasks_of_service(&id).any(|task| is_running(view, task)) {
+        if view.tasks_of_service(&id).any(|task| condition(view, task).is_serving()) {
             self.up.insert(id);
             return None;
         }

@@ -14,8 +14,9 @@ use protocol::{
     wire::{service_spec::Mode, task_spec::Runtime},
     workload::RolloutPhase,
 };
+use rollout::health::{TaskCondition, runs_once};
 
-use super::{is_active, is_lost, is_running, networks, shortened};
+use super::{condition, is_active, is_lost, networks, shortened};
 use crate::control::logic::{
     network, service_status,
     volume_warnings::{first_awaited, first_left_behind},
@@ -29,7 +30,38 @@ struct TaskTally<'v> {
     waiting: u64,
     unplaced: u64,
     completed: u64,
+    finished: u64,
     newest_error: Option<&'v Task>,
+    /// A lost task in whose place no other one serves.
+    lost: Option<&'v Task>,
+}
+
+impl<'v> TaskTally<'v> {
+    fn add(&mut self, view: &View, service: &Service, task: &'v Task) {
+        if !is_current(service, task) {
+            return;
+        }
+
+        let condition = condition(view, task);
+        if condition.is_serving() {
+            self.running += 1;
+        } else if condition == TaskCondition::Completed {
+            self.completed += u64::from(is_job(service));
+            self.finished += u64::from(runs_once(&service.spec) && is_last_of_replica(view, task));
+        } else if condition == TaskCondition::Lost {
+            self.lost = self.lost.or_else(|| (!has_recovered(view, task)).then_some(task));
+        } else if is_active(task) && task.status.state < TaskState::RUNNING {
+            self.waiting += 1;
+            self.unplaced += u64::from(task.node_id.is_empty());
+        }
+
+        let has_error = !task.status.err.is_empty();
+        let is_newest =
+            self.newest_error.is_none_or(|other| creation_order(other) < creation_order(task));
+        if has_error && is_newest && !has_recovered(view, task) {
+            self.newest_error = Some(task);
+        }
+    }
 }
 
 /// Summarizes what is in the store: not raft and the restarts. Reads all tasks.
@@ -56,27 +88,34 @@ pub fn summarize(view: &View) -> ClusterSummary {
                     node.reserved_memory_bytes.saturating_add(reserved.memory_bytes);
             }
         }
-        let service = services.get_mut(&task.service_id);
-        let Some((service, tally)) = service.filter(|(it, _)| is_current(it, task)) else {
-            continue;
-        };
-        tally.running += u64::from(is_running(view, task));
-        tally.waiting += u64::from(is_present && task.status.state < TaskState::RUNNING);
-        tally.unplaced += u64::from(is_active(task) && task.node_id.is_empty());
-        tally.completed += u64::from(is_job(service) && task.status.state == TaskState::COMPLETE);
-        if !task.status.err.is_empty()
-            && tally.newest_error.is_none_or(|it| creation_order(it) < creation_order(task))
-            && !has_recovered(view, task)
-        {
-            tally.newest_error = Some(task);
+        if let Some((service, tally)) = services.get_mut(&task.service_id) {
+            tally.add(view, service, task);
         }
     }
+
     let mut nodes = Vec::from_iter(nodes.into_values());
     nodes.sort_by(|left, right| left.name.cmp(&right.name));
     let mut services =
         Vec::from_iter(services.values().map(|(it, tally)| of_service(view, it, tally)));
     services.sort_by(|left, right| left.name.cmp(&right.name));
     ClusterSummary { services, nodes, networks: networks::summarize(view), ..Default::default() }
+}
+
+/// Summarizes one service, without its restarts.
+pub(crate) fn summarize_service(view: &View, service: &Service) -> ServiceSummary {
+    let mut tally = TaskTally::default();
+    for task in view.tasks_of_service(&service.id) {
+        tally.add(view, service, task);
+    }
+
+    of_service(view, service, &tally)
+}
+
+/// Whether a task has no successor, and its replica is still asked for.
+fn is_last_of_replica(view: &View, task: &Task) -> bool {
+    let mut beside = tasks_beside(view, task).into_iter();
+    task.desired_state < TaskState::REMOVE
+        && beside.all(|other| creation_order(other) <= creation_order(task))
 }
 
 /// Whether a later task in the place of this one has run without failing.
@@ -147,6 +186,10 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         running: tally.running,
         waiting: tally.waiting,
         completed: tally.completed,
+        finished: tally.finished,
+        lost_node: shortened(tally.lost.map_or("", |task| view.node_name(task.node_id.as_str()))),
+        // The condition also depends on the restarts, which the caller adds.
+        condition: Default::default(),
         restarts: 0,
         schedule: service.spec.cron_text().unwrap_or_default().to_owned(),
         unplaced: tally.unplaced,

@@ -3,16 +3,21 @@
 //! A *step* is what a rollout does to one service. An *operation* is one write for a step: its action, or an early
 //! release of ports that another service needs.
 
+use actors_loops::orchestrator::replacement;
 use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, Transaction, View};
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
-    swarm::{RolloutStep, Stack, StackRevision, rollout_step::Action},
+    swarm::{ReplaceCause, RolloutStep, Stack, StackRevision, rollout_step::Action},
     wire::{self, ServiceSpec},
 };
 use rand::RngCore;
-use rollout::planner::{Operation, Planner, is_change};
+use rollout::{
+    health::{ReplicaCondition, has_failed_update, replica_conditions},
+    plan::without_routes_of,
+    planner::{Operation, Planner, is_change, revives},
+};
 
 use super::{
     ending::{RolloutEnd, interference},
@@ -21,7 +26,10 @@ use super::{
 };
 use crate::control::{
     Error,
-    logic::service::{self, UpdateKind},
+    logic::{
+        service::{self, UpdateKind},
+        updates,
+    },
     validate::ValidService,
 };
 
@@ -60,37 +68,142 @@ pub(super) fn advance(
         return Err(end);
     }
 
-    let revision = &stack.revisions[0];
+    let revision = stack.revisions[0].clone();
     // The rights borrow a copy of the view, because the loop changes the transaction.
     let before = View::clone(tx);
     let rights = AuthorRights::new(&before, &revision.author.clone().unwrap_or_default());
     let mut bytes = stack.encoded_len();
 
     for &operation in due {
-        if tx.len() >= SERVICE_WRITES_MAX || lacks_port(tx, stack, planner, operation) {
+        let step = stack.steps[operation.position()].clone();
+        let is_alone = needs_own_transaction(&step);
+        let is_full = tx.len() >= SERVICE_WRITES_MAX || (is_alone && !tx.is_empty());
+        if is_full || lacks_port(tx, stack, planner, operation) {
             break;
         }
 
-        let step = &mut stack.steps[operation.position()];
-        if let Some(write) = ServiceWrite::needed(tx, planner, step, operation) {
-            let write_bytes = write.estimated_bytes(tx, step);
+        let failed = |error| RolloutEnd::Failed(format!("service {}: {error}", step.name));
+        if is_change(&step) {
+            rights.check(planner, &step).map_err(failed)?;
+        }
+
+        if let Some(write) = ServiceWrite::needed(tx, stack, planner, operation) {
+            let write_bytes = write.estimated_bytes(tx, &step);
             if !has_room(tx, bytes + write_bytes) {
                 break;
             }
             bytes += write_bytes;
 
-            let failed = |error| RolloutEnd::Failed(format!("service {}: {error}", step.name));
-            rights.check(planner, step).map_err(failed)?;
             if let ServiceWrite::Put(valid) = &write {
                 check_networks(tx, valid.spec()).map_err(failed)?;
             }
-            write.apply(tx, step, revision, now, random).map_err(failed)?;
+            write.apply(tx, &step, &revision, now, random).map_err(failed)?;
         }
-        record_progress(tx, step, operation);
+
+        if let Operation::Apply(_) = operation {
+            hand_over_routes(tx, stack, planner, &rights, &step.successor, now).map_err(failed)?;
+            if !revive(tx, &step, now, random).map_err(failed)? {
+                break;
+            }
+        }
+
+        record_progress(tx, &mut stack.steps[operation.position()], operation);
+        if is_alone {
+            break;
+        }
     }
 
     stack.revisions[0].is_written = stack.steps.iter().all(|step| step.is_done);
     Ok(if has_room(tx, bytes) { RoomForStack::Enough } else { RoomForStack::TooLittle })
+}
+
+/// Whether a step writes more than its own spec, so that its size is not estimated.
+fn needs_own_transaction(step: &RolloutStep) -> bool {
+    revives(step) || !step.successor.is_empty()
+}
+
+/// Starts what has ended or failed in a service, and leaves its other tasks. Returns whether nothing is left for a
+/// further transaction.
+fn revive(
+    tx: &mut Transaction,
+    step: &RolloutStep,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<bool, Error> {
+    let Some(service) = observe::service(tx, step).cloned() else { return Ok(true) };
+
+    if step.cause() == ReplaceCause::ResumedUpdate
+        && has_failed_update(&service::to_response(&service))
+    {
+        updates::resume(tx, &step.service_id, now)?;
+    }
+    if step.cause() != ReplaceCause::EndedReplicas {
+        return Ok(true);
+    }
+
+    let seen = observe::snapshot(tx, &service);
+    let mut ended = Vec::new();
+    for replica in replica_conditions(&seen.service, &seen.tasks) {
+        if let ReplicaCondition::Ended(id) = replica {
+            ended.extend(tx.task(&id.into()).cloned());
+        }
+    }
+
+    // A replacement can write the old and the new task, each with a spec. Half of the room is left to the stack.
+    let fitting = (BYTES_MAX / 4 / service.spec.encoded_len()).clamp(1, SERVICE_WRITES_MAX / 2 - 1);
+    for task in ended.iter().take(fitting) {
+        replacement::replace(tx, task, now, random)?;
+    }
+    Ok(ended.len() <= fitting)
+}
+
+/// Gives the service `successor` the routes that a removal in this transaction has freed. An empty name finds none.
+fn hand_over_routes(
+    tx: &mut Transaction,
+    stack: &mut Stack,
+    planner: &Planner,
+    rights: &AuthorRights<'_>,
+    successor: &str,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let Some(spec) = spec_to_write(tx, stack, planner, successor) else { return Ok(()) };
+    let Some(step) = stack.steps.iter_mut().find(|step| step.name == successor) else {
+        return Ok(());
+    };
+    rights.check(planner, step)?;
+    if injected_bug!(HandoverLeftToClient) {
+        return Ok(());
+    }
+
+    rewrite_service(tx, step, &ValidService::checked_before(spec), now)
+}
+
+/// Returns the planned spec of a service, without the routes that its predecessors still have. `None` if the service
+/// has that spec.
+fn spec_to_write(view: &View, stack: &Stack, planner: &Planner, name: &str) -> Option<ServiceSpec> {
+    let running = view.service_named(name).map(|service| &*service.spec);
+    let mut spec = planner.change(name, running)?;
+
+    let removals = stack.steps.iter().filter(|step| step.successor == name);
+    for predecessor in removals.filter_map(|step| observe::service(view, step)) {
+        without_routes_of(&mut spec, &predecessor.spec);
+    }
+    (running != Some(&spec)).then_some(spec)
+}
+
+/// Changes the service of a step outside that step's own write. The step records the new version, so that the change
+/// does not look like that of another client.
+pub(super) fn rewrite_service(
+    tx: &mut Transaction,
+    step: &mut RolloutStep,
+    valid: &ValidService,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let version = service::get(tx, &step.service_id)?.meta.version;
+    service::update(tx, &step.service_id, version, valid, UpdateKind::Update, now)?;
+
+    step.spec_version = service::get(tx, &step.service_id)?.spec_version.unwrap_or_default();
+    Ok(())
 }
 
 /// Whether a transaction may grow to this size. An empty transaction always may, or a service above the limit would
@@ -141,19 +254,15 @@ pub(super) fn check_networks(view: &View, spec: &ServiceSpec) -> Result<(), Erro
 
 impl ServiceWrite {
     /// Returns the write for an operation, or `None` if the service is already as it should be.
-    fn needed(
-        view: &View,
-        planner: &Planner,
-        step: &RolloutStep,
-        operation: Operation,
-    ) -> Option<Self> {
+    fn needed(view: &View, stack: &Stack, planner: &Planner, operation: Operation) -> Option<Self> {
+        let step = &stack.steps[operation.position()];
         if !is_change(step) {
             return None;
         }
 
         let running = view.service_named(&step.name).map(|service| &*service.spec);
         let new_spec = match operation {
-            Operation::Apply(_) => planner.change(&step.name, running),
+            Operation::Apply(_) => spec_to_write(view, stack, planner, &step.name),
             Operation::ReleasePorts(_) => {
                 running.and_then(|spec| planner.without_moved_ports(spec))
             }

@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -12,19 +13,20 @@ use std::{
 use actors_runtime::environment::PlanTime;
 use actors_state::store::View;
 use protocol::{
-    swarm::{RolloutStep, Stack, StackRevision, rollout_options::Wait},
+    objects::Node,
+    swarm::{RevisionKind, RolloutStep, Stack, StackRevision, rollout_options::Wait},
     wire::node_status,
 };
 use rollout::{
     convergence::{ServiceWait, Stage, Step},
-    planner::{Planner, goal},
+    planner::{Planner, awaited_version, goal},
 };
 
 use super::{
     advance::lacks_port,
-    content,
+    chores, content,
     ending::{RolloutEnd, interference},
-    observe, restored_specs, revisions,
+    follow_up, observe, restored_specs, revisions,
     write::StackWrite,
 };
 
@@ -56,6 +58,8 @@ struct FollowedRollout {
     /// When this leader began to follow the rollout.
     start: Instant,
     next_poll: Instant,
+    /// Whether old versions of sent files were looked for after the last write.
+    has_swept: bool,
 }
 
 impl Rollouts {
@@ -71,6 +75,10 @@ impl Rollouts {
         }
 
         if let Some(revision) = revisions::in_progress(&stack) {
+            // The end of the preparation changes the stack, which queues it again.
+            if chores::is_preparing(&stack) {
+                return None;
+            }
             return self.follow(view, &stack, revision, now);
         }
 
@@ -99,7 +107,18 @@ impl Rollouts {
             },
         };
 
-        let write = rollout.next_write(view, stack, revision, now.instant);
+        let mut write = rollout.next_write(view, stack, revision, now.instant);
+        if let Some(StackWrite::Finish(end)) = write {
+            let unused = follow_up::unused_sent_files(view, &stack.name);
+            write = Some(StackWrite::Sweep { unused, end: Some(end) });
+        } else if write.is_none()
+            && revision.is_written
+            && !mem::replace(&mut rollout.has_swept, true)
+        {
+            // A rollout that the next deployment supersedes never comes to its end.
+            let unused = follow_up::unused_sent_files(view, &stack.name);
+            write = (!unused.is_empty()).then_some(StackWrite::Sweep { unused, end: None });
+        }
 
         self.timers.insert(stack.name.clone(), rollout.next_poll);
         self.followed.insert(stack.name.clone(), rollout);
@@ -139,6 +158,11 @@ impl FollowedRollout {
         if revisions::is_rollback(revision) {
             restored_specs::adapt(view, &mut content);
         }
+        if revision.kind() == RevisionKind::AutomaticRollback
+            && let Some(failed) = stack.revisions.get(1)
+        {
+            restored_specs::keep_restrictions(view, &stack.name, failed, &mut content.services);
+        }
 
         Ok(Self {
             revision_number: revision.number,
@@ -147,6 +171,7 @@ impl FollowedRollout {
             waits: BTreeMap::new(),
             start: now.instant,
             next_poll: now.instant,
+            has_swept: false,
         })
     }
 
@@ -190,16 +215,40 @@ impl FollowedRollout {
         let is_finished =
             |step: &RolloutStep| step.is_done && has_reached(&step.name, goal(step, wait));
         match stack.steps.iter().find(|step| !is_finished(step)) {
-            None => Some(StackWrite::Finish(RolloutEnd::Completed)),
+            None => self.conclude(view, stack),
             Some(open) => self.timeout(open, options.timeout_seconds, now).map(StackWrite::Finish),
         }
     }
 
+    /// Returns the last writes of a rollout whose waits have all ended. A service may have gone down since its own wait,
+    /// which then begins again.
+    fn conclude(&mut self, view: &View, stack: &Stack) -> Option<StackWrite> {
+        let down = observe::steps_that_are_down(view, stack);
+        for step in &down {
+            self.waits.remove(&step.name);
+        }
+        if !down.is_empty() {
+            return None;
+        }
+
+        let has_orders = stack.chores.as_ref().is_some_and(|open| !open.deferred_orders.is_empty());
+        Some(if has_orders {
+            StackWrite::SettleOrder
+        } else {
+            StackWrite::Finish(RolloutEnd::Completed)
+        })
+    }
+
     /// Whether a failure may only mean that nodes have yet to report to this leader. After an election, a healthy node
-    /// is UNKNOWN until it calls the new leader.
+    /// is UNKNOWN until it calls the new leader. A busy node can be READY before it has described itself.
     fn is_waiting_for_nodes(&self, view: &View, now: Instant) -> bool {
-        now - self.start < RECONNECT_TIMEOUT
-            && view.nodes().any(|node| node.status.state() == node_status::State::Unknown)
+        let is_awaited = |node: &Arc<Node>| match node.status.state() {
+            node_status::State::Unknown => true,
+            node_status::State::Ready => node.description.is_none(),
+            node_status::State::Down | node_status::State::Disconnected => false,
+        };
+
+        now - self.start < RECONNECT_TIMEOUT && view.nodes().any(is_awaited)
     }
 
     /// Whether the polls so far have seen a written service at a stage, or beyond it.
@@ -231,7 +280,7 @@ impl FollowedRollout {
         for step in stack.steps.iter().filter(|step| step.is_done) {
             let name = &step.name;
             let goal = goal(step, until);
-            let new_wait = || ServiceWait::new(Some(step.spec_version), goal);
+            let new_wait = || ServiceWait::new(awaited_version(step), goal);
             let wait = self.waits.entry(name.clone()).or_insert_with(new_wait);
             // The goal of an existing wait rises when the last service is written.
             wait.goal = goal;

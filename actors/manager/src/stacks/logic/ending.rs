@@ -7,12 +7,16 @@ use std::collections::BTreeSet;
 use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::swarm::{
-    RolloutOptions, RolloutStep, Stack, StackRevision, rollout_step::Action, stack_revision::State,
+    RevisionKind, RolloutOptions, RolloutStep, Stack, StackRevision, rollout_step::Action,
+    stack_revision::State,
 };
-use rollout::planner::{Planner, is_change};
+use rollout::{
+    plan::Plan,
+    planner::{Planner, is_change},
+};
 
 use super::{
-    observe,
+    chores, cluster_snapshot, observe, restored_specs,
     revisions::{self, Restoration},
 };
 
@@ -35,7 +39,7 @@ pub(super) fn interference(view: &View, stack: &Stack, planner: &Planner) -> Opt
             let message = format!("service {name} was removed during the rollout");
             return Some(RolloutEnd::Failed(message));
         }
-        if would_overwrite_other_client(view, planner, step) {
+        if would_overwrite_other_client(view, stack, planner, step) {
             let message = format!("another client has changed service {name} during the rollout");
             return Some(RolloutEnd::Superseded(message));
         }
@@ -44,9 +48,21 @@ pub(super) fn interference(view: &View, stack: &Stack, planner: &Planner) -> Opt
 }
 
 /// Whether a step is yet to write a service to which another client has given a different spec.
-fn would_overwrite_other_client(view: &View, planner: &Planner, step: &RolloutStep) -> bool {
-    let will_write = !step.is_done && is_change(step);
-    if !will_write || !observe::is_rewritten(view, step) {
+fn would_overwrite_other_client(
+    view: &View,
+    stack: &Stack,
+    planner: &Planner,
+    step: &RolloutStep,
+) -> bool {
+    if !observe::is_rewritten(view, step) {
+        return false;
+    }
+
+    // A successor is written a second time, with the routes that it takes over.
+    let awaits_routes =
+        stack.steps.iter().any(|other| !other.is_done && other.successor == step.name);
+    let will_write = awaits_routes || (!step.is_done && is_change(step));
+    if !will_write {
         return false;
     }
 
@@ -56,7 +72,7 @@ fn would_overwrite_other_client(view: &View, planner: &Planner, step: &RolloutSt
 
 /// Records the outcome in the newest revision, and rolls a failure back if its options ask for
 /// that.
-pub(super) fn finish(view: &View, stack: &mut Stack, end: RolloutEnd, now: Timestamp) {
+pub(crate) fn finish(view: &View, stack: &mut Stack, end: RolloutEnd, now: Timestamp) {
     let (state, message) = match end {
         RolloutEnd::Completed => (State::Completed, String::new()),
         RolloutEnd::Failed(message) => (State::Failed, message),
@@ -68,6 +84,7 @@ pub(super) fn finish(view: &View, stack: &mut Stack, end: RolloutEnd, now: Times
 
     let needs_rollback =
         state == State::Failed && newest.options.unwrap_or_default().rollback_on_failure;
+    chores::wind_up(stack, state);
     if needs_rollback && let Err(why) = roll_back(view, stack, now) {
         stack.revisions[0].message += &format!("; not rolled back, because {why}");
     }
@@ -84,7 +101,8 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
     }
 
     let target = revisions::automatic_rollback_target(stack)?;
-    let steps = steps_back_to(view, stack, target)?;
+    let plan = plan_back_to(view, stack, target, now)?;
+    let steps = plan.steps(&observe::running(view, &stack.name));
 
     let failed = &stack.revisions[0];
     let mut rollback = StackRevision {
@@ -94,22 +112,25 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
         is_written: steps.iter().all(|step| step.is_done),
         created_at: Some(now),
         restores: target.number,
+        kind: RevisionKind::AutomaticRollback.into(),
         ..Default::default()
     };
     revisions::share_content(target, &mut rollback);
 
     revisions::push(stack, rollback);
     stack.steps = steps;
+    chores::add_findings(stack, plan.findings);
     Ok(())
 }
 
-/// Returns the steps of an automatic rollback. They spare the services that the failed revision has
+/// Plans an automatic rollback. It spares the services that the failed revision has
 /// left alone, because those may have been changed by hand.
-fn steps_back_to(
+fn plan_back_to(
     view: &View,
     stack: &Stack,
     target: &StackRevision,
-) -> Result<Vec<RolloutStep>, String> {
+    now: Timestamp,
+) -> Result<Plan, String> {
     let deployed: BTreeSet<_> = stack
         .steps
         .iter()
@@ -117,8 +138,14 @@ fn steps_back_to(
         .map(|step| step.name.as_str())
         .collect();
 
-    let Restoration { planner, added_since } =
+    let Restoration { mut services, added_since } =
         revisions::restoration(view, stack, target, |name| deployed.contains(name))
             .map_err(|error| error.to_string())?;
-    Ok(planner.steps(&observe::running(view, &stack.name), |name| added_since.contains(name)))
+    let kept =
+        restored_specs::keep_restrictions(view, &stack.name, &stack.revisions[0], &mut services);
+
+    let cluster = cluster_snapshot::take(view, &stack.name, now);
+    let mut plan = Plan::of_rollback(services, added_since, None, &cluster);
+    plan.findings.extend(kept);
+    Ok(plan)
 }

@@ -2,9 +2,12 @@
 //! loop.
 
 mod advance;
+pub(crate) mod chores;
+mod cluster_snapshot;
 pub mod content;
 pub(super) mod decide;
-mod ending;
+pub(crate) mod ending;
+mod follow_up;
 mod observe;
 pub(crate) mod pins;
 pub mod read;

@@ -3,21 +3,16 @@
 //! A *step* is what a rollout does to one service. It remembers the ID and the spec version with which it has last seen
 //! that service.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use actors_loops::orchestrator::task::{is_current, is_wanted};
-use actors_placement::spec::is_dirty;
 use actors_state::store::View;
 use protocol::{
     objects::Service,
-    swarm::{RolloutStep, rollout_step::Action},
-    wire::{node_spec::Availability, node_status},
+    swarm::{RolloutStep, Stack, rollout_step::Action},
 };
-use rollout::{
-    NAMESPACE_LABEL, convergence::ServiceSnapshot, object::mode::is_global, planner::Running,
-};
+use rollout::{NAMESPACE_LABEL, convergence::ServiceSnapshot, planner::Running};
 
-use crate::control::logic::{service::to_response, service_status};
+use crate::control::logic::{observation, service::to_response};
 
 /// Returns all existing services with the label of a stack, as a client would list them. "Running" sets them apart from
 /// the specs of a revision; their tasks need not run.
@@ -33,33 +28,26 @@ pub(super) fn service<'v>(view: &'v View, step: &RolloutStep) -> Option<&'v Arc<
     view.service(&step.service_id.as_str().into())
 }
 
-/// Returns what a client would get by polling a service, so that the leader can judge convergence with the same code as
-/// clients.
+/// Returns a service with its tasks, as a wait judges it.
 pub(super) fn snapshot(view: &View, service: &Service) -> ServiceSnapshot {
-    let mut seen = ServiceSnapshot {
-        service: to_response(service),
-        desired: service_status::count(view, service.id.as_str()).desired_tasks,
-        tasks: Vec::new(),
-        up_to_date: BTreeSet::new(),
-        lost_nodes: BTreeSet::new(),
-    };
+    let mut seen = ServiceSnapshot::from(observation::observe(view, service));
 
-    for task in view.tasks_of_service(&service.id).filter(|task| is_current(service, task)) {
-        let node = view.node(&task.node_id);
-        let is_paused = node.is_some_and(|node| node.spec.availability() == Availability::Pause);
-        if !is_dirty(task, service, node) {
-            seen.up_to_date.insert(task.id.to_string());
-        } else if is_paused && is_wanted(task) && is_global(&seen.service) {
-            // This outdated task stays until its node is active again, so the wait leaves it out.
-            continue;
-        }
-
-        if node.is_none_or(|node| node.status.state() == node_status::State::Down) {
-            seen.lost_nodes.insert(task.node_id.to_string());
-        }
-        seen.tasks.push(task.as_ref().into());
+    if injected_bug!(ObstaclesIgnored) {
+        seen.tasks
+            .iter_mut()
+            .flat_map(|task| &mut task.status)
+            .for_each(|status| status.err.clear());
     }
     seen
+}
+
+/// Returns the steps of a rollout whose services neither serve, nor have completed, nor are stopped on purpose.
+pub(super) fn steps_that_are_down<'s>(view: &View, stack: &'s Stack) -> Vec<&'s RolloutStep> {
+    let is_down = |step: &&RolloutStep| {
+        service(view, step).is_some_and(|service| !snapshot(view, service).is_up())
+    };
+
+    stack.steps.iter().filter(|step| step.action() != Action::Leave).filter(is_down).collect()
 }
 
 /// Whether another client has removed the service of a step.

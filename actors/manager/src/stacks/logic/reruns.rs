@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use protocol::{
     id::Id,
-    swarm::{StackContent, StackRevision},
+    swarm::{RevisionKind, StackContent, StackRevision},
     wire::ServiceSpec,
 };
 
@@ -46,5 +46,8 @@ pub(super) fn release_id(revision: &StackRevision) -> &str {
 }
 
 pub(super) fn is_rerun(revision: &StackRevision) -> bool {
-    revision.content_id.contains(SEPARATOR)
+    if revision.kind() == RevisionKind::Unrecorded {
+        return revision.content_id.contains(SEPARATOR);
+    }
+    revision.kind() == RevisionKind::Rerun
 }

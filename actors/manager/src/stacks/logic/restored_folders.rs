@@ -10,6 +10,7 @@ use protocol::{
     container_option::VolumeFill, sent_folder::RESTORATION_LABEL, swarm::StackContent,
     wire::ServiceSpec,
 };
+use rollout::plan::force_new_tasks;
 
 use super::content;
 
@@ -32,8 +33,7 @@ pub(crate) fn request(view: &View, content: &mut StackContent) {
         // A service that has the label was written by this rollback, before the leader changed.
         let restoration = version.to_string();
         if keeps_images && running.label(RESTORATION_LABEL) != Some(&restoration) {
-            let counter = running.task.as_ref().map_or(0, |task| task.force_update);
-            spec.task.get_or_insert_default().force_update = counter + 1;
+            force_new_tasks(spec, running);
         }
         let labels = &mut spec.annotations.get_or_insert_default().labels;
         labels.insert(RESTORATION_LABEL.to_owned(), restoration);

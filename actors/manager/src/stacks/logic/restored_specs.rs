@@ -5,13 +5,17 @@
 use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
 use protocol::{
+    finding::Finding,
+    http::restriction,
     objects::Service,
-    swarm::StackContent,
+    swarm::{StackContent, StackRevision, StackService},
     wire::{ServiceSpec, node_status::State},
     writers::enforce_stop_first,
 };
+use rollout::NAMESPACE_LABEL;
 
 use super::{
+    content,
     pins::{move_pin, pinned_node},
     restored_folders,
 };
@@ -28,6 +32,26 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
         }
     }
     restored_folders::request(view, content);
+}
+
+/// Gives the specs of an automatic rollback the restrictions of the stack's routes. Those of the `failed` revision count
+/// too, because a new leader may find its services removed already.
+pub(super) fn keep_restrictions(
+    view: &View,
+    stack: &str,
+    failed: &StackRevision,
+    restored: &mut [StackService],
+) -> Vec<Finding> {
+    let failed_content = content::load(view, stack, failed).unwrap_or_default();
+    let deployed = view
+        .services()
+        .map(|service| &*service.spec)
+        .filter(|spec| spec.label(NAMESPACE_LABEL) == Some(stack));
+    let present = deployed.chain(content::specs(&failed_content));
+    let routes = Vec::from_iter(present.flat_map(|spec| spec.http.clone()));
+
+    let mut specs = Vec::from_iter(restored.iter_mut().filter_map(|service| service.spec.as_mut()));
+    restriction::keep(&routes, &mut specs)
 }
 
 /// Gives an earlier spec the pin of the running service, if `volume restore` has moved that pin off a lost node.

@@ -4,18 +4,22 @@
 //! Revisions are ordered newest first. A revision is *good* if its services have run with its specs. A *step* is what a
 //! rollout does to one service.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
-use actors_loops::orchestrator::task::is_wanted;
+use actors_loops::orchestrator::task::is_serving;
 use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     objects::unix_nanos,
-    swarm::{RolloutStep, Stack, StackRevision, rollout_options::Wait, stack_revision::State},
+    swarm::{
+        RolloutStep, Stack, StackRevision, StackService, rollout_options::Wait,
+        stack_revision::State,
+    },
 };
 use rollout::{
-    convergence::{ServiceWait, Stage, Step},
-    planner::{Planner, goal},
+    convergence::Stage,
+    health::{ServiceHealth, Severity},
+    planner::goal,
 };
 
 use super::{
@@ -23,7 +27,7 @@ use super::{
     reruns::{is_rerun, release_id},
     restored_specs,
 };
-use crate::control::Error;
+use crate::{control::Error, monitor::logic::summary::summarize_service};
 
 /// How many revisions a stack keeps of admins, and how many of deployers.
 const REVISIONS_MAX: usize = 10;
@@ -68,27 +72,21 @@ pub(super) fn recovered(view: &View, stack: &Stack, now: Timestamp) -> Option<u6
     let period = if newest.state() == State::RollingOut { STABLE_NANOS } else { RECOVERED_NANOS };
     // This skips the services that the rollout removes or leaves alone.
     let mut awaited = stack.steps.iter().filter(|step| goal(step, Wait::All) > Stage::Written);
-    let all_run_well = awaited.all(|step| is_running_well(view, step, period, now));
-    all_run_well.then_some(newest.number)
+    let are_proven = awaited.all(|step| is_proven(view, step, period, now));
+    are_proven.then_some(newest.number)
 }
 
-/// Whether the service of a step still has the spec of that step, and has either converged or run
-/// all its tasks for a period.
-fn is_running_well(view: &View, step: &RolloutStep, period_nanos: i64, now: Timestamp) -> bool {
+/// Whether the service of a step still has the spec of that step, and has been in a good condition for a period.
+fn is_proven(view: &View, step: &RolloutStep, period_nanos: i64, now: Timestamp) -> bool {
     let Some(service) = observe::service(view, step) else { return false };
     if service.spec_version.unwrap_or_default() != step.spec_version {
         return false;
     }
 
-    let mut wait = ServiceWait::new(Some(step.spec_version), Stage::Running);
-    if wait.update(observe::snapshot(view, service), Duration::ZERO) == Step::Done {
-        return true;
-    }
-
-    // A single snapshot cannot show that tasks are stable, so their start times decide.
-    let mut tasks = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
-    wait.reached >= Stage::Running
-        && tasks.all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= period_nanos)
+    let is_good = ServiceHealth::of(&summarize_service(view, service)).severity >= Severity::Good;
+    let mut serving = view.tasks_of_service(&service.id).filter(|task| is_serving(task));
+    is_good
+        && serving.all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= period_nanos)
 }
 
 /// Adds a revision with the next number, which supersedes the one in progress. A full history loses a revision.
@@ -147,9 +145,9 @@ pub(super) fn numbered(stack: &Stack, number: u64) -> Result<&StackRevision, Err
 /// What a rollback changes.
 pub(super) struct Restoration {
     /// The specs that the rollback writes.
-    pub(super) planner: Planner,
+    pub(super) services: Vec<StackService>,
     /// The services that the target does not have. The rollback removes them.
-    pub(super) added_since: BTreeSet<String>,
+    pub(super) added_since: Vec<String>,
 }
 
 /// Returns what a rollback to `target` changes among the services that `may_change` accepts.
@@ -174,7 +172,7 @@ pub(super) fn restoration(
         let would_run_again = spec.is_job() && !spec.has_schedule();
         !would_run_again && may_change(spec.name())
     });
-    Ok(Restoration { planner: Planner::new(content.services), added_since })
+    Ok(Restoration { services: content.services, added_since: added_since.into_iter().collect() })
 }
 
 /// Returns the target of `stack rollback`: the latest revision that was written without a failure, and whose specs

@@ -4,13 +4,14 @@
 //! A *step* is what a rollout does to one service. The *places* of a stack record where `swarmctl up` has put each
 //! mounted path: on a node, or in a volume.
 
-use actors_security::access::logic::deployer::DeployerLimits;
+use actors_security::access::logic::deployer::{DeployerLimits, check_sent_folder};
 use actors_state::{api::Caller, store::View};
 use prost::Message;
 use protocol::{
     objects::Kind,
     operator::{Operator, OperatorRole, resource_name},
-    swarm::{MountPlace, RevisionAuthor, RolloutStep, Stack, StackPlaces},
+    swarm::{MountPlace, ProjectFacts, RevisionAuthor, RolloutStep, Stack, StackPlaces},
+    wire::ServiceSpec,
 };
 use rollout::planner::{Planner, is_change};
 
@@ -81,18 +82,50 @@ impl<'v> AuthorRights<'v> {
 
     /// Checks that the author may change the service of a step, and give it the planned spec.
     pub(super) fn check(&self, planner: &Planner, step: &RolloutStep) -> Result<(), Error> {
+        self.check_spec(&step.name, planner.spec(&step.name))
+    }
+
+    /// Checks that the author may give the service with a name this spec or, without a spec, remove it.
+    pub(super) fn check_spec(
+        &self,
+        service: &str,
+        spec: Option<&ServiceSpec>,
+    ) -> Result<(), Error> {
         match self {
             Self::Unlimited => Ok(()),
             Self::Revoked(name) => Err(revoked(name)),
             Self::Deployer { view, limits } => {
                 // A service to create has no ID yet, and a service to remove has no planned spec. `check_planned`
                 // accepts empty values for both.
-                let id = view.service_named(&step.name).map(|service| service.id.as_str());
-                let spec = planner.spec(&step.name).cloned();
-                limits.check_planned(id.unwrap_or_default(), spec.unwrap_or_default())
+                let id = view.service_named(service).map(|service| service.id.as_str());
+
+                limits.check_planned(id.unwrap_or_default(), spec.cloned().unwrap_or_default())
             }
         }
     }
+}
+
+/// Checks that an author may ask for the chores in the facts of a deployment, and drops what it must not report.
+pub(super) fn check_facts(
+    view: &View,
+    author: &RevisionAuthor,
+    facts: &mut ProjectFacts,
+) -> Result<(), Error> {
+    if !author.is_deployer {
+        return Ok(());
+    }
+
+    for service in facts.services.values_mut() {
+        // Only admins mount files of a node. A plan would tell a deployer whether a guessed checksum is right.
+        service.files.clear();
+
+        if !service.renewed_volumes.is_empty() {
+            let text = "Permission denied: a deployer cannot empty a volume: ask an admin";
+            return Err(Error::PermissionDenied(text.to_owned()));
+        }
+    }
+
+    facts.overwrites.iter().try_for_each(|folder| check_sent_folder(&folder.volume, view))
 }
 
 /// Checks that an author may end the rollout in progress. A deployer may do so only with the rights

@@ -122,7 +122,7 @@ fn nodes_are_asked_for_the_tasks_that_can_have_lines() {
     };
     let once = LogSubscriptionOptions::default;
     let service = || LogSelector { service_ids: ids(&[SERVICE]), ..LogSelector::default() };
-    assert_eq!(select(service(), once()), ["n1", "n2"]);
+    assert_eq!(select(service(), once()), ["n1", "n2", "n3"]);
     assert_eq!(select(service(), following()), ["n1", "n2", "n3", "pending"]);
     let by_id = LogSelector {
         task_ids: ids(&["starting", "pending", "unknown"]),

@@ -5,6 +5,8 @@ use std::{collections::BTreeSet, path::Path};
 
 use compose::NAMESPACE_LABEL;
 use protocol::{
+    compose_project::keep_image_volumes,
+    finding::{Finding, FindingCode},
     image::is_host,
     image_volume::VolumeOwner,
     swarm::{LocalVolume, Sticky},
@@ -14,13 +16,6 @@ use protocol::{
 use swarm_client::object::task::{created, image, is_running, is_wanted};
 
 use crate::stack::objects::listed;
-
-/// A line for the user.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Remark {
-    Note(String),
-    Warning(String),
-}
 
 /// A service that the cluster has.
 #[derive(Clone)]
@@ -92,17 +87,18 @@ impl DeployedService {
     }
 
     /// Warns of each bound volume that the service loses with a new spec.
-    pub(super) fn dropped_by(&self, spec: &ServiceSpec, paths: &[String]) -> Vec<Remark> {
+    pub(super) fn dropped_by(&self, spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
         let name = spec.name();
         let kept_paths = if keeps_volumes(spec) { unmounted(spec, paths) } else { Vec::new() };
 
         let mut warnings = Vec::new();
         for (path, volume) in self.bound_volumes() {
             if !kept_paths.iter().any(|kept| Path::new(kept) == Path::new(path)) {
-                warnings.push(Remark::Warning(format!(
-                    "{name}: the data of {path} stays behind in volume {volume}{}",
-                    self.copy_advice(&volume, spec, path).unwrap_or_default()
-                )));
+                let statement = format!("the data of {path} stays behind in volume {volume}");
+                let remedy = self.copy_advice(&volume, spec, path).unwrap_or_default();
+                warnings.push(
+                    FindingCode::DataLeftBehind.of_service(name, statement).with_remedy(remedy),
+                );
             }
         }
         warnings
@@ -115,11 +111,11 @@ impl DeployedService {
             task.mount_around(path).filter(|mount| mount.binds() && !mount.is_per_slot())?;
 
         let command = copy_command(volume, &mount.source, &self.report.as_ref()?.node_id);
-        Some(format!(": after the deployment, copy it with {command}"))
+        Some(format!("after the deployment, copy it with {command}"))
     }
 
     /// Warns of each anonymous volume of the present task. The engine keeps it for as long as the ended task is listed.
-    pub(super) fn lost_with_task(&self) -> Vec<Remark> {
+    pub(super) fn lost_with_task(&self) -> Vec<Finding> {
         let Some(TaskReport { anonymous_paths, task_id, slot, node_id, .. }) = &self.report else {
             return Vec::new();
         };
@@ -129,38 +125,41 @@ impl DeployedService {
 
         let name = self.spec.name();
         let describe = |path| {
-            Remark::Warning(format!(
-                "{name}: the data of {path} is in an anonymous volume, which no new task gets: \
-                 save it on node {node_id} with `docker cp {name}.{slot}.{task_id}:{path}/. - \
+            let statement =
+                format!("the data of {path} is in an anonymous volume, which no new task gets");
+            let remedy = format!(
+                "save it on node {node_id} with `docker cp {name}.{slot}.{task_id}:{path}/. - \
                  >data.tar`, which `swarmctl volume import` reads"
-            ))
+            );
+            FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy)
         };
         anonymous_paths.iter().map(describe).collect()
     }
 
     /// Warns if a service that has no report runs with volumes of its image, so that the plan's promise does not hold.
-    pub(super) fn unreported(&self, paths: &[String]) -> Option<Remark> {
+    pub(super) fn unreported(&self, paths: &[String]) -> Option<Finding> {
         let has_volumes = would_be_bound(&self.spec) && !unmounted(&self.spec, paths).is_empty();
         if !has_volumes || self.running_on.is_none() {
             return None;
         }
 
-        Some(Remark::Warning(format!(
-            "{}: the volumes of its image are not bound yet, so it may start empty on another \
-             node: upgrade its node and the managers",
-            self.spec.name()
-        )))
+        let statement =
+            "the volumes of its image are not bound yet, so it may start empty on another node";
+        let remedy = "upgrade its node and the managers";
+        Some(FindingCode::DataAtRisk.of_service(self.spec.name(), statement).with_remedy(remedy))
     }
 
     /// Warns of each bound volume that a later service does not get, even with the same name.
-    pub(super) fn left_by_removal(&self) -> Vec<String> {
+    pub(super) fn left_by_removal(&self) -> Vec<Finding> {
         let name = self.spec.name();
         let describe = |(path, volume): (&String, String)| {
-            format!(
-                "{name}: the data of {path} stays in volume {volume}, but a service that `up` \
-                 creates starts without it, because only the image declares that volume; {}",
-                later_copy_advice(&volume)
-            )
+            let statement = format!(
+                "the data of {path} stays in volume {volume}, but a service that `up` creates \
+                 starts without it, because only the image declares that volume"
+            );
+            FindingCode::DataLeftBehind
+                .of_service(name, statement)
+                .with_remedy(later_copy_advice(&volume))
         };
 
         self.bound_volumes().into_iter().map(describe).collect()
@@ -230,38 +229,41 @@ pub(super) fn make_stop_first(spec: &mut ServiceSpec) {
     for config in spec.update.iter_mut().chain(&mut spec.rollback) {
         config.set_order(UpdateOrder::StopFirst);
     }
-    compose::keep_image_volumes(spec);
+    keep_image_volumes(spec);
 }
 
 /// Says why a service does not get the order start-first.
-pub(super) fn stop_first_note(spec: &ServiceSpec) -> Remark {
-    Remark::Note(format!(
-        "{}: is updated stop-first, to keep the volumes of its image; with `allow_overlap: true` \
-         under x-swarm, each new task starts before the old task stops, but with empty volumes",
-        spec.name()
-    ))
+pub(super) fn stop_first_note(spec: &ServiceSpec) -> Finding {
+    let statement = "is updated stop-first, to keep the volumes of its image; with `allow_overlap: true` \
+         under x-swarm, each new task starts before the old task stops, but with empty volumes";
+    FindingCode::StopFirst.of_service(spec.name(), statement)
 }
 
 /// Says for each volume of the image whether it binds the service, and whether it hides a part of another mount.
-pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Remark> {
+pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
     let name = spec.name();
 
-    let mut remarks = Vec::new();
+    let mut findings = Vec::new();
     for path in unmounted(spec, paths) {
         let effect = effect_on_service(spec);
-        remarks.push(Remark::Note(format!("{name}: {path} is a volume of its image, {effect}")));
+        let statement = format!("{path} is a volume of its image, {effect}");
+        findings.push(FindingCode::ImageVolume.of_service(name, statement));
 
         let outer = spec.task.as_ref().and_then(|task| task.mount_around(path));
         if let Some(outer) = outer.filter(|mount| mount.r#type() != Type::Tmpfs) {
-            remarks.push(Remark::Warning(format!(
-                "{name}: {} at {} does not contain {path}, because the image declares that path \
-                 as a separate volume, which starts empty after `down`: mount {} at {path}, \
-                 preferably before the service writes data",
-                outer.source, outer.target, outer.source
-            )));
+            let statement = format!(
+                "{} at {} does not contain {path}, because the image declares that path as a \
+                 separate volume, which starts empty after `down`",
+                outer.source, outer.target
+            );
+            let remedy = format!(
+                "mount {} at {path}, preferably before the service writes data",
+                outer.source
+            );
+            findings.push(FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy));
         }
     }
-    remarks
+    findings
 }
 
 /// Says what a volume of its image means for a service, as the end of a sentence about the volume.
@@ -313,7 +315,7 @@ pub(super) fn earlier_data(
     path: &str,
     earlier: &[LocalVolume],
     created: Option<&DeployedService>,
-) -> Vec<Remark> {
+) -> Vec<Finding> {
     let name = spec.name();
     let source = match earlier {
         [] => return Vec::new(),
@@ -321,19 +323,19 @@ pub(super) fn earlier_data(
         _ => "VOLUME --node NODE".to_owned(),
     };
 
-    let mut remarks = vec![Remark::Warning(format!(
-        "{name}: {path} starts empty, and the data of an earlier service stays behind in volume \
-         {}: only a volume in the compose file passes to a new service; {}",
-        listed(earlier.iter().map(|copy| copy.name.as_str()).collect()),
-        later_copy_advice(&source)
-    ))];
+    let statement = format!(
+        "{path} starts empty, and the data of an earlier service stays behind in volume {}: only \
+         a volume in the compose file passes to a new service",
+        listed(earlier.iter().map(|copy| copy.name.as_str()).collect())
+    );
+    let finding = FindingCode::VolumeEmpty.of_service(name, statement);
+    let mut findings = vec![finding.with_remedy(later_copy_advice(&source))];
 
     if let Some(DeployedService { id, report: Some(report), .. }) = created {
         let target = VolumeOwner::new(name, report.slot, id).volume_at(path);
         let command = copy_command(&source, &target, &report.node_id);
-        remarks.push(Remark::Note(format!(
-            "Hint: {name} gets the earlier data of {path} with {command}"
-        )));
+        let message = format!("Hint: {name} gets the earlier data of {path} with {command}");
+        findings.push(FindingCode::VolumeHint.about(name, message));
     }
-    remarks
+    findings
 }

@@ -1,9 +1,8 @@
-//! Tells the user of `swarmctl up` what becomes of the volumes that images declare with `VOLUME`.
+//! Finds out for `swarmctl up` what becomes of the volumes that images declare with `VOLUME`.
 //!
 //! The leader binds these volumes whatever this command knows. An image from a registry may be known only to the node
 //! that pulls it, so what the plan cannot say is said after the rollout.
 
-mod deferred_order;
 mod local_images;
 mod logic;
 #[cfg(test)]
@@ -13,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use compose::Stack;
 use protocol::{
-    swarm::{LocalVolume, StoredImage},
+    finding::{Finding, FindingCode},
+    swarm::{DeferredOrder, LocalVolume, StoredImage},
     wire::{Service, ServiceSpec},
 };
 use rollout::compare::named_image;
@@ -22,21 +22,10 @@ use swarm_client::{
     object::{service::name, task::image},
 };
 
-use self::{
-    deferred_order::DeferredOrder,
-    logic::{DeployedService, Remark},
-};
-use crate::{stack::objects, text};
+use self::logic::DeployedService;
+use crate::stack::objects;
 
-/// How far a rollout has come when its command ends.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RolloutProgress {
-    Complete,
-    /// It has failed, or the command has not waited for it.
-    Unfinished,
-}
-
-/// What one deployment knows and has said about the volumes of images.
+/// What one deployment knows about the volumes of images.
 #[derive(Default)]
 pub(crate) struct ImageVolumes {
     /// The paths that images declare, by the names that the images have in specs.
@@ -48,8 +37,8 @@ pub(crate) struct ImageVolumes {
     /// The volumes of all nodes. Most deployments need not ask for them.
     copies: Option<Vec<LocalVolume>>,
     /// The services that ask for start-first with an unknown image, by name.
-    deferred_orders: BTreeMap<String, DeferredOrder>,
-    printed: BTreeSet<Remark>,
+    pub(super) deferred_orders: BTreeMap<String, DeferredOrder>,
+    pub(crate) findings: Vec<Finding>,
 }
 
 impl ImageVolumes {
@@ -60,7 +49,7 @@ impl ImageVolumes {
         }
     }
 
-    /// Prints the part of the plan about these volumes, and changes the order of updates that would lose their data.
+    /// Finds what the plan means for these volumes, and changes the order of updates that would lose their data.
     pub(super) async fn plan(
         &mut self,
         client: &mut Client,
@@ -82,22 +71,20 @@ impl ImageVolumes {
         }
 
         let creates_unknown = unknown.iter().any(|name| !self.before.contains_key(*name));
-        if !unknown.is_empty() {
-            text::report_line(format!(
-                "{}: if the image declares volumes, they bind the service to its node",
-                objects::listed(unknown)
-            ));
+        for name in unknown {
+            let statement = "if the image declares volumes, they bind the service to its node";
+            self.findings.push(FindingCode::UnknownImageVolumes.of_service(name, statement));
         }
 
         // A service may have got a new name and a new image at once.
         if creates_unknown {
-            text::warn(&self.left_by_orphans(stack));
+            self.findings.extend(self.left_by_orphans(stack));
         }
         Ok(())
     }
 
     /// Warns of the volumes of the services that are no longer in the files.
-    fn left_by_orphans(&self, stack: &Stack) -> Vec<String> {
+    fn left_by_orphans(&self, stack: &Stack) -> Vec<Finding> {
         let mut warnings = Vec::new();
         for (name, service) in &self.before {
             if !self.wanted.contains(name) && !stack.inactive_services.contains(name) {
@@ -120,13 +107,13 @@ impl ImageVolumes {
         }
 
         let paths = paths.unwrap_or_default();
-        self.print(logic::describe(spec, paths));
+        self.findings.extend(logic::describe(spec, paths));
         match before {
             Some(before) => {
-                self.print(before.dropped_by(spec, paths));
-                self.print(before.lost_with_task());
+                self.findings.extend(before.dropped_by(spec, paths));
+                self.findings.extend(before.lost_with_task());
             }
-            None => self.warn_of_earlier_data(client, spec, paths, None).await,
+            None => self.find_earlier_data(client, spec, paths, None).await,
         }
     }
 
@@ -136,38 +123,29 @@ impl ImageVolumes {
             Some(paths) if logic::unmounted(spec, paths).is_empty() => return,
             Some(_) => logic::stop_first_note(spec),
             None => {
-                self.deferred_orders.insert(spec.name().to_owned(), DeferredOrder::of(spec));
-                Remark::Note(format!(
-                    "{}: gets start-first once `up` has seen that its image declares no volume",
-                    spec.name()
-                ))
+                let order = DeferredOrder {
+                    update: spec.update,
+                    rollback: spec.rollback,
+                    ..Default::default()
+                };
+                self.deferred_orders.insert(spec.name().to_owned(), order);
+
+                let statement = "gets start-first once its image is known to declare no volume";
+                FindingCode::UpdateOrder.of_service(spec.name(), statement)
             }
         };
 
         logic::make_stop_first(spec);
-        self.print([note]);
+        self.findings.push(note);
     }
 
-    /// Prints what the nodes have reported during the rollout, unless the plan has said it, and settles the orders
-    /// that have waited for these reports.
-    pub(crate) async fn finish(
-        mut self,
-        client: &mut Client,
-        stack: &str,
-        progress: RolloutProgress,
-    ) -> Result<(), Error> {
-        if self.wanted.is_empty() {
-            return Ok(());
-        }
-
+    /// Adds what the nodes have reported during the rollout.
+    pub(crate) async fn finish(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
         let mut running = objects::services(client, stack).await?;
         running.retain(|service| self.wanted.contains(name(service)));
 
         for service in deployed(client, &running).await?.values() {
             Box::pin(self.report_service(client, service)).await;
-            if progress == RolloutProgress::Complete {
-                Box::pin(self.settle_order(client, service)).await?;
-            }
         }
         Ok(())
     }
@@ -176,43 +154,23 @@ impl ImageVolumes {
         let spec = &service.spec;
         let Some(report) = &service.report else {
             let paths = self.paths_of(spec).unwrap_or_default();
-            return self.print(service.unreported(&paths));
+            return self.findings.extend(service.unreported(&paths));
         };
 
-        self.print(logic::describe(spec, &report.paths));
+        self.findings.extend(logic::describe(spec, &report.paths));
+
+        let has_volumes = !logic::unmounted(spec, &report.paths).is_empty();
+        if has_volumes && self.deferred_orders.contains_key(spec.name()) {
+            self.findings.push(logic::stop_first_note(spec));
+        }
         if !self.before.contains_key(spec.name()) {
-            self.warn_of_earlier_data(client, spec, &report.paths, Some(service)).await;
+            self.find_earlier_data(client, spec, &report.paths, Some(service)).await;
         }
-    }
-
-    /// Gives a service its deferred order, if its image has turned out to have no volumes of its own.
-    async fn settle_order(
-        &mut self,
-        client: &mut Client,
-        service: &DeployedService,
-    ) -> Result<(), Error> {
-        let Some(order) = self.deferred_orders.remove(service.spec.name()) else { return Ok(()) };
-
-        let has_volumes = match (&service.report, &service.running_on) {
-            (Some(report), _) => !logic::unmounted(&service.spec, &report.paths).is_empty(),
-            // A node of 0.3 reports nothing, but lists the volumes that it has named.
-            (None, Some(node_id)) => {
-                let listed = client.local_volumes(Some(node_id)).await?;
-                !listed.warnings.is_empty() || listed.volumes.iter().any(|copy| service.owns(copy))
-            }
-            (None, None) => return Ok(()),
-        };
-
-        if has_volumes {
-            self.print([logic::stop_first_note(&service.spec)]);
-            return Ok(());
-        }
-        Box::pin(order.apply(client, service)).await
     }
 
     /// Warns if a new service starts empty although an earlier one has left data for the same path, as after `down`
     /// or under another name. Once the service is `created`, the command that copies the data is known too.
-    async fn warn_of_earlier_data(
+    async fn find_earlier_data(
         &mut self,
         client: &mut Client,
         spec: &ServiceSpec,
@@ -233,7 +191,7 @@ impl ImageVolumes {
             // The services that this deployment has created use their own volumes.
             earlier.retain(|copy| !logic::is_used_by_any(copy, &self.wanted));
 
-            self.print(logic::earlier_data(spec, path, &earlier, created));
+            self.findings.extend(logic::earlier_data(spec, path, &earlier, created));
         }
     }
 
@@ -268,35 +226,25 @@ impl ImageVolumes {
         if self.copies.is_none() {
             let listed = Box::pin(client.local_volumes(None)).await;
             if let Err(error) = &listed {
-                text::warn_line(format!("cannot look for the data of earlier services: {error}"));
+                let message = format!("cannot look for the data of earlier services: {error}");
+                self.findings.push(FindingCode::CheckIncomplete.general(message));
             }
             self.copies = Some(listed.unwrap_or_default().volumes);
         }
         self.copies.as_deref().unwrap_or_default()
     }
-
-    /// Prints the remarks that this deployment has not printed before.
-    fn print(&mut self, remarks: impl IntoIterator<Item = Remark>) {
-        for remark in remarks.into_iter().filter(|remark| self.printed.insert(remark.clone())) {
-            match remark {
-                Remark::Note(line) => text::report_line(line),
-                Remark::Warning(line) => text::warn_line(line),
-            }
-        }
-    }
 }
 
 /// Warns before services are removed that their successors will not get the volumes of their images.
-pub(crate) async fn warn_of_removal(client: &mut Client, services: &[Service]) {
+pub(crate) async fn left_by_removal(client: &mut Client, services: &[Service]) -> Vec<Finding> {
     let mut specs = services.iter().filter_map(|service| service.spec.as_ref());
     if specs.all(|spec| spec.label(compose::COMPOSE_LABEL).is_none()) {
-        return;
+        return Vec::new();
     }
 
     // A failed request must not keep the services from being removed.
-    for service in deployed(client, services).await.unwrap_or_default().values() {
-        text::warn(&service.left_by_removal());
-    }
+    let deployed = deployed(client, services).await.unwrap_or_default();
+    deployed.values().flat_map(DeployedService::left_by_removal).collect()
 }
 
 /// Returns services by their names, each with what its tasks have reported.

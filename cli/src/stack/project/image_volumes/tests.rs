@@ -58,8 +58,8 @@ fn running(spec: ServiceSpec) -> DeployedService {
 }
 
 #[track_caller]
-fn assert_says(remarks: &[Remark], text: &str) {
-    assert!(format!("{remarks:?}").contains(text), "{remarks:?}");
+fn assert_says(findings: &[Finding], text: &str) {
+    assert!(format!("{findings:?}").contains(text), "{findings:?}");
 }
 
 #[test]
@@ -70,9 +70,9 @@ fn plan_says_that_only_a_single_replica_is_bound() {
 
 #[test]
 fn plan_names_a_path_below_a_named_volume() {
-    let remarks = describe(&with_volume_at("/db"), &[PATH.into()]);
+    let findings = describe(&with_volume_at("/db"), &[PATH.into()]);
 
-    assert_says(&remarks, "shop_data at /db does not contain /db/data");
+    assert_says(&findings, "shop_data at /db does not contain /db/data");
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn removal_warns_only_of_bound_volumes() {
 
 #[test]
 fn removal_says_how_to_get_the_data_back() {
-    assert!(running(spec(1)).left_by_removal().concat().contains("volume export shop_db.1."));
+    assert!(running(spec(1)).left_by_removal()[0].remedy.contains("volume export shop_db.1."));
 }
 
 #[test]

@@ -7,7 +7,10 @@ use protocol::{
     swarm::StoredImage,
     wire::{Platform, Service, ServiceSpec, Task},
 };
-use rollout::compare::named_image;
+use rollout::{
+    compare::{IMAGE_LABEL, named_image},
+    health::TaskCondition,
+};
 use serde_json::Value;
 use swarm_client::{
     image::PinnedImage,
@@ -116,6 +119,43 @@ impl DeployedImage {
         let Self::Registry { pinned, .. } = self else { return false };
         ImageReference::of(pinned).digest == ImageReference::of(other).digest
     }
+}
+
+/// Returns a service as one of its serving tasks knows it, if the `wanted` spec returns to the image name of that task.
+/// That is the correction of a mistyped tag, which has replaced nothing.
+pub(super) fn before_mistake(
+    service: &Service,
+    wanted: &ServiceSpec,
+    tasks: &[Task],
+) -> Option<Service> {
+    if named_image(service.spec.as_ref()?) == named_image(wanted) {
+        return None;
+    }
+
+    let has_wanted_name = |task: &&Task| {
+        let name = task.service_annotations.as_ref().and_then(|own| own.labels.get(IMAGE_LABEL));
+        task.service_id == service.id && name == named_image(wanted)
+    };
+    let survivor = tasks
+        .iter()
+        .filter(has_wanted_name)
+        .find(|task| is_wanted(task) && TaskCondition::of(task).is_serving())?;
+
+    let spec = ServiceSpec {
+        annotations: survivor.service_annotations.clone(),
+        task: survivor.spec.clone(),
+        ..Default::default()
+    };
+    Some(Service { spec: Some(spec), ..service.clone() })
+}
+
+/// Returns the image of a service, if it has a digest.
+pub(super) fn pinned_image(service: &Service) -> Option<PinnedImage> {
+    let task = service.spec.as_ref()?.task.as_ref()?;
+    let image = image(Some(task)).to_owned();
+    let platforms = task.placement.clone().unwrap_or_default().platforms;
+
+    image.contains('@').then_some(PinnedImage { image, platforms })
 }
 
 fn created_at(task: &Task) -> Option<i64> {

@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use compose::Stack;
 use protocol::{
+    finding::FindingCode,
     image::is_host,
     swarm::StoredImage,
     wire::{Service, ServiceSpec, Task},
@@ -28,8 +29,7 @@ use super::{builds::ProjectImages, local_engine};
 use crate::{
     image::{builder::Builder, push::platform_name, stored_name},
     service::pinning,
-    stack::{deploy::DeployOptions, images::ImageResolution},
-    text,
+    stack::{images::ImageResolution, options::DeployOptions},
 };
 
 /// How long the engine of this machine may take to describe all images.
@@ -62,7 +62,9 @@ impl ProjectImages<'_> {
             }
 
             let running = deployed.services.iter().find(|running| name(running) == spec.name());
-            let running = DeployedImage::of(running, spec, deployed.tasks);
+            let survivor =
+                running.and_then(|running| logic::before_mistake(running, spec, deployed.tasks));
+            let running = DeployedImage::of(survivor.as_ref().or(running), spec, deployed.tasks);
             let mut resolution = options.image_resolution();
             if resolution == ImageResolution::Changed && stack.pulled_always.contains(spec.name()) {
                 resolution = ImageResolution::Always;
@@ -75,6 +77,13 @@ impl ProjectImages<'_> {
             let found =
                 Box::pin(self.find_one(spec, local_images.get(&named), &running, resolution));
             found.await.map_err(|error| service.place.diagnostic(error))?;
+
+            // The name differs from the deployed one, so it would be resolved again, perhaps to another digest.
+            let keeps_digest =
+                resolution != ImageResolution::Always && is_only_named(&service.spec);
+            if keeps_digest && let Some(pinned) = survivor.as_ref().and_then(logic::pinned_image) {
+                pinned.apply(&mut service.spec);
+            }
         }
         Ok(())
     }
@@ -108,7 +117,8 @@ impl ProjectImages<'_> {
                     return Ok(());
                 }
                 Err(error) if resolution == ImageResolution::Always => {
-                    text::warn_line(format!("cannot look up {named}: {error}"));
+                    let message = format!("cannot look up {named}: {error}");
+                    self.findings.push(FindingCode::ImageUnresolved.about(spec.name(), message));
                 }
                 // Most names of local builds are in no registry.
                 Err(_) => {}
@@ -117,15 +127,21 @@ impl ProjectImages<'_> {
 
         match choice {
             ImageChoice::AsNamed => {}
-            ImageChoice::NewerThanLocal => text::warn_line(format!(
-                "{}: the local image {named} is not used, because the image from the registry was \
-                 deployed later: to use the local image, run `docker tag {named} {named}` and \
-                 deploy again",
-                spec.name()
-            )),
+            ImageChoice::NewerThanLocal => {
+                let statement = format!(
+                    "the local image {named} is not used, because the image from the registry was \
+                     deployed later"
+                );
+                let remedy = format!(
+                    "to use the local image, run `docker tag {named} {named}` and deploy again"
+                );
+                let finding = FindingCode::ImageUnused.of_service(spec.name(), statement);
+                self.findings.push(finding.with_remedy(remedy));
+            }
             ImageChoice::Deployed(pinned) => self.keep_deployed(pinned, spec),
             ImageChoice::Local(build) => {
-                text::report_line(format!("{}: uses the local image {named}", spec.name()));
+                let statement = format!("uses the local image {named}");
+                self.findings.push(FindingCode::ImageSource.of_service(spec.name(), statement));
                 let platform = build.platform.clone();
                 let pushed =
                     self.push_local(Builder::Docker, wanted.name, build.id.clone(), platform);
@@ -138,7 +154,7 @@ impl ProjectImages<'_> {
 
     /// Returns the local image if it is from no registry, and a node can run it.
     async fn local_build<'l>(
-        &self,
+        &mut self,
         spec: &ServiceSpec,
         local: Option<&'l LocalImage>,
         deployed: &DeployedImage,
@@ -157,14 +173,14 @@ impl ProjectImages<'_> {
 
         let needed = self.platform(spec);
         if local.platform != needed {
-            text::warn_line(format!(
-                "{}: the local image {} is not used, because it is for {}: build it with \
-                 --platform {}",
-                spec.name(),
+            let statement = format!(
+                "the local image {} is not used, because it is for {}",
                 image(spec.task.as_ref()),
-                platform_name(&local.platform),
-                platform_name(&needed)
-            ));
+                platform_name(&local.platform)
+            );
+            let remedy = format!("build it with --platform {}", platform_name(&needed));
+            let finding = FindingCode::ImageUnused.of_service(spec.name(), statement);
+            self.findings.push(finding.with_remedy(remedy));
             return None;
         }
         Some(local)
@@ -189,14 +205,15 @@ impl ProjectImages<'_> {
     }
 
     /// Lets a service keep its build. An admin learns if a deployer has made it.
-    fn keep_deployed(&self, pinned: &PinnedImage, spec: &mut ServiceSpec) {
+    fn keep_deployed(&mut self, pinned: &PinnedImage, spec: &mut ServiceSpec) {
         let line =
             format!("{}: keeps the deployed build of {}", spec.name(), image(spec.task.as_ref()));
         let stored = self.pusher.stored.iter().find(|stored| stored.pinned() == pinned.image);
         if stored.is_some_and(|stored| !stored.is_from_admin) {
-            text::warn_line(format!("{line}, which a deployer has pushed"));
+            let message = format!("{line}, which a deployer has pushed");
+            self.findings.push(FindingCode::ImageOfDeployer.about(spec.name(), message));
         } else {
-            text::report_line(line);
+            self.findings.push(FindingCode::ImageSource.about(spec.name(), line));
         }
 
         pinned.apply(spec);
@@ -205,7 +222,8 @@ impl ProjectImages<'_> {
     fn assign_by_name(&mut self, stored: &StoredImage, spec: &mut ServiceSpec) {
         let named = image(spec.task.as_ref());
         let name = spec.name();
-        text::report_line(format!("{name}: uses the image {named} that is stored in the cluster"));
+        let statement = format!("uses the image {named} that is stored in the cluster");
+        self.findings.push(FindingCode::ImageSource.of_service(name, statement));
         self.assign(stored, spec);
     }
 }

@@ -9,7 +9,7 @@ use protocol::wire::{
 
 use super::{
     super::{
-        evaluate::ServiceSnapshot,
+        ServiceSnapshot,
         progress::Step,
         wait::{ServiceWait, Stage, has_started},
     },

@@ -9,14 +9,18 @@ mod waits;
 
 use std::time::Duration;
 
-use protocol::wire::{
-    ContainerSpec, Meta, Placement, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState,
-    TaskStatus, restart_policy::RestartCondition, task_spec::Runtime,
+use protocol::{
+    defaults,
+    http::readiness::obstacle,
+    wire::{
+        ContainerSpec, Meta, Placement, RestartPolicy, Service, ServiceSpec, Task, TaskSpec,
+        TaskState, TaskStatus, restart_policy::RestartCondition, task_spec::Runtime,
+    },
 };
-use protocol::{defaults, http::readiness::obstacle};
 
 use super::{
-    evaluate::{Blocker, ServiceSnapshot, Slot, Verdict, WAIT_TIMEOUT, slots},
+    ServiceSnapshot,
+    evaluate::{Blocker, Slot, Verdict, WAIT_TIMEOUT, slots},
     task_exits::TaskExits,
 };
 
@@ -79,7 +83,7 @@ fn all_run_when_every_slot_runs_the_newest_task() {
     let text = "1 of 2 tasks run, task b in slot 2 is STARTING";
     assert_eq!(judge(&seen(vec![running("a", 1), starting])), progressing(text));
     assert_eq!(judge(&seen(vec![running("a", 1)])), progressing("1 of 2 tasks run"));
-    let text = "1 of 2 tasks run, task old in slot 2 is RUNNING with an outdated spec";
+    let text = "2 of 2 tasks run, 1 updated, task old in slot 2 is RUNNING with an outdated spec";
     assert_eq!(judge(&seen(vec![running("a", 1), running("old", 2)])), progressing(text));
     let three = vec![running("a", 1), running("b", 2), running("c", 3)];
     assert_eq!(judge(&seen(three)), progressing("3 of 2 tasks run"), "one is still to be stopped");
@@ -97,7 +101,9 @@ fn service_has_not_converged_while_a_task_has_to_stop() {
     let stuck = Verdict::Stuck {
         obstacle: Blocker::Stopping("c".to_owned()),
         why,
-        patience: WAIT_TIMEOUT + defaults::STOP_GRACE_PERIOD,
+        patience: WAIT_TIMEOUT
+            + protocol::stop::WITHDRAWAL_TIMEOUT
+            + 2 * defaults::STOP_GRACE_PERIOD,
     };
     let mut seen = seen(vec![running("a", 1), running("b", 2), leaving]);
     assert_eq!(judge(&seen), stuck);
@@ -173,7 +179,7 @@ fn stopping_task_is_waited_for_from_assigned_to_running() {
 }
 
 #[test]
-fn stopping_task_has_its_stop_grace_period() {
+fn stopping_task_has_time_for_its_connections_and_its_grace_period() {
     let check = |seconds, nanos, expected| {
         let stop_grace_period = Some(prost_types::Duration { seconds, nanos });
         let container = ContainerSpec { stop_grace_period, ..ContainerSpec::default() };
@@ -184,9 +190,13 @@ fn stopping_task_has_its_stop_grace_period() {
             ..ServiceSnapshot::default()
         };
         let Verdict::Stuck { patience, .. } = judge(&seen) else { panic!("it is waited for") };
-        assert_eq!(patience, WAIT_TIMEOUT + expected, "{seconds} s");
+        assert_eq!(
+            patience,
+            WAIT_TIMEOUT + protocol::stop::WITHDRAWAL_TIMEOUT + expected,
+            "{seconds} s"
+        );
     };
-    check(90, 500_000_000, Duration::from_millis(90_500));
+    check(90, 500_000_000, Duration::from_millis(90_500) + Duration::from_secs(30));
     check(0, 0, Duration::ZERO);
     check(-1, 0, Duration::ZERO);
 }

@@ -10,7 +10,8 @@ use protocol::wire::{
 
 use super::{
     super::{
-        evaluate::{Blocker, ENDS_MAX, ServiceSnapshot, Slot, Verdict, WAIT_TIMEOUT, slots},
+        ServiceSnapshot,
+        evaluate::{Blocker, ENDS_MAX, Slot, Verdict, WAIT_TIMEOUT, slots},
         progress::{ProgressTracker, STABLE_PERIOD, Step},
     },
     judge, progressing, runs, seen, task,

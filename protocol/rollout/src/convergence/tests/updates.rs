@@ -11,7 +11,7 @@ use protocol::wire::{
 
 use super::{
     super::{
-        evaluate::ServiceSnapshot,
+        ServiceSnapshot,
         progress::{ProgressTracker, STABLE_PERIOD, Step},
     },
     seen, task,

@@ -11,7 +11,8 @@ use protocol::wire::{
 
 use super::{
     super::{
-        evaluate::{ENDS_MAX, ServiceSnapshot, WAIT_TIMEOUT},
+        ServiceSnapshot,
+        evaluate::{ENDS_MAX, WAIT_TIMEOUT},
         progress::{ProgressTracker, SILENCE_MAX, STABLE_PERIOD, Step},
     },
     restarting, seen, task,

@@ -85,6 +85,8 @@ pub(crate) struct RuntimeStatus {
     pub(crate) container: Option<wire::ContainerStatus>,
     /// The ports on the host.
     pub(crate) ports: Option<wire::PortStatus>,
+    /// What keeps a started task from serving.
+    pub(crate) obstacle: Option<String>,
     /// Whether the operation has made no progress for too long.
     pub(crate) is_stalled: bool,
 }
@@ -122,7 +124,11 @@ pub(crate) fn apply_result(
                 status.set_state(state);
                 let text = if operation == Operation::Pull { PULLED } else { message(state) };
                 text.clone_into(&mut status.message);
-                status.err.clear();
+                status.err = runtime
+                    .obstacle
+                    .clone()
+                    .filter(|_| state == TaskState::Running)
+                    .unwrap_or_default();
             }
             RetryDecision::Proceed
         }

@@ -16,6 +16,7 @@ use protocol::{
 };
 
 use super::super::task::{is_leaving, is_node_invalid, is_wanted};
+use crate::orchestrator::task::is_serving;
 
 /// The maximum number of replicas of a service. The control API refuses more. If a store that other
 /// software has written requests more, the service gets this many.
@@ -41,10 +42,6 @@ pub(super) fn version(view: &View, id: &ServiceId) -> Option<u64> {
     view.service(id).map(|service| service.meta.version)
 }
 
-pub(super) fn is_running(task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING
-}
-
 /// The changes that leave one up-to-date task in a slot, if possible one that runs. Outdated tasks,
 /// and those that move to other nodes, are left to the updater.
 pub(super) fn updated(
@@ -67,7 +64,7 @@ pub(super) fn updated(
 
     let kept = current.iter().min_by_key(|task| {
         let has_ended = task.status.state > TaskState::RUNNING;
-        let runs = is_running(task) && !is_node_invalid(view, &task.node_id);
+        let runs = is_serving(task) && !is_node_invalid(view, &task.node_id);
         (!runs, task.desired_state != TaskState::RUNNING, has_ended, &task.id)
     });
     let kept = kept.map(|task| &task.id);

@@ -16,8 +16,11 @@ use protocol::{
     workload::TaskRole,
 };
 
-use super::{REPLICAS_MAX, SlotChange, is_running, removed, updated, version};
-use crate::orchestrator::{instance::updatable, task::replicas};
+use super::{REPLICAS_MAX, SlotChange, removed, updated, version};
+use crate::orchestrator::{
+    instance::updatable,
+    task::{is_serving, replicas},
+};
 
 /// The scan of one service, which continues from call to call.
 #[derive(Debug)]
@@ -166,7 +169,7 @@ impl ServiceScan {
 
         let standing = self.ranked_tasks(&tasks);
         let place = (!standing.is_empty()).then(|| SlotState {
-            is_running: standing.iter().any(|task| is_running(task)),
+            is_running: standing.iter().any(|task| is_serving(task)),
             node: match standing[..] {
                 [task] if !task.node_id.is_empty() => Some(task.node_id.clone()),
                 _ => None,

@@ -14,6 +14,7 @@ use actors_state::{
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
+    http::restriction,
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
     wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
@@ -24,7 +25,7 @@ use rand::RngCore;
 use super::{
     UpdatePhase, canary, classify,
     drains::apply_drain,
-    is_of_update, is_outdated, is_running,
+    is_of_update, is_outdated,
     moves::apply_moves,
     policy::{
         UpdateBasis, UpdatePolicy, has_updates, is_in_progress, is_paused, is_rollback,
@@ -35,7 +36,7 @@ use super::{
 };
 use crate::orchestrator::{
     instance::{Instance, updatable},
-    task::{creation_order, is_wanted, with_desired_state},
+    task::{creation_order, is_serving, is_wanted, takes_connections, with_desired_state},
     template::{TaskTemplate, as_successor},
 };
 
@@ -199,8 +200,8 @@ fn change<'i>(
         updatable(&tasks).into_iter().partition(|task| is_outdated(view, service, task));
 
     // The old task that is most worth keeping comes first.
-    old.sort_by_key(|task| (!is_running(task), only_pulls(task), creation_order(task)));
-    let runs = old.first().is_some_and(|task| is_wanted(task) && is_running(task));
+    old.sort_by_key(|task| (!takes_connections(task), only_pulls(task), creation_order(task)));
+    let runs = old.first().is_some_and(|task| is_wanted(task) && takes_connections(task));
     let pulls_first = runs && needs_image(service) && !injected_bug!(StopsWithoutImage);
     let with_state = |tasks: &[&Arc<Task>], to| -> Vec<_> {
         tasks.iter().filter_map(|task| with_desired_state(task, to)).collect()
@@ -218,7 +219,7 @@ fn change<'i>(
                 if pulls_first && !starts_first { PULLING } else { TaskState::READY };
             let surplus = if keeps_one { &old[1..] } else { &old[..] };
             let stopped = with_state(surplus, TaskState::SHUTDOWN);
-            let succeeds_running = starts_first && runs;
+            let succeeds_running = starts_first && runs && is_serving(old[0]);
             (stopped, Some(NewTask { desired_state, was_first_attempt: None, succeeds_running }))
         }
         // The new task would start as soon as it had room, so one that only pulls takes its place.
@@ -326,6 +327,11 @@ pub(super) fn rolled_back(
 
     enforce_stop_first(Some(&*service.spec), &mut spec, is_required_by_default(view));
 
+    let mut message = message.to_owned();
+    if let Some(kept) = restriction::keep(&service.spec.http, &mut [&mut spec]).first() {
+        message += &format!("; {}", kept.message);
+    }
+
     let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec.into() };
     let mut restored = Service {
         spec,
@@ -333,7 +339,7 @@ pub(super) fn rolled_back(
         previous_spec: None,
         previous_spec_version: None,
         update_iteration: next_iteration(service),
-        ..with_status(service, UpdateState::RollbackStarted, message)
+        ..with_status(service, UpdateState::RollbackStarted, &message)
     };
     restored.mark_current_stable();
     Service { history: history(service, &restored, now), ..restored }

@@ -19,13 +19,16 @@ use rand::RngCore;
 use super::{
     InstanceState, OutdatedState, PhaseTimes, UpdatePhase,
     apply::{newest, write_tasks},
-    created_at, ended_at, has_ended_itself, is_running, is_unplaced,
+    created_at, ended_at, has_ended_itself, is_unplaced,
     moves::MOVED,
     policy::UpdatePolicy,
 };
 use crate::orchestrator::{
     instance::Instance,
-    task::{creation_order, is_leaving, is_wanted, stops_in_turns, with_desired_state},
+    task::{
+        creation_order, is_leaving, is_wanted, stops_in_turns, takes_connections,
+        with_desired_state,
+    },
     template::TaskTemplate,
 };
 
@@ -82,7 +85,7 @@ fn phase_after(policy: &UpdatePolicy, tasks: &[&Arc<Task>]) -> Option<PhaseTimes
     let attempts = tasks.iter().filter(|task| creation_order(task) >= creation_order(moved));
     let is_starting = attempts.clone().any(|task| is_wanted(task) && !is_unplaced(task));
     let has_started =
-        |task: &Task| task.running_since != 0 || is_running(task) || has_ended_itself(task);
+        |task: &Task| task.running_since != 0 || takes_connections(task) || has_ended_itself(task);
     let started = attempts.filter(|task| has_started(task)).min_by_key(|task| creation_order(task));
     let (since, holds) = match started {
         Some(task) if task.running_since != 0 => (Some(task.running_since), policy.delay),

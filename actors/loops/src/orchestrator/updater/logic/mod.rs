@@ -25,6 +25,7 @@ use protocol::{
     reason::StatusReason,
     wire::{Mount, update_config::UpdateOrder},
 };
+use rollout::health::{ObstacleKind, TaskCondition};
 
 use self::{
     moves::MOVED,
@@ -37,6 +38,7 @@ use super::super::{
         accepts_global_tasks, creation_order, is_node_invalid, is_stopping, is_wanted, last_updated,
     },
 };
+use crate::orchestrator::task::{is_serving, takes_connections};
 
 /// The state of one instance in an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +107,7 @@ pub(crate) fn classify(
         overlapping_phase(view, service, policy, &old, &new)
     };
     let attempts = || tasks.iter().filter(move |task| is_of_update(service, task));
-    let failed = attempts().filter(|task| has_failed(task, policy.monitor));
+    let failed = attempts().filter(|task| ended_while_monitored(task, policy.monitor));
     Some(InstanceState {
         phase,
         moved_at,
@@ -131,8 +133,12 @@ fn replaced_phase(
     // If a new task loses its node before it runs, the restart supervisor creates another one.
     let since = tasks.iter().filter(|task| creation_order(task) >= creation_order(created));
     // Other managers do not store since when a task runs.
-    let has_run = |task: &Task| task.running_since != 0 || is_running(task);
-    let started = since.filter(|task| has_run(task) || has_ended_itself(task));
+    let has_run = |task: &Task| task.running_since != 0 || takes_connections(task);
+    // The update must not go on to the next replica while a route does not reach this one.
+    let has_served = |task: &Task| {
+        has_run(task) && !TaskCondition::of_stored(task).is_held_by(ObstacleKind::Route)
+    };
+    let started = since.filter(|task| has_served(task) || has_ended_itself(task));
     let Some(started) = started.min_by_key(|task| creation_order(task)) else {
         return Some(if new.iter().any(|task| is_wanted(task)) {
             let phase = UpdatePhase::Starting { lacks_room: false };
@@ -167,7 +173,7 @@ fn outdated_phase(
     }
     let has_wanted =
         |is_meant: fn(&Task) -> bool| tasks.iter().any(|task| is_wanted(task) && is_meant(task));
-    let phase = UpdatePhase::Outdated(if has_wanted(is_running) {
+    let phase = UpdatePhase::Outdated(if has_wanted(is_serving) {
         OutdatedState::Running
     } else if has_wanted(is_unplaced) {
         OutdatedState::Unplaced
@@ -192,11 +198,12 @@ fn overlapping_phase(
     old: &[&Arc<Task>],
     new: &[&Arc<Task>],
 ) -> PhaseTimes {
-    let runs = new.iter().any(|task| is_running(task));
+    let runs = new.iter().any(|task| takes_connections(task));
     let unplaced = new.iter().find(|task| is_unplaced(task));
     let fits_instead =
         |task: &Task| old.iter().any(|old| Filter::all_pass_without(view, task, old));
-    let awaits_image = !runs && needs_image(service) && old.iter().any(|task| is_running(task));
+    let awaits_image =
+        !runs && needs_image(service) && old.iter().any(|task| takes_connections(task));
     let pulling = new.iter().find(|task| awaits_image && only_pulls(task));
     let phase = if let Some(task) = pulling {
         let is_pulled = has_image(task) && !is_node_invalid(view, &task.node_id);
@@ -308,10 +315,6 @@ fn is_outdated(view: &View, service: &Service, task: &Task) -> bool {
     is_dirty(task, service, view.node(&task.node_id))
 }
 
-fn is_running(task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING
-}
-
 /// Whether no node can run a task at the moment.
 fn is_unplaced(task: &Task) -> bool {
     task.status.state == TaskState::PENDING && !task.status.err.is_empty()
@@ -328,8 +331,7 @@ fn is_of_update(service: &Service, task: &Task) -> bool {
 /// Whether a task has ended although nothing has stopped it. It has not if its node was lost or no
 /// longer fits it.
 fn has_ended_itself(task: &Task) -> bool {
-    let ends = [TaskState::COMPLETE, TaskState::FAILED, TaskState::REJECTED];
-    ends.contains(&task.status.state) && !is_rejected_for_node(task)
+    TaskCondition::of_stored(task).has_ended_by_itself() && !is_rejected_for_node(task)
 }
 
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
@@ -342,7 +344,7 @@ fn is_rejected_for_node(task: &Task) -> bool {
 /// Whether a task has ended before it ran, or within `monitor` after that. Both times are those of
 /// leaders. If another one with a clock that is behind has stored the end, it can be the earlier
 /// time. It is unknown then how long the task ran, and a large difference is no failure.
-fn has_failed(task: &Task, monitor: Duration) -> bool {
+fn ended_while_monitored(task: &Task, monitor: Duration) -> bool {
     let ran = Duration::from_nanos(ended_at(task).abs_diff(task.running_since));
     has_ended_itself(task) && (task.running_since == 0 || ran <= monitor)
 }

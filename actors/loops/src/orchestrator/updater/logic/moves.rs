@@ -20,13 +20,15 @@ use rand::RngCore;
 use super::{
     InstanceState, OutdatedState, PhaseTimes, UpdatePhase,
     apply::{newest, write_tasks},
-    created_at, ended_at, has_ended_itself, is_outdated, is_running,
+    created_at, ended_at, has_ended_itself, is_outdated,
     policy::UpdatePolicy,
 };
 use crate::orchestrator::{
     instance::Instance,
     restart_policy::should_restart_since,
-    task::{creation_order, is_leaving, is_wanted, starts_first, with_desired_state},
+    task::{
+        creation_order, is_leaving, is_wanted, starts_first, takes_connections, with_desired_state,
+    },
     template::TaskTemplate,
 };
 
@@ -93,7 +95,8 @@ impl<'t> MovingTasks<'t> {
         if let Some(moved) = moved.find(|task| task.running_since != 0) {
             return Some((UpdatePhase::Replaced, Some(moved.running_since), policy.delay));
         }
-        let is_down = !self.staying.is_empty() && !self.staying.iter().any(|task| is_running(task));
+        let is_down =
+            !self.staying.is_empty() && !self.staying.iter().any(|task| takes_connections(task));
         let has_moved = tasks.iter().any(|task| task.update_iteration == MOVED);
         let phase = UpdatePhase::Starting { lacks_room: false };
         let is_waited_for = policy.order == UpdateOrder::StopFirst && is_down && has_moved;
@@ -104,7 +107,7 @@ impl<'t> MovingTasks<'t> {
 /// Whether a task must leave its node: the node is drained, or other nodes have fewer tasks.
 /// Drains with STOP_FIRST are in `drains.rs`.
 fn must_leave(view: &View, service: &Service, task: &Task) -> bool {
-    (task.must_move && is_running(task))
+    (task.must_move && takes_connections(task))
         || (starts_first(service) && is_leaving(task, service, view.node(&task.node_id)))
 }
 
@@ -133,7 +136,7 @@ pub(crate) fn classify_move(
     let moving = MovingTasks::of(view, service, tasks)?;
     let (phase, moved_at, holds) = if moving.leaving.is_empty() {
         moving.phase_after(policy, tasks)?
-    } else if moving.staying.iter().any(|task| is_running(task)) {
+    } else if moving.staying.iter().any(|task| takes_connections(task)) {
         (UpdatePhase::Overlapping { lacks_room: false }, None, Duration::ZERO)
     } else if !moving.staying.is_empty() {
         (UpdatePhase::Starting { lacks_room: false }, None, Duration::ZERO)

@@ -17,10 +17,13 @@ use protocol::{
 };
 
 use super::{
-    ended_at, is_of_update, is_outdated, is_running, nanoseconds,
+    ended_at, is_of_update, is_outdated, nanoseconds,
     policy::{UpdatePolicy, has_updates, is_in_progress, is_paused, is_rollback, update_state},
 };
-use crate::orchestrator::instance::{tasks_beside, updatable};
+use crate::orchestrator::{
+    instance::{tasks_beside, updatable},
+    task::is_serving,
+};
 
 /// How many tasks a change of a service reads to find that none is outdated.
 const TASKS_READ_MAX: usize = 10_000;
@@ -97,7 +100,7 @@ fn is_proven(view: &View, service: &Service, now: Timestamp) -> bool {
     let monitor = nanoseconds(UpdatePolicy::of(service).monitor);
     let has_lasted = |task: &Task| {
         let uptime_until = |end: i64| end.saturating_sub(task.running_since);
-        if is_running(task) {
+        if is_serving(task) {
             // The update has already watched its own tasks for the monitor period.
             is_of_update(service, task) || uptime_until(unix_nanos(&now)) > monitor
         } else {

@@ -12,11 +12,10 @@ use std::sync::Arc;
 
 use actors_loops::orchestrator::{
     instance::Instance,
-    task::{is_current, is_wanted},
+    task::{is_current, is_serving, is_wanted},
 };
 use actors_placement::{
     bindings::{Claim, claim},
-    lost::awaits_exit_code,
     scheduler::{ClosestNode, FEATURE_PLUGIN_TYPE, Filter, MissingRequirement, explain},
     singleton,
 };
@@ -91,8 +90,8 @@ fn needs_explanation(view: &View, task: &Task) -> bool {
 fn is_not_running(task: &Task) -> bool {
     let (state, desired) = (task.status.state, task.desired_state);
     let has_completed = state == TaskState::COMPLETE && desired == TaskState::COMPLETE;
-    let runs = state == TaskState::RUNNING && !awaits_exit_code(task);
-    is_wanted(task) && !runs && !has_completed
+
+    is_wanted(task) && !is_serving(task) && !has_completed
 }
 
 fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {

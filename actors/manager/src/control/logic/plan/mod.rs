@@ -4,6 +4,7 @@
 mod changes;
 pub mod drain;
 mod drained_data;
+pub mod node_change;
 mod placement;
 
 use std::collections::BTreeMap;

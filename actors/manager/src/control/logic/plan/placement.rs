@@ -8,7 +8,7 @@ use std::{
 
 use actors_loops::orchestrator::{
     instance::Instance,
-    task::{is_job, is_wanted, started_state},
+    task::{is_job, is_wanted, started_state, takes_connections},
     updater::{UpdatePolicy, outdated_state},
 };
 use actors_placement::scheduler::{Filter, SchedulerState, SchedulingOutcome};
@@ -62,7 +62,7 @@ pub(super) fn placed<'c>(
     let mut later = later.into_iter();
     for _ in 0..EVALUATIONS_MAX / view.nodes().count().max(1) {
         for instance in later.by_ref().take(parallelism - plan.in_transition.len()) {
-            plan.stop_old(instance, |old| order == UpdateOrder::StopFirst || !is_running(old))?;
+            plan.stop_old(instance, |old| order == UpdateOrder::StopFirst || !is_in_use(old))?;
             let id = plan.create(instance, random)?;
             plan.in_transition.insert(id, instance);
         }
@@ -84,8 +84,8 @@ pub(super) fn placed<'c>(
     Ok(plan.places)
 }
 
-fn is_running(task: &Task) -> bool {
-    is_wanted(task) && task.status.state == TaskState::RUNNING
+fn is_in_use(task: &Task) -> bool {
+    is_wanted(task) && takes_connections(task)
 }
 
 /// A copy of the cluster in which tasks are replaced.
@@ -216,7 +216,7 @@ impl<'c> PlacementPlan<'c> {
         for (id, &instance) in &self.in_transition {
             let new = self.view.task(id).ok_or(Error::NotExist)?;
             let mut old = instance.tasks(&self.view, &new.service_id).into_iter();
-            if old.any(|old| is_running(old) && Filter::all_pass_without(&self.view, new, old)) {
+            if old.any(|old| is_in_use(old) && Filter::all_pass_without(&self.view, new, old)) {
                 crowded.push(instance);
             }
         }

@@ -3,9 +3,8 @@
 //!
 //! The *content* of a revision is its specs, which are stored in *parts* that each fit a transaction.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, mem};
 
-use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
 use prost::Message;
 use prost_types::Timestamp;
@@ -14,23 +13,25 @@ use protocol::{
     objects::Kind,
     settings,
     swarm::{
-        DeployStackRequest, RevisionAuthor, Stack, StackContent, StackRevision, StackService,
-        rollout_step::Action, stack_revision::State,
+        DeployStackRequest, RevisionAuthor, RevisionKind, Stack, StackContent, StackRevision,
+        StackService, rollout_step::Action, stack_revision::State,
     },
     wire,
-    writers::enforce_stop_first,
 };
 use rand::RngCore;
 use rollout::{
     CONTENT_BYTES_MAX, NAMESPACE_LABEL, SERVICES_MAX,
     compare::named_image,
-    planner::{Planner, Running},
+    plan::{ClusterFacts, Plan},
+    planner::Running,
 };
 
-use super::{Pruning, Submission, stored_or_empty};
+use super::{Submission, stored_or_empty};
 use crate::{
     control::Error,
-    stacks::logic::{content, observe, reruns, revisions, rights},
+    stacks::logic::{
+        cluster_snapshot, content, observe, reruns, revisions, rights, rights::AuthorRights,
+    },
 };
 
 /// The most stacks with revisions in a cluster.
@@ -39,12 +40,15 @@ const STACKS_MAX: usize = 10_000;
 /// The longest name of a stack. The names of its services have at least two more characters.
 const NAME_BYTES_MAX: usize = 61;
 
+/// The largest encoded size of the chores and the checksums that a deployment stores.
+const FACTS_BYTES_MAX: usize = 128 << 10;
+
 impl Submission {
     /// Checks a deployment, and prepares a revision with its specs. `level` says which settings the client knows; newer
     /// settings keep their present values, so that an older client does not reset them.
     pub fn deployment(
         view: &View,
-        request: DeployStackRequest,
+        mut request: DeployStackRequest,
         author: RevisionAuthor,
         level: u32,
         now: Timestamp,
@@ -58,25 +62,27 @@ impl Submission {
         }
 
         let stack = stored_or_empty(view, name);
-        let mut submission = Self::new(view, &stack, request.ticket, author, now)?;
-        submission.places = request.places;
+        let mut submission = Self::new(view, &stack, request.ticket.take(), author, now)?;
+        submission.places = request.places.take();
         submission.revision.options = request.options;
-        if request.prune {
-            submission.pruning =
-                Pruning::AllExcept(request.inactive_services.into_iter().collect());
-        }
+        let payload_ids = existing_payloads(view, mem::take(&mut request.payload_ids));
 
-        let running = observe::running(view, name);
-        let mut services = request.services;
-        resolve_settings(view, &mut services, &running, level)?;
-        submission.planner = Planner::new(services.clone());
-        let steps = submission.steps(&running);
+        let mut cluster = cluster_snapshot::take(view, &stack.name, now);
+        resolve_settings(&mut request.services, &cluster.running, level)?;
+        admit_facts(view, &stack, &submission.author(), &mut request, &mut cluster)?;
+        submission.plan =
+            Plan::of_deployment(request, &cluster).map_err(Error::FailedPrecondition)?;
+        check_stored_facts(&submission.plan)?;
+
+        let running = cluster.running;
+        let steps = submission.plan.steps(&running);
+        let mut services = mem::take(&mut submission.plan.services);
 
         // The revision also has the services that it leaves alone, so that a rollback can restore
         // one that is pruned later.
         let left_alone = steps.iter().filter(|step| step.action() == Action::Leave);
         services.extend(left_alone.map(|step| as_deployed(&running[&step.name])));
-        let payload_ids = existing_payloads(view, request.payload_ids);
+
         let content = StackContent { services, payload_ids };
         submission.prepare_contents(view, &stack, &running, &content, random)?;
 
@@ -108,13 +114,18 @@ impl Submission {
 
         let content_id = match newest.zip(newest_content.as_ref()) {
             Some((newest, stored)) if stored == content => {
+                self.revision.set_kind(RevisionKind::Rerun);
                 revisions::share_content(newest, &mut self.revision);
                 return Ok(());
             }
             Some((newest, stored)) if reruns::is_same_release(stored, content) => {
+                self.revision.set_kind(RevisionKind::Rerun);
                 reruns::content_id(newest, &Id::random(random))
             }
-            Some(_) | None => Id::random(random).to_string(),
+            Some(_) | None => {
+                self.revision.set_kind(RevisionKind::Release);
+                Id::random(random).to_string()
+            }
         };
         self.revision = self.add_content(self.revision.clone(), content, content_id)?;
         Ok(())
@@ -131,6 +142,7 @@ impl Submission {
         let revision = StackRevision {
             author: is_deployer.then(|| RevisionAuthor { is_deployer, ..Default::default() }),
             state: State::Adopted.into(),
+            kind: RevisionKind::Release.into(),
             is_written: true,
             created_at: self.revision.created_at,
             ..Default::default()
@@ -160,6 +172,50 @@ impl Submission {
         self.uploads.extend(parts);
         Ok(revision)
     }
+}
+
+/// Limits the facts of a request to its own services and to the rights of its author. Adds to the snapshot what the
+/// plan needs to judge those services.
+fn admit_facts(
+    view: &View,
+    stack: &Stack,
+    author: &RevisionAuthor,
+    request: &mut DeployStackRequest,
+    cluster: &mut ClusterFacts<'_>,
+) -> Result<(), Error> {
+    let Some(facts) = &mut request.facts else { return Ok(()) };
+
+    let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
+    let names = BTreeSet::from_iter(specs.map(wire::ServiceSpec::name));
+    facts.services.retain(|name, _| names.contains(name.as_str()));
+    rights::check_facts(view, author, facts)?;
+
+    let rights = AuthorRights::new(view, author);
+    for name in facts.services.keys().filter(|name| cluster.running.contains_key(*name)) {
+        let Some(service) = view.service_named(name) else { continue };
+
+        cluster.tasks.insert(name.clone(), observe::snapshot(view, service).tasks);
+        if rights.check_spec(name, None).is_err() {
+            cluster.protected_services.insert(name.clone());
+        }
+    }
+
+    // The last revision has a step for each of its services.
+    let earlier = stack.steps.iter().filter(|step| step.action() != Action::Remove);
+    cluster.earlier_services = earlier.map(|step| step.name.clone()).collect();
+    Ok(())
+}
+
+fn check_stored_facts(plan: &Plan) -> Result<(), Error> {
+    if plan.chores.encoded_len() + plan.mounted_files.encoded_len() <= FACTS_BYTES_MAX {
+        return Ok(());
+    }
+
+    Err(Error::invalid(format!(
+        "managers keep {} KiB about the mounted files and renewed volumes of a stack: mount \
+         folders instead of single files, or name fewer services with -V",
+        FACTS_BYTES_MAX / 1024
+    )))
 }
 
 fn check_name(name: &str) -> Result<(), Error> {
@@ -194,10 +250,8 @@ fn check_services(name: &str, services: &[StackService]) -> Result<(), Error> {
 }
 
 /// Completes each spec. Settings that are given as labels become fields. `level` says which settings the client knows;
-/// newer settings are copied from the running service, so that an older client does not reset them. The only
-/// writer of a volume gets the order stop-first.
+/// newer settings are copied from the running service, so that an older client does not reset them.
 fn resolve_settings(
-    view: &View,
     services: &mut [StackService],
     running: &Running,
     level: u32,
@@ -205,7 +259,6 @@ fn resolve_settings(
     for spec in services.iter_mut().filter_map(|service| service.spec.as_mut()) {
         let before = running.get(spec.name()).and_then(|service| service.spec.as_ref());
         settings::resolve(before, spec, level).map_err(Error::invalid)?;
-        enforce_stop_first(before, spec, is_required_by_default(view));
     }
     Ok(())
 }

@@ -7,7 +7,10 @@ use std::sync::Arc;
 
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
-use protocol::{objects::Service, swarm::RolloutStep};
+use protocol::{
+    objects::Service,
+    swarm::{RolloutStep, rollout_step::Action},
+};
 use rand::RngCore;
 use rollout::planner::is_change;
 
@@ -41,19 +44,19 @@ impl Submission {
         needs_objects: bool,
         random: &mut impl RngCore,
     ) -> Result<(), ServiceRefusal> {
-        let steps = self.steps(&observe::running(view, &self.name));
+        let steps = self.steps(view);
         let rights = AuthorRights::new(view, &self.author());
         let mut copy = self.copy_with_ports_released(view, &steps);
 
         for step in steps.iter().filter(|step| is_change(step)) {
             let refusal = |error| ServiceRefusal {
                 name: step.name.clone(),
-                position: self.planner.position(&step.name),
+                position: self.plan.planner.position(&step.name),
                 error,
             };
 
-            rights.check(&self.planner, step).map_err(refusal)?;
-            let write = self.validated_write(view, step).map_err(refusal)?;
+            rights.check(&self.plan.planner, step).map_err(refusal)?;
+            let Some(write) = self.validated_write(view, step).map_err(refusal)? else { continue };
             if needs_objects && let ServiceWrite::Put(valid) = &write {
                 check_networks(view, valid.spec()).map_err(refusal)?;
                 valid.check_certificates(view).map_err(refusal)?;
@@ -74,7 +77,7 @@ impl Submission {
         for holder in holder_names.filter_map(|name| view.service_named(name)) {
             // The endpoint has the allocated ports, which would conflict just like the ports in the spec.
             let mut released = Service { endpoint: None, ..Service::clone(holder) };
-            if let Some(spec) = self.planner.without_moved_ports(&holder.spec) {
+            if let Some(spec) = self.plan.planner.without_moved_ports(&holder.spec) {
                 released.spec = Arc::new(spec);
             }
             copy.update(released).expect("the holder is in the view");
@@ -82,16 +85,20 @@ impl Submission {
         copy
     }
 
-    /// Returns the write for a step that changes its service, with the new spec validated. Among
-    /// such steps, only a removal has no new spec.
-    fn validated_write(&self, view: &View, step: &RolloutStep) -> Result<ServiceWrite, Error> {
+    /// Returns the write for a step that changes its service, with the new spec validated. `None` for
+    /// a step that only starts tasks.
+    fn validated_write(
+        &self,
+        view: &View,
+        step: &RolloutStep,
+    ) -> Result<Option<ServiceWrite>, Error> {
         let running = observe::service(view, step).map(|service| &*service.spec);
-        let Some(spec) = self.planner.change(&step.name, running) else {
-            return Ok(ServiceWrite::Remove);
+        let Some(spec) = self.plan.planner.change(&step.name, running) else {
+            return Ok((step.action() == Action::Remove).then_some(ServiceWrite::Remove));
         };
 
         let valid = ValidService::try_from(Some(spec))?;
         task_payloads::check(view, &step.service_id, &valid)?;
-        Ok(ServiceWrite::Put(valid))
+        Ok(Some(ServiceWrite::Put(valid)))
     }
 }

@@ -10,18 +10,22 @@ mod deployment;
 mod dry_run;
 mod rollback;
 
-use std::collections::BTreeSet;
-
-use actors_state::store::{Transaction, View};
+use actors_state::{
+    store,
+    store::{Transaction, View},
+};
 use prost_types::Timestamp;
 use protocol::{
     id::ID_CHARS,
     swarm::{
-        DeploymentTicket, RevisionAuthor, RolloutStep, Stack, StackPart, StackPlaces,
-        StackRevision, stack_revision::State,
+        DeploymentPlan, DeploymentTicket, MountedFiles, RevisionAuthor, RolloutChores, RolloutStep,
+        Stack, StackPart, StackPlaces, StackRevision, stack_revision::State,
     },
 };
-use rollout::planner::{Planner, Running, is_change};
+use rollout::{
+    plan::Plan,
+    planner::{Planner, is_change},
+};
 
 pub use self::{deployment::unsupported_beyond, dry_run::ServiceRefusal};
 use super::{
@@ -30,13 +34,6 @@ use super::{
     rights::{self, AuthorRights},
 };
 use crate::control::Error;
-
-/// Which running services without a spec are removed.
-enum Pruning {
-    Nothing,
-    AllExcept(BTreeSet<String>),
-    Only(BTreeSet<String>),
-}
 
 /// A revision that is not stored yet. It is prepared and checked on a view, outside the store's
 /// thread.
@@ -50,8 +47,7 @@ pub struct Submission {
     adopted: Option<StackRevision>,
     /// The number of the newest revision if it has not completed, but runs well.
     recovered: Option<u64>,
-    planner: Planner,
-    pruning: Pruning,
+    plan: Plan,
     /// The places of mounts that replace the stored ones, if the request has any.
     places: Option<StackPlaces>,
     /// Part 0 of each new content, which is stored together with the revision.
@@ -90,8 +86,7 @@ impl Submission {
             revision,
             adopted: None,
             recovered: revisions::recovered(view, stack, now),
-            planner: Planner::default(),
-            pruning: Pruning::Nothing,
+            plan: Plan::default(),
             places: None,
             first_parts: Vec::new(),
             uploads: Vec::new(),
@@ -102,14 +97,14 @@ impl Submission {
         self.revision.author.clone().unwrap_or_default()
     }
 
+    /// Returns what the rollout would do if it began in this view.
+    pub fn outline(&self, view: &View) -> DeploymentPlan {
+        DeploymentPlan { steps: self.steps(view), findings: self.plan.findings.clone() }
+    }
+
     /// Returns the steps that lead from the running services to this revision.
-    fn steps(&self, running: &Running) -> Vec<RolloutStep> {
-        let is_pruned = |name: &str| match &self.pruning {
-            Pruning::Nothing => false,
-            Pruning::AllExcept(kept) => !kept.contains(name),
-            Pruning::Only(removed) => removed.contains(name),
-        };
-        self.planner.steps(running, is_pruned)
+    fn steps(&self, view: &View) -> Vec<RolloutStep> {
+        self.plan.steps(&observe::running(view, &self.name))
     }
 
     /// Stores the revision, unless it is stored already or changes nothing. The ticket and the places are stored even
@@ -130,12 +125,18 @@ impl Submission {
         }
 
         self.store_places(tx)?;
+        if tx.state::<MountedFiles>(&self.name).unwrap_or_default() != self.plan.mounted_files {
+            tx.put_state(&self.name, &self.plan.mounted_files)?;
+        }
         stack.ticket = Some(self.ticket.clone());
 
         // The steps are planned again, because an older rollout may have written more services.
-        let steps = self.steps(&observe::running(tx, &self.name));
+        let steps = self.steps(tx);
         let changes_services = steps.iter().any(is_change);
-        if changes_services || !revisions::is_repetition(&stack, &self.revision) {
+        if changes_services
+            || self.plan.chores.is_preparing
+            || !revisions::is_repetition(&stack, &self.revision)
+        {
             self.add_revisions(tx, &mut stack, steps)?;
         }
         Ok(tx.put_state(&stack.name, &stack)?)
@@ -180,6 +181,8 @@ impl Submission {
             revisions::push(stack, revision);
         }
         stack.steps = steps;
+        stack.chores = Some(self.plan.chores).filter(|chores| *chores != RolloutChores::default());
+        stack.findings.clear();
         Ok(())
     }
 }
@@ -230,4 +233,10 @@ pub fn check_forget(view: &View, name: &str, author: &RevisionAuthor) -> Result<
     // A step without a planned spec is checked as a removal.
     let without_specs = Planner::default();
     stack.steps.iter().try_for_each(|step| rights.check(&without_specs, step))
+}
+
+/// Deletes the revisions of a stack, and the checksums of its files.
+pub fn forget(tx: &mut Transaction, name: &str) -> Result<(), store::Error> {
+    tx.remove_state::<MountedFiles>(name)?;
+    tx.remove_state::<Stack>(name)
 }

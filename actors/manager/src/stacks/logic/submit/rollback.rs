@@ -2,12 +2,13 @@
 
 use actors_state::store::View;
 use prost_types::Timestamp;
-use protocol::swarm::{RevisionAuthor, RollbackStackRequest, Stack, StackRevision};
+use protocol::swarm::{RevisionAuthor, RevisionKind, RollbackStackRequest, Stack, StackRevision};
+use rollout::plan::Plan;
 
-use super::{Pruning, Submission, has_revision_for};
+use super::{Submission, has_revision_for};
 use crate::{
     control::Error,
-    stacks::logic::{read, revisions},
+    stacks::logic::{cluster_snapshot, read, revisions},
 };
 
 /// The number by which a request asks for the last revision that has worked.
@@ -32,8 +33,15 @@ impl Submission {
         let target = requested_target(&stack, request.revision)?;
         let restoration = revisions::restoration(view, &stack, target, |_name| true)?;
 
-        submission.planner = restoration.planner;
-        submission.pruning = Pruning::Only(restoration.added_since);
+        let cluster = cluster_snapshot::take(view, &request.name, now);
+        submission.plan = Plan::of_rollback(
+            restoration.services,
+            restoration.added_since,
+            request.options,
+            &cluster,
+        );
+
+        submission.revision.set_kind(RevisionKind::Rollback);
         submission.revision.options = request.options;
         submission.revision.restores = target.number;
         revisions::share_content(target, &mut submission.revision);

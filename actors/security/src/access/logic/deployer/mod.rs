@@ -42,9 +42,10 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
         }
         // These calls are checked later: each service of a stack passes `check_planned` when the
         // revision is stored, and again when the rollout writes the service.
-        "/swarm.v1.Stacks/Deploy" | "/swarm.v1.Stacks/Rollback" | "/swarm.v1.Stacks/Forget" => {
-            Ok(())
-        }
+        "/swarm.v1.Plans/Deploy"
+        | "/swarm.v1.Stacks/Deploy"
+        | "/swarm.v1.Stacks/Rollback"
+        | "/swarm.v1.Stacks/Forget" => Ok(()),
         // The transactions of these calls protect the images and tags of admins.
         "/swarm.v1.ClusterImages/UploadBlob"
         | "/swarm.v1.ClusterImages/CommitPush"
@@ -77,9 +78,7 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
             task(&decode::<wire::RemoveTaskRequest>(message)?.task_id, view)
         }
         "/swarm.v1.SentFolders/CompareFolder" => {
-            let volume = decode::<swarm::CompareFolderRequest>(message)?.volume;
-            let is_of_admin = SharedVolumes::of(view).contains(&volume);
-            refuse_unless(!is_of_admin, "change a volume of a service that only admins may change")
+            check_sent_folder(&decode::<swarm::CompareFolderRequest>(message)?.volume, view)
         }
         "/swarm.v1.Exec/Run" => match decode::<swarm::ExecInput>(message)?.input {
             Some(Input::Start(start)) => task(&start.task_id, view),
@@ -87,6 +86,12 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
         },
         _ => check_input_call(rpc, message, view),
     }
+}
+
+/// Checks that a deployer may send a folder into a volume.
+pub fn check_sent_folder(volume: &str, view: &View) -> Result<(), Error> {
+    let is_of_admin = SharedVolumes::of(view).contains(volume);
+    refuse_unless(!is_of_admin, "change a volume of a service that only admins may change")
 }
 
 /// Checks a call that writes a network, a secret or a config, and refuses any other call.

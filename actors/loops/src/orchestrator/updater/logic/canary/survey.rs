@@ -11,10 +11,10 @@ use protocol::{
     workload::{RolloutPhase, TaskRole, TrialStage},
 };
 
-use super::super::{has_ended_itself, is_outdated, is_running};
+use super::super::{has_ended_itself, is_outdated};
 use crate::orchestrator::{
     instance::updatable,
-    task::{is_node_invalid, is_wanted},
+    task::{is_node_invalid, is_serving, is_wanted},
 };
 
 /// The state of the canaries of one service.
@@ -91,7 +91,7 @@ impl<'v> SurveyedSlot<'_, 'v> {
             return None;
         }
 
-        let is_running = self.standing.iter().any(|task| is_running(task));
+        let is_running = self.standing.iter().any(|task| is_serving(task));
         Some(CanaryCandidate { is_running, slot: self.tasks[0].slot })
     }
 }
@@ -144,7 +144,7 @@ impl<'v> CanarySurvey<'v> {
     /// Counts a canary as running or starting. One on a lost or drained node does not count as
     /// running, whatever it has last reported.
     fn count_canary(&mut self, view: &View, canary: &'v Task) {
-        if is_running(canary) && !is_node_invalid(view, &canary.node_id) {
+        if is_serving(canary) && !is_node_invalid(view, &canary.node_id) {
             self.running += 1;
         } else {
             self.starting.push(canary);

@@ -1,0 +1,42 @@
+//! Asks the leader what a change would do.
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    objects::Node,
+    swarm::{PlanNodeChangeRequest, plans_client::PlansClient},
+    wire::{ListNodesRequest, NodeSpec},
+};
+use tonic::{Code, transport::Channel};
+
+use crate::{Client, Error, connect::ANSWER_BYTES_MAX};
+
+impl Client {
+    /// Returns a client for the leader's plans.
+    pub fn plans(&self) -> PlansClient<Channel> {
+        PlansClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// Names the services that stop if a node gets a spec or, without one, is removed. Older leaders name none.
+    pub async fn plan_node_change(&self, node_id: &str, spec: Option<NodeSpec>) -> Vec<Finding> {
+        let request = PlanNodeChangeRequest { node_id: node_id.to_owned(), spec };
+
+        match Box::pin(self.plans().plan_node_change(request)).await {
+            Ok(answer) => answer.into_inner().findings,
+            Err(status) if status.code() == Code::Unimplemented => Vec::new(),
+            Err(status) => {
+                let message = format!("cannot tell which services stop: {}", Error::from(status));
+                vec![
+                    FindingCode::CheckIncomplete
+                        .general(message)
+                        .with_remedy("see `swarmctl cluster status`"),
+                ]
+            }
+        }
+    }
+
+    /// Returns all nodes in the form that constraints match.
+    pub async fn nodes_for_constraints(&mut self) -> Result<Vec<Node>, Error> {
+        let listed = self.control.list_nodes(ListNodesRequest::default()).await?;
+        Ok(listed.into_inner().nodes.into_iter().map(Node::from).collect())
+    }
+}

@@ -1,0 +1,75 @@
+//! The flags of a deployment.
+
+use std::{collections::BTreeSet, path::PathBuf};
+
+use clap::Args;
+
+use super::images::ImageResolution;
+use crate::service::ApplyOptions;
+
+/// The flags that `stack deploy` and `up` share.
+#[derive(Args)]
+pub(super) struct DeployOptions {
+    /// Remove services that are no longer in the compose files
+    #[arg(long, visible_alias = "remove-orphans")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(super) prune: Option<bool>,
+    /// Remove the stack's secrets and configs that no stored revision or earlier service spec uses
+    #[arg(long)]
+    pub(super) prune_secrets: bool,
+    /// Roll back to the last good revision if this deployment fails or times out; implies --wait
+    #[arg(long)]
+    pub(super) rollback_on_failure: bool,
+    /// Send the credentials of `docker login` to the nodes that pull the images
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(super) with_registry_auth: Option<bool>,
+    /// When to ask the registries for the digests of the images [default: `changed` for Compose projects, otherwise
+    /// `always`]
+    #[arg(long, value_enum)]
+    pub(super) resolve_image: Option<ImageResolution>,
+    /// Let `up` take over a stack from `stack deploy`, or the reverse; the two commands interpret compose files
+    /// differently
+    #[arg(long)]
+    pub(super) change_reading: bool,
+    /// Also show the facts that have not changed, and the output of cached builds
+    #[arg(long)]
+    pub(super) verbose: bool,
+    #[command(flatten)]
+    pub(super) mounts: MountFlags,
+    #[command(flatten)]
+    pub(super) manner: ApplyOptions,
+    /// The value of `up --pull`. Unlike `--resolve-image never`, it does not turn off the use of local images.
+    #[arg(skip)]
+    pub(super) pull: Option<ImageResolution>,
+    /// Whether `up` has `--no-build`.
+    #[arg(skip)]
+    pub(super) skips_builds: bool,
+    /// The names of the services that `up --force-recreate` gives new tasks.
+    #[arg(skip)]
+    pub(super) recreated: BTreeSet<String>,
+    /// The names of the services that `up --renew-anon-volumes` gives empty anonymous volumes.
+    #[arg(skip)]
+    pub(super) renewed: BTreeSet<String>,
+}
+
+impl DeployOptions {
+    /// Returns when the tags of a Compose project's images are resolved to digests. By default, a service keeps its
+    /// digest until the files name another image, as under Compose.
+    pub(super) fn image_resolution(&self) -> ImageResolution {
+        self.pull.or(self.resolve_image).unwrap_or(ImageResolution::Changed)
+    }
+}
+
+#[derive(Args)]
+pub(super) struct MountFlags {
+    /// Send copies of the project's bind-mounted files to the cluster, even if this machine is a node that could mount
+    /// them
+    #[arg(long)]
+    pub(super) send_files: bool,
+    /// Choose the node and path of each bind mount again, as on a first deployment; existing data is not moved
+    #[arg(long)]
+    pub(super) reset_mounts: bool,
+    /// Send a writable bind-mounted folder, such as ./conf, even if this replaces files that tasks have changed
+    #[arg(long, value_name = "FOLDER", conflicts_with = "rollback_on_failure")]
+    pub(super) overwrite: Vec<PathBuf>,
+}

@@ -1,0 +1,62 @@
+//! Finds the copies that `up --renew-anon-volumes` has the leader empty.
+
+use compose::StackService;
+use protocol::{
+    container_option::volume_name, image_volume::VolumeOwner, swarm::LocalVolume, wire::Service,
+};
+use swarm_client::{Client, Error};
+
+/// What the name of a volume with data that was set aside contains.
+const ASIDE_MARK: &str = ".before-";
+
+/// Lists the volumes of all nodes. Fails unless every node answers.
+pub(super) async fn all_copies(client: &mut Client) -> Result<Vec<LocalVolume>, Error> {
+    let listed = client.local_volumes(None).await?;
+    if listed.warnings.is_empty() {
+        return Ok(listed.volumes);
+    }
+
+    Err(Error::Failed(format!(
+        "nothing was changed, because not all volumes are known: {}; start or remove that node",
+        listed.warnings.join("; ")
+    )))
+}
+
+/// Returns the copies of the anonymous volumes of a service, with only the fields that identify them.
+pub(super) fn of_service(
+    copies: &[LocalVolume],
+    stack: &str,
+    service: &StackService,
+    deployed: Option<&Service>,
+) -> Vec<LocalVolume> {
+    let is_own = |copy: &&LocalVolume| {
+        is_anonymous_in(service, stack, &copy.name)
+            || deployed.is_some_and(|deployed| is_of_image(deployed, &copy.name))
+    };
+    let identity = |LocalVolume { node_id, name, executor, .. }| LocalVolume {
+        node_id,
+        name,
+        executor,
+        ..Default::default()
+    };
+
+    copies.iter().filter(is_own).cloned().map(identity).collect()
+}
+
+/// Whether a volume stands for an anonymous one in the files of a service, in any of its slots.
+fn is_anonymous_in(service: &StackService, stack: &str, volume: &str) -> bool {
+    let mut mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| {
+        let first = format!("{stack}_{}", volume_name(&service.key, &mount.target));
+        let slot = volume.strip_prefix(&first).filter(|_| mount.source.starts_with(&first));
+        slot.is_some_and(|slot| {
+            slot.chars().all(|character| character == '-' || character.is_ascii_digit())
+        })
+    })
+}
+
+fn is_of_image(service: &Service, volume: &str) -> bool {
+    let is_owner =
+        VolumeOwner::of_volume(volume).is_some_and(|owner| owner.service_id == service.id);
+    is_owner && !volume.contains(ASIDE_MARK)
+}

@@ -1,0 +1,109 @@
+//! Collects what the leader needs for its plan, and what only this machine and the flags can tell.
+
+use std::{collections::BTreeMap, env};
+
+use compose::Stack;
+use protocol::{
+    finding::Finding,
+    swarm::{ProjectFacts, ReplaceCause, ServiceFacts},
+    wire::{Service, Task},
+};
+use rollout::mounts::MountPlan;
+use swarm_client::{Client, Error, object::service};
+
+use super::{
+    anonymous_volumes,
+    image_volumes::ImageVolumes,
+    mounted_files,
+    sent_folders::SentFolders,
+    stale_mounts::{follows_replaced_folders, mounts_earlier_release},
+};
+use crate::stack::{command_line::command_with_pruning, objects, options::DeployOptions};
+
+/// Returns the facts that any stack has.
+pub(super) fn of_command(stack: &Stack) -> ProjectFacts {
+    ProjectFacts {
+        unselected_services: stack
+            .unselected
+            .iter()
+            .map(|one| one.spec.name().to_owned())
+            .collect(),
+        pruning_command: command_with_pruning(env::args().skip(1)),
+        ..Default::default()
+    }
+}
+
+/// A project whose mounts and images are final.
+pub(super) struct FactSources<'s> {
+    pub(super) stack: &'s Stack,
+    pub(super) running: &'s [Service],
+    pub(super) options: &'s DeployOptions,
+    pub(super) mounts: &'s MountPlan,
+    pub(super) sent_folders: &'s SentFolders,
+    pub(super) image_volumes: &'s ImageVolumes,
+}
+
+impl FactSources<'_> {
+    pub(super) async fn collect(
+        &self,
+        client: &mut Client,
+        findings: &mut Vec<Finding>,
+    ) -> Result<ProjectFacts, Error> {
+        // A build can take minutes, in which tasks may have been replaced.
+        let tasks = objects::tasks(client, self.running).await?;
+        let mut copies = Vec::new();
+        if !self.options.renewed.is_empty() {
+            copies = anonymous_volumes::all_copies(client).await?;
+        }
+
+        let mut services = BTreeMap::new();
+        for wanted in &self.stack.services {
+            let name = wanted.spec.name();
+            let deployed = self.running.iter().find(|deployed| service::name(deployed) == name);
+            let deferred_order = self.image_volumes.deferred_orders.get(name).cloned();
+            let mut facts = ServiceFacts { deferred_order, ..Default::default() };
+
+            if let Some(deployed) = deployed {
+                facts.set_requested(self.requested_cause(deployed, &tasks, findings));
+            }
+            if self.mounts.followed_sources.contains_key(name) {
+                facts.files = mounted_files::read(&wanted.spec, self.stack);
+            }
+            if self.options.renewed.contains(name) {
+                facts.renewed_volumes =
+                    anonymous_volumes::of_service(&copies, &self.stack.name, wanted, deployed);
+            }
+            services.insert(name.to_owned(), facts);
+        }
+
+        let overwrites = self.sent_folders.overwrites.clone();
+        Ok(ProjectFacts { services, overwrites, ..of_command(self.stack) })
+    }
+
+    /// Returns the reason for new tasks that a flag or the files of this machine give.
+    fn requested_cause(
+        &self,
+        deployed: &Service,
+        tasks: &[Task],
+        findings: &mut Vec<Finding>,
+    ) -> ReplaceCause {
+        let name = service::name(deployed);
+        let local_sources = self.mounts.followed_sources.get(name);
+        let has_replaced_folder =
+            local_sources.is_some() && follows_replaced_folders(deployed, tasks, findings);
+
+        if self.options.recreated.contains(name) {
+            ReplaceCause::Forced
+        } else if self.sent_folders.services_without_new_image.contains(name) {
+            ReplaceCause::ChangedFolder
+        } else if has_replaced_folder {
+            ReplaceCause::ReplacedFolder
+        } else if local_sources
+            .is_some_and(|sources| mounts_earlier_release(deployed, tasks, sources))
+        {
+            ReplaceCause::ChangedLink
+        } else {
+            ReplaceCause::NoReplacement
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The condition of one task. Its state alone does not tell: a RUNNING task can have a dead container, a node that is
+//! down, or a route that does not reach it.
+
+use protocol::{
+    http::readiness::{self, WRONG_TARGET},
+    objects,
+    reason::{EXIT_CODE_AWAITED, NOT_HEALTHY_YET},
+    wire::{Task, TaskState},
+};
+
+/// How a task is doing, whatever its desired state is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TaskCondition<'t> {
+    /// Something keeps its program from starting.
+    Waiting(Obstacle<'t>),
+    /// It is on its way, and nothing is known to hold it up.
+    Starting,
+    /// It runs, has passed its health check, and its routes reach it.
+    Serving,
+    /// Its program has started, and does not serve.
+    Unready(Obstacle<'t>),
+    /// It has exited with 0.
+    Completed,
+    /// It has ended with an error, or was rejected.
+    Failed,
+    /// The cluster has ended it, or has given it up in favour of another node.
+    Stopped,
+    /// Its node is down or removed, and has reported no end.
+    Lost,
+}
+
+/// What keeps a task from serving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Obstacle<'t> {
+    pub kind: ObstacleKind,
+    /// The error in the status of the task.
+    pub message: &'t str,
+}
+
+/// The kinds of obstacles that waits and updates tell apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ObstacleKind {
+    /// The task has no node or no address.
+    Placement,
+    /// Its node cannot prepare or start it yet.
+    Preparation,
+    /// It has not passed its first health check.
+    HealthCheck,
+    /// It has routes, and has not opened any port yet.
+    NoListener,
+    /// It has had its start, and a route does not reach it.
+    Route,
+    /// Its container is dead, and its engine has yet to tell the exit code.
+    DeadContainer,
+}
+
+impl<'t> TaskCondition<'t> {
+    /// Returns the condition that the last report of a task shows. See [`Self::on_lost_node`].
+    pub fn of(task: &'t Task) -> Self {
+        match &task.status {
+            Some(_) if task.is_abandoned() => Self::Stopped,
+            Some(status) => Self::of_status(status.state(), &status.err),
+            None => Self::Starting,
+        }
+    }
+
+    /// The same for a task of the store.
+    pub fn of_stored(task: &'t objects::Task) -> Self {
+        if task.is_abandoned() {
+            return Self::Stopped;
+        }
+
+        let state = TaskState::try_from(task.status.state.number()).unwrap_or_default();
+        Self::of_status(state, &task.status.err)
+    }
+
+    /// The same for the state and the error of a task.
+    pub fn of_status(state: TaskState, message: &'t str) -> Self {
+        let waiting = |kind| Self::Waiting(Obstacle { kind, message });
+        let unready = |kind| Self::Unready(Obstacle { kind, message });
+
+        match state {
+            TaskState::Complete => Self::Completed,
+            TaskState::Failed | TaskState::Rejected => Self::Failed,
+            TaskState::Shutdown | TaskState::Remove | TaskState::Orphaned => Self::Stopped,
+
+            _ if message == EXIT_CODE_AWAITED => unready(ObstacleKind::DeadContainer),
+            TaskState::Running if readiness::is_obstacle(message) => unready(ObstacleKind::Route),
+            // Any other error of a running task is only a remark.
+            TaskState::Running => Self::Serving,
+
+            _ if message.is_empty() => Self::Starting,
+            _ if message.starts_with(WRONG_TARGET) => unready(ObstacleKind::Route),
+            _ if readiness::is_obstacle(message) => unready(ObstacleKind::NoListener),
+            _ if message.starts_with(NOT_HEALTHY_YET) => unready(ObstacleKind::HealthCheck),
+            TaskState::New | TaskState::Pending => waiting(ObstacleKind::Placement),
+            TaskState::Assigned
+            | TaskState::Accepted
+            | TaskState::Preparing
+            | TaskState::Ready
+            | TaskState::Starting => waiting(ObstacleKind::Preparation),
+        }
+    }
+
+    /// Returns the condition of a task whose node is down or removed. Of its last report, only an end still holds.
+    #[must_use]
+    pub fn on_lost_node(self) -> Self {
+        if self.has_ended() { self } else { Self::Lost }
+    }
+
+    /// Whether the task does its work.
+    pub fn is_serving(self) -> bool {
+        self == Self::Serving
+    }
+
+    /// Whether the task will never run again.
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Completed | Self::Failed | Self::Stopped)
+    }
+
+    /// Whether the task has ended although nothing has stopped it.
+    pub fn has_ended_by_itself(self) -> bool {
+        matches!(self, Self::Completed | Self::Failed)
+    }
+
+    /// Whether this kind of obstacle keeps the task from serving.
+    pub fn is_held_by(self, kind: ObstacleKind) -> bool {
+        matches!(self, Self::Waiting(obstacle) | Self::Unready(obstacle) if obstacle.kind == kind)
+    }
+
+    /// Whether the program of the task is known to run, even if it does not serve.
+    pub fn is_alive(self) -> bool {
+        let has_started = matches!(self, Self::Serving | Self::Unready(_));
+        has_started && !self.is_held_by(ObstacleKind::DeadContainer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_task_serves_despite_a_remark() {
+        assert!(TaskCondition::of_status(TaskState::Running, "its name is taken").is_serving());
+    }
+
+    #[test]
+    fn running_task_with_a_dead_container_is_not_alive() {
+        assert!(!TaskCondition::of_status(TaskState::Running, EXIT_CODE_AWAITED).is_alive());
+    }
+
+    #[test]
+    fn closed_port_is_a_slow_start_at_first_and_a_broken_route_later() {
+        let error = readiness::explain_refusal(80, &[]);
+
+        let starting = TaskCondition::of_status(TaskState::Starting, &error);
+        let running = TaskCondition::of_status(TaskState::Running, &error);
+
+        assert!(starting.is_held_by(ObstacleKind::NoListener));
+        assert!(running.is_held_by(ObstacleKind::Route));
+    }
+
+    #[test]
+    fn lost_node_leaves_only_an_end_valid() {
+        assert_eq!(TaskCondition::Serving.on_lost_node(), TaskCondition::Lost);
+        assert_eq!(TaskCondition::Failed.on_lost_node(), TaskCondition::Failed);
+    }
+}

@@ -1,0 +1,85 @@
+//! Plans what the leader does beside writing specs: it empties volumes, lets folders overwrite files, and changes the
+//! order of updates afterwards.
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{DeferredOrder, DeployStackRequest, RolloutChores, VolumeRenewal},
+    wire::{Service, Task},
+};
+
+use super::snapshot::{ClusterFacts, Executor, wanted_specs};
+use crate::{
+    health::{ReplicaCondition, has_ended, replica_conditions},
+    object::mode::is_global,
+};
+
+/// Returns the chores that the facts of a request ask for.
+pub(super) fn plan(
+    request: &DeployStackRequest,
+    cluster: &ClusterFacts<'_>,
+    findings: &mut Vec<Finding>,
+) -> Result<RolloutChores, String> {
+    let Some(project) = &request.facts else { return Ok(RolloutChores::default()) };
+    let mut chores = RolloutChores { overwrites: project.overwrites.clone(), ..Default::default() };
+
+    for spec in wanted_specs(request) {
+        let service = spec.name().to_owned();
+        let Some(facts) = project.services.get(&service) else { continue };
+
+        if let Some(order) = &facts.deferred_order {
+            chores.deferred_orders.push(DeferredOrder { service: service.clone(), ..*order });
+        }
+        if facts.renewed_volumes.is_empty() {
+            continue;
+        }
+
+        check_renewal(&service, cluster)?;
+        for volume in &facts.renewed_volumes {
+            let statement = format!("volume {} is emptied", volume.name);
+            findings.push(FindingCode::VolumeRenewed.of_service(&service, statement));
+        }
+        chores.renewals.push(VolumeRenewal { service, volumes: facts.renewed_volumes.clone() });
+    }
+
+    chores.is_preparing = !chores.renewals.is_empty() || !chores.overwrites.is_empty();
+    Ok(chores)
+}
+
+/// Fails unless a service can be stopped while its volumes are emptied. Otherwise its old image would fill them.
+fn check_renewal(name: &str, cluster: &ClusterFacts<'_>) -> Result<(), String> {
+    if cluster.executor < Executor::AnyManager {
+        return Err(
+            "nothing was deployed, because --renew-anon-volumes needs swarmd 0.5.0 on all \
+                    managers: upgrade them, or use swarmctl 0.4"
+                .to_owned(),
+        );
+    }
+
+    let Some(service) = cluster.running.get(name) else { return Ok(()) };
+    stop_obstacle(service, cluster.tasks_of(name)).map_or(Ok(()), Err)
+}
+
+/// Returns the error for a service that runs, and whose number of tasks the user does not set.
+pub fn stop_obstacle(service: &Service, tasks: &[Task]) -> Option<String> {
+    let spec = service.spec.as_ref().filter(|spec| !spec.has_schedule())?;
+
+    let kind = if spec.is_job() {
+        let restarts = replica_conditions(service, tasks).contains(&ReplicaCondition::Restarting);
+        if has_ended(service, tasks) && !restarts {
+            return None;
+        }
+        "a job that has not completed"
+    } else if is_global(service) {
+        "global"
+    } else if spec.is_autoscaled() {
+        "autoscaled"
+    } else {
+        return None;
+    };
+
+    let name = spec.name();
+    Some(format!(
+        "nothing was stopped, because {name} is {kind}: name the other services, or \
+         remove it with `swarmctl service rm {name}` until the next `up`"
+    ))
+}

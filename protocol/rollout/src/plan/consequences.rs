@@ -1,0 +1,98 @@
+//! Names what a change takes away: the tasks of a service, or the restrictions of a route.
+
+use protocol::{
+    constraint::Constraint,
+    finding::{Finding, FindingCode},
+    http::restriction,
+    objects::Node,
+    swarm::{RolloutStep, rollout_step::Action},
+    wire::{ServiceSpec, node_spec::Availability, node_status::State},
+    writers::COMPOSE_LABEL,
+};
+
+use super::snapshot::ClusterFacts;
+use crate::planner::Planner;
+
+/// What has led to a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// The user has written the specs, and has asked for each removal.
+    Deployment,
+    Rollback,
+}
+
+/// Returns the consequences of all steps of a plan.
+pub(super) fn of_steps(
+    steps: &[RolloutStep],
+    planner: &Planner,
+    cluster: &ClusterFacts<'_>,
+    occasion: Occasion,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut after = Vec::from_iter(planner.specs());
+
+    for step in steps {
+        let Some(deployed) = cluster.deployed_spec(&step.name) else { continue };
+
+        if let Some(wanted) = planner.spec(&step.name) {
+            findings.extend(scaled_to_zero(deployed, wanted));
+            findings.extend(without_node(deployed, wanted, &cluster.nodes));
+            findings.extend(other_replicas(deployed, wanted));
+        } else if step.action() == Action::Leave {
+            after.push(deployed);
+        } else if occasion == Occasion::Rollback {
+            let statement = "stops, because the restored revision does not have it";
+            let finding = FindingCode::ServiceStops.of_service(&step.name, statement);
+            findings.push(finding.with_remedy("to bring it back, deploy its compose file"));
+        }
+    }
+
+    let before = Vec::from_iter(cluster.deployed_specs());
+    findings.extend(restriction::removed(&before, &after));
+    findings
+}
+
+/// Names a service that loses all its replicas.
+pub fn scaled_to_zero(before: &ServiceSpec, after: &ServiceSpec) -> Option<Finding> {
+    if before.replicas_max()? == 0 || after.replicas_max()? > 0 {
+        return None;
+    }
+
+    let name = after.name();
+    let finding = FindingCode::ServiceStops.of_service(name, "stops, because it gets 0 replicas");
+    Some(finding.with_remedy(format!("to start it, run `swarmctl service scale {name}=1`")))
+}
+
+/// Names a service whose new constraints leave it no node.
+pub fn without_node(before: &ServiceSpec, after: &ServiceSpec, nodes: &[&Node]) -> Option<Finding> {
+    let has_node = |spec: &ServiceSpec| {
+        let constraints = Constraint::parse_all(spec.constraints()).unwrap_or_default();
+        let mut usable = nodes.iter().filter(|node| keeps_tasks(node));
+        usable.any(|node| constraints.iter().all(|constraint| constraint.matches(node)))
+    };
+    if before.constraints() == after.constraints() || !has_node(before) || has_node(after) {
+        return None;
+    }
+
+    let statement =
+        format!("cannot run, because no node matches {}", after.constraints().join(", "));
+    let finding = FindingCode::ServiceStops.of_service(after.name(), statement);
+    Some(finding.with_remedy("change the constraints, or change a node to match them"))
+}
+
+fn keeps_tasks(node: &Node) -> bool {
+    node.status.state() != State::Down && node.spec.availability() != Availability::Drain
+}
+
+/// Names a service of a project whose number of replicas changes, because that may undo a `--scale`.
+fn other_replicas(deployed: &ServiceSpec, wanted: &ServiceSpec) -> Option<Finding> {
+    wanted.label(COMPOSE_LABEL)?;
+    let before = deployed.replicas()?;
+    let after = wanted.replicas()?;
+    if before == 0 || before == after || wanted.is_autoscaled() {
+        return None;
+    }
+
+    let statement = format!("goes from {before} to {after} replicas");
+    Some(FindingCode::ReplicasChanged.of_service(wanted.name(), statement))
+}

@@ -1,0 +1,181 @@
+//! Turns a request and a snapshot of the cluster into the plan of a deployment or a rollback. The leader calls this
+//! and executes the result. A client calls it only under Docker or an older leader.
+
+mod chores;
+mod claims;
+pub mod consequences;
+mod mounted_files;
+mod replacements;
+mod snapshot;
+mod succession;
+#[cfg(test)]
+mod tests;
+mod writers;
+
+use std::collections::BTreeMap;
+
+use protocol::{
+    finding::Finding,
+    swarm::{
+        DeployStackRequest, MountedFiles, ReplaceCause, RolloutChores, RolloutOptions, RolloutStep,
+        StackService, rollout_options::Wait, rollout_step::Action,
+    },
+};
+
+pub use self::{
+    chores::stop_obstacle,
+    replacements::{describe_cause, force_new_tasks, is_forced},
+    snapshot::{ClusterFacts, Executor},
+    succession::without_routes_of,
+    writers::keep_one_writer,
+};
+use crate::{
+    compare,
+    planner::{Planner, Running},
+};
+
+/// All that a deployment or a rollback does.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The specs to write.
+    pub planner: Planner,
+    /// The same specs with their dependencies, as a revision stores them.
+    pub services: Vec<StackService>,
+    pub findings: Vec<Finding>,
+    pub chores: RolloutChores,
+    /// The record that replaces the one in the snapshot.
+    pub mounted_files: MountedFiles,
+    /// Why services get new tasks apart from their specs, by name.
+    causes: BTreeMap<String, ReplaceCause>,
+    pruning: Pruning,
+    /// Whether a removed service stays until the successor for its routes serves.
+    awaits_successors: bool,
+}
+
+/// Which deployed services without a spec are removed.
+#[derive(Debug, Default)]
+enum Pruning {
+    #[default]
+    Nothing,
+    AllExcept(Vec<String>),
+    Only(Vec<String>),
+}
+
+impl Plan {
+    /// Plans a deployment. The error says why nothing may be deployed, and what to do instead.
+    pub fn of_deployment(
+        mut request: DeployStackRequest,
+        cluster: &ClusterFacts<'_>,
+    ) -> Result<Self, String> {
+        let facts = request.facts.clone().unwrap_or_default();
+
+        let mut findings = writers::check(&request, cluster)?;
+        claims::check(&request, cluster)?;
+        let chores = chores::plan(&request, cluster, &mut findings)?;
+
+        for spec in request.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+            let deployed = cluster.deployed_spec(spec.name());
+            findings.extend(keep_one_writer(deployed, spec, cluster.is_required_by_default));
+        }
+
+        let mounted_files = mounted_files::updated_record(&facts, cluster, &mut findings);
+        let causes = replacements::plan(
+            &mut request.services,
+            &facts,
+            &mounted_files,
+            cluster,
+            &mut findings,
+        )?;
+
+        let pruning = if request.prune {
+            Pruning::AllExcept(request.inactive_services)
+        } else {
+            Pruning::Nothing
+        };
+        let plan = Self {
+            services: request.services,
+            findings,
+            chores,
+            mounted_files,
+            causes,
+            pruning,
+            ..Self::default()
+        };
+        Ok(plan.completed(request.options, cluster, consequences::Occasion::Deployment))
+    }
+
+    /// Plans a rollback to the `restored` specs, which removes the services `added_since`. It is never refused here,
+    /// because it may be the only way back to a working state.
+    pub fn of_rollback(
+        restored: Vec<StackService>,
+        added_since: Vec<String>,
+        options: Option<RolloutOptions>,
+        cluster: &ClusterFacts<'_>,
+    ) -> Self {
+        let plan = Self {
+            services: restored,
+            mounted_files: cluster.mounted_files.clone(),
+            pruning: Pruning::Only(added_since),
+            ..Self::default()
+        };
+        plan.completed(options, cluster, consequences::Occasion::Rollback)
+    }
+
+    /// Adds the order of the writes, and the findings about their consequences.
+    fn completed(
+        mut self,
+        options: Option<RolloutOptions>,
+        cluster: &ClusterFacts<'_>,
+        occasion: consequences::Occasion,
+    ) -> Self {
+        let may_wait = options.unwrap_or_default().wait() != Wait::Nothing;
+        self.awaits_successors = may_wait && cluster.executor == Executor::AnyManager;
+        self.planner = Planner::new(self.services.clone());
+
+        let steps = self.steps(&cluster.running);
+        self.findings.extend(succession::findings(&steps, &self.planner, &cluster.running));
+        self.findings.extend(consequences::of_steps(&steps, &self.planner, cluster, occasion));
+        self
+    }
+
+    /// Returns the steps that lead from the `running` services to this plan.
+    pub fn steps(&self, running: &Running) -> Vec<RolloutStep> {
+        let mut steps = self.planner.steps(running, |name| self.pruning.removes(name));
+
+        for step in &mut steps {
+            if let Some(cause) = self.cause(&step.name, running) {
+                step.set_cause(cause);
+                step.set_action(Action::Update);
+            }
+        }
+        // A step that has become an update now waits for its dependencies.
+        self.planner.mark_awaited(&mut steps);
+
+        if self.awaits_successors {
+            succession::assign(&mut steps, &self.planner, running);
+        }
+        steps
+    }
+
+    /// Returns why a deployed service gets new tasks, if it does.
+    fn cause(&self, name: &str, running: &Running) -> Option<ReplaceCause> {
+        let deployed = running.get(name)?.spec.as_ref()?;
+        if let Some(cause) = self.causes.get(name) {
+            return Some(*cause);
+        }
+
+        let written = self.planner.change(name, Some(deployed))?;
+        (!compare::has_same_tasks(deployed, &written)).then_some(ReplaceCause::ChangedSpec)
+    }
+}
+
+impl Pruning {
+    fn removes(&self, service: &str) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::AllExcept(kept) => kept.iter().all(|name| name != service),
+            Self::Only(removed) => removed.iter().any(|name| name == service),
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Decides which services get new tasks although their specs stay, and why. As `docker compose up` does, a deployment
+//! starts what has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{MountedFiles, ProjectFacts, ReplaceCause, ServiceFacts, StackService},
+    wire::{Service, ServiceSpec},
+};
+
+use super::{
+    mounted_files::has_older_task,
+    snapshot::{ClusterFacts, Executor},
+};
+use crate::{
+    compare,
+    health::{ReplicaCondition, has_ended, has_failed_update, replica_conditions},
+};
+
+/// Says why a service gets new tasks.
+pub fn describe_cause(cause: ReplaceCause) -> &'static str {
+    match cause {
+        ReplaceCause::NoReplacement => "it keeps its tasks",
+        ReplaceCause::ChangedSpec => "its spec has changed",
+        ReplaceCause::Forced => "--force-recreate",
+        ReplaceCause::RenewedVolumes => "--renew-anon-volumes",
+        ReplaceCause::Ended => "it has ended",
+        ReplaceCause::EndedReplicas => "only for the replicas that have ended",
+        ReplaceCause::FailedUpdate => "its last update has failed",
+        ReplaceCause::ResumedUpdate => "its last update has failed, and is resumed",
+        ReplaceCause::ChangedFolder => "a sent folder differs from its volume",
+        ReplaceCause::EditedFile => "a file that it mounts was edited",
+        ReplaceCause::ReplacedFolder => "a folder that it mounts was replaced",
+        ReplaceCause::ChangedLink => "a link in the path of its files has changed",
+        ReplaceCause::RecreatedDependency => {
+            "a service that it depends on is created again, with a new address"
+        }
+        ReplaceCause::ReplacedNetworkOwner => "the service whose network it shares gets new tasks",
+    }
+}
+
+/// Whether a cause replaces all tasks of a service through [`force_new_tasks`].
+pub fn is_forced(cause: ReplaceCause) -> bool {
+    use ReplaceCause::{ChangedSpec, EndedReplicas, NoReplacement, ResumedUpdate};
+
+    !matches!(cause, NoReplacement | ChangedSpec | EndedReplicas | ResumedUpdate)
+}
+
+/// Makes a spec differ from the `deployed` one, so that all tasks are outdated.
+pub fn force_new_tasks(spec: &mut ServiceSpec, deployed: &ServiceSpec) {
+    let counter = deployed.task.as_ref().map_or(0, |task| task.force_update);
+    spec.task.get_or_insert_default().force_update = counter.wrapping_add(1);
+}
+
+/// Returns the cause for each service that has one, and changes the specs of those whose tasks are all replaced.
+pub(super) fn plan(
+    services: &mut [StackService],
+    facts: &ProjectFacts,
+    mounted: &MountedFiles,
+    cluster: &ClusterFacts<'_>,
+    findings: &mut Vec<Finding>,
+) -> Result<BTreeMap<String, ReplaceCause>, String> {
+    let edited = mounted.files.iter().filter(|file| has_older_task(file, cluster));
+    let mut search = CauseSearch {
+        cluster,
+        with_edited_files: edited.map(|file| file.service.as_str()).collect(),
+        recreated: BTreeSet::new(),
+        with_new_tasks: BTreeSet::new(),
+    };
+
+    // Each service comes after those on which its cause depends.
+    let mut causes = BTreeMap::new();
+    for StackService { spec, depends_on } in services {
+        let Some(spec) = spec else { continue };
+        let name = spec.name().to_owned();
+        let Some(own_facts) = facts.services.get(&name) else { continue };
+
+        if let Some(deployed) = cluster.deployed_spec(&name)
+            && let Some(cause) = search.cause(spec, depends_on, own_facts)
+        {
+            if let Some(obstacle) = obstacle(spec, cause, cluster)? {
+                findings.push(obstacle);
+            } else {
+                if is_forced(cause) {
+                    force_new_tasks(spec, deployed);
+                }
+                let statement = format!("gets new tasks ({})", describe_cause(cause));
+                findings.push(FindingCode::NewTasks.of_service(&name, statement));
+                causes.insert(name, cause);
+            }
+        }
+        search.record(spec);
+    }
+
+    Ok(causes)
+}
+
+/// Says why a service keeps its tasks despite a cause. That is an error if the user has asked for new ones.
+fn obstacle(
+    spec: &ServiceSpec,
+    cause: ReplaceCause,
+    cluster: &ClusterFacts<'_>,
+) -> Result<Option<Finding>, String> {
+    let name = spec.name();
+    let need = format!("{name} needs new tasks ({})", describe_cause(cause));
+    let is_requested = cause == ReplaceCause::Forced;
+
+    if spec.has_schedule() {
+        let statement = "keeps its schedule; each run gets a new task";
+        return Ok(Some(FindingCode::ScheduleKept.of_service(name, statement)));
+    }
+
+    if cluster.executor == Executor::WithoutReruns {
+        let message = format!("{need}, but the leader is too old for that");
+        let remedy =
+            format!("upgrade the managers, or run `swarmctl service update --force {name}`");
+        let finding = FindingCode::OlderManager.about(name, message).with_remedy(remedy);
+        return if is_requested { Err(finding.to_string()) } else { Ok(Some(finding)) };
+    }
+
+    // A request goes on to the check of the author's rights, which refuses it.
+    if cluster.protected_services.contains(name) && !is_requested {
+        let message = format!("{need}, but only an admin can run it");
+        return Ok(Some(FindingCode::NotPermitted.about(name, message)));
+    }
+    Ok(None)
+}
+
+/// What is known while the services of a deployment are examined in their order. The sets have names of services.
+struct CauseSearch<'s> {
+    cluster: &'s ClusterFacts<'s>,
+    with_edited_files: BTreeSet<&'s str>,
+    /// Servers that were removed, and are created again. Programs such as nginx would keep their old addresses.
+    recreated: BTreeSet<String>,
+    with_new_tasks: BTreeSet<String>,
+}
+
+impl CauseSearch<'_> {
+    /// Returns why a deployed service needs new tasks. The causes that replace all tasks come first.
+    fn cause(
+        &self,
+        spec: &ServiceSpec,
+        dependencies: &BTreeMap<String, i32>,
+        facts: &ServiceFacts,
+    ) -> Option<ReplaceCause> {
+        let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
+
+        if facts.requested() == ReplaceCause::Forced {
+            Some(ReplaceCause::Forced)
+        } else if spec.has_schedule() {
+            None
+        } else if !facts.renewed_volumes.is_empty() {
+            Some(ReplaceCause::RenewedVolumes)
+        } else if self.with_edited_files.contains(spec.name()) {
+            Some(ReplaceCause::EditedFile)
+        } else if is_forced(facts.requested()) {
+            Some(facts.requested())
+        } else if dependencies.keys().any(|name| self.recreated.contains(name)) {
+            Some(ReplaceCause::RecreatedDependency)
+        } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
+            Some(ReplaceCause::ReplacedNetworkOwner)
+        } else {
+            self.cause_in_condition(spec, self.cluster.running.get(spec.name())?)
+        }
+    }
+
+    /// Returns the cause that follows from how a service is doing.
+    fn cause_in_condition(&self, spec: &ServiceSpec, service: &Service) -> Option<ReplaceCause> {
+        let tasks = self.cluster.tasks_of(spec.name());
+        let replicas = replica_conditions(service, tasks);
+        let has_ended = has_ended(service, tasks);
+        let can_spare_tasks = self.cluster.executor >= Executor::LeaderOnly;
+
+        if has_ended && !replicas.iter().any(|replica| replica.is_active()) {
+            return Some(ReplaceCause::Ended);
+        }
+
+        // Another spec begins an update by itself. Forcing that could replace a task which has outlasted a mistake.
+        if has_failed_update(service) && self.keeps_tasks(spec) {
+            // A resumed update would pass over a broken replica, and go on to break the next.
+            let all_serve = replicas.iter().all(|replica| *replica == ReplicaCondition::Serving);
+            let can_resume = can_spare_tasks && all_serve;
+            return Some(if can_resume {
+                ReplaceCause::ResumedUpdate
+            } else {
+                ReplaceCause::FailedUpdate
+            });
+        }
+
+        if !has_ended || !self.keeps_tasks(spec) {
+            return None;
+        }
+        Some(if can_spare_tasks { ReplaceCause::EndedReplicas } else { ReplaceCause::Ended })
+    }
+
+    /// Whether a spec describes the same tasks as the deployed one.
+    fn keeps_tasks(&self, spec: &ServiceSpec) -> bool {
+        let Some(deployed) = self.cluster.deployed_spec(spec.name()) else { return false };
+
+        let written = compare::updated(deployed, spec.clone());
+        written.is_none_or(|written| compare::has_same_tasks(deployed, &written))
+    }
+
+    /// Notes what the final spec of a service means for the services after it.
+    fn record(&mut self, spec: &ServiceSpec) {
+        let name = spec.name();
+        if !self.keeps_tasks(spec) {
+            self.with_new_tasks.insert(name.to_owned());
+        }
+
+        let was_removed = self.cluster.earlier_services.contains(name)
+            && !self.cluster.running.contains_key(name);
+        if was_removed && !spec.is_job() {
+            self.recreated.insert(name.to_owned());
+        }
+    }
+}

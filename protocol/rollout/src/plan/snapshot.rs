@@ -1,0 +1,76 @@
+//! What a plan knows about the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{
+    objects::Node,
+    swarm::{DeployStackRequest, MountedFiles},
+    wire::{ServiceSpec, Task},
+};
+
+use crate::planner::Running;
+
+/// The cluster at the moment of a plan.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ClusterFacts<'c> {
+    /// The deployed services of the stack.
+    pub running: Running,
+    /// The tasks of those services for which the request has facts, by the name of the service.
+    pub tasks: BTreeMap<String, Vec<Task>>,
+    /// The specs of all services of the cluster.
+    pub specs: Vec<&'c ServiceSpec>,
+    pub nodes: Vec<&'c Node>,
+    /// The names of the services in the last revision of the stack.
+    pub earlier_services: BTreeSet<String>,
+    /// The names of the deployed services that the author of the request may not change.
+    pub protected_services: BTreeSet<String>,
+    /// What earlier deployments have recorded.
+    pub mounted_files: MountedFiles,
+    /// Whether the cluster makes `sticky: require` the default.
+    pub is_required_by_default: bool,
+    pub executor: Executor,
+    pub unix_nanos: i64,
+}
+
+/// Who can execute a plan. That limits which steps it has. The least capable comes first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Executor {
+    /// A leader before 0.4.0, which gives a service new tasks only for a new spec.
+    WithoutReruns,
+    /// A leader before 0.5.0, which only writes specs.
+    WithoutPlans,
+    /// The leader executes plans, but an older manager could succeed it.
+    LeaderOnly,
+    /// Every manager could continue the plan.
+    #[default]
+    AnyManager,
+}
+
+impl ClusterFacts<'_> {
+    pub(super) fn deployed_spec(&self, service: &str) -> Option<&ServiceSpec> {
+        self.running.get(service)?.spec.as_ref()
+    }
+
+    pub(super) fn deployed_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
+        self.running.values().filter_map(|service| service.spec.as_ref())
+    }
+
+    pub(super) fn tasks_of(&self, service: &str) -> &[Task] {
+        self.tasks.get(service).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Returns the specs that a request deploys.
+pub(super) fn wanted_specs(request: &DeployStackRequest) -> impl Iterator<Item = &ServiceSpec> {
+    request.services.iter().filter_map(|service| service.spec.as_ref())
+}
+
+/// Returns the command that repeats a request, and also removes the services which are no longer in its files.
+pub(super) fn pruning_command(request: &DeployStackRequest) -> String {
+    match &request.facts {
+        Some(facts) if !facts.pruning_command.is_empty() => format!("`{}`", facts.pruning_command),
+        Some(_) | None => "the same command with --prune".to_owned(),
+    }
+}

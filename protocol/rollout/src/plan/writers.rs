@@ -1,0 +1,90 @@
+//! Keeps a deployment from giving data a second writer, through a rename or the order start-first.
+
+use protocol::{
+    compose_project::keep_image_volumes,
+    finding::{Finding, FindingCode},
+    swarm::DeployStackRequest,
+    wire::ServiceSpec,
+    writers::{COMPOSE_LABEL, enforce_stop_first},
+};
+
+use super::snapshot::{ClusterFacts, pruning_command};
+use crate::{
+    object::listed,
+    second_writer::{SecondWriter, WriterChange, WriterRelation, sharing_findings},
+};
+
+/// Sets the order stop-first for a service whose task is the only writer of its data, and says so.
+pub fn keep_one_writer(
+    deployed: Option<&ServiceSpec>,
+    spec: &mut ServiceSpec,
+    is_required_by_default: bool,
+) -> Option<Finding> {
+    let notice = enforce_stop_first(deployed, spec, is_required_by_default)?;
+    if spec.label(COMPOSE_LABEL).is_some() {
+        keep_image_volumes(spec);
+    }
+
+    let name = spec.name();
+    Some(FindingCode::StopFirst.about(name, format!("service {name}: {notice}")))
+}
+
+/// Fails if a service would write beside its predecessor. Otherwise names the services outside the files whose data
+/// the stack begins to share.
+pub(super) fn check(
+    request: &DeployStackRequest,
+    cluster: &ClusterFacts<'_>,
+) -> Result<Vec<Finding>, String> {
+    let mut change = WriterChange {
+        inactive: request.inactive_services.iter().map(String::as_str).collect(),
+        is_required_by_default: cluster.is_required_by_default,
+        ..Default::default()
+    };
+    for service in &request.services {
+        let Some(spec) = &service.spec else { continue };
+        change.wanted.insert(spec.name(), spec);
+        if !service.depends_on.is_empty() {
+            change.delayed.insert(spec.name());
+        }
+    }
+
+    let is_orphan = |spec: &&ServiceSpec| {
+        let name = spec.name();
+        let is_in_files = change.wanted.contains_key(name) || change.inactive.contains(name);
+        cluster.running.contains_key(name) && !is_in_files
+    };
+    let (orphans, others): (Vec<_>, _) = cluster.specs.iter().copied().partition(is_orphan);
+    change.deployed = others;
+    if !request.prune {
+        change.deployed.extend(&orphans);
+    }
+
+    let found = change.second_writers();
+    match found.iter().find(|writer| writer.relation != WriterRelation::Unrelated) {
+        Some(conflict) => Err(refusal(conflict, &orphans, &pruning_command(request))),
+        None => Ok(sharing_findings(&found)),
+    }
+}
+
+/// Says why a deployment stops, and names the ways out.
+fn refusal(conflict: &SecondWriter<'_>, orphans: &[&ServiceSpec], pruning_command: &str) -> String {
+    let SecondWriter { data, relation, .. } = conflict;
+    let old = conflict.old.name();
+    let new = conflict.new.name();
+
+    let can_be_scaled = conflict.old.replicas().is_some() && !conflict.old.is_autoscaled();
+    let handover = if *relation == WriterRelation::Orphan {
+        let removed = listed(orphans.iter().map(|spec| spec.name()).collect());
+        format!("{pruning_command}, which removes {removed}")
+    } else if *relation == WriterRelation::LateHandover && can_be_scaled {
+        format!("`swarmctl service scale {old}=0` and deploy again")
+    } else {
+        format!("`swarmctl service rm {old}` and deploy again")
+    };
+
+    format!(
+        "nothing was deployed, because service {old} would go on writing to {data} beside {new}: \
+         to hand the data over, run {handover}; to run both, give {new} other data, or \
+         allow_overlap: true under x-swarm"
+    )
+}
