@@ -1,4 +1,4 @@
-//! Containers with routes whose process cannot be found, which is true of every container of the fake engine.
+//! Containers that their routes cannot reach, which is true of every container of the fake engine.
 
 use std::{rc::Rc, time::Duration};
 
@@ -32,14 +32,15 @@ fn container_that_has_crashed_before_its_engine_notices_never_runs() {
 }
 
 #[test]
-fn container_of_an_engine_on_another_machine_runs_after_ten_seconds() {
+fn unreachable_container_runs_after_a_minute_with_its_obstacle() {
     run_node(async |node: DockerNode| {
         let controller = starting_container(&node).await;
 
-        sleep(Duration::from_secs(9)).await;
+        sleep(Duration::from_secs(50)).await;
         controller.start().await.unwrap_err();
 
-        sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(10)).await;
         assert_eq!(controller.start().await, Ok(()));
+        assert!(controller.obstacle().unwrap().contains("has not joined the ingress network"));
     });
 }
