@@ -18,7 +18,7 @@ pub mod json;
 pub mod listing;
 pub mod logs;
 pub mod payload;
-mod plans;
+pub mod plans;
 mod remote;
 pub mod resolve;
 pub mod retry;

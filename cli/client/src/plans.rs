@@ -2,10 +2,13 @@
 
 use protocol::{
     finding::{Finding, FindingCode},
+    http::restriction,
     objects::Node,
     swarm::{PlanNodeChangeRequest, plans_client::PlansClient},
-    wire::{ListNodesRequest, NodeSpec},
+    wire::{ListNodesRequest, NodeSpec, ServiceSpec},
 };
+use rollout::plan::consequences;
+pub use rollout::plan::{consequences::scaled_to_zero, force_new_tasks};
 use tonic::{Code, transport::Channel};
 
 use crate::{Client, Error, connect::ANSWER_BYTES_MAX};
@@ -32,6 +35,24 @@ impl Client {
                 ]
             }
         }
+    }
+
+    /// Names what a new spec puts at risk: the place of the tasks, their data, or the restrictions of a route.
+    pub async fn plan_spec_change(
+        &mut self,
+        before: &ServiceSpec,
+        after: &ServiceSpec,
+    ) -> Vec<Finding> {
+        let mut findings = restriction::removed(&[before], &[after]);
+        findings.extend(self.second_writers(before, after).await);
+
+        if before.constraints() != after.constraints() {
+            // If the manager is gone, the next call reports that.
+            let nodes = self.nodes_for_constraints().await.unwrap_or_default();
+            findings.extend(consequences::without_node(before, after, &Vec::from_iter(&nodes)));
+        }
+
+        findings
     }
 
     /// Returns all nodes in the form that constraints match.

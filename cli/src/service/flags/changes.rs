@@ -8,12 +8,12 @@ use protocol::{
     settings::SERVICE,
     wire::{ServiceSpec, service_spec::Mode},
 };
-use swarm_client::Error;
+use swarm_client::{Error, plans::force_new_tasks};
 
 use super::{
     flag::{Flag, Setter, contains},
     health, hosts, mounts, options,
-    parts::{container, task},
+    parts::container,
     placement, resources, restart, rollout, routes, security, service, tasks,
 };
 use crate::input::FileCache;
@@ -219,7 +219,7 @@ impl ServiceChanges {
         self.check_container_options()?;
 
         if self.force_update {
-            task(spec).force_update += 1;
+            force_new_tasks(spec, &spec.clone());
         }
         // By default, swarmctl's updates and rollbacks ignore failures. Any flag for them switches to the API's
         // defaults.

@@ -5,10 +5,14 @@ pub(crate) mod service;
 pub(crate) mod stack;
 
 use maud::{Markup, html};
+use protocol::finding::Finding;
 use swarm_client::Error;
 use tonic::Status;
 
-use crate::visit::Content;
+use crate::{
+    visit::Content,
+    widgets::{ROWS_MAX, more},
+};
 
 /// The page of a dry run. `target` names the object by its ID, because a name can pass to another one.
 fn confirmation(title: String, plan: Markup, target: &str, back: &str) -> Content {
@@ -28,4 +32,14 @@ fn confirmation(title: String, plan: Markup, target: &str, back: &str) -> Conten
 
 fn unknown_action() -> Error {
     Status::not_found("There is no such action.").into()
+}
+
+/// Shows the findings of a dry run that need attention.
+fn warnings_among(findings: &[Finding]) -> Markup {
+    let warnings = Vec::from_iter(findings.iter().filter(|finding| finding.is_warning()));
+
+    html! {
+        @for warning in warnings.iter().take(ROWS_MAX) { p { strong { "Warning: " } (warning) } }
+        (more(warnings.len(), ROWS_MAX))
+    }
 }

@@ -7,7 +7,7 @@ use protocol::{
 };
 use swarm_client::{Error, object::node::set_availability};
 
-use super::{confirmation, unknown_action};
+use super::{confirmation, unknown_action, warnings_among};
 use crate::{
     visit::{Content, Visit},
     widgets::{ROWS_MAX, counted, empty, link, more, path, table},
@@ -26,6 +26,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     let (verb, plan) = if availability(&visit)? == Availability::Drain {
         let PlanDrainResponse { tasks, warnings } =
             visit.client()?.plan_drain(&node.id, false).await?;
+        let findings = visit.client()?.plan_node_change(&node.id, None).await;
         let of_tasks =
             tasks.iter().map(|task| &task.volume_warning).filter(|text| !text.is_empty());
         let rows = html! {
@@ -42,6 +43,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
             @for warning in warnings.iter().chain(of_tasks).take(ROWS_MAX) { p { (warning) } }
             @if tasks.is_empty() { (empty("No task is affected.")) } @else { (table(&["Task", "Action", "Reason"], rows)) }
             (more(tasks.len(), ROWS_MAX))
+            (warnings_among(&findings))
         };
         ("Drain", plan)
     } else {

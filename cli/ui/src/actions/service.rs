@@ -14,9 +14,10 @@ use swarm_client::{
         mode::{is_job, scale_spec},
         service::name,
     },
+    plans::{force_new_tasks, scaled_to_zero},
 };
 
-use super::{confirmation, unknown_action};
+use super::{confirmation, unknown_action, warnings_among};
 use crate::{
     visit::{Content, Query, Visit},
     widgets::{ROWS_MAX, change_table, counted, more, node_link, path, short, spec_changes, table},
@@ -47,8 +48,8 @@ async fn requested(
             ("Scale", ServiceAction::Update(spec, Rollback::None))
         }
         ("restart", _) => {
-            let task = spec.task.get_or_insert_default();
-            task.force_update = task.force_update.wrapping_add(1);
+            let deployed = spec.clone();
+            force_new_tasks(&mut spec, &deployed);
             ("Restart", ServiceAction::Update(spec, Rollback::None))
         }
         ("restore", _) => {
@@ -119,7 +120,11 @@ async fn plan_update(
     spec: ServiceSpec,
     rollback: Rollback,
 ) -> Result<Markup, Error> {
-    let changes = spec_changes(&service.spec.clone().unwrap_or_default(), &spec);
+    let before = service.spec.clone().unwrap_or_default();
+    let mut findings = visit.client()?.plan_spec_change(&before, &spec).await;
+    findings.extend(scaled_to_zero(&before, &spec));
+
+    let changes = spec_changes(&before, &spec);
     let settings = if rollback == Rollback::Previous { spec.rollback } else { spec.update };
 
     let service_version = service.meta.and_then(|meta| meta.version);
@@ -145,6 +150,7 @@ async fn plan_update(
         @for note in &plan.notes { p { "Note: " (note) } }
         @if !plan.tasks.is_empty() { (planned_tasks(visit, &plan.tasks)) }
         (more(plan.tasks.len().saturating_add(plan.left_out as usize), ROWS_MAX))
+        (warnings_among(&findings))
     })
 }
 

@@ -2,11 +2,11 @@
 
 use maud::{Markup, html};
 use protocol::swarm::{
-    GetStackRequest, RollbackStackRequest, RolloutStep, ServiceDifference, rollout_step::Action,
+    DeploymentPlan, GetStackRequest, RollbackStackRequest, ServiceDifference, rollout_step::Action,
 };
 use swarm_client::Error;
 
-use super::{confirmation, unknown_action};
+use super::{confirmation, unknown_action, warnings_among};
 use crate::{
     visit::{Content, Visit},
     widgets::{ROWS_MAX, change_table, empty, more, path, spec_changes},
@@ -46,7 +46,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     let PreparedRollback { request, differences, newest_revision } = prepare(&visit).await?;
     let revision = request.revision;
 
-    let steps = changing_steps(&visit, request).await?;
+    let DeploymentPlan { steps, findings } = dry_run(&visit, request).await?;
     let plan = html! {
         @if steps.is_empty() { (empty("No service changes.")) }
         @for step in steps.iter().take(ROWS_MAX) {
@@ -54,6 +54,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
             (changes_of(&step.name, &differences))
         }
         (more(steps.len(), ROWS_MAX))
+        (warnings_among(&findings))
     };
 
     let title = format!("Restore revision {revision} of {}", visit.name);
@@ -63,17 +64,14 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     Ok(confirmation(title, plan, &target, &stack_page))
 }
 
-/// Asks the leader for a dry run, and returns the steps that change a service.
-async fn changing_steps(
-    visit: &Visit,
-    request: RollbackStackRequest,
-) -> Result<Vec<RolloutStep>, Error> {
+/// Asks the leader for a dry run, and keeps only the steps that change a service.
+async fn dry_run(visit: &Visit, request: RollbackStackRequest) -> Result<DeploymentPlan, Error> {
     let dry_run = RollbackStackRequest { dry_run: true, ..request };
     let response = visit.client()?.stacks.rollback(dry_run).await?.into_inner();
 
     let mut steps = response.stack.unwrap_or_default().steps;
     steps.retain(|step| !matches!(step.action(), Action::Keep | Action::Leave));
-    Ok(steps)
+    Ok(DeploymentPlan { steps, findings: response.plan.unwrap_or_default().findings })
 }
 
 /// Shows how the spec of a service would change. A service that is created or removed has nothing
