@@ -42,6 +42,7 @@ mod wait;
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
+use protocol::finding::FindingCode;
 use swarm_client::Error;
 
 use crate::arguments::{Arguments, Command};
@@ -52,7 +53,9 @@ fn main() -> ExitCode {
     let mut command = arguments::command();
     let parsed = command.try_get_matches_from_mut(std::env::args_os());
     let arguments = parsed.and_then(|matches| {
-        text::warn(&arguments::split_warnings(&matches));
+        text::findings::print_all(
+            &FindingCode::ArgumentSplit.for_each_of(&arguments::split_warnings(&matches)),
+        );
         Arguments::from_arg_matches(&matches)
     });
     let (outcome, parser_error) = match arguments {

@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum, value_parser};
 use protocol::{
+    finding::FindingCode,
     swarm::{GetUsageRequest, GetUsageResponse, get_usage_request::Order},
     usage::TASKS_MAX,
 };
@@ -68,7 +69,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     let usage = client.usage.get_usage(request).await;
     let usage =
         usage.map_err(|status| Error::of_call("measurements of tasks", status))?.into_inner();
-    text::warn(&usage.warnings);
+    text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&usage.warnings));
 
     match command.format {
         Format::Json => json::print(&json::ours("GetUsageResponse", &usage)),

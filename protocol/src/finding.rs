@@ -130,6 +130,24 @@ finding_codes! {
     RestrictionKept = "restriction-kept", Warning;
     /// A task has failed during the deployment.
     TaskFailed = "task-failed", Warning;
+    /// A task of a run cannot start yet.
+    TaskWaiting = "task-waiting", Warning;
+    /// Lines of a log, or events, may be missing.
+    OutputIncomplete = "output-incomplete", Warning;
+    /// An argument may be read otherwise than intended.
+    ArgumentSplit = "argument-split", Warning;
+    /// A change of the cluster needs a step on its nodes.
+    ClusterSetting = "cluster-setting", Warning;
+    /// A change of a node affects its tasks or the cluster.
+    NodeChange = "node-change", Warning;
+    /// The managers tolerate fewer failures than their number suggests.
+    QuorumAtRisk = "quorum-at-risk", Warning;
+    /// The answer is from one manager, and may be outdated.
+    NoLeader = "no-leader", Warning;
+    /// A backup lacks data or images.
+    BackupIncomplete = "backup-incomplete", Warning;
+    /// A move, export, import or restore needs attention.
+    VolumeTransfer = "volume-transfer", Warning;
     /// A route lacks the protection that labels for Traefik ask for.
     MiddlewareBypassed = "middleware-bypassed", Danger;
     /// A deployment replaces the project of another folder.
@@ -170,6 +188,11 @@ impl FindingCode {
     /// Returns a finding about a command as a whole.
     pub fn general(self, message: impl fmt::Display) -> Finding {
         self.about("", message)
+    }
+
+    /// Returns a finding for each text in the `warnings` of a response.
+    pub fn for_each_of(self, warnings: &[String]) -> Vec<Finding> {
+        warnings.iter().map(|warning| self.general(warning)).collect()
     }
 }
 

@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use protocol::wire::{ListNodesRequest, Node, raft_member_status::Reachability};
+use protocol::{
+    finding::FindingCode,
+    wire::{ListNodesRequest, Node, raft_member_status::Reachability},
+};
 use swarm_client::{Client, object::node::name};
 use tokio::time::timeout;
 
@@ -23,9 +26,12 @@ pub(super) async fn warn(client: &mut Client, own_id: &str) {
     };
 
     match timeout(LISTING_TIMEOUT, Box::pin(client.until_answered(list))).await {
-        Ok(Ok(answer)) => text::warn(&warnings(&answer.into_inner().nodes, own_id)),
+        Ok(Ok(answer)) => text::findings::print_all(
+            &FindingCode::QuorumAtRisk.for_each_of(&warnings(&answer.into_inner().nodes, own_id)),
+        ),
         Ok(Err(_)) | Err(_) => {
-            text::warn_line("cannot tell whether all managers answer: check `swarmctl node ls`");
+            let message = "cannot tell whether all managers answer: check `swarmctl node ls`";
+            text::findings::print(&[FindingCode::CheckIncomplete.general(message)]);
         }
     }
 }

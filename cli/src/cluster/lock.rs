@@ -5,6 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Read};
 
 use clap::Args;
 use protocol::{
+    finding::FindingCode,
     swarm::{
         AwaitKeyFilesRequest, UnlockManagerRequest, local_manager_client::LocalManagerClient,
         local_node_client::LocalNodeClient,
@@ -97,7 +98,7 @@ async fn await_key_files(client: &Client, key: &GetUnlockKeyResponse) -> Result<
         answer => answer?.into_inner(),
     };
 
-    text::warn(&report.warnings);
+    text::findings::print_all(&FindingCode::ClusterSetting.for_each_of(&report.warnings));
     Error::combined(report.failures.into_iter().map(Error::Failed).collect())
 }
 
@@ -112,9 +113,8 @@ async fn key_from_connected_manager(client: &Client) -> Result<GetUnlockKeyRespo
     let mut manager = LocalManagerClient::new(client.channel.clone());
     let answer = manager.get_local_unlock_key(GetUnlockKeyRequest {}).await?;
 
-    text::warn_line(
-        "there is no leader: this is the key of this manager, which is possibly behind",
-    );
+    let message = "there is no leader: this is the key of this manager, which is possibly behind";
+    text::findings::print(&[FindingCode::NoLeader.general(message)]);
     Ok(answer.into_inner())
 }
 

@@ -17,6 +17,7 @@ mod tests;
 use clap::Subcommand;
 use protocol::{
     defaults,
+    finding::FindingCode,
     overlay::RELAY_WARNING,
     settings::CLUSTER,
     swarm::{EndDoubtRequest, GetDoubtRequest, GetDoubtResponse},
@@ -210,7 +211,7 @@ async fn write_spec(
         }
     }
 
-    text::warn(&warnings);
+    text::findings::print_all(&FindingCode::ClusterSetting.for_each_of(&warnings));
     Ok(cluster.id)
 }
 

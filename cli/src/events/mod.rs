@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use prost_types::Timestamp;
-use protocol::wire::WatchMessage;
+use protocol::{finding::FindingCode, wire::WatchMessage};
 use serde_json::json;
 use swarm_client::{
     Client, Error,
@@ -142,7 +142,7 @@ impl EventPrinter {
     ) -> Result<bool, Error> {
         if let Some(version) = self.window.take_gap() {
             let text = format!("the manager no longer has the changes up to version {version}");
-            text::warn(&[text]);
+            text::findings::print(&[FindingCode::OutputIncomplete.general(text)]);
         }
         self.nodes.request(client, events.iter().map(|event| &*event.node_id)).await;
         for event in events.iter_mut().filter(|event| event.node.is_empty()) {

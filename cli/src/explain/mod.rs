@@ -5,12 +5,12 @@ mod page;
 mod tests;
 
 use protocol::{
+    finding::FindingCode,
     swarm::{ExplainRequest, PlanRequest, TaskExplanation, planned_task::Action},
     wire::{ServiceSpec, UpdateConfig},
 };
 use serde_json::json;
-use swarm_client::diff;
-use swarm_client::{Client, Error, resolve::NodeNames};
+use swarm_client::{Client, Error, diff, resolve::NodeNames};
 
 use crate::{
     output::{Format, json},
@@ -46,7 +46,7 @@ pub(crate) async fn explain_service(
     for measurement in &http.measurements {
         shown.line(format!("Measured: {measurement}"));
     }
-    warnings.iter().for_each(|warning| shown.line(format!("Warning: {warning}")));
+    shown.append(&text::findings::page_of_all(&FindingCode::ServiceProblem.for_each_of(&warnings)));
     for task in pages(client, &answer.tasks).await {
         shown.paragraph(&task);
     }

@@ -12,7 +12,10 @@ use std::{num::ParseIntError, time::Duration};
 
 use clap::Args;
 use prost_types::Timestamp;
-use protocol::wire::{GetTaskRequest, LogSelector, LogSubscriptionOptions};
+use protocol::{
+    finding::FindingCode,
+    wire::{GetTaskRequest, LogSelector, LogSubscriptionOptions},
+};
 use swarm_client::{
     Client, Error,
     logs::{LogReader, subject},
@@ -183,7 +186,7 @@ async fn print(
         };
         let warnings = reader.take_warnings();
         summary.has_gaps |= !warnings.is_empty();
-        text::warn(&warnings);
+        text::findings::print_all(&FindingCode::OutputIncomplete.for_each_of(&warnings));
 
         let is_last = !matches!(received, Ok(Some(_)));
         let arrived = received.as_mut().ok().and_then(Option::take).unwrap_or_default();

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::Args;
 use prost_types::Timestamp;
 use protocol::{
+    finding::FindingCode,
     swarm::{DrainedTask, PlanDrainResponse},
     wire::{
         Node, Service, Task, TaskState, list_tasks_request, node_spec::Availability, select_by::By,
@@ -181,9 +182,9 @@ async fn drain(
     // The plan only serves the warnings, so its error is no reason to fail. They may explain a failed move.
     let is_immediate = false;
     if let Ok(plan) = Box::pin(client.plan_drain(&node.id, is_immediate)).await {
-        text::warn(&plan.warnings);
+        text::findings::print_all(&FindingCode::NodeChange.for_each_of(&plan.warnings));
         if moved.is_ok() {
-            warn_of_volumes(&plan.tasks);
+            print_left_volumes(&plan.tasks);
         }
     }
     let moved_services = moved?;
@@ -209,14 +210,14 @@ async fn drain(
 }
 
 /// Warns of the tasks whose local volumes stay on a drained node, and says how to move the data.
-fn warn_of_volumes(tasks: &[DrainedTask]) {
+fn print_left_volumes(tasks: &[DrainedTask]) {
     let affected = tasks.iter().filter(|task| !task.volume_warning.is_empty());
     let warnings: Vec<_> = affected.map(|task| task.volume_warning.clone()).collect();
     if warnings.is_empty() {
         return;
     }
 
-    text::warn(&warnings);
+    text::findings::print_all(&FindingCode::DataLeftBehind.for_each_of(&warnings));
     text::report_line("Hint: `swarmctl node drain --move-volumes` takes the data along");
 }
 
@@ -228,14 +229,14 @@ fn is_drained(node: &Node) -> bool {
 async fn plan(client: &mut Client, node: &Node, options: DrainOptions) -> Result<(), Error> {
     let is_immediate = options.deadline == Some(Duration::ZERO);
     let PlanDrainResponse { tasks, warnings } = client.plan_drain(&node.id, is_immediate).await?;
-    text::warn(&warnings);
+    text::findings::print_all(&FindingCode::NodeChange.for_each_of(&warnings));
     text::findings::print(&client.plan_node_change(&node.id, None).await);
 
     if options.format == Format::Json {
         let tasks = tasks.iter().map(|task| json::ours("DrainedTask", task));
         return json::print(&tasks.collect::<Value>());
     }
-    warn_of_volumes(&tasks);
+    print_left_volumes(&tasks);
     let mut table = Table::new(&["Task ID", "Service", "Slot", "Action", "Reason"]);
     for task in &tasks {
         let (slot, action) = (task.slot.to_string(), task.action().as_str_name());

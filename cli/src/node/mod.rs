@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use protocol::{
+    finding::FindingCode,
     swarm::{Actor, ListActorsRequest},
     wire::{ListNodesRequest, UpdateNodeRequest},
 };
@@ -160,7 +161,7 @@ async fn change_all(client: &mut Client, names: &[String], change: &Change) -> R
     .await;
 
     if let Some(warning) = managers.and_then(|managers| managers.warning_after(&changed_ids)) {
-        text::warn_line(warning);
+        text::findings::print(&[FindingCode::QuorumAtRisk.general(warning)]);
     }
     outcome
 }
@@ -216,7 +217,7 @@ async fn update(client: &mut Client, name: &str, change: &Change) -> Result<Stri
     };
     client.control.update_node(request).await?;
 
-    text::warn(&warnings);
+    text::findings::print_all(&FindingCode::NodeChange.for_each_of(&warnings));
     text::findings::print(&stopping);
     Ok(node.id)
 }

@@ -1,6 +1,6 @@
 //! `node rm`: removes a node, and names the data that the cluster loses with it.
 
-use protocol::{swarm::LocalVolume, wire::RemoveNodeRequest};
+use protocol::{finding::FindingCode, swarm::LocalVolume, wire::RemoveNodeRequest};
 use swarm_client::{Client, Error};
 
 use crate::text;
@@ -13,10 +13,15 @@ pub(super) async fn remove(client: &mut Client, name: &str, force: bool) -> Resu
 
     match client.volumes_of_removed_node(node_id).await {
         Ok(volumes) if volumes.is_empty() => {}
-        Ok(volumes) => text::warn_line(stranded_data(name, &volumes)),
-        Err(error) => text::warn_line(format!(
-            "cannot tell whether {name} had volumes ({error}): check `swarmctl volume ls`"
-        )),
+        Ok(volumes) => text::findings::print(&[
+            FindingCode::DataLeftBehind.general(stranded_data(name, &volumes))
+        ]),
+        Err(error) => {
+            let message = format!(
+                "cannot tell whether {name} had volumes ({error}): check `swarmctl volume ls`"
+            );
+            text::findings::print(&[FindingCode::CheckIncomplete.general(message)]);
+        }
     }
     text::findings::print(&stopping);
     Ok(())

@@ -9,12 +9,15 @@ mod tests;
 pub(crate) mod workload;
 
 use clap::{Args, ValueEnum};
+use protocol::finding::FindingCode;
 
-pub(crate) use self::filter::{
-    CommonFilters, EventFilters, Filter, ServiceFilters, common, events, nodes, resources,
-    services, tasks,
+pub(crate) use self::{
+    filter::{
+        CommonFilters, EventFilters, Filter, ServiceFilters, common, events, nodes, resources,
+        services, tasks,
+    },
+    template::Template,
 };
-pub(crate) use self::template::Template;
 use crate::{text, value::Invalid};
 
 /// The output format.
@@ -59,7 +62,8 @@ impl Listing {
     pub(crate) fn template(&self) -> Option<Template> {
         let Format::Template(template) = self.output.format else { return None };
         if self.quiet {
-            text::warn(&["--format has no effect together with --quiet".to_owned()]);
+            let message = "--format has no effect together with --quiet";
+            text::findings::print(&[FindingCode::IneffectiveFlag.general(message)]);
         }
         (!self.quiet).then_some(template)
     }

@@ -1,6 +1,7 @@
 //! `service create`.
 
 use protocol::{
+    finding::FindingCode,
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{CreateServiceRequest, ServiceSpec},
@@ -40,13 +41,13 @@ pub(super) async fn create(
     if manner.dry_run {
         let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
         Box::pin(explain::plan(client, &before, request, None, manner.format)).await?;
-        text::warn(&warnings);
+        text::findings::print_all(&FindingCode::Spec.for_each_of(&warnings));
         return Ok(());
     }
 
     let request = CreateServiceRequest { spec: Some(spec) };
     let service = client.control.create_service(request).await?.into_inner().service;
-    text::warn(&warnings);
+    text::findings::print_all(&FindingCode::Spec.for_each_of(&warnings));
     let service = service.unwrap_or_default();
     manner.print_id(&service.id)?;
     if let Some(hint) = client.volume_hint(&service.id).await {

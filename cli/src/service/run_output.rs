@@ -5,7 +5,10 @@ use std::{
     path::Path,
 };
 
-use protocol::wire::{ContainerSpec, Node, Task, TaskState};
+use protocol::{
+    finding::{Finding, FindingCode},
+    wire::{ContainerSpec, Node, Task, TaskState},
+};
 use swarm_client::{Client, Error, object::task::state};
 use tonic::Status;
 
@@ -67,7 +70,7 @@ pub(super) async fn show_command(
         return Err(Error::Failed(format!("the command runs without input or terminal: {cause}")));
     }
 
-    warn_of_log(&cause);
+    text::findings::print(&[inexact_output(&cause)]);
     let shown = show_logs(client, &[task]).await;
     if Path::new("/dev/stdout").is_file() {
         return Ok(ShownOutput::Unreliable("the file has only a copy of the log".to_owned()));
@@ -99,10 +102,9 @@ async fn attach(
 }
 
 /// Says why the output is not exact.
-pub(super) fn warn_of_log(cause: &str) {
-    text::warn_line(format!(
-        "the output comes from the log, which can lose lines and change bytes: {cause}"
-    ));
+pub(super) fn inexact_output(cause: &str) -> Finding {
+    let message = "the output comes from the log, which can lose lines and change bytes";
+    FindingCode::OutputIncomplete.general(format!("{message}: {cause}"))
 }
 
 /// Follows the logs of tasks until they have ended.

@@ -12,6 +12,7 @@ use std::{
 
 use clap::Args;
 use protocol::{
+    finding::{Finding, FindingCode},
     id::Id,
     swarm::{JobRun, RunStreams, StartRunRequest, StopRunRequest, job_run::Outcome},
     wire::{Task, TaskState, list_tasks_request::Filters, task_status::RuntimeStatus},
@@ -112,7 +113,8 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
     }
 
     if flags.command.is_empty() && !io::stdout().is_terminal() {
-        run_output::warn_of_log("name a command after `--` for exact output");
+        let finding = run_output::inexact_output("name a command after `--` for exact output");
+        text::findings::print(&[finding]);
     }
 
     let outcome = tokio::select! {
@@ -200,7 +202,7 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
         let tasks = client
             .until_answered(async |client| tasks_of(client, &started.job_id, run.number).await)
             .await?;
-        warn_of_waiting_tasks(&tasks, flags.streams, &mut shown_reasons);
+        text::findings::print(&new_waits(&tasks, flags.streams, &mut shown_reasons));
 
         let new_tasks = newly_started(&tasks, &mut followed_tasks);
         if let Some(task) = new_tasks.first() {
@@ -237,17 +239,20 @@ async fn read_run(client: &mut Client, started: &StartedRun) -> Result<JobRun, E
 }
 
 /// Says why tasks do not start, so that the command does not hang in silence. Each reason is shown once.
-fn warn_of_waiting_tasks(
+fn new_waits(
     tasks: &[Task],
     streams: StreamFlags,
     shown_reasons: &mut BTreeSet<String>,
-) {
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
     let waiting = tasks.iter().filter(|task| state(task) < TaskState::Running);
     for status in waiting.filter_map(|task| task.status.as_ref()) {
         if !status.err.is_empty() && shown_reasons.insert(status.err.clone()) {
-            text::warn_line(describe_wait(&status.err, streams));
+            findings.push(FindingCode::TaskWaiting.general(describe_wait(&status.err, streams)));
         }
     }
+    findings
 }
 
 /// Says why a task waits. The scheduler reports a node that is too old for `-i` and `-t` as one without a plugin.

@@ -4,7 +4,6 @@ use std::str::FromStr;
 
 use protocol::{
     finding::{Finding, FindingCode},
-    http::restriction,
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{
@@ -120,14 +119,7 @@ impl SpecChange<'_> {
         before: &ServiceSpec,
         after: &ServiceSpec,
     ) -> Vec<Finding> {
-        let mut findings = restriction::removed(&[before], &[after]);
-        findings.extend(client.second_writers(before, after).await);
-
-        if before.constraints() != after.constraints() {
-            // If the manager is gone, the next call reports that.
-            let nodes = client.nodes_for_constraints().await.unwrap_or_default();
-            findings.extend(consequences::without_node(before, after, &Vec::from_iter(&nodes)));
-        }
+        let mut findings = client.plan_spec_change(before, after).await;
 
         // With any other change, the user has typed the 0.
         if matches!(self, Self::Previous | Self::Earlier(_)) {
@@ -262,7 +254,8 @@ async fn write(
 
     let notice = client.enforce_stop_first(Some(&before), &mut spec).await;
     if let Some(notice) = &notice {
-        text::warn_line(format!("service {}: {notice}", spec.name()));
+        let message = format!("service {}: {notice}", spec.name());
+        text::findings::print(&[FindingCode::StopFirst.general(message)]);
     }
 
     spec_warnings::check_route_options(client, &[&spec]).await?;
@@ -294,7 +287,8 @@ async fn write(
     // In a rollback, the leader selects the spec, and one of 0.3 does not change its order.
     let written = after.as_ref().and_then(|after| after.spec.as_ref());
     if notice.is_some() && written.is_some_and(ServiceSpec::has_start_first_order) {
-        text::warn_line("the leader has restored start-first all the same: upgrade the managers");
+        let message = "the leader has restored start-first all the same: upgrade the managers";
+        text::findings::print(&[FindingCode::OlderManager.general(message)]);
     }
     text::findings::print(&findings);
 

@@ -17,7 +17,11 @@ pub(crate) fn print(findings: &[Finding]) {
 
 /// Writes all findings to standard error.
 pub(crate) fn print_all(findings: &[Finding]) {
-    report(&page(findings, usize::MAX));
+    report(&page_of_all(findings));
+}
+
+pub(crate) fn page_of_all(findings: &[Finding]) -> Page {
+    page(findings, usize::MAX)
 }
 
 /// Returns all findings for programs, in the order of the printed ones.

@@ -42,16 +42,6 @@ pub(crate) fn report_line(line: impl Display) {
     report(&Page::of_lines([line]));
 }
 
-/// Writes warnings to standard error, one per line.
-pub(crate) fn warn(warnings: &[String]) {
-    warnings.iter().for_each(warn_line);
-}
-
-/// Writes one warning to standard error.
-pub(crate) fn warn_line(warning: impl Display) {
-    report_line(format!("Warning: {warning}"));
-}
-
 /// Writes an error to standard error; `advice` returns what follows an error of the command line.
 pub(crate) fn report_error(error: &Error, advice: impl FnOnce() -> Page) {
     report_line(format!("Error: {error}"));

@@ -10,6 +10,7 @@ use std::{
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use protocol::{
+    finding::FindingCode,
     local_volume::{ArchiveChecksum, PART_BYTES_MAX},
     swarm::{ArchivePart, ExportVolumeRequest, ImportVolumeRequest},
 };
@@ -142,7 +143,7 @@ async fn download(
     while let Some(part) = parts.message().await.map_err(call_error)? {
         is_complete = checksum.verify(&part).map_err(|why| Error::Failed(why.to_owned()))?;
         if !part.warning.is_empty() {
-            text::warn_line(&part.warning);
+            text::findings::print(&[FindingCode::VolumeTransfer.general(&part.warning)]);
         }
         output = write_part(output, part).await.map_err(unwritable)?;
     }
@@ -239,7 +240,7 @@ fn read_parts(input: impl Read, parts: &mpsc::Sender<ArchivePart>) -> io::Result
         layout.observe(&data);
         let is_last = data.is_empty();
         if is_last && let Some(warning) = layout.warning() {
-            text::warn_line(warning);
+            text::findings::print(&[FindingCode::VolumeTransfer.general(warning)]);
         }
 
         let has_call_ended = parts.blocking_send(checksum.part(data.into())).is_err();

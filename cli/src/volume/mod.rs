@@ -16,6 +16,7 @@ use std::{collections::BTreeMap, slice};
 
 use clap::{Args, Subcommand};
 use protocol::{
+    finding::FindingCode,
     swarm::{ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest},
     wire::{
         CreateVolumeRequest, RemoveVolumeRequest, UpdateVolumeRequest, Volume,
@@ -195,7 +196,7 @@ async fn ls(
         } else {
             client.measured_local_volumes(node).await?
         };
-        local = warn_of_gaps(listed);
+        local = print_gaps(listed);
         local.retain(|volume| is_wanted(volume, &wanted));
     }
     if node.is_none() {
@@ -226,8 +227,8 @@ async fn ls(
 }
 
 /// Warns of the nodes that did not answer, and returns the volumes of the other nodes.
-fn warn_of_gaps(listed: ListLocalVolumesResponse) -> Vec<LocalVolume> {
-    text::warn(&listed.warnings);
+fn print_gaps(listed: ListLocalVolumesResponse) -> Vec<LocalVolume> {
+    text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&listed.warnings));
     listed.volumes
 }
 
@@ -269,7 +270,7 @@ async fn inspect(
         return text::print(&page::cluster_page(&volume, &names));
     }
     if listed.is_none() {
-        *listed = Some(warn_of_gaps(client.measured_local_volumes(node).await?));
+        *listed = Some(print_gaps(client.measured_local_volumes(node).await?));
     }
     let local: Vec<_> = listed.iter().flatten().filter(|one| one.name == name).cloned().collect();
     if local.is_empty() {
@@ -303,7 +304,9 @@ async fn remove(client: &mut Client, name: &str, flags: &RemoveVolumes) -> Resul
             executor: flags.executor.clone().unwrap_or_default(),
             ..Default::default()
         };
-        text::warn(&client.remove_local_volume(request).await?);
+        text::findings::print_all(
+            &FindingCode::DataAtRisk.for_each_of(&client.remove_local_volume(request).await?),
+        );
         return Ok(());
     }
     let volume_id = find(client, name, "a local volume needs --node").await?.id;

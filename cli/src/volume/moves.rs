@@ -4,9 +4,12 @@
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use clap::Args;
-use protocol::swarm::{
-    BindVolumeRequest, CancelMoveRequest, FollowMoveRequest, ListVolumeWarningsRequest,
-    LocalVolume, MoveProgress,
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{
+        BindVolumeRequest, CancelMoveRequest, FollowMoveRequest, ListVolumeWarningsRequest,
+        LocalVolume, MoveProgress,
+    },
 };
 use swarm_client::{
     Client, Error,
@@ -105,18 +108,20 @@ struct MoveClient<'c> {
 
 impl MoveClient<'_> {
     /// Names the volumes that stay on a node because no service has them, such as those of a project that is down.
-    async fn warn_of_unused(&mut self, node_id: &str) -> Result<(), Error> {
+    async fn unused_volumes(&mut self, node_id: &str) -> Result<Vec<Finding>, Error> {
         let volumes = self.client.local_volumes(Some(node_id)).await?.volumes;
 
+        let mut findings = Vec::new();
         for volume in volumes.iter().filter(|copy| copy.binding == "bound" && copy.users.is_empty())
         {
-            text::warn_line(format!(
+            let message = format!(
                 "volume {name} stays, because no service uses it: to keep its data, run `swarmctl \
                  volume move {name} --to NODE`",
                 name = volume.name
-            ));
+            );
+            findings.push(FindingCode::DataLeftBehind.general(message));
         }
-        Ok(())
+        Ok(findings)
     }
 
     /// Moves the bound volumes of a node to nodes that the leader selects. All are tried even if a move fails.
@@ -145,11 +150,11 @@ impl MoveClient<'_> {
             self.cancellation = None;
         }
 
-        self.warn_of_unused(node_id).await?;
+        text::findings::print_all(&self.unused_volumes(node_id).await?);
         if failures.is_empty() {
             return Ok(());
         }
-        text::warn(&failures);
+        text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&failures));
         let advice = "not all volumes have moved, so the drain has not begun: try again, or omit \
                       --move-volumes to leave them behind";
         Err(Error::Failed(advice.to_owned()))

@@ -36,16 +36,19 @@ fn swarmctl_writes_only_pages() {
 }
 
 #[test]
-fn code_that_plans_a_deployment_returns_findings() {
+fn warnings_are_findings_and_code_that_plans_prints_none() {
     let mut complaints = Vec::new();
 
-    for source in sources().iter().filter(|source| source.path.starts_with("cli/src/stack/")) {
+    for source in sources().iter().filter(|source| source.path.starts_with("cli/src/")) {
         let only_plans = source.path.starts_with("cli/src/stack/project/");
-        let prints =
-            |line: &&str| line.contains("text::warn") || (only_plans && line.contains(" text::"));
+        let may_warn = source.path == "cli/src/text/findings.rs";
 
-        for line in source.shipped().lines().filter(prints) {
-            complaints.push(format!("{}: {}", source.path, line.trim()));
+        for line in source.shipped().lines() {
+            let warns = !may_warn && line.contains("\"Warning: ");
+            let prints = only_plans && line.contains(" text::");
+            if warns || prints {
+                complaints.push(format!("{}: {}", source.path, line.trim()));
+            }
         }
     }
 

@@ -12,9 +12,12 @@ use std::{
 
 use backup::{BackupWriter, Contents, PART_BYTES_MAX, Passphrase};
 use clap::Args;
-use protocol::swarm::{
-    BackupPart, ExportRequest, VolumeCatalog, backups_client::BackupsClient,
-    local_manager_client::LocalManagerClient,
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{
+        BackupPart, ExportRequest, VolumeCatalog, backups_client::BackupsClient,
+        local_manager_client::LocalManagerClient,
+    },
 };
 use swarm_client::{Error, context::file_beside, error::reason};
 use tokio::sync::oneshot;
@@ -62,7 +65,7 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
         }
     };
 
-    warn_of_gaps(&contents, &arguments);
+    text::findings::print_all(&gaps(&contents, &arguments));
     if contents.catalog.as_ref().is_some_and(VolumeCatalog::has_failures) {
         let advice = "the backup can be restored, but lacks some volumes of services: fix the problems \
              above, and make another backup";
@@ -182,27 +185,32 @@ fn counted_volumes(count: usize) -> String {
     if count == 1 { "1 volume".to_owned() } else { format!("{count} volumes") }
 }
 
-/// Warns if a backup lacks data of tasks or images that were requested, or may lack recent writes.
-fn warn_of_gaps(contents: &Contents, arguments: &BackupArguments) {
+/// Finds out whether a backup lacks data of tasks or images that were requested, or may lack recent writes.
+fn gaps(contents: &Contents, arguments: &BackupArguments) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
     if let Some(catalog) = &contents.catalog {
         for omission in &catalog.omissions {
-            text::warn_line(format!("the backup lacks {}", omission.message));
+            let message = format!("the backup lacks {}", omission.message);
+            findings.push(FindingCode::BackupIncomplete.general(message));
         }
     } else if contents.bound_volume_count > 0 {
         let volumes = counted_volumes(contents.bound_volume_count);
-        text::warn_line(format!("the backup omits the data of {volumes}: --volumes includes it"));
+        let message = format!("the backup omits the data of {volumes}: --volumes includes it");
+        findings.push(FindingCode::BackupIncomplete.general(message));
     }
 
     let header = &contents.header;
     if header.may_be_behind {
-        text::warn_line(
-            "there is no leader: the backup has the data of this manager, which is possibly behind",
-        );
+        let message =
+            "there is no leader: the backup has the data of this manager, which is possibly behind";
+        findings.push(FindingCode::NoLeader.general(message));
     }
     if !arguments.no_images && header.missing_blob_count > 0 {
-        text::warn_line(
-            "the backup lacks images that this manager does not have: `swarmctl image ls` counts \
-             their copies",
-        );
+        let message = "the backup lacks images that this manager does not have: `swarmctl image ls` counts \
+             their copies";
+        findings.push(FindingCode::BackupIncomplete.general(message));
     }
+
+    findings
 }

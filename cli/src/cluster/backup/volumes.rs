@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use protocol::swarm::{
-    BackupOmission, BackupPart, ListGroupsRequest, SaveGroupRequest, SavedGroup, SavedVolume,
-    VolumeCatalog, volume_part::Content,
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{
+        BackupOmission, BackupPart, ListGroupsRequest, SaveGroupRequest, SavedGroup, SavedVolume,
+        VolumeCatalog, volume_part::Content,
+    },
 };
 use swarm_client::{Client, Error};
 use tonic::Status;
@@ -32,7 +35,7 @@ pub(super) async fn plan(client: &mut Client) -> Result<VolumeCatalog, Error> {
     }
 
     let listed = client.local_volumes(None).await?;
-    text::warn(&listed.warnings);
+    text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&listed.warnings));
     let nodes = client.volume_nodes(&[], &listed.volumes).await;
     for copy in &listed.volumes {
         if !planned.contains(&(&copy.node_id, &copy.name)) {
@@ -94,7 +97,7 @@ async fn save_group(
         match &part.content {
             Some(Content::Start(volume)) => {
                 if !stop {
-                    warn_if_in_use(volume);
+                    text::findings::print(inconsistency(volume).as_slice());
                 }
                 saved.push(volume.clone());
             }
@@ -113,11 +116,13 @@ async fn save_group(
     Ok(saved)
 }
 
-fn warn_if_in_use(volume: &SavedVolume) {
-    if volume.copy.as_ref().is_some_and(|copy| copy.is_open) {
-        text::warn_line(format!(
-            "volume {} is in use, so its files may be inconsistent: --stop stops its tasks meanwhile",
-            volume.name
-        ));
+fn inconsistency(volume: &SavedVolume) -> Option<Finding> {
+    if !volume.copy.as_ref()?.is_open {
+        return None;
     }
+
+    let name = &volume.name;
+    let message = format!("volume {name} is in use, so its files may be inconsistent");
+    let finding = FindingCode::VolumeTransfer.about(name, message);
+    Some(finding.with_remedy("--stop stops its tasks meanwhile"))
 }

@@ -6,10 +6,13 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use prost::bytes::Bytes;
-use protocol::wire::{CaConfig, ExternalCa, ListNodesRequest, RootCa, UpdateClusterRequest};
-use swarm_client::convergence::unreachable;
+use protocol::{
+    finding::FindingCode,
+    wire::{CaConfig, ExternalCa, ListNodesRequest, RootCa, UpdateClusterRequest},
+};
 use swarm_client::{
     Client, Error,
+    convergence::unreachable,
     error::reason,
     retry::{retry_on_conflict, wait_for_manager},
 };
@@ -116,9 +119,8 @@ async fn update(
     let updated = client.control.update_cluster(request).await?.into_inner().cluster;
     let root = updated.and_then(|cluster| cluster.root_ca).unwrap_or_default();
     if arguments.exclude_down && root.root_rotation.as_ref().is_some_and(|it| !it.exclude_down) {
-        text::warn(
-            &["the leader does not know --exclude-down, and waits for all nodes".to_owned()],
-        );
+        let message = "the leader does not know --exclude-down, and waits for all nodes";
+        text::findings::print(&[FindingCode::OlderManager.general(message)]);
     }
     Ok(root)
 }
@@ -151,7 +153,9 @@ async fn wait(client: &mut Client, started: RootCa, is_quiet: bool) -> Result<Ro
         }
         if now.is_complete() {
             if is_replaced {
-                text::warn(&now.warnings());
+                text::findings::print_all(
+                    &FindingCode::ClusterSetting.for_each_of(&now.warnings()),
+                );
             }
             return Ok(now.root);
         }

@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, path::PathBuf};
 use backup::Passphrase;
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use protocol::swarm::{BackupOmission, CopyFault, RestoreGroupRequest, SavedGroup, VolumeCatalog};
+use protocol::{
+    finding::FindingCode,
+    swarm::{BackupOmission, CopyFault, RestoreGroupRequest, SavedGroup, VolumeCatalog},
+};
 use swarm_client::{Client, Error};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -49,7 +52,8 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
         flags.volumes.is_empty() || flags.volumes.iter().any(|name| omission.message.contains(name))
     };
     for omission in catalog.omissions.iter().filter(is_relevant) {
-        text::warn_line(format!("the backup lacks {}", omission.message));
+        let message = format!("the backup lacks {}", omission.message);
+        text::findings::print(&[FindingCode::BackupIncomplete.general(message)]);
     }
     let groups = select(&catalog, &flags)?;
 
@@ -152,11 +156,12 @@ async fn without_intact_others(
         });
         if is_intact {
             wanted.volumes.retain(|other| other.name != volume.name);
-            text::warn_line(format!(
+            let message = format!(
                 "volume {} keeps its present data: if it must match the restored volumes, add its \
                  name and --replace to the command",
                 volume.name
-            ));
+            );
+            text::findings::print(&[FindingCode::VolumeTransfer.general(message)]);
         }
     }
     Ok(wanted)
@@ -222,7 +227,7 @@ async fn restore(
 
     let restored = answer.map_err(call_error)?.into_inner();
     text::print_line(restored.message)?;
-    text::warn(&restored.warnings);
+    text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&restored.warnings));
     Ok(restored.node_id)
 }
 
