@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// How long a command waits for warnings, which it can do without.
-const WARNINGS_TIMEOUT: Duration = Duration::from_secs(2);
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum number of IDs in one request for nodes or services. It limits the size of the request
 /// and of the response.

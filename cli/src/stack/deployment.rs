@@ -12,18 +12,11 @@ use compose::{
 };
 use protocol::{
     finding::FindingCode,
-    swarm::{
-        DeployStackRequest, DeploymentPlan, ListUnusedRequest, RolloutOptions,
-        rollout_options::Wait,
-    },
+    swarm::{DeployStackRequest, DeploymentPlan, RolloutOptions, rollout_options::Wait},
     wire::CreateNetworkRequest,
 };
 use rollout::{SERVICE_KEY, planner::Planner};
-use swarm_client::{
-    Client, Error,
-    object::service::name,
-    payload::{PayloadKind, versions},
-};
+use swarm_client::{Client, Error, object::service::name, payload::versions};
 use tonic::{Code, Status};
 
 use super::{
@@ -31,8 +24,9 @@ use super::{
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
     older_leader,
+    older_leader::OwnRenewals,
     options::DeployOptions,
-    plan,
+    plan, prune,
     report::Report,
     rights,
 };
@@ -50,6 +44,7 @@ pub(super) struct Deployment<'d> {
     view: RolloutView,
     /// Whether the leader makes the plan. Otherwise this process does, and sends only specs.
     leader_plans: bool,
+    renewals: OwnRenewals,
     report: &'d mut Report,
 }
 
@@ -78,7 +73,15 @@ impl<'d> Deployment<'d> {
             ..request
         };
 
-        Self { stack, flags, leader_plans: request.ticket.is_some(), request, view, report }
+        Self {
+            stack,
+            flags,
+            leader_plans: request.ticket.is_some(),
+            renewals: OwnRenewals::default(),
+            request,
+            view,
+            report,
+        }
     }
 
     /// Deploys the stack, or with `--dry-run` only plans that.
@@ -86,6 +89,11 @@ impl<'d> Deployment<'d> {
         if let Some(message) = self.ineffective_flag() {
             self.report.findings.push(FindingCode::IneffectiveFlag.general(message));
         }
+        if let Some(facts) = &mut self.request.facts {
+            facts.prunes_payloads = self.flags.prune_secrets;
+            self.renewals = OwnRenewals::take(client, facts).await?;
+        }
+
         if self.flags.manner.dry_run {
             return Box::pin(self.checked_plan(client)).await.map(drop);
         }
@@ -165,6 +173,7 @@ impl<'d> Deployment<'d> {
         }
         Box::pin(self.create_networks(client, &mut plan)).await?;
         Box::pin(self.write_payloads(client, &mut plan)).await?;
+        Box::pin(self.renewals.run(client, &self.stack.name, &mut self.report.findings)).await?;
 
         if !self.leader_plans {
             older_leader::permit_overwrites(client, &self.request, true).await;
@@ -345,29 +354,15 @@ impl<'d> Deployment<'d> {
         Ok(())
     }
 
-    /// Removes the stack's secrets and configs that no revision or service history names (`--prune-secrets`).
+    /// Completes `--prune-secrets`, and names what is gone.
     async fn prune_payloads(&mut self, client: &mut Client) -> Result<(), Error> {
-        let request = ListUnusedRequest { name: self.stack.name.clone() };
-        let unused = client.stacks.list_unused(request).await?.into_inner();
+        let pruning = prune::payloads(client, &self.stack.name, &mut self.report.findings);
 
-        let by_kind =
-            [(PayloadKind::Secret, unused.secrets), (PayloadKind::Config, unused.configs)];
-        for (kind, objects) in by_kind {
-            for (id, name) in objects {
-                self.view.report(&format!("Removing {} {name}", kind.noun()))?;
-                match client.remove_payload(kind, &id).await {
-                    // The deployment has succeeded, and the old versions of admins are theirs to remove.
-                    Err(error) if error.has_code(Code::PermissionDenied) => {
-                        let message = format!("{name} stays: {error}");
-                        self.report.findings.push(FindingCode::NotPermitted.about(&name, message));
-                        continue;
-                    }
-                    outcome => outcome?,
-                }
+        for prune::UnusedPayload { kind, name, .. } in Box::pin(pruning).await? {
+            self.view.report(&format!("Removing {} {name}", kind.noun()))?;
 
-                let removal = ObjectChange::new(ChangeAction::Remove, kind.noun(), &name);
-                self.report.changes.get_or_insert_default().push(removal);
-            }
+            let removal = ObjectChange::new(ChangeAction::Remove, kind.noun(), &name);
+            self.report.changes.get_or_insert_default().push(removal);
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ mod older_leader;
 mod options;
 mod plan;
 mod project;
+mod prune;
 mod remove;
 mod report;
 mod revisions;

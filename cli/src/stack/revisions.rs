@@ -112,9 +112,10 @@ pub(super) async fn inspect(
     let newest = stack.revisions.first().cloned().unwrap_or_default();
     let named = stack.revisions.iter().find(|revision| Some(revision.number) == number);
     let revision = named.unwrap_or(&newest);
-    // The steps of a stack belong to its newest revision.
-    let pending =
-        if revision.number == newest.number { pending_services(&stack.steps) } else { Vec::new() };
+    // The steps and findings of a stack belong to its newest revision.
+    let is_newest = revision.number == newest.number;
+    let pending = if is_newest { pending_services(&stack.steps) } else { Vec::new() };
+    let findings = if is_newest { stack.findings.as_slice() } else { &[] };
 
     if format == Format::Json {
         let services: Vec<_> =
@@ -125,13 +126,17 @@ pub(super) async fn inspect(
             "services": services,
             "pending": pending,
             "differences": differences,
+            "findings": text::findings::to_json(findings),
         }));
     }
 
     let mut page = revision_page(name, revision, &answer.services, pending);
     page.line("");
     page.append(&difference_lines(&differences));
-    text::print(&page)
+    text::print(&page)?;
+
+    text::findings::print(findings);
+    Ok(())
 }
 
 /// Returns the fields of `stack inspect`, without the empty ones.

@@ -28,6 +28,7 @@ mod engine;
 mod exec;
 mod external_ca;
 mod failure_summary;
+mod findings;
 mod flags;
 mod fleet;
 mod force_new_cluster;

@@ -158,6 +158,8 @@ fn drain_moves_volumes_back_and_sets_older_copies_aside(manager: &Daemon, worker
     manager.swarmctl("node pause m2");
     let report = said(manager, "node drain m1 --move-volumes --wait");
     assert_has(&report, "Node m1 is drained");
+    let services = manager.swarmctl("service ls");
+    assert!(!services.contains(" 0/1"), "{services}");
     await_starts(manager, worker, 3);
 
     // The worker's copy of `log` is renamed to `log.before-…`, and has only the first start.

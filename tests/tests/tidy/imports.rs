@@ -106,3 +106,33 @@ fn modules_of_a_crate_do_not_import_each_other() {
     assert!(count > 100, "too few were found: the search is wrong");
     assert_none("modules that import each other", &complaints);
 }
+
+#[test]
+fn modules_of_the_stack_commands_do_not_import_each_other() {
+    let sources = sources();
+
+    for folder in ["stack", "stack/commands", "stack/project"] {
+        let folder_name = folder.rsplit('/').next().unwrap_or_default();
+
+        // The folder takes the place of the crate.
+        let mut files = Vec::new();
+        for source in sources.iter() {
+            let Some(file) = source.path.strip_prefix(&format!("cli/src/{folder}/")) else {
+                continue;
+            };
+            let (module, parent) = module_of(file);
+
+            let code = source.shipped().replace("crate::", "").replace(&parent, "crate::");
+            files.push((module, code.replace(&format!("{folder_name}::"), "crate::")));
+        }
+
+        let mut imports = BTreeSet::new();
+        for (module, code) in &files {
+            let others = imported(code).into_iter().filter(|other| other != module);
+            imports.extend(others.map(|other| (*module, other)));
+        }
+
+        assert!(imports.len() > 5, "too few were found in {folder}: the search is wrong");
+        assert_eq!(cyclic(imports), BTreeSet::new(), "in {folder}");
+    }
+}

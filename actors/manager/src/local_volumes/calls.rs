@@ -41,7 +41,7 @@ use crate::control::{
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a warning waits for a node to list volumes.
-const WARNING_TIMEOUT: Duration = Duration::from_millis(1200);
+const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often a node is asked whether it has removed the containers of deleted tasks.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);

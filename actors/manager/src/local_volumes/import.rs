@@ -12,9 +12,10 @@ use futures_util::{
 };
 use protocol::{
     image::is_host,
-    local_volume::{ArchiveChecksum, DOCKER, PROCESS},
+    local_volume::{DOCKER, PROCESS},
     swarm::{ArchivePart, ImportVolumeRequest, LocalVolume},
 };
+use rollout::plan::emptying_import;
 use tokio::sync::mpsc;
 
 use super::{
@@ -78,11 +79,7 @@ impl VolumeCalls {
 
     /// Sets the files of a copy aside. Returns the message for the operator, which names the volume that has them now.
     pub(crate) async fn empty(self, copy: LocalVolume) -> Result<String, Error> {
-        let mut checksum = ArchiveChecksum::default();
-        let parts = [empty_archive(), Vec::new()].map(|data| checksum.part(data.into()));
-
-        let LocalVolume { node_id, name, executor, .. } = copy;
-        let request = ImportVolumeRequest { node_id, name, executor, part: None, replace: true };
+        let (request, parts) = emptying_import(copy);
         self.import(request, stream::iter(parts).boxed()).await
     }
 
@@ -161,18 +158,4 @@ fn executor_of_users(view: &View, volume: &str) -> Option<&'static str> {
     let user = bound.chain(first_slots).find(|user| user.mounts(volume))?;
 
     Some(if is_host(&user.service.spec.container()?.image) { PROCESS } else { DOCKER })
-}
-
-/// Returns the archive of an empty folder as an engine creates it for a volume.
-fn empty_archive() -> Vec<u8> {
-    let mut header = tar::Header::new_gnu();
-    header.set_entry_type(tar::EntryType::Directory);
-    header.set_mode(0o755);
-    header.set_uid(0);
-    header.set_gid(0);
-    header.set_size(0);
-
-    let mut archive = tar::Builder::new(Vec::new());
-    archive.append_data(&mut header, "./", std::io::empty()).expect("it is written to memory");
-    archive.into_inner().expect("it is written to memory")
 }

@@ -1,5 +1,5 @@
-//! The control loop that makes the calls to nodes which the plan of a deployment needs. Each call can be repeated, so a
-//! new leader begins the chores again.
+//! The control loop that makes the calls to nodes which the plan of a deployment needs. Each run does one chore and
+//! records that in the stack, which starts the next run. So a new leader repeats at most one call.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use actors_placement::{lost::is_lost, singleton::is_live};
+use actors_placement::{bindings::record, lost::is_lost, singleton::is_live};
 use actors_runtime::environment::Environment;
 use actors_sessions::exec::ExecBrokerHandle;
 use actors_state::{
@@ -19,10 +19,10 @@ use actors_state::{
 };
 use futures_util::future::{AbortHandle, abortable};
 use protocol::{
-    finding::FindingCode,
+    finding::{Finding, FindingCode},
     id::Id,
     stop,
-    swarm::{CompareFolderRequest, Stack, VolumeRenewal},
+    swarm::{CompareFolderRequest, LocalVolume, Stack},
     wire::node_status::State,
 };
 use tokio::time::{Instant, sleep};
@@ -127,6 +127,13 @@ impl Reconciler for ChoreRunner {
     }
 }
 
+/// What one run has done.
+enum ChoreOutcome {
+    /// The finding names the volume that has the earlier files of the copy.
+    Emptied(Box<LocalVolume>, Finding),
+    AllDone,
+}
+
 /// What a run needs of the leader.
 #[derive(Clone)]
 struct LeaderAccess {
@@ -136,14 +143,17 @@ struct LeaderAccess {
 }
 
 impl LeaderAccess {
-    /// Does the chores, and stores their outcome. Fails only if that cannot be stored.
+    /// Does the next chore, and stores its outcome. Fails only if that cannot be stored.
     async fn run(self, due: DueChores) -> Result<(), Error> {
         let outcome = Box::pin(self.call_nodes(&due)).await;
         let now = self.environment.clock.now();
 
         let stored = self.write(&due, move |tx, stack| {
             match outcome {
-                Ok(()) => chores::mark_done(stack),
+                Ok(ChoreOutcome::Emptied(copy, finding)) => {
+                    chores::mark_emptied(stack, &copy, finding)
+                }
+                Ok(ChoreOutcome::AllDone) => chores::mark_done(stack),
                 Err(error) => {
                     let advice = "services that -V has stopped stay so until the next `up`";
                     finish(tx, stack, RolloutEnd::Failed(format!("{error}; {advice}")), now);
@@ -159,7 +169,7 @@ impl LeaderAccess {
         stored
     }
 
-    async fn call_nodes(&self, due: &DueChores) -> Result<(), Error> {
+    async fn call_nodes(&self, due: &DueChores) -> Result<ChoreOutcome, Error> {
         // After an election, a node cannot be called until it has called this leader.
         let have_reported =
             |view: &View| view.nodes().all(|node| node.status.state() != State::Unknown);
@@ -172,7 +182,9 @@ impl LeaderAccess {
                 .await?;
         }
         for renewal in &due.chores.renewals {
-            Box::pin(self.renew(due, renewal)).await?;
+            if let Some(copy) = renewal.volumes.first() {
+                return Box::pin(self.renew(due, &renewal.service, copy)).await;
+            }
         }
 
         for folder in &due.chores.overwrites {
@@ -181,13 +193,16 @@ impl LeaderAccess {
             // A folder that has not arrived shows in the status of its task, and a permission expires by itself.
             Box::pin(self.volume_calls(due).compare_folder(announcement)).await.ok();
         }
-        Ok(())
+        Ok(ChoreOutcome::AllDone)
     }
 
-    /// Empties the volumes of a service once its tasks have stopped.
-    async fn renew(&self, due: &DueChores, renewal: &VolumeRenewal) -> Result<(), Error> {
-        let name = &renewal.service;
-
+    /// Empties a volume of the service `name` once its tasks have stopped.
+    async fn renew(
+        &self,
+        due: &DueChores,
+        name: &str,
+        copy: &LocalVolume,
+    ) -> Result<ChoreOutcome, Error> {
         if let Some(service) = self.store.view().service_named(name) {
             let deadline = service.task_spec().map(stop::deadline).unwrap_or_default();
             let has_stopped = |view: &View| {
@@ -199,16 +214,12 @@ impl LeaderAccess {
             }
         }
 
-        for copy in &renewal.volumes {
-            let message = Box::pin(self.volume_calls(due).empty(copy.clone())).await?;
-            let finding = FindingCode::VolumeRenewed.about(name, message);
-            self.write(due, |_, stack| {
-                chores::add_findings(stack, [finding]);
-                Ok(())
-            })
-            .await?;
-        }
-        Ok(())
+        // The binder soon ends a hold that an earlier leader has left. Any other hold fails the call below.
+        self.wait_until(REPORT_TIMEOUT, |view| record(view, &copy.name).hold_id.is_empty()).await;
+
+        let message = Box::pin(self.volume_calls(due).empty(copy.clone())).await?;
+        let finding = FindingCode::VolumeRenewed.about(name, message);
+        Ok(ChoreOutcome::Emptied(copy.clone().into(), finding))
     }
 
     /// Returns whether a condition has come true within a time.

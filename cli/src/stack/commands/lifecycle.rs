@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::{
     finding::{Finding, FindingCode},
-    wire::Service,
+    wire::{Service, Task},
 };
 use rollout::{
     health::{has_ended, has_failed_update},
@@ -55,16 +55,9 @@ pub(super) async fn run(
     if !keys.is_empty() {
         services.iter().try_for_each(check_not_scheduled)?;
     }
-    let scheduled =
-        Vec::from_iter(services.extract_if(.., |service| spec_of(service).has_schedule()));
-    if transition == Transition::Stop {
-        text::findings::print(&Vec::from_iter(scheduled.iter().map(kept_schedule)));
 
-        if let Some(obstacle) = services.iter().find_map(|service| stop_obstacle(service, &tasks)) {
-            return Err(Error::Failed(obstacle));
-        }
-        services.retain(|service| !spec_of(service).is_job());
-    }
+    let findings = retain_affected(&mut services, &tasks, transition)?;
+    text::findings::print(&findings);
 
     let ids = Vec::from_iter(services.iter().map(|service| service.id.clone()));
     GuardedKind::Service.check_all(client, &ids).await?;
@@ -96,6 +89,26 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+/// Drops the services that a transition leaves alone. Fails if one of the others cannot be stopped.
+fn retain_affected(
+    services: &mut Vec<Service>,
+    tasks: &[Task],
+    transition: Transition,
+) -> Result<Vec<Finding>, Error> {
+    let scheduled =
+        Vec::from_iter(services.extract_if(.., |service| spec_of(service).has_schedule()));
+    if transition != Transition::Stop {
+        return Ok(Vec::new());
+    }
+
+    if let Some(obstacle) = services.iter().find_map(|service| stop_obstacle(service, tasks)) {
+        return Err(Error::Failed(obstacle));
+    }
+
+    services.retain(|service| !spec_of(service).is_job());
+    Ok(scheduled.iter().map(kept_schedule).collect())
 }
 
 /// Fails for a scheduled job that the user has named, because the command would do nothing with it.

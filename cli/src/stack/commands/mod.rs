@@ -5,6 +5,7 @@ mod down;
 mod images;
 mod lifecycle;
 mod order;
+mod own_volumes;
 mod ps;
 mod streams;
 mod target;

@@ -240,3 +240,29 @@ pub(super) async fn run(
     };
     Box::pin(runs::run(&mut project.client, &run)).await
 }
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{Node, node_status::State};
+
+    use super::*;
+
+    fn running(slot: u64, node: &str) -> Task {
+        let mut task = Task { slot, node_id: node.into(), ..Default::default() };
+        task.set_desired_state(TaskState::Running);
+        task.status.get_or_insert_default().set_state(TaskState::Running);
+        task
+    }
+
+    #[test]
+    fn command_avoids_the_replica_on_a_dead_node() {
+        let mut dead = Node { id: "dead".into(), ..Default::default() };
+        dead.status.get_or_insert_default().set_state(State::Down);
+        let mut nodes = NodeNames::default();
+        nodes.add(dead);
+
+        let tasks = [running(1, "dead"), running(2, "alive")];
+
+        assert_eq!(task_for_command(&tasks, None, &nodes).unwrap().slot, 2);
+    }
+}

@@ -3,7 +3,11 @@
 
 use protocol::{
     finding::{Finding, FindingCode},
-    swarm::{DeferredOrder, DeployStackRequest, RolloutChores, VolumeRenewal},
+    local_volume::ArchiveChecksum,
+    swarm::{
+        ArchivePart, DeferredOrder, DeployStackRequest, ImportVolumeRequest, LocalVolume,
+        RolloutChores, VolumeRenewal,
+    },
     wire::{Service, Task},
 };
 
@@ -20,7 +24,11 @@ pub(super) fn plan(
     findings: &mut Vec<Finding>,
 ) -> Result<RolloutChores, String> {
     let Some(project) = &request.facts else { return Ok(RolloutChores::default()) };
-    let mut chores = RolloutChores { overwrites: project.overwrites.clone(), ..Default::default() };
+    let mut chores = RolloutChores {
+        overwrites: project.overwrites.clone(),
+        prunes_payloads: project.prunes_payloads,
+        ..Default::default()
+    };
 
     for spec in wanted_specs(request) {
         let service = spec.name().to_owned();
@@ -47,10 +55,11 @@ pub(super) fn plan(
 
 /// Fails unless a service can be stopped while its volumes are emptied. Otherwise its old image would fill them.
 fn check_renewal(name: &str, cluster: &ClusterFacts<'_>) -> Result<(), String> {
+    // A client that sees an older manager empties the volumes itself.
     if cluster.executor < Executor::AnyManager {
         return Err(
-            "nothing was deployed, because --renew-anon-volumes needs swarmd 0.5.0 on all \
-                    managers: upgrade them, or use swarmctl 0.4"
+            "nothing was deployed, because the leader needs swarmd 0.5.0 on all managers to empty \
+             volumes: run the command again"
                 .to_owned(),
         );
     }
@@ -82,4 +91,28 @@ pub fn stop_obstacle(service: &Service, tasks: &[Task]) -> Option<String> {
         "nothing was stopped, because {name} is {kind}: name the other services, or \
          remove it with `swarmctl service rm {name}` until the next `up`"
     ))
+}
+
+/// Returns the request and the archive of the import that sets the files of a copy aside.
+pub fn emptying_import(copy: LocalVolume) -> (ImportVolumeRequest, [ArchivePart; 2]) {
+    let mut checksum = ArchiveChecksum::default();
+    let parts = [empty_archive(), Vec::new()].map(|data| checksum.part(data.into()));
+
+    let LocalVolume { node_id, name, executor, .. } = copy;
+    let request = ImportVolumeRequest { node_id, name, executor, part: None, replace: true };
+    (request, parts)
+}
+
+/// Returns the archive of an empty folder as an engine creates it for a volume.
+fn empty_archive() -> Vec<u8> {
+    let mut header = tar::Header::new_gnu();
+    header.set_entry_type(tar::EntryType::Directory);
+    header.set_mode(0o755);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(0);
+
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_data(&mut header, "./", std::io::empty()).expect("it is written to memory");
+    archive.into_inner().expect("it is written to memory")
 }

@@ -23,7 +23,7 @@ use protocol::{
 };
 
 pub use self::{
-    chores::stop_obstacle,
+    chores::{emptying_import, stop_obstacle},
     replacements::{describe_cause, force_new_tasks, is_forced},
     snapshot::{ClusterFacts, Executor},
     succession::without_routes_of,

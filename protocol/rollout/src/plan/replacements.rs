@@ -146,12 +146,12 @@ impl CauseSearch<'_> {
     ) -> Option<ReplaceCause> {
         let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
 
-        if facts.requested() == ReplaceCause::Forced {
-            Some(ReplaceCause::Forced)
-        } else if spec.has_schedule() {
-            None
+        if spec.has_schedule() {
+            Some(facts.requested()).filter(|cause| *cause == ReplaceCause::Forced)
         } else if !facts.renewed_volumes.is_empty() {
             Some(ReplaceCause::RenewedVolumes)
+        } else if facts.requested() == ReplaceCause::Forced {
+            Some(ReplaceCause::Forced)
         } else if self.with_edited_files.contains(spec.name()) {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
+    compose_project::PLANS_FEATURE,
+    features,
     objects::Node,
     swarm::{DeployStackRequest, MountedFiles},
-    wire::{ServiceSpec, Task},
+    wire::{NodeRole, ServiceSpec, Task},
 };
 
 use crate::planner::Running;
@@ -46,6 +48,18 @@ pub enum Executor {
     /// Every manager could continue the plan.
     #[default]
     AnyManager,
+}
+
+impl Executor {
+    /// Returns who could execute the plan of a recent leader. A manager without a description is taken to be recent.
+    pub fn among<'n>(nodes: impl Iterator<Item = &'n Node>) -> Self {
+        let managers = nodes.filter(|node| node.role == NodeRole::Manager as i32);
+        let mut descriptions = managers.filter_map(|node| node.description.as_ref());
+
+        let are_recent =
+            descriptions.all(|manager| features::contains(manager.features(), PLANS_FEATURE));
+        if are_recent { Self::AnyManager } else { Self::LeaderOnly }
+    }
 }
 
 impl ClusterFacts<'_> {

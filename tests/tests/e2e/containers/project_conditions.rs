@@ -1,12 +1,15 @@
 //! What commands say and do while the services of a project are not well.
 
 use super::project_machine::Machine;
-use crate::{daemon::eventually, volume_data::assert_has};
+use crate::{daemon::eventually, docker_engine::IMAGE, volume_data::assert_has};
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn commands_follow_the_condition_of_a_service() {
     let machine = Machine::start();
+
+    unchanged_facts_and_cached_builds_need_verbose(&machine);
+    mistyped_tag_and_its_correction_keep_the_task(&machine);
 
     ended_replica_replaces_only_itself(&machine);
     failed_first_start_is_the_last_warning(&machine);
@@ -20,6 +23,33 @@ fn await_problem(machine: &Machine, text: &str) {
         Err(report) if report.contains(text) => Ok(()),
         Ok(report) | Err(report) => Err(report),
     });
+}
+
+fn unchanged_facts_and_cached_builds_need_verbose(machine: &Machine) {
+    machine.write("app/Dockerfile", &format!("FROM {IMAGE}\nENV BUILT=here\n"));
+    let keys = "image: built, build: app, volumes: ['./app:/app:ro']";
+    machine.write_services(&format!("web: {{<<: *quick, command: sleep 1000, {keys}}}"));
+    assert_has(&machine.run("up"), "shop_web: ");
+
+    assert_eq!(machine.run("up"), "Keeping service shop_web\n");
+
+    let verbose = machine.run("up --verbose");
+    assert_has(&verbose, "shop_web: ");
+    assert_has(&verbose, "FROM ");
+}
+
+fn mistyped_tag_and_its_correction_keep_the_task(machine: &Machine) {
+    let correct = "web: {<<: *quick, command: sleep 1000}";
+    machine.write_services(correct);
+    machine.run("up");
+    let container = machine.container("web");
+
+    machine.write_services("web: {<<: *quick, command: sleep 1000, image: 'localhost:1/a:typo'}");
+    machine.try_run("up --wait-timeout 5s").expect_err("no such image");
+    machine.write_services(correct);
+    machine.run("up");
+
+    assert_eq!(machine.container("web"), container);
 }
 
 fn ended_replica_replaces_only_itself(machine: &Machine) {

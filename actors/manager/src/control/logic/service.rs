@@ -95,6 +95,8 @@ pub fn create(
 pub enum UpdateKind {
     /// The spec in the request.
     Update,
+    /// The spec in the request, which completes the present one. A rollback passes over both.
+    Completion,
     /// The previous spec. The one in the request is checked and then ignored.
     Rollback,
 }
@@ -116,6 +118,11 @@ pub fn update(
 
     let mut service = match direction {
         UpdateKind::Update => with_new_spec(transaction, &stored, requested, version)?,
+        UpdateKind::Completion => Service {
+            previous_spec: stored.previous_spec.clone(),
+            previous_spec_version: stored.previous_spec_version,
+            ..with_new_spec(transaction, &stored, requested, version)?
+        },
         UpdateKind::Rollback => with_earlier_spec(transaction, &stored, version, now)?,
     };
 

@@ -5,12 +5,12 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     finding::Finding,
-    swarm::{RolloutChores, Stack, stack_revision::State},
+    swarm::{LocalVolume, RolloutChores, Stack, stack_revision::State},
 };
 use rollout::object::mode::scale_spec;
 
-use super::{advance::rewrite_service, observe, revisions, rights::AuthorRights};
-use crate::control::{Error, validate::ValidService};
+use super::{observe, revisions, rights::AuthorRights, service_write::rewrite_service};
+use crate::control::{Error, logic::service::UpdateKind, validate::ValidService};
 
 /// How many findings a stack keeps.
 const FINDINGS_MAX: usize = 50;
@@ -84,7 +84,15 @@ pub(crate) fn stop_service(
 
     let mut spec = (*service.spec).clone();
     scale_spec(&mut spec, 0).map_err(Error::invalid)?;
-    rewrite_service(tx, step, &ValidService::checked_before(spec), now)
+    rewrite_service(tx, step, &ValidService::checked_before(spec), UpdateKind::Update, now)
+}
+
+/// Records that a copy is emptied, so that a new leader does not set its files aside again.
+pub(crate) fn mark_emptied(stack: &mut Stack, copy: &LocalVolume, finding: Finding) {
+    for renewal in stack.chores.iter_mut().flat_map(|chores| &mut chores.renewals) {
+        renewal.volumes.retain(|other| other != copy);
+    }
+    add_findings(stack, [finding]);
 }
 
 /// Records that the due chores are done.

@@ -5,7 +5,6 @@
 
 use std::{
     collections::BTreeMap,
-    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -26,7 +25,8 @@ use super::{
     advance::lacks_port,
     chores, content,
     ending::{RolloutEnd, interference},
-    follow_up, observe, restored_specs, revisions,
+    observe, restored_specs, revisions,
+    sweep::PayloadSweep,
     write::StackWrite,
 };
 
@@ -107,23 +107,27 @@ impl Rollouts {
             },
         };
 
-        let mut write = rollout.next_write(view, stack, revision, now.instant);
-        if let Some(StackWrite::Finish(end)) = write {
-            let unused = follow_up::unused_sent_files(view, &stack.name);
-            write = Some(StackWrite::Sweep { unused, end: Some(end) });
-        } else if write.is_none()
-            && revision.is_written
-            && !mem::replace(&mut rollout.has_swept, true)
-        {
-            // A rollout that the next deployment supersedes never comes to its end.
-            let unused = follow_up::unused_sent_files(view, &stack.name);
-            write = (!unused.is_empty()).then_some(StackWrite::Sweep { unused, end: None });
-        }
+        let write = match rollout.next_write(view, stack, revision, now.instant) {
+            Some(StackWrite::Finish(end)) => Some(sweep_and_finish(view, stack, end)),
+            None if revision.is_written => rollout.sweep_once(view, stack),
+            other => other,
+        };
 
         self.timers.insert(stack.name.clone(), rollout.next_poll);
         self.followed.insert(stack.name.clone(), rollout);
         write
     }
+}
+
+fn sweep_and_finish(view: &View, stack: &Stack, end: RolloutEnd) -> StackWrite {
+    let sweep = match end {
+        RolloutEnd::Completed => PayloadSweep::after_success(view, stack),
+        RolloutEnd::Failed(_) | RolloutEnd::Superseded(_) => {
+            PayloadSweep::of_sent_files(view, stack)
+        }
+    };
+
+    StackWrite::Sweep { sweep, end: Some(end) }
 }
 
 /// Whether another client has removed the last service of a stack, as `docker stack rm` does. A stack that was deployed
@@ -214,21 +218,9 @@ impl FollowedRollout {
 
         let is_finished =
             |step: &RolloutStep| step.is_done && has_reached(&step.name, goal(step, wait));
-        match stack.steps.iter().find(|step| !is_finished(step)) {
-            None => self.conclude(view, stack),
-            Some(open) => self.timeout(open, options.timeout_seconds, now).map(StackWrite::Finish),
-        }
-    }
-
-    /// Returns the last writes of a rollout whose waits have all ended. A service may have gone down since its own wait,
-    /// which then begins again.
-    fn conclude(&mut self, view: &View, stack: &Stack) -> Option<StackWrite> {
-        let down = observe::steps_that_are_down(view, stack);
-        for step in &down {
-            self.waits.remove(&step.name);
-        }
-        if !down.is_empty() {
-            return None;
+        let unfinished = stack.steps.iter().find(|step| !is_finished(step));
+        if let Some(open) = unfinished.or_else(|| self.reopen_waits(view, stack)) {
+            return self.timeout(open, options.timeout_seconds, now).map(StackWrite::Finish);
         }
 
         let has_orders = stack.chores.as_ref().is_some_and(|open| !open.deferred_orders.is_empty());
@@ -237,6 +229,29 @@ impl FollowedRollout {
         } else {
             StackWrite::Finish(RolloutEnd::Completed)
         })
+    }
+
+    /// Begins the waits again for the services that have gone down since their own wait. Returns the first of them.
+    fn reopen_waits<'s>(&mut self, view: &View, stack: &'s Stack) -> Option<&'s RolloutStep> {
+        let down = observe::steps_that_are_down(view, stack);
+
+        for step in &down {
+            let mut wait = ServiceWait::new(awaited_version(step), goal(step, Wait::All));
+            wait.status = "it no longer serves".to_owned();
+            self.waits.insert(step.name.clone(), wait);
+        }
+        down.first().copied()
+    }
+
+    /// Removes old sent files after the last write, because a rollout that the next deployment supersedes has no end.
+    fn sweep_once(&mut self, view: &View, stack: &Stack) -> Option<StackWrite> {
+        if self.has_swept {
+            return None;
+        }
+        self.has_swept = true;
+
+        let sweep = PayloadSweep::of_sent_files(view, stack);
+        (!sweep.is_empty()).then_some(StackWrite::Sweep { sweep, end: None })
     }
 
     /// Whether a failure may only mean that nodes have yet to report to this leader. After an election, a healthy node

@@ -85,6 +85,15 @@ impl<'v> AuthorRights<'v> {
         self.check_spec(&step.name, planner.spec(&step.name))
     }
 
+    /// Whether the author may remove the secret or config with an ID.
+    pub(super) fn may_remove_payload(&self, id: &str) -> bool {
+        match self {
+            Self::Unlimited => true,
+            Self::Revoked(_) => false,
+            Self::Deployer { limits, .. } => limits.check_payload_removal(id).is_ok(),
+        }
+    }
+
     /// Checks that the author may give the service with a name this spec or, without a spec, remove it.
     pub(super) fn check_spec(
         &self,

@@ -11,11 +11,11 @@ use rollout::planner::{Operation, Planner};
 
 use super::{
     advance::{RoomForStack, advance},
+    deferred_order,
     ending::{RolloutEnd, finish},
-    follow_up,
     submit::forget,
+    sweep::PayloadSweep,
 };
-use crate::control::logic::secret;
 
 /// What one transaction does for a stack.
 pub(crate) enum StackWrite {
@@ -23,8 +23,8 @@ pub(crate) enum StackWrite {
     Advance { planner: Arc<Planner>, due: Vec<Operation> },
     /// Ends the rollout of the newest revision.
     Finish(RolloutEnd),
-    /// Removes the secrets with these IDs, which have carried old versions of sent files, and may end the rollout.
-    Sweep { unused: Vec<String>, end: Option<RolloutEnd> },
+    /// Removes unused secrets and configs, and may end the rollout.
+    Sweep { sweep: PayloadSweep, end: Option<RolloutEnd> },
     /// Deals with one of the deferred orders of updates.
     SettleOrder,
     /// Deletes a stack whose services are all gone.
@@ -48,16 +48,13 @@ impl StackWrite {
             Self::RemovePart(key) => return tx.remove_state::<StackPart>(&key),
             Self::Forget => return forget(tx, name),
             Self::Finish(end) => finish(tx, &mut stack, end, now),
-            Self::Sweep { unused, end } => {
-                for id in unused {
-                    // This fails for a secret that a service has got meanwhile.
-                    secret::remove(tx, &id).ok();
-                }
+            Self::Sweep { sweep, end } => {
+                sweep.apply(tx, &mut stack);
                 if let Some(end) = end {
                     finish(tx, &mut stack, end, now);
                 }
             }
-            Self::SettleOrder => follow_up::settle_order(tx, &mut stack, now),
+            Self::SettleOrder => deferred_order::settle_order(tx, &mut stack, now),
             Self::Advance { planner, due } => {
                 match advance(tx, &mut stack, &planner, &due, now, random) {
                     Ok(RoomForStack::Enough) => {}

@@ -5,6 +5,9 @@
 //! stored in *parts* that each fit a transaction. A client gets a *ticket* when it begins a deployment; the ticket
 //! identifies the deployment and records its start.
 
+mod chores;
+mod handover;
+mod new_nodes;
 mod reruns;
 mod rollbacks;
 mod unused;

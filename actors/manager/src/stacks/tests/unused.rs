@@ -1,6 +1,9 @@
 //! Which secrets of a stack a client may remove.
 
-use protocol::objects::{Secret, Task};
+use protocol::{
+    objects::{Secret, Task},
+    swarm::ProjectFacts,
+};
 
 use super::*;
 
@@ -46,4 +49,19 @@ fn secret_of_a_stopping_task_is_kept() {
     rig.write(|tx, _| tx.create(Task::from(task))).unwrap();
 
     assert!(!is_unused(&rig));
+}
+
+#[test]
+fn leader_prunes_a_declared_secret_only_on_request() {
+    for prunes_payloads in [false, true] {
+        let mut rig = StackRig::new();
+        create_secret(&mut rig);
+
+        let facts = Some(ProjectFacts { prunes_payloads, ..Default::default() });
+        let request = DeployStackRequest { facts, ..rig.request(CONTAINER) };
+        rig.submit(request, &admin()).unwrap();
+        rig.settle();
+
+        assert_eq!(rig.view.secret(&SECRET.into()).is_none(), prunes_payloads);
+    }
 }

@@ -46,7 +46,7 @@ struct DesiredService {
 /// The node of a slot, and whether the slot is kept.
 #[derive(Debug)]
 struct SlotState {
-    is_running: bool,
+    serves: bool,
     /// The node of its task; `None` if it has several tasks, or one without a node.
     node: Option<NodeId>,
     is_kept: bool,
@@ -169,7 +169,7 @@ impl ServiceScan {
 
         let standing = self.ranked_tasks(&tasks);
         let place = (!standing.is_empty()).then(|| SlotState {
-            is_running: standing.iter().any(|task| is_serving(task)),
+            serves: standing.iter().any(|task| is_serving(task)),
             node: match standing[..] {
                 [task] if !task.node_id.is_empty() => Some(task.node_id.clone()),
                 _ => None,
@@ -246,7 +246,7 @@ impl ServiceScan {
             return ScanStage::Rank(ranking);
         };
         ranking.after = Some(*slot);
-        if place.is_running == ranking.is_among_others {
+        if place.serves == ranking.is_among_others {
             return ScanStage::Rank(ranking);
         }
 

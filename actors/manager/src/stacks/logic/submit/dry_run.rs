@@ -18,9 +18,9 @@ use super::Submission;
 use crate::{
     control::{Error, logic::task_payloads, validate::ValidService},
     stacks::logic::{
-        advance::{ServiceWrite, check_networks},
         observe,
         rights::AuthorRights,
+        service_write::{ServiceWrite, check_networks},
     },
 };
 

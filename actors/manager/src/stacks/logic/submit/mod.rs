@@ -16,6 +16,7 @@ use actors_state::{
 };
 use prost_types::Timestamp;
 use protocol::{
+    finding::Severity,
     id::ID_CHARS,
     swarm::{
         DeploymentPlan, DeploymentTicket, MountedFiles, RevisionAuthor, RolloutChores, RolloutStep,
@@ -29,6 +30,7 @@ use rollout::{
 
 pub use self::{deployment::unsupported_beyond, dry_run::ServiceRefusal};
 use super::{
+    chores,
     content::{self, KeyedPart},
     observe, revisions,
     rights::{self, AuthorRights},
@@ -129,6 +131,7 @@ impl Submission {
             tx.put_state(&self.name, &self.plan.mounted_files)?;
         }
         stack.ticket = Some(self.ticket.clone());
+        stack.pruned = None;
 
         // The steps are planned again, because an older rollout may have written more services.
         let steps = self.steps(tx);
@@ -182,7 +185,11 @@ impl Submission {
         }
         stack.steps = steps;
         stack.chores = Some(self.plan.chores).filter(|chores| *chores != RolloutChores::default());
+
+        // A client that is killed prints no findings, so `stack inspect` has the grave ones.
+        self.plan.findings.retain(|finding| finding.severity() == Severity::Danger);
         stack.findings.clear();
+        chores::add_findings(stack, self.plan.findings);
         Ok(())
     }
 }

@@ -165,6 +165,12 @@ impl<'v> DeployerLimits<'v> {
         self.check_spec(&spec)
     }
 
+    /// Checks that a deployer may remove the secret or config with an ID.
+    pub fn check_payload_removal(&self, id: &str) -> Result<(), Error> {
+        Secret.check_removal(id, self.view)?;
+        Config.check_removal(id, self.view)
+    }
+
     /// Returns a service that only admins may change, among those that `is_wanted` accepts.
     pub fn find_admin_service(&self, is_wanted: impl Fn(&Service) -> bool) -> Option<&'v Service> {
         let mut services = self.view.services().map(|service| &**service);

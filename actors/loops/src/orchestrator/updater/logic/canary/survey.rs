@@ -37,7 +37,7 @@ pub(super) struct CanarySurvey<'v> {
 /// A slot that could get a canary. Slots without a running task sort first, then low numbers.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CanaryCandidate {
-    is_running: bool,
+    serves: bool,
     slot: u64,
 }
 
@@ -91,8 +91,8 @@ impl<'v> SurveyedSlot<'_, 'v> {
             return None;
         }
 
-        let is_running = self.standing.iter().any(|task| is_serving(task));
-        Some(CanaryCandidate { is_running, slot: self.tasks[0].slot })
+        let serves = self.standing.iter().any(|task| is_serving(task));
+        Some(CanaryCandidate { serves, slot: self.tasks[0].slot })
     }
 }
 

@@ -1,23 +1,17 @@
-//! What the leader does at the end of a rollout, so that it needs no client: it settles the order of updates, and finds
-//! old versions of sent files.
-
-use std::collections::BTreeSet;
+//! Settles the order of updates at the end of a rollout, for services whose images were unknown before.
 
 use actors_loops::orchestrator::task::is_wanted;
-use actors_state::store::{CHANGES_PER_TRANSACTION, Transaction, View};
+use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
-    compose_project::SENT_FILE_LABEL,
     container_option::KEEP_IMAGE_VOLUMES,
-    defaults::SHARED_NAME_LABEL,
     objects::Service,
     swarm::{DeferredOrder, Stack},
-    wire::{Annotations, ServiceSpec},
+    wire::ServiceSpec,
 };
-use rollout::NAMESPACE_LABEL;
 
-use super::{advance::rewrite_service, observe, read, rights::AuthorRights};
-use crate::control::{Error, validate::ValidService};
+use super::{observe, rights::AuthorRights, service_write::rewrite_service};
+use crate::control::{Error, logic::service::UpdateKind, validate::ValidService};
 
 /// Takes the next deferred order from a stack, and applies it if the image has turned out to have no volumes.
 ///
@@ -58,40 +52,11 @@ fn apply_order(
 
     let author = stack.revisions[0].author.clone().unwrap_or_default();
     AuthorRights::new(tx, &author).check_spec(&step.name, Some(&spec))?;
-    rewrite_service(tx, step, &ValidService::try_from(Some(spec))?, now)
+    rewrite_service(tx, step, &ValidService::try_from(Some(spec))?, UpdateKind::Completion, now)
 }
 
 /// Whether a task has reported that the image of a service declares no volume apart from its mounts.
 fn has_no_image_volumes(view: &View, service: &Service) -> bool {
     let mut tasks = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
     tasks.any(|task| actors_placement::spec::has_no_image_volumes(task))
-}
-
-/// Returns the IDs of the secrets that have carried files of a project, and that nothing needs any more. The secrets
-/// that compose files declare belong to the user, who may have no other copy, so only `--prune-secrets` removes those.
-pub(super) fn unused_sent_files(view: &View, stack: &str) -> Vec<String> {
-    let annotated = view
-        .secrets()
-        .filter_map(|secret| Some((&secret.id, secret.body.spec.as_ref()?.annotations.as_ref()?)));
-    let is_own =
-        |secret: &Annotations| secret.labels.get(NAMESPACE_LABEL).is_some_and(|own| own == stack);
-    let own = Vec::from_iter(annotated.filter(|(_, secret)| is_own(secret)));
-
-    // The versions from release 0.3 lack the label, and are known by the name that they share with later ones.
-    let labelled = own.iter().filter(|(_, secret)| secret.labels.contains_key(SENT_FILE_LABEL));
-    let sent_names = BTreeSet::from_iter(labelled.map(|(_, secret)| shared_name(secret)));
-    if sent_names.is_empty() {
-        return Vec::new();
-    }
-
-    let unused = read::unused(view, stack).unwrap_or_default().secrets;
-    let sent = own.iter().filter(|(_, secret)| sent_names.contains(shared_name(secret)));
-    let ids = sent.map(|(id, _)| id.to_string()).filter(|id| unused.contains_key(id));
-
-    // The last change of the transaction is the stack. The next rollout removes the rest.
-    ids.take(CHANGES_PER_TRANSACTION - 1).collect()
-}
-
-fn shared_name(secret: &Annotations) -> &str {
-    secret.labels.get(SHARED_NAME_LABEL).unwrap_or(&secret.name)
 }

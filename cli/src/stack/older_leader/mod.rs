@@ -1,10 +1,13 @@
 //! Does the leader's part of planning under Docker, or under a leader before 0.5.0.
 
+mod checksums;
+mod renewal;
+
 use compose::plan::StackPlan;
 use protocol::{
     compose_project::RERUNS_FEATURE,
     features,
-    objects::Node,
+    objects::{Node, unix_nanos},
     swarm::{
         CompareFolderRequest, DeployStackRequest, DeploymentPlan, GetStackRequest,
         rollout_step::Action,
@@ -18,8 +21,12 @@ use swarm_client::{
 };
 use tonic::Code;
 
+pub(super) use self::renewal::OwnRenewals;
 use super::{objects, project::compare_folder};
-use crate::permissions::{self, GuardedKind};
+use crate::{
+    permissions::{self, GuardedKind},
+    text,
+};
 
 /// Plans a deployment with the leader's function, and puts its replacements into the specs to submit.
 pub(super) async fn plan(
@@ -33,6 +40,8 @@ pub(super) async fn plan(
 
     let mut cluster = Box::pin(stack_snapshot(client, &request)).await?;
     cluster.executor = executor(&listed);
+    cluster.mounted_files = checksums::load(&request.name);
+    cluster.unix_nanos = unix_nanos(&text::now());
     let nodes = Vec::from_iter(listed.into_iter().map(Node::from));
     cluster.nodes = nodes.iter().collect();
     cluster.specs = specs.iter().collect();
@@ -45,7 +54,9 @@ pub(super) async fn plan(
         }
     }
 
-    let plan = Plan::of_deployment(request, &cluster).map_err(Error::Failed)?;
+    let plan = Plan::of_deployment(request.clone(), &cluster).map_err(Error::Failed)?;
+    checksums::save(&request.name, &plan.mounted_files);
+
     let steps = plan.steps(&cluster.running);
     for step in steps.iter().filter(|step| is_forced(step.cause())) {
         if let Some(service) =
@@ -59,7 +70,7 @@ pub(super) async fn plan(
     Ok(DeploymentPlan { steps, findings: plan.findings })
 }
 
-/// Reads the parts of a snapshot that concern the stack itself. An older leader keeps no checksums of files.
+/// Reads the parts of a snapshot that concern the stack itself.
 async fn stack_snapshot<'c>(
     client: &mut Client,
     request: &DeployStackRequest,
