@@ -192,9 +192,13 @@ impl Routing {
         keys.map(|key| self.backends.entry(key).or_insert_with_key(known_or_new).clone()).collect()
     }
 
-    /// Returns this version of a route, if the route still belongs to the service.
+    /// Returns this version of a route, if the route still belongs to the service, or has passed unchanged to another
+    /// one. A request that has passed the checks of the old route may use it.
     pub(crate) fn route(&self, spec: &HttpRoute, service_id: &str) -> Option<&Arc<ServedRoute>> {
-        self.routes.get(&spec.name()).filter(|route| route.service.id == service_id)
+        let route = self.routes.get(&spec.name())?;
+        let is_unchanged = || route.spec == HttpRoute { target: route.spec.target, ..spec.clone() };
+
+        (route.service.id == service_id || is_unchanged()).then_some(route)
     }
 
     /// Returns whether the table lists a task among those that take requests.

@@ -4,7 +4,7 @@ use std::{fs, net::TcpListener};
 
 use serde_json::{Value, json};
 
-use super::{GET, RoutedCluster, https_get};
+use super::{GET, RoutedCluster, https_get, read_head};
 use crate::{
     checks::{require, swarmctl_with_script},
     daemon::{Daemon, binary, eventually},
@@ -34,6 +34,26 @@ fn failed_deployment_prints_no_url() {
     // Both routes exist, so there were URLs to print.
     await_output(&cluster.manager, "http ls", "https://a.localhost");
     await_output(&cluster.manager, "http ls", "https://b.localhost");
+}
+
+#[test]
+fn waiting_request_follows_its_route_to_another_service() {
+    let cluster = RoutedCluster::start();
+    let file = cluster.manager.state().with_file_name("stack.yml");
+    let deploy_as = |name: &str, replicas: u32| {
+        let mut service = sample_service(0, "/");
+        service["x-swarm"] = json!({"http": "host=a,tls=off"});
+        service["deploy"] = json!({"replicas": replicas});
+
+        fs::write(&file, json!({"services": {name: service}}).to_string()).expect("a file");
+        cluster.manager.swarmctl(&format!("stack deploy --prune -c {} s", file.display()));
+    };
+
+    deploy_as("old", 0);
+    let mut waiting = cluster.request("GET / HTTP/1.1|Host: a||");
+    deploy_as("new", 1);
+
+    assert_has(&read_head(&mut waiting), "HTTP/1.1 200");
 }
 
 /// Returns a service of a compose file that answers requests below `path`. Its page contains `slot
