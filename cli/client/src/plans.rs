@@ -8,7 +8,7 @@ use protocol::{
     wire::{ListNodesRequest, NodeSpec, ServiceSpec},
 };
 use rollout::plan::consequences;
-pub use rollout::plan::{consequences::scaled_to_zero, force_new_tasks};
+pub use rollout::plan::force_new_tasks;
 use tonic::{Code, transport::Channel};
 
 use crate::{Client, Error, connect::ANSWER_BYTES_MAX};
@@ -45,6 +45,7 @@ impl Client {
     ) -> Vec<Finding> {
         let mut findings = restriction::removed(&[before], &[after]);
         findings.extend(self.second_writers(before, after).await);
+        findings.extend(consequences::scaled_to_zero(before, after));
 
         if before.constraints() != after.constraints() {
             // If the manager is gone, the next call reports that.

@@ -112,22 +112,6 @@ impl SpecChange<'_> {
         (!is_job(service)).then(|| config.unwrap_or(default))
     }
 
-    /// Names what the change puts at risk: the tasks, the data, or the restrictions of a route.
-    async fn consequences(
-        &self,
-        client: &mut Client,
-        before: &ServiceSpec,
-        after: &ServiceSpec,
-    ) -> Vec<Finding> {
-        let mut findings = client.plan_spec_change(before, after).await;
-
-        // With any other change, the user has typed the 0.
-        if matches!(self, Self::Previous | Self::Earlier(_)) {
-            findings.extend(consequences::scaled_to_zero(before, after));
-        }
-        findings
-    }
-
     fn warnings(&self, service: &Service, after: &ServiceSpec) -> Vec<String> {
         let before = service.spec.clone().unwrap_or_default();
         let mut found = match self {
@@ -261,7 +245,7 @@ async fn write(
     spec_warnings::check_route_options(client, &[&spec]).await?;
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
-    let mut findings = Box::pin(change.consequences(client, &before, &spec)).await;
+    let mut findings = Box::pin(client.plan_spec_change(&before, &spec)).await;
     findings.extend(warnings.iter().map(|text| FindingCode::Spec.about(name, text)));
 
     let service_version = service.meta.and_then(|meta| meta.version);

@@ -100,8 +100,10 @@ pub fn removed(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<Finding> 
 
         if route.lacks_password_of(earlier) {
             let statement = format!("{name} no longer asks for a password");
-            let remedy =
-                format!("to keep it, give that route `auth=secret:{}`", earlier.auth_secret);
+            let remedy = format!(
+                "to keep it, give that route the option `auth` with the secret {}",
+                earlier.auth_secret
+            );
             findings.push(
                 FindingCode::RestrictionRemoved.of_service(service, statement).with_remedy(remedy),
             );

@@ -1,7 +1,7 @@
 //! Commands name the services that they stop, and the restrictions that they remove.
 
 use crate::{
-    daemon::{Daemon, swarmctl},
+    daemon::{Daemon, binary, swarmctl},
     dashboard::Ui,
     volume_data::{assert_has, said},
 };
@@ -43,4 +43,25 @@ fn rollback_names_the_restriction_that_it_removes() {
     assert_has(&said(&manager, "service rollback a_web --dry-run"), opens);
     assert_has(&said(&manager, "stack rollback a"), opens);
     assert_has(&manager.swarmctl("stack inspect a --format json"), "restriction-removed");
+}
+
+#[test]
+fn automatic_rollback_names_the_restriction_that_it_keeps() {
+    let manager = Daemon::start();
+    let file = manager.state().with_file_name("stack.yml");
+    let deploy = |command: &str, options: &str| {
+        let route = format!("x-swarm: {{http: ['host=a.test,tls=off{options}']}}");
+        let web = format!("{{image: host, command: '{command}', {route}}}");
+        std::fs::write(&file, format!("services: {{web: {web}}}")).expect("a file");
+        manager.run(&format!("stack deploy a --rollback-on-failure -c {}", file.display()))
+    };
+
+    assert!(
+        deploy(&format!("{} sample-http --host=h --slot=1", binary("swarmd").display()), "")
+            .status
+            .success()
+    );
+    let failed = deploy("false", ",allow=10.0.0.0/8");
+
+    assert_has(&String::from_utf8_lossy(&failed.stderr), "keeps the restrictions of a.test");
 }

@@ -80,7 +80,8 @@ impl VolumeCalls {
     /// Sets the files of a copy aside. Returns the message for the operator, which names the volume that has them now.
     pub(crate) async fn empty(self, copy: LocalVolume) -> Result<String, Error> {
         let (request, parts) = emptying_import(copy);
-        self.import(request, stream::iter(parts).boxed()).await
+        let message = self.import(request, stream::iter(parts).boxed()).await?;
+        Ok(message.replacen("imported", "emptied", 1))
     }
 
     /// Has a node fill a volume from the next archive of a client. If the volume had files, says where they are now.

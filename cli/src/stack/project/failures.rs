@@ -7,7 +7,10 @@ use protocol::{
     objects::unix_nanos,
     wire::{Service, Task, TaskState},
 };
-use rollout::{health::TaskCondition, second_writer::continuously_written};
+use rollout::{
+    health::{ObstacleKind, TaskCondition},
+    second_writer::continuously_written,
+};
 use swarm_client::{
     Client, Error,
     object::task::{created, failure, is_wanted, service_name, state},
@@ -57,6 +60,10 @@ pub(crate) async fn examine_tasks(
     for (finding, task) in
         findings[first..].iter_mut().zip(failed_tasks).take(SERVICES_WITH_LINES_MAX)
     {
+        if state(task) < TaskState::Starting || state(task) == TaskState::Rejected {
+            continue;
+        }
+
         let Ok(lines) = Box::pin(logs::last_lines(client, &task.id, LINES_MAX)).await else {
             continue;
         };
@@ -84,12 +91,16 @@ fn failure_of<'t>(
     earlier: Option<&Service>,
     tasks: &[&'t Task],
 ) -> Option<(&'t Task, Finding)> {
-    // A rejected task has no output. The first failure is the cause of later ones.
+    // The first failure is the cause of later ones.
     let first_failed = tasks.iter().rfind(|task| state(task) == TaskState::Failed);
-    let is_unready = |task: &Task| {
-        is_wanted(task) && matches!(TaskCondition::of(task), TaskCondition::Unready(_))
+    let is_held_up = |task: &Task| {
+        let condition = TaskCondition::of(task);
+        let has_obstacle = matches!(condition, TaskCondition::Unready(_))
+            || condition.is_held_by(ObstacleKind::Preparation);
+        is_wanted(task) && has_obstacle
     };
-    let task = first_failed.or_else(|| tasks.iter().find(|task| is_unready(task)))?;
+    let rejected = tasks.iter().find(|task| state(task) == TaskState::Rejected);
+    let task = first_failed.or(rejected).or_else(|| tasks.iter().find(|task| is_held_up(task)))?;
 
     let name = service_name(task);
     let serving = tasks.iter().find(|task| TaskCondition::of(task).is_serving());

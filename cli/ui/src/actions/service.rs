@@ -14,7 +14,7 @@ use swarm_client::{
         mode::{is_job, scale_spec},
         service::name,
     },
-    plans::{force_new_tasks, scaled_to_zero},
+    plans::force_new_tasks,
 };
 
 use super::{confirmation, unknown_action, warnings_among};
@@ -121,8 +121,7 @@ async fn plan_update(
     rollback: Rollback,
 ) -> Result<Markup, Error> {
     let before = service.spec.clone().unwrap_or_default();
-    let mut findings = visit.client()?.plan_spec_change(&before, &spec).await;
-    findings.extend(scaled_to_zero(&before, &spec));
+    let findings = visit.client()?.plan_spec_change(&before, &spec).await;
 
     let changes = spec_changes(&before, &spec);
     let settings = if rollback == Rollback::Previous { spec.rollback } else { spec.update };

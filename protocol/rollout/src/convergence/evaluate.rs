@@ -178,6 +178,9 @@ fn progress(
     let is_other = |(_, task): &(&Instance, &Task)| is_wanted(task) && !ends.is_done(seen, task);
     if let Some((instance, task)) = newest(instances).find(is_other) {
         let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
+        if seen.condition(task).is_held_by(ObstacleKind::Preparation) {
+            let _ = write!(text, " ({})", error(task));
+        }
         if is_running(task) && !seen.up_to_date.contains(&task.id) {
             text.push_str(" with an outdated spec");
         }

@@ -64,6 +64,9 @@ fn condition_of_server(service: &ServiceSummary) -> ServiceCondition {
 
     match condition_of_update(service) {
         _ if running == 0 && !is_starting => ServiceCondition::Down,
+        Some(Canary | Updating | RollingBack) if service.unreached > 0 => {
+            ServiceCondition::UpdateBlocked
+        }
         Some(in_progress @ (Canary | Updating | RollingBack)) => in_progress,
         _ if running < desired && !is_starting => ServiceCondition::Degraded,
         Some(unsuccessful) if unsuccessful != Updated => unsuccessful,
@@ -155,6 +158,7 @@ impl<'s> ServiceHealth<'s> {
             ServiceCondition::Degraded => (Severity::Warning, "degraded"),
             ServiceCondition::Restarting => (Severity::Warning, "restarting"),
             ServiceCondition::NoSuitableNode => (Severity::Warning, "no suitable node"),
+            ServiceCondition::UpdateBlocked => (Severity::Warning, "update blocked"),
             ServiceCondition::UpdatePaused => (Severity::Warning, "update paused"),
             ServiceCondition::RollbackPaused => (Severity::Warning, "rollback paused"),
             ServiceCondition::RolledBack => (Severity::Warning, "rolled back"),
@@ -259,6 +263,16 @@ mod tests {
             };
             assert_eq!(ServiceHealth::of(&service).label, expected, "{service:?}");
         }
+    }
+
+    #[test]
+    fn update_whose_new_task_listens_elsewhere_is_a_problem() {
+        let update =
+            Some(UpdateStatus { state: UpdateState::Updating.into(), ..Default::default() });
+        let service =
+            ServiceSummary { desired: 1, running: 1, unreached: 1, update, ..Default::default() };
+
+        assert!(ServiceHealth::of(&service).severity.is_problem());
     }
 
     #[test]

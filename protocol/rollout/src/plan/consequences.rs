@@ -40,7 +40,7 @@ pub(super) fn of_steps(
             findings.extend(other_replicas(deployed, wanted));
         } else if step.action() == Action::Leave {
             after.push(deployed);
-        } else if occasion == Occasion::Rollback {
+        } else if occasion == Occasion::Rollback && step.successor.is_empty() {
             let statement = "stops, because the restored revision does not have it";
             let finding = FindingCode::ServiceStops.of_service(&step.name, statement);
             findings.push(finding.with_remedy("to bring it back, deploy its compose file"));

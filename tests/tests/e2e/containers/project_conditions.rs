@@ -45,7 +45,9 @@ fn mistyped_tag_and_its_correction_keep_the_task(machine: &Machine) {
     let container = machine.container("web");
 
     machine.write_services("web: {<<: *quick, command: sleep 1000, image: 'localhost:1/a:typo'}");
-    machine.try_run("up --wait-timeout 5s").expect_err("no such image");
+    let error = machine.try_run("up --wait-timeout 5s").expect_err("no such image");
+    assert_has(&error, "Warning: shop_web: ");
+
     machine.write_services(correct);
     machine.run("up");
 

@@ -14,7 +14,7 @@ use protocol::{
     wire::{service_spec::Mode, task_spec::Runtime},
     workload::RolloutPhase,
 };
-use rollout::health::{TaskCondition, runs_once};
+use rollout::health::{ObstacleKind, TaskCondition, runs_once};
 
 use super::{condition, is_active, is_lost, networks, shortened};
 use crate::control::logic::{
@@ -29,6 +29,7 @@ struct TaskTally<'v> {
     running: u64,
     waiting: u64,
     unplaced: u64,
+    unreached: u64,
     completed: u64,
     finished: u64,
     newest_error: Option<&'v Task>,
@@ -53,6 +54,7 @@ impl<'v> TaskTally<'v> {
         } else if is_active(task) && task.status.state < TaskState::RUNNING {
             self.waiting += 1;
             self.unplaced += u64::from(task.node_id.is_empty());
+            self.unreached += u64::from(condition.is_held_by(ObstacleKind::Route));
         }
 
         let has_error = !task.status.err.is_empty();
@@ -193,6 +195,7 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         restarts: 0,
         schedule: service.spec.cron_text().unwrap_or_default().to_owned(),
         unplaced: tally.unplaced,
+        unreached: tally.unreached,
         runs: service.runs().map(without_history),
         autoscale: service.spec.autoscale_range_text().unwrap_or_default().to_owned(),
         has_canaries: matches!(service.rollout_phase(), RolloutPhase::Trial(_)),
