@@ -58,6 +58,9 @@ const UNPACK_OPTIONS: [&str; 8] = [
 const EXIT_SUCCESS: i32 = 0;
 const EXIT_FILES_CHANGED: i32 = 1;
 
+/// The message with which tar takes the absolute names of an archive as relative ones.
+const ABSOLUTE_NAMES: &str = "tar: Removing leading `/' from";
+
 /// How much of a message of tar becomes the error.
 const ERROR_BYTES_MAX: u64 = 2000;
 
@@ -129,6 +132,10 @@ async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<ArchiveOrigin
         }
 
         let message = String::from_utf8_lossy(&line);
+        if message.starts_with(ABSOLUTE_NAMES) {
+            continue;
+        }
+
         match foreign::origin_of_skipped_attribute(&message) {
             Some(ArchiveOrigin::MacOs) => origin = ArchiveOrigin::MacOs,
             Some(ArchiveOrigin::Other) => {}
@@ -149,7 +156,7 @@ async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<ArchiveOrigin
 /// Makes an error of a message of tar. The one about paths is replaced, because it reads as if tar had gone on.
 fn explain(message: &str) -> StorageError {
     if message.starts_with("tar: Removing leading") {
-        let reason = "the archive has absolute paths, or paths with `..`";
+        let reason = "the archive has paths with `..`";
         return StorageError(format!("{reason}: pack the files with `tar cf FILE -C FOLDER .`"));
     }
     StorageError(message.to_owned())
@@ -340,9 +347,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn absolute_path_is_refused_with_advice() {
+    async fn absolute_path_stays_inside_the_volume() {
+        let delivery = Delivery::of("tar cP --transform s,^,$PWD/outside/, file").await;
+        assert_eq!(delivery.unpack().await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn path_above_the_volume_is_refused_with_advice() {
         let StorageError(error) =
-            Delivery::of("tar cP $PWD/file").await.unpack().await.unwrap_err();
+            Delivery::of("tar cP --transform s,^,../, file").await.unpack().await.unwrap_err();
         assert!(error.contains("-C FOLDER"), "{error}");
     }
 
@@ -383,9 +396,8 @@ mod tests {
     #[tokio::test]
     async fn archive_that_leaves_its_volume_is_refused() {
         for script in [
-            // A relative and an absolute path.
+            // A relative path.
             "tar cP --transform s,^,../outside/, file",
-            "tar cP --transform s,^,$PWD/outside/, file",
             // A file below a link, in the same archive and in an appended one.
             "ln -s ../outside link; tar c --transform s,^file,link/file, link file",
             "ln -s $PWD/outside link; tar c link; tar c --transform s,^file,link/file, file",

@@ -148,6 +148,15 @@ impl CopyChoice {
 
         let listed = self.listed.iter().flatten();
         clauses.extend(listed.filter_map(|copy| describe_switch(view, &self.group.node, copy)));
+
+        let old_node = view.node(&self.group.node.as_str().into());
+        if self.changes_node() && old_node.is_some_and(|node| node.status.state() != State::Ready) {
+            clauses.push(format!(
+                "{} is unreachable, and its tasks may still write to its copy: switch it off",
+                view.node_name(&self.group.node)
+            ));
+        }
+
         clauses.join("; ")
     }
 
