@@ -154,6 +154,14 @@ churn rounds='4':
 drill minutes seed='':
     SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e drill::database -- --nocapture
 
+# Edits, clones and moves of a project with databases in its folder: `just drill-folders 30`. Also needs SQLite.
+drill-folders minutes seed='':
+    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e drill::folders -- --nocapture
+
+# The models of sent folders and of a project's data, with many sequences.
+data-models sequences='100000':
+    SWARM_MODEL_SEQUENCES={{quote(sequences)}} cargo test --profile soak -p actors-manager -p node-containers --lib no_sequence_
+
 # Random steps through Docker Compose and swarmctl: `just compare 30`. Needs root, Docker and SWARM_TEST_COMPOSE=PROGRAM.
 compare minutes seed='':
     test -x "$SWARM_TEST_COMPOSE"

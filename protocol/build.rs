@@ -46,6 +46,7 @@ const FILES: &[&str] = &[
     "swarm/v1/permissions.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/plans.proto",
+    "swarm/v1/project_data.proto",
     "swarm/v1/project_facts.proto",
     "swarm/v1/replication.proto",
     "swarm/v1/sent_folders.proto",
@@ -82,6 +83,7 @@ const OWN: &[&str] = &[
     "swarm/v1/permissions.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/plans.proto",
+    "swarm/v1/project_data.proto",
     "swarm/v1/project_facts.proto",
     "swarm/v1/replication.proto",
     "swarm/v1/sent_folders.proto",
@@ -112,7 +114,9 @@ const METHODS_WITH_DEFAULTS: &[(&str, &str)] = &[
 /// these traits once a message contains a map or a list of messages.
 const HASHABLE_MESSAGES: &[&str] = &[
     ".swarm.v1.BackupPart",
+    ".swarm.v1.CompareFolderRequest",
     ".swarm.v1.ExecInput",
+    ".swarm.v1.FolderRules",
     ".swarm.v1.HostCertificate",
     ".swarm.v1.LocalVolume",
     ".swarm.v1.SavedGroup",
@@ -201,6 +205,10 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.ContainerStatus.image_volumes")
         .boxed(".docker.swarmkit.v1.Service.stable")
         .boxed(".docker.swarmkit.v1.Service.workload")
+        .boxed(".swarm.v1.CompareFolderRequest.rules")
+        .boxed(".swarm.v1.FolderComparison.merge")
+        .boxed(".swarm.v1.GetStackResponse.data")
+        .boxed(".swarm.v1.ProjectFacts.data")
         .boxed(".swarm.v1.StableSpec.workload")
 }
 

@@ -14,7 +14,7 @@ mod explain;
 mod extension;
 mod image;
 mod input;
-mod left_volumes;
+
 mod logs;
 #[cfg(test)]
 mod manual_tests;

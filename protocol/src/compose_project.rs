@@ -20,6 +20,9 @@ pub const PLANS_FEATURE: &str = "plans";
 /// The label of a secret that carries a sent file. Those of release 0.3 lack it.
 pub const SENT_FILE_LABEL: &str = "swarm.sent-file";
 
+/// The label with which a deployment lets a service create a deleted folder again. Each value counts once.
+pub const FRESH_START_LABEL: &str = "swarm.stack.fresh-start";
+
 /// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
 /// its settings for updates.
 const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";

@@ -22,7 +22,7 @@ pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 8] = [
+const OTHERS: [&str; 9] = [
     cluster_image::FEATURE,
     exec::SETTINGS_FEATURE,
     NETWORK_OF,
@@ -30,6 +30,7 @@ const OTHERS: [&str; 8] = [
     RERUNS_FEATURE,
     RunStreams::FEATURE,
     sent_folder::FEATURE,
+    sent_folder::MERGE_FEATURE,
     "stacks",
 ];
 

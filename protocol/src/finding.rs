@@ -56,7 +56,7 @@ finding_codes! {
     ImageSource = "image-source", Note;
     /// The volumes of an image are known only after its pull.
     UnknownImageVolumes = "unknown-image-volumes", Note;
-    /// `down` leaves the services of other profiles.
+    /// `down` leaves the services of other profiles or files.
     ServiceKept = "service-kept", Change;
     /// A service gets new tasks, with the cause.
     NewTasks = "new-tasks", Change;
@@ -66,6 +66,10 @@ finding_codes! {
     RouteHandover = "route-handover", Change;
     /// A folder is sent although tasks have written to it.
     FolderOverwritten = "folder-overwritten", Change;
+    /// Files of a sent folder are replaced or deleted.
+    FolderChanged = "folder-changed", Change;
+    /// Data follows its project folder to a new path.
+    FolderMoved = "folder-moved", Change;
     /// An anonymous volume is emptied, and its files are set aside.
     VolumeRenewed = "volume-renewed", Change;
     /// A new service has a volume whose data needs a thought.
@@ -118,13 +122,15 @@ finding_codes! {
     FileMaybeEdited = "file-maybe-edited", Warning;
     /// The changes of a folder have not reached its volume.
     FolderUnsent = "folder-unsent", Warning;
+    /// Ignored files are missing locally, and stay in the cluster.
+    FilesKept = "files-kept", Warning;
     /// A mount shows other files than those in the project folder.
     MountElsewhere = "mount-elsewhere", Warning;
     /// A service calls its own machine, and can run on any.
     HostGateway = "host-gateway", Warning;
     /// Traefik may not reach a service.
     Traefik = "traefik", Warning;
-    /// A volume is not deleted.
+    /// A volume or folder is not deleted.
     VolumeKept = "volume-kept", Warning;
     /// An automatic rollback keeps the password or `allow` list of a route.
     RestrictionKept = "restriction-kept", Warning;

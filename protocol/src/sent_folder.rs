@@ -7,6 +7,18 @@ use crate::swarm::{FolderListing, ListedEntry, listed_entry::Kind};
 /// The feature of nodes that bring later changes into such a volume.
 pub const FEATURE: &str = "sent-folders";
 
+/// The feature of nodes that decide about each file of such a volume.
+pub const MERGE_FEATURE: &str = "merged-folders";
+
+/// The file beside the data of a volume that names the image which has last brought files.
+pub const IMAGE_FILE: &str = "swarm-sent-image";
+
+/// The largest encoded listing.
+pub const LISTING_BYTES_MAX: usize = 128 << 20;
+
+/// The largest encoded size of the declarations and `.gitignore` files of a folder.
+pub const RULES_BYTES_MAX: usize = 192 << 10;
+
 /// The most files, folders and links in a listing.
 pub const ENTRIES_MAX: usize = 500_000;
 

@@ -21,7 +21,12 @@ impl Stack {
         let Some(path) = &self.project_folder else { return Ok(Default::default()) };
 
         let mut files = BTreeMap::new();
-        for mount in self.services.iter().flat_map(|service| bind_mounts(&service.spec)) {
+        for mount in self
+            .services
+            .iter()
+            .chain(&self.unselected)
+            .flat_map(|service| bind_mounts(&service.spec))
+        {
             files.insert(mount.source.clone(), file_facts(Path::new(&mount.source)));
         }
         let relative_sources = &self.relative_sources;

@@ -26,6 +26,11 @@ pub struct Place {
 }
 
 impl Place {
+    /// The path of the file, which can be relative to the working directory.
+    pub fn file_name(&self) -> &str {
+        &self.file
+    }
+
     /// A whole file.
     pub(crate) fn file(name: &str) -> Self {
         Self { file: name.into(), line: 0, column: 0, key: "".into() }

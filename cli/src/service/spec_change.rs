@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use protocol::{
-    finding::{Finding, FindingCode},
+    finding::FindingCode,
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{
@@ -11,7 +11,7 @@ use protocol::{
         update_service_request::Rollback,
     },
 };
-use rollout::plan::consequences;
+use rollout::plan::data::left_by_update;
 use swarm_client::{
     Client, Error,
     object::mode::{AUTOSCALED, is_job, scale_spec},
@@ -26,7 +26,7 @@ use super::{
     pinning, updates,
     warnings::warnings,
 };
-use crate::{explain, left_volumes, permissions::GuardedKind, text, value::Invalid};
+use crate::{explain, permissions::GuardedKind, text, value::Invalid};
 
 /// A service and its new number of replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -250,7 +250,7 @@ async fn write(
 
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
-        findings.extend(left_volumes::warnings(&before, &spec));
+        findings.extend(left_by_update(&before, &spec));
         let settings = change.settings(&service, &spec);
         let request = PlanRequest { spec: Some(spec), service_id: service.id, service_version };
         Box::pin(explain::plan(client, &before, request, settings, manner.format)).await?;

@@ -60,10 +60,6 @@ impl EndedDeployment<'_> {
         findings.append(&mut project.image_volumes.findings);
         findings.extend(self.incomplete("the volumes that the images declare", checked));
 
-        if is_complete {
-            findings.extend(Box::pin(project.sent_folders.unsent(client)).await);
-        }
-
         if let Some(began) = self.began {
             let tasks = project::examine_tasks(client, stack, self.before, began, findings);
             let checked = within(POLL_TIMEOUT, Box::pin(tasks)).await;

@@ -1,17 +1,13 @@
 //! `stack deploy`: its flags, and the steps from the files to a deployment.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::Stack;
 use protocol::{
     finding::{Finding, FindingCode},
-    swarm::{DeployStackRequest, GetStackRequest, GetStackResponse},
-    wire::{Service, ServiceSpec, container_spec::PullOptions},
+    swarm::DeployStackRequest,
+    wire::container_spec::PullOptions,
 };
-use rollout::compare::named_image;
-use swarm_client::{self, Client, Error, spec_warnings};
-use tonic::Code;
+use swarm_client::{self, Error, spec_warnings};
 
 use super::{
     aftermath,
@@ -23,7 +19,7 @@ use super::{
     project::{self},
     report::Report,
 };
-use crate::{connection::Connection, left_volumes, value};
+use crate::{connection::Connection, value};
 
 /// `stack deploy`.
 #[derive(Args)]
@@ -38,7 +34,8 @@ pub(crate) struct DeployStack {
 }
 
 /// Reads the compose files and deploys their stack.
-pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Result<(), Error> {
+pub(super) async fn deploy(mut command: DeployStack, connection: &Connection) -> Result<(), Error> {
+    command.options.is_named = command.stack.is_some();
     let stack = command.files.stack(command.stack)?;
     Box::pin(deploy_stack(stack, command.options, connection)).await
 }
@@ -70,7 +67,7 @@ async fn attempt(
     }
 
     let client = &mut connection.open().await?;
-    let stored = stored_stack(client, &stack.name).await?;
+    let stored = objects::stored_stack(client, &stack.name).await?;
     client.check_reads_values().await?;
     let running = objects::services(client, &stack.name).await?;
 
@@ -89,8 +86,7 @@ async fn attempt(
         stack.pulled_always.extend(pulled.names.iter().cloned());
     }
 
-    let preparation =
-        project::prepare(client, &mut stack, &running, stored.places, flags, findings);
+    let preparation = project::prepare(client, &mut stack, &running, &stored, flags, findings);
     let mut prepared = Box::pin(preparation).await?;
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
@@ -98,7 +94,6 @@ async fn attempt(
     for warning in spec_warnings::of_stack(client, &specs).await {
         findings.push(FindingCode::Spec.general(warning));
     }
-    findings.extend(find_left_volumes(&stack, &running));
 
     let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
     let request = DeployStackRequest {
@@ -107,7 +102,9 @@ async fn attempt(
         facts: Some(prepared.facts.clone()),
         ..Default::default()
     };
-    let outcome = Box::pin(Deployment::new(&stack, flags, request, report).run(client)).await;
+    let announcements = &prepared.sent_folders.announcements;
+    let deployment = Deployment::new(&stack, flags, request, announcements, report);
+    let outcome = Box::pin(deployment.run(client)).await;
     if flags.manner.dry_run || report.changes.is_none() {
         return outcome.and(reading_check);
     }
@@ -122,8 +119,12 @@ async fn attempt(
     Box::pin(ended.examine(client, &mut prepared, &mut report.findings)).await;
     outcome?;
 
+    if ended.has_waited {
+        Box::pin(prepared.sent_folders.confirm(client, &mut report.findings)).await?;
+    }
+
     let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
-    prepared.last_folders.save(&stack.name);
+
     pulled.forget(&names)?;
 
     let mut routes = specs.iter().flat_map(|spec| &spec.http);
@@ -131,38 +132,6 @@ async fn attempt(
         Box::pin(project::check_served(client, &names)).await?;
     }
     Ok(())
-}
-
-/// Names the volumes that the files take from their services. A new service counts as renamed if a service with
-/// its image has left the files.
-fn find_left_volumes(stack: &Stack, running: &[Service]) -> Vec<Finding> {
-    let specs = running.iter().filter_map(|service| service.spec.as_ref());
-    let deployed: BTreeMap<&str, &ServiceSpec> = specs.map(|spec| (spec.name(), spec)).collect();
-
-    let mut orphans = deployed.clone();
-    let active = stack.services.iter().map(|service| service.spec.name());
-    for name in active.chain(stack.inactive_services.iter().map(String::as_str)) {
-        orphans.remove(name);
-    }
-
-    let mut findings = Vec::new();
-    for new in stack.services.iter().map(|service| &service.spec) {
-        let renamed = || orphans.values().find(|old| named_image(old) == named_image(new));
-        if let Some(old) = deployed.get(new.name()).or_else(renamed) {
-            findings.extend(left_volumes::warnings(old, new));
-        }
-    }
-    findings
-}
-
-/// Returns what the leader has stored about a stack, and a ticket, which identifies the deployment that begins now.
-/// An older leader or Docker stores no stacks; the answer is then empty and has no ticket.
-async fn stored_stack(client: &mut Client, name: &str) -> Result<GetStackResponse, Error> {
-    let request = GetStackRequest { name: name.to_owned(), ..Default::default() };
-    match client.stacks.get(request).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(GetStackResponse::default()),
-        answer => Ok(answer?.into_inner()),
-    }
 }
 
 /// Adds the credentials of `docker login` to each service, so that nodes can pull private images.

@@ -12,7 +12,10 @@ use compose::{
 };
 use protocol::{
     finding::FindingCode,
-    swarm::{DeployStackRequest, DeploymentPlan, RolloutOptions, rollout_options::Wait},
+    swarm::{
+        CompareFolderRequest, DeployStackRequest, DeploymentPlan, RolloutOptions,
+        rollout_options::Wait,
+    },
     wire::CreateNetworkRequest,
 };
 use rollout::{SERVICE_KEY, planner::Planner};
@@ -26,7 +29,9 @@ use super::{
     older_leader,
     older_leader::OwnRenewals,
     options::DeployOptions,
-    plan, prune,
+    plan,
+    project::announce_folder,
+    prune,
     report::Report,
     rights,
 };
@@ -45,6 +50,8 @@ pub(super) struct Deployment<'d> {
     /// Whether the leader makes the plan. Otherwise this process does, and sends only specs.
     leader_plans: bool,
     renewals: OwnRenewals,
+    /// What the nodes with sent folders are told once the plan has passed its checks.
+    announcements: &'d [CompareFolderRequest],
     report: &'d mut Report,
 }
 
@@ -61,6 +68,7 @@ impl<'d> Deployment<'d> {
         stack: &'d Stack,
         flags: &'d DeployOptions,
         request: DeployStackRequest,
+        announcements: &'d [CompareFolderRequest],
         report: &'d mut Report,
     ) -> Self {
         let view = rollout_view(stack, flags);
@@ -78,6 +86,7 @@ impl<'d> Deployment<'d> {
             flags,
             leader_plans: request.ticket.is_some(),
             renewals: OwnRenewals::default(),
+            announcements,
             request,
             view,
             report,
@@ -173,6 +182,10 @@ impl<'d> Deployment<'d> {
         }
         Box::pin(self.create_networks(client, &mut plan)).await?;
         Box::pin(self.write_payloads(client, &mut plan)).await?;
+        for announcement in mem::take(&mut self.announcements) {
+            announce_folder(client, announcement).await?;
+        }
+
         Box::pin(self.renewals.run(client, &self.stack.name, &mut self.report.findings)).await?;
 
         if !self.leader_plans {

@@ -94,6 +94,15 @@ impl ProjectFiles {
         }
     }
 
+    pub(super) fn has_project_name(&self) -> bool {
+        self.project_name.is_some()
+    }
+
+    /// Returns the files that `-f` names.
+    pub(super) fn named_files(&self) -> Vec<PathBuf> {
+        self.file.iter().cloned().flat_map(separated).collect()
+    }
+
     pub(super) fn with_all_profiles(&self) -> Self {
         let mut files = self.clone();
         files.selection.profile = vec!["*".to_owned()];

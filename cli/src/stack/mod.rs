@@ -118,6 +118,8 @@ pub(crate) enum Command {
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         to: Option<u64>,
         #[command(flatten)]
+        leave: options::LeaveData,
+        #[command(flatten)]
         manner: service::ApplyOptions,
     },
     /// List the services of a stack
@@ -142,8 +144,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Inspect { stack, revision, format } => {
             revisions::inspect(&mut client.await?, &stack, revision, format).await
         }
-        Command::Rollback { stack, to, manner } => {
-            Box::pin(revisions::roll_back(&mut client.await?, &stack, to, manner)).await
+        Command::Rollback { stack, to, leave, manner } => {
+            Box::pin(revisions::roll_back(&mut client.await?, &stack, to, &leave, manner)).await
         }
         Command::Logs { stack, flags } => {
             let mut client = client.await?;

@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use compose::{NAMESPACE_LABEL, plan::is_of_stack};
-use protocol::wire::{
-    ListNetworksRequest, ListServicesRequest, Network, Service, Task, list_networks_request,
-    list_services_request, list_tasks_request,
+use protocol::{
+    swarm::{GetStackRequest, GetStackResponse},
+    wire::{
+        ListNetworksRequest, ListServicesRequest, Network, Service, Task, list_networks_request,
+        list_services_request, list_tasks_request,
+    },
 };
 pub(super) use rollout::object::listed;
 use swarm_client::{Client, Error, object::service::name};
+use tonic::Code;
 
 use crate::annotations;
 
@@ -78,4 +82,17 @@ pub(super) async fn networks(
         (annotations::name(annotations).to_owned(), network)
     };
     Ok(found.into_inner().networks.into_iter().map(named).collect())
+}
+
+/// Returns what the leader has stored about a stack, and a ticket, which identifies the deployment that begins now.
+/// An older leader or Docker stores no stacks; the answer is then empty and has no ticket.
+pub(super) async fn stored_stack(
+    client: &mut Client,
+    name: &str,
+) -> Result<GetStackResponse, Error> {
+    let request = GetStackRequest { name: name.to_owned(), ..Default::default() };
+    match client.stacks.get(request).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(GetStackResponse::default()),
+        answer => Ok(answer?.into_inner()),
+    }
 }

@@ -37,10 +37,18 @@ pub(super) struct DeployOptions {
     #[command(flatten)]
     pub(super) mounts: MountFlags,
     #[command(flatten)]
+    pub(super) leave: LeaveData,
+    #[command(flatten)]
     pub(super) manner: ApplyOptions,
     /// The value of `up --pull`. Unlike `--resolve-image never`, it does not turn off the use of local images.
     #[arg(skip)]
     pub(super) pull: Option<ImageResolution>,
+    /// Whether the command line names the project.
+    #[arg(skip)]
+    pub(super) is_named: bool,
+    /// Whether `up` has `--disposable`.
+    #[arg(skip)]
+    pub(super) is_disposable: bool,
     /// Whether `up` has `--no-build`.
     #[arg(skip)]
     pub(super) skips_builds: bool,
@@ -72,4 +80,19 @@ pub(super) struct MountFlags {
     /// Send a writable bind-mounted folder, such as ./conf, even if this replaces files that tasks have changed
     #[arg(long, value_name = "FOLDER", conflicts_with = "rollback_on_failure")]
     pub(super) overwrite: Vec<PathBuf>,
+}
+
+#[derive(Args)]
+pub(crate) struct LeaveData {
+    /// Go on although this service starts without its earlier data, which is not deleted
+    #[arg(long, value_name = "SERVICE")]
+    leave_data: Vec<String>,
+}
+
+impl LeaveData {
+    /// Returns the names that the values can stand for. Each is a full name, or a key in the files.
+    pub(super) fn service_names(&self, project: &str) -> Vec<String> {
+        let of_keys = self.leave_data.iter().map(|key| compose::project_service_name(project, key));
+        of_keys.chain(self.leave_data.clone()).collect()
+    }
 }

@@ -8,7 +8,7 @@ use protocol::{
         ServiceDifference, StackRevision, StackService,
     },
 };
-use rollout::planner::is_change;
+use rollout::{plan::data::left_by_update, planner::is_change};
 use serde_json::json;
 use swarm_client::{Client, Error};
 use tonic::Code;
@@ -17,10 +17,10 @@ use super::{
     changes::{ChangeAction, ObjectChange},
     follow::{OnFailure, RolloutView, SubmittedRevision, pending_services},
     objects,
+    options::LeaveData,
     report::Report,
 };
 use crate::{
-    left_volumes,
     output::{Format, json},
     service::ApplyOptions,
     text::{
@@ -187,6 +187,7 @@ pub(super) async fn roll_back(
     client: &mut Client,
     name: &str,
     number: Option<u64>,
+    leave: &LeaveData,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     // The leader issues a ticket with every read. The ticket's ID becomes the ID of the new revision.
@@ -202,6 +203,7 @@ pub(super) async fn roll_back(
         options: Some(RolloutOptions { wait: view.wait.into(), ..Default::default() }),
         revision: number.unwrap_or_default(),
         dry_run: true,
+        leaving_services: leave.service_names(name),
     };
     let answer = client.stacks.rollback(dry_run.clone()).await?.into_inner();
     let planned = answer.stack.unwrap_or_default();
@@ -209,12 +211,11 @@ pub(super) async fn roll_back(
     let differences = read_revision(client, name, target).await?.differences;
 
     let change = |step: &RolloutStep| rollback_change(step, &differences).with_cause(step.cause());
-    let mut report = Report {
+    let report = Report {
         changes: Some(planned.steps.iter().map(change).collect()),
-        findings: answer.plan.map_or_else(|| lost_restrictions(&differences), |plan| plan.findings),
+        findings: answer.plan.map_or_else(|| consequences(&differences), |plan| plan.findings),
         is_verbose: false,
     };
-    report.findings.extend(left_data(&differences));
 
     let mut outcome = Ok(());
     if !manner.dry_run {
@@ -231,20 +232,16 @@ pub(super) async fn roll_back(
     outcome.and(printed)
 }
 
-/// Names the restrictions that a rollback removes, for a leader that returns no plan.
-fn lost_restrictions(differences: &[ServiceDifference]) -> Vec<Finding> {
+/// Names the restrictions that a rollback removes and the data that it leaves, for a leader that returns no plan.
+fn consequences(differences: &[ServiceDifference]) -> Vec<Finding> {
     let running = Vec::from_iter(differences.iter().flat_map(|difference| &difference.running));
     let restored = Vec::from_iter(differences.iter().flat_map(|difference| &difference.deployed));
 
-    restriction::removed(&running, &restored)
-}
+    let mut findings = restriction::removed(&running, &restored);
 
-/// Names the services that have other data after a rollback.
-fn left_data(differences: &[ServiceDifference]) -> Vec<Finding> {
-    let mut findings = Vec::new();
     for difference in differences {
         if let ServiceDifference { deployed: Some(restored), running: Some(running) } = difference {
-            findings.extend(left_volumes::rollback_warnings(running, restored));
+            findings.extend(left_by_update(running, restored));
         }
     }
     findings

@@ -50,6 +50,7 @@ mod stop_guard;
 #[cfg(test)]
 mod tests;
 mod unfinished_request;
+mod used_folders;
 mod volumes;
 
 use std::{

@@ -13,8 +13,9 @@ use bollard::{
     models::VolumeCreateRequest,
     query_parameters::{ListContainersOptions, RemoveVolumeOptions},
 };
-use protocol::swarm::{CompareFolderRequest, FolderComparison, LocalVolume};
+use protocol::swarm::{ArchivePart, CompareFolderRequest, FolderComparison, LocalVolume};
 use serde_json::Value;
+use tokio::sync::mpsc;
 
 use super::{
     CALL_TIMEOUT, NodeEngine,
@@ -106,8 +107,9 @@ impl EngineVolumes {
     pub async fn compare_folder(
         &self,
         request: CompareFolderRequest,
+        listing: mpsc::Receiver<ArchivePart>,
     ) -> Result<FolderComparison, StorageError> {
-        Box::pin(sent_folder::compare(&self.node, request)).await
+        Box::pin(sent_folder::compare(&self.node, request, listing)).await
     }
 
     /// Whether the engine gets no containers from this node, because it is in swarm mode.

@@ -65,7 +65,7 @@ async fn answer(
             }
             result
         }
-        Input::CompareFolder(request) => match storage.compare_folder(request).await {
+        Input::CompareFolder(request) => match storage.compare_folder(request, archive).await {
             Ok(comparison) => {
                 output.send(Output::Folder(comparison).into()).await.ok();
                 Ok(())

@@ -32,9 +32,12 @@ use super::logic::{
     requests::{self, CopyChoice},
     standing,
 };
-use crate::control::{
-    Error,
-    logic::{service, volume_warnings},
+use crate::{
+    control::{
+        Error,
+        logic::{service, volume_warnings},
+    },
+    stacks::logic::data_record,
 };
 
 /// How long a command waits for a node to list volumes.
@@ -164,7 +167,11 @@ impl VolumeCalls {
         }
 
         let warning = standing::describe_removal(&view, &name, &node);
-        self.write(move |tx| Ok(removal::forget_copy(tx, &name, &node)?)).await?;
+        self.write(move |tx| {
+            removal::forget_copy(tx, &name, &node)?;
+            Ok(data_record::note_deleted_volume(tx, &name)?)
+        })
+        .await?;
         Ok(Ok(warning))
     }
 

@@ -5,12 +5,15 @@ use std::{collections::BTreeSet, time::Duration};
 use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::bindings::of_volume;
 use actors_state::store::View;
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use prost::Message;
 use protocol::{
     features,
     id::NodeId,
-    sent_folder::FEATURE,
-    swarm::{CompareFolderRequest, CompareFolderResponse, FolderComparison},
+    local_volume::{ArchiveChecksum, PART_BYTES_MAX},
+    sent_folder::{FEATURE, MERGE_FEATURE, RULES_BYTES_MAX},
+    swarm::{ArchivePart, CompareFolderRequest, CompareFolderResponse, FolderComparison},
 };
 use tokio::time::timeout;
 
@@ -29,12 +32,34 @@ impl VolumeCalls {
         self,
         request: CompareFolderRequest,
     ) -> Result<CompareFolderResponse, Error> {
+        self.ask_nodes(CompareFolderRequest { is_preview: false, ..request }, Bytes::new()).await
+    }
+
+    /// The same with the encoded listing of the client, so that each node decides about each file.
+    pub async fn preview_merge(
+        self,
+        request: CompareFolderRequest,
+        listing: Bytes,
+    ) -> Result<CompareFolderResponse, Error> {
+        self.ask_nodes(CompareFolderRequest { is_preview: true, ..request }, listing).await
+    }
+
+    async fn ask_nodes(
+        self,
+        request: CompareFolderRequest,
+        listing: Bytes,
+    ) -> Result<CompareFolderResponse, Error> {
+        if request.rules.as_ref().is_some_and(|rules| rules.encoded_len() > RULES_BYTES_MAX) {
+            return Err(Error::invalid(
+                "the .gitignore files of the folder are too large: shorten them",
+            ));
+        }
         check_name(&request.volume)?;
         let view = self.store.view();
 
         let mut calls = Vec::new();
         for node in nodes_with(&view, &request.volume) {
-            calls.push(self.compare_on(&view, node, request.clone()));
+            calls.push(self.compare_on(&view, node, request.clone(), &listing));
         }
         let copies = stream::iter(calls).buffered(CONCURRENT_CALLS_MAX).collect().await;
         Ok(CompareFolderResponse { copies })
@@ -45,21 +70,28 @@ impl VolumeCalls {
         view: &View,
         node: NodeId,
         request: CompareFolderRequest,
+        listing: &Bytes,
     ) -> FolderComparison {
         let node_name = view.node_name(node.as_str()).to_owned();
         let unknown = |failure| FolderComparison { failure, ..Default::default() };
 
         let description = view.node(&node).and_then(|node| node.description.as_ref());
-        let comparison =
-            if description.is_some_and(|node| features::contains(node.features(), FEATURE)) {
-                match timeout(ANSWER_TIMEOUT, self.nodes().call(view, &node, request)).await {
-                    Ok(Ok(comparison)) => comparison.unwrap_or_default(),
-                    Ok(Err(error)) => unknown(error.to_string()),
-                    Err(_) => unknown(format!("node {node_name} did not answer in time")),
-                }
-            } else {
-                unknown(format!("node {node_name} needs swarmd 0.4.0"))
-            };
+        let has_feature =
+            |feature| description.is_some_and(|node| features::contains(node.features(), feature));
+        let reads_listing = request.is_preview && has_feature(MERGE_FEATURE);
+        let parts = if reads_listing { in_parts(listing) } else { Vec::new() };
+
+        let comparison = if has_feature(FEATURE) {
+            let nodes = self.nodes();
+            let call = nodes.upload(view, &node, request, stream::iter(parts).boxed());
+            match timeout(ANSWER_TIMEOUT, call).await {
+                Ok(Ok(comparison)) => comparison.unwrap_or_default(),
+                Ok(Err(error)) => unknown(error.to_string()),
+                Err(_) => unknown(format!("node {node_name} did not answer in time")),
+            }
+        } else {
+            unknown(format!("node {node_name} needs swarmd 0.4.0"))
+        };
         FolderComparison { node_name, ..comparison }
     }
 }
@@ -79,4 +111,12 @@ fn nodes_with(view: &View, volume: &str) -> BTreeSet<NodeId> {
     }
     nodes.retain(|node| view.node(node).is_some());
     nodes
+}
+
+/// Cuts a listing into messages for a node. The last one is empty, and has the checksum.
+fn in_parts(listing: &Bytes) -> Vec<ArchivePart> {
+    let mut checksum = ArchiveChecksum::default();
+
+    let pieces = listing.chunks(PART_BYTES_MAX).map(|piece| listing.slice_ref(piece));
+    pieces.chain([Bytes::new()]).map(|piece| checksum.part(piece)).collect()
 }

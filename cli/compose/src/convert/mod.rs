@@ -2,6 +2,7 @@
 
 mod build;
 mod container;
+pub(crate) mod data_settings;
 mod deploy;
 mod fixed_addresses;
 mod ignored;
@@ -71,6 +72,7 @@ pub struct Stack {
     pub pulled_always: BTreeSet<String>,
     /// The relative paths by which a Compose project names the sources of bind mounts, by their absolute paths.
     pub relative_sources: BTreeMap<String, String>,
+    pub data: data_settings::DataSettings,
 }
 
 /// A value, and the place that defines it.
@@ -158,6 +160,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         inactive_services: inactive.keys().map(|key| scope.service_name(key)).collect(),
         unselected: Vec::new(),
         external_volumes: scope.external_volumes,
+        data: data_settings::read(&root, project_folder.as_deref())?,
         project_folder,
         builds: scope.builds,
         pulled_always: scope.pulled_always,

@@ -116,6 +116,10 @@ impl FileScope {
         let scope = Self { depth: self.depth + 1, ..scope };
         let Some(mut included) = scope.read_all(&files, context)? else { return Ok(()) };
         merge::remove_reset(&mut included);
+        if let Some(settings) = included.get("x-swarm") {
+            return Err(settings.error("move these settings to the file that includes this one"));
+        }
+
         let sections = root.as_map_mut().expect("a file is a mapping");
         for section in SECTIONS {
             let Some(objects) = included.get(section) else { continue };
@@ -162,7 +166,9 @@ fn read(
         return Err(root.error("this is not a compose file: it must be a mapping with `services`"));
     };
     // Extensions hold anchors, whose values are interpolated where they are used.
-    keys.retain(|key, _| !key.starts_with("x-"));
+    keys.retain(|key, value| {
+        !key.starts_with("x-") || (key == "x-swarm" && has_project_settings(value))
+    });
     interpolate_tree(&mut root, &|name| variables.get(name).map(str::to_owned), context)?;
     let [.., models] = root.fields([
         "version", "name", "include", "services", "networks", "volumes", "secrets", "configs",
@@ -174,6 +180,13 @@ fn read(
     root.remove("version");
     LongForm { folder, variables, context }.file(&mut root)?;
     Ok(root)
+}
+
+/// Whether a top-level `x-swarm` is more than an anchor for the settings of services. Near misses such as `protected` count,
+/// so that they get an error.
+fn has_project_settings(extension: &Node) -> bool {
+    let mut keys = extension.as_map().into_iter().flat_map(Mapping::keys);
+    keys.any(|key| ["file", "protect", "."].iter().any(|start| key.starts_with(start)))
 }
 
 /// The services of the files that `extends` names. Each file is read once.

@@ -58,6 +58,12 @@ impl Project<'_> {
         self.root.get("name").and_then(Node::as_text)
     }
 
+    /// Returns the keys of all services, including those of inactive profiles.
+    pub fn service_keys(&self) -> impl Iterator<Item = &String> {
+        let active = self.root.get("services").and_then(Node::as_map);
+        active.into_iter().chain([&self.inactive]).flat_map(Mapping::keys)
+    }
+
     /// Returns one compose file with the same meaning.
     pub fn to_yaml(&self) -> String {
         yaml::print(&self.root)

@@ -234,8 +234,11 @@ fn link_in_a_place_of_an_earlier_release_causes_a_warning_and_no_new_task() {
     let release = checkout("volumes: [./dir:/a, ./compose.yml:/b:ro]");
     let current = release.path().join("current");
     symlink(release.path(), &current).unwrap();
-    let place =
-        MountPlace { node_id: "n1".into(), path: current.join("dir").display().to_string() };
+    let place = MountPlace {
+        node_id: "n1".into(),
+        path: current.join("dir").display().to_string(),
+        ..Default::default()
+    };
     let mut cluster = Cluster::default();
     cluster.places.paths.insert("./dir".into(), place);
 

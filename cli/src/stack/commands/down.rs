@@ -1,14 +1,12 @@
 //! `swarmctl down`: removes a project, its clients before their databases.
 
 use clap::Args;
-use protocol::{
-    finding::{Finding, FindingCode},
-    wire::Service,
-};
+use protocol::wire::Service;
 use swarm_client::{Client, Error, object::service::name};
 
 use super::{
-    ServiceKeys, order::DependencyGraph, target::DeployedProject, volumes::ProjectVolumes,
+    ServiceKeys, order::DependencyGraph, scope::RemovalScope, target::DeployedProject,
+    volumes::ProjectVolumes,
 };
 use crate::{
     connection::Connection,
@@ -35,7 +33,7 @@ pub(crate) struct DownProject {
     /// Delete the volumes without asking
     #[arg(short, long, requires = "volumes")]
     yes: bool,
-    /// Also remove services that are no longer in the compose files, which is the default
+    /// With -f, also remove the services of other compose files; without -f, that is the default
     #[arg(long)]
     remove_orphans: bool,
 }
@@ -50,12 +48,21 @@ pub(super) async fn run(
     let files = files.followed_by(flags.files);
     let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
     let mut findings = Vec::new();
-    let part = selected_part(&project, &files, &flags.services.keys, &mut findings)?;
+    let stored = objects::stored_stack(&mut project.client, &project.name).await?;
+    let record = stored.data.unwrap_or_default();
+
+    let scope = RemovalScope {
+        files: &files,
+        keys: &flags.services.keys,
+        with_orphans: flags.remove_orphans,
+    };
+    let part = scope.selected_part(&project, &record, &mut findings)?;
     let removed = part.clone().unwrap_or_else(|| project.services.clone());
 
     let mut volumes = ProjectVolumes::default();
     if flags.volumes {
-        let search = ProjectVolumes::find(&mut project, &files, part.as_deref(), &mut findings);
+        let search =
+            ProjectVolumes::find(&mut project, &files, part.as_deref(), &record, &mut findings);
         volumes = Box::pin(search).await?;
     } else {
         findings.extend(Box::pin(left_by_removal(&mut project.client, &removed)).await);
@@ -79,38 +86,6 @@ pub(super) async fn run(
     }
 
     Box::pin(volumes.delete(&project.client)).await
-}
-
-/// Returns the services that the user has selected by their keys or by profiles; `None` for the whole project.
-fn selected_part(
-    project: &DeployedProject,
-    files: &ProjectFiles,
-    keys: &[String],
-    findings: &mut Vec<Finding>,
-) -> Result<Option<Vec<Service>>, Error> {
-    if !keys.is_empty() {
-        return project.selected(keys).map(Some);
-    }
-
-    let Some(of_other_profiles) = files.services_of_other_profiles_if_known()? else {
-        // Release 0.3 removes the whole project in this case.
-        let message =
-            "no compose file was found: --profile is ignored, and `down` applies to all services";
-        findings.push(FindingCode::IneffectiveFlag.general(message));
-        return Ok(None);
-    };
-
-    let deployed = project.services.iter().cloned();
-    let (staying, selected): (Vec<_>, Vec<_>) =
-        deployed.partition(|service| of_other_profiles.contains(name(service)));
-    if staying.is_empty() {
-        return Ok(None);
-    }
-
-    let names = objects::listed(staying.iter().map(name).collect());
-    let message = format!("Keeping the services of other profiles: {names}");
-    findings.push(FindingCode::ServiceKept.general(message));
-    Ok(Some(selected))
 }
 
 /// Removes groups of services, each after the tasks of the one before have stopped.

@@ -7,6 +7,7 @@ mod lifecycle;
 mod order;
 mod own_volumes;
 mod ps;
+mod scope;
 mod streams;
 mod target;
 mod up;

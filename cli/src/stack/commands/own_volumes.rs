@@ -5,13 +5,56 @@ use protocol::{
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     local_volume::SLOT_SUFFIX,
-    swarm::LocalVolume,
+    swarm::{LocalVolume, ProjectData, data_use::Kind},
     wire::{Service, ServiceSpec},
 };
 use swarm_client::{Error, object::service::name};
 
 /// The label in which Docker Compose records the project that created a volume.
 const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
+
+pub(super) fn check_unprotected(project: &str, record: &ProjectData) -> Result<(), Error> {
+    if !record.is_protected {
+        return Ok(());
+    }
+
+    Err(Error::Failed(format!(
+        "nothing was removed, because the project {project} is protected: run `down` without \
+         --volumes, or first have an admin deploy it with `x-swarm: {{protect: false}}`"
+    )))
+}
+
+/// Names the recorded places of a project that are of no kind which `down --volumes` deletes, and that none of the
+/// `others` mounts.
+pub(super) fn kept_places(
+    record: &ProjectData,
+    listed: &[LocalVolume],
+    is_own: impl Fn(&str) -> bool,
+    others: &[ServiceSpec],
+) -> Vec<Finding> {
+    let (staying, left): (Vec<_>, Vec<_>) =
+        record.uses.iter().partition(|one| others.iter().any(|spec| spec.name() == one.service));
+    let is_left =
+        |location: &str| !is_own(location) && staying.iter().all(|one| one.location != location);
+
+    let mut findings = Vec::new();
+    for path in left.iter().filter(|one| one.kind() == Kind::NodePath).map(|one| &one.location) {
+        findings.push(FindingCode::VolumeKept.about(path, format!("{path} stays on its node")));
+    }
+
+    for LocalVolume { name, node_id, .. } in listed.iter().filter(|copy| is_left(&copy.name)) {
+        let finding = FindingCode::VolumeKept.about(name, format!("volume {name} stays"));
+
+        if record.own_volumes.contains(name) {
+            findings.push(finding.with_remedy(format!(
+                "to delete it, run `swarmctl volume rm {name} --node {node_id}`"
+            )));
+        } else if left.iter().any(|one| one.location == *name) {
+            findings.push(finding);
+        }
+    }
+    findings
+}
 
 /// Returns the copies that belong to the project alone, and warns of related copies that stay.
 pub(super) fn deletable(

@@ -46,6 +46,9 @@ pub(crate) struct UpProject {
     /// Override the replicas of a service for this deployment
     #[arg(long, value_name = "SERVICE=REPLICAS")]
     scale: Vec<ServiceReplicas>,
+    /// Let the key that first deploys this project, such as a preview, delete its volumes with `down -v`
+    #[arg(long)]
+    disposable: bool,
     #[command(flatten)]
     options: DeployOptions,
 }
@@ -84,7 +87,8 @@ pub(super) async fn run(
     connection: &Connection,
 ) -> Result<(), Error> {
     let keys = &flags.services.keys;
-    let mut project = files.followed_by(flags.files).load()?;
+    let files = files.followed_by(flags.files);
+    let mut project = files.load()?;
     project.check_services(keys.iter().map(String::as_str))?;
     for ServiceReplicas { key, replicas } in &flags.scale {
         project.set_replicas(key, *replicas)?;
@@ -96,6 +100,8 @@ pub(super) async fn run(
 
     let mut options = flags.options;
     options.skips_builds = flags.no_build;
+    options.is_named = files.has_project_name();
+    options.is_disposable = flags.disposable;
     // As in Compose, the dependencies of named services keep their tasks.
     let is_named = |service: &&StackService| keys.is_empty() || keys.contains(&service.key);
     let named = stack.services.iter().filter(is_named).map(|service| &service.spec);

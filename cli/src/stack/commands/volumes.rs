@@ -8,7 +8,7 @@ use std::{
 use compose::{Stack, StackService};
 use protocol::{
     finding::Finding,
-    swarm::{LocalVolume, RemoveLocalVolumeRequest},
+    swarm::{IntendedCall, LocalVolume, ProjectData, RemoveLocalVolumeRequest},
     wire::{ListServicesRequest, RemoveServiceRequest, Service},
 };
 use swarm_client::{Client, Error, object::service::name, resolve::NodeNames};
@@ -16,7 +16,9 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::{
-    own_volumes::{check_no_active_run, deletable, ended_runs, is_own},
+    own_volumes::{
+        check_no_active_run, check_unprotected, deletable, ended_runs, is_own, kept_places,
+    },
     target::DeployedProject,
 };
 use crate::{image::push::blocking, permissions, stack::files::ProjectFiles, text};
@@ -42,8 +44,11 @@ impl ProjectVolumes {
         project: &mut DeployedProject,
         files: &ProjectFiles,
         part: Option<&[Service]>,
+        record: &ProjectData,
         findings: &mut Vec<Finding>,
     ) -> Result<Self, Error> {
+        check_unprotected(&project.name, record)?;
+
         let removed = part.unwrap_or(&project.services);
         let mut stack = match part {
             Some(part) => stack_around(part, files)?,
@@ -56,9 +61,12 @@ impl ProjectVolumes {
         let mut others = Vec::from_iter(left_out);
 
         let client = &mut project.client;
-        let path = "/swarm.v1.LocalVolumes/RemoveLocalVolume";
-        let removal = permissions::call(path, &RemoveLocalVolumeRequest::default());
-        permissions::check(client, &[removal]).await?;
+        let is_disposable = !record.disposable_by.is_empty();
+        let is_admin = match permissions::check(client, &[removal_call("")]).await {
+            Ok(()) => true,
+            Err(error) if is_disposable && error.has_code(Code::PermissionDenied) => false,
+            Err(error) => return Err(error),
+        };
 
         let listed = client.local_volumes(None).await?;
         if !listed.warnings.is_empty() {
@@ -77,8 +85,22 @@ impl ProjectVolumes {
         let goes =
             |service: &Service| removed.iter().chain(&ended_runs).any(|gone| gone.id == service.id);
         others.extend(all.into_iter().filter(|one| !goes(one)).filter_map(|one| one.spec));
-        let is_own = |volume: &str| is_own(volume, &stack, removed);
+
+        let is_own = |volume: &str| {
+            let is_created = is_disposable && record.own_volumes.iter().any(|own| own == volume);
+            let goes_with_project = is_created && part.is_none();
+            let may_be_deleted = is_admin || is_created;
+
+            goes_with_project || (may_be_deleted && is_own(volume, &stack, removed))
+        };
+        findings.extend(kept_places(record, &listed.volumes, is_own, &others));
+
         let copies = deletable(listed.volumes, &project.name, is_own, &others, findings);
+        permissions::check(
+            client,
+            &Vec::from_iter(copies.iter().map(|copy| removal_call(&copy.name))),
+        )
+        .await?;
 
         let nodes = client.volume_nodes(&[], &copies).await;
         Ok(Self { copies, ended_runs, nodes })
@@ -137,6 +159,11 @@ impl ProjectVolumes {
     fn describe(&self, copy: &LocalVolume) -> String {
         format!("volume {} on {}", copy.name, self.nodes.name(&copy.node_id))
     }
+}
+
+fn removal_call(volume: &str) -> IntendedCall {
+    let request = RemoveLocalVolumeRequest { name: volume.to_owned(), ..Default::default() };
+    permissions::call("/swarm.v1.LocalVolumes/RemoveLocalVolume", &request)
 }
 
 /// Reads the files with all profiles, because a part can share volumes with the services of any. If another profile

@@ -9,7 +9,7 @@ use protocol::{
     features,
     objects::{Node, unix_nanos},
     swarm::{
-        CompareFolderRequest, DeployStackRequest, DeploymentPlan, GetStackRequest,
+        CompareFolderRequest, DeployStackRequest, DeploymentPlan, GetStackRequest, ImagePaths,
         rollout_step::Action,
     },
     wire::{self, ListNodesRequest},
@@ -17,7 +17,10 @@ use protocol::{
 use rollout::plan::{ClusterFacts, Executor, Plan, force_new_tasks, is_forced};
 use swarm_client::{
     Client, Error,
-    object::{service::name, task::service_name},
+    object::{
+        service::name,
+        task::{is_wanted, service_name},
+    },
 };
 use tonic::Code;
 
@@ -34,6 +37,12 @@ pub(super) async fn plan(
     request: &DeployStackRequest,
     objects: &mut StackPlan,
 ) -> Result<DeploymentPlan, Error> {
+    let data = request.facts.as_ref().and_then(|facts| facts.data.as_ref());
+    if data.is_some_and(|data| data.protects == Some(true) || data.is_disposable) {
+        let text = "x-swarm.protect and --disposable need swarmd 0.5.0: upgrade the managers";
+        return Err(Error::Failed(text.to_owned()));
+    }
+
     let request = DeployStackRequest { services: objects.messages(), ..request.clone() };
     let specs = client.service_specs().await?;
     let listed = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
@@ -80,6 +89,10 @@ async fn stack_snapshot<'c>(
 
     if request.facts.as_ref().is_some_and(|facts| !facts.services.is_empty()) {
         for task in objects::tasks(client, &services).await? {
+            if let Some(declared) = task.declared_volumes().filter(|_| is_wanted(&task)) {
+                let paths = declared.paths.clone();
+                cluster.data.images.insert(service_name(&task).to_owned(), ImagePaths { paths });
+            }
             cluster.tasks.entry(service_name(&task).to_owned()).or_default().push(task);
         }
 

@@ -4,12 +4,16 @@ use std::{collections::BTreeMap, env};
 
 use compose::Stack;
 use protocol::{
+    compose_project::FRESH_START_LABEL,
     finding::Finding,
     swarm::{ProjectFacts, ReplaceCause, ServiceFacts},
-    wire::{Service, Task},
+    wire::{Service, ServiceSpec, Task},
 };
 use rollout::mounts::MountPlan;
-use swarm_client::{Client, Error, object::service};
+use swarm_client::{
+    Client, Error,
+    object::{service, task::is_running},
+};
 
 use super::{
     anonymous_volumes,
@@ -64,7 +68,7 @@ impl FactSources<'_> {
             let mut facts = ServiceFacts { deferred_order, ..Default::default() };
 
             if let Some(deployed) = deployed {
-                facts.set_requested(self.requested_cause(deployed, &tasks, findings));
+                facts.set_requested(self.requested_cause(&wanted.spec, deployed, &tasks, findings));
             }
             if self.mounts.followed_sources.contains_key(name) {
                 facts.files = mounted_files::read(&wanted.spec, self.stack);
@@ -83,6 +87,7 @@ impl FactSources<'_> {
     /// Returns the reason for new tasks that a flag or the files of this machine give.
     fn requested_cause(
         &self,
+        wanted: &ServiceSpec,
         deployed: &Service,
         tasks: &[Task],
         findings: &mut Vec<Finding>,
@@ -92,11 +97,15 @@ impl FactSources<'_> {
         let has_replaced_folder =
             local_sources.is_some() && follows_replaced_folders(deployed, tasks, findings);
 
+        // A task that waits for a deleted folder lacks the permission to create it.
+        let mut own = tasks.iter().filter(|task| task.service_id == deployed.id);
+        let awaits_folder = wanted.label(FRESH_START_LABEL).is_some() && !own.any(is_running);
+
         if self.options.recreated.contains(name) {
             ReplaceCause::Forced
         } else if self.sent_folders.services_without_new_image.contains(name) {
             ReplaceCause::ChangedFolder
-        } else if has_replaced_folder {
+        } else if has_replaced_folder || awaits_folder {
             ReplaceCause::ReplacedFolder
         } else if local_sources
             .is_some_and(|sources| mounts_earlier_release(deployed, tasks, sources))

@@ -3,17 +3,17 @@
 mod anonymous_volumes;
 mod builds;
 mod certificates;
+mod data_facts;
 mod external_volumes;
 mod facts;
 mod failures;
 mod image_volumes;
-mod last_folders;
 mod local_engine;
 mod mounted_files;
 mod named_images;
+mod origin;
 mod pack;
 mod pulled;
-mod renamed;
 
 mod sent;
 mod sent_folders;
@@ -25,7 +25,7 @@ use compose::{COMPOSE_LABEL, Stack};
 use protocol::{
     finding::Finding,
     local_volume::is_name,
-    swarm::{ProjectFacts, StackPlaces},
+    swarm::{DataFacts, GetStackResponse, ProjectFacts, StackPlaces},
     wire::{Node, Service},
 };
 use rollout::{
@@ -39,12 +39,12 @@ pub(super) use self::{
     certificates::check_served,
     failures::examine_tasks,
     image_volumes::{ImageVolumes, left_by_removal},
+    origin::file_key,
     pulled::PulledServices,
-    sent_folders::compare as compare_folder,
+    sent_folders::calls::{announce as announce_folder, compare as compare_folder},
 };
 use self::{
-    facts::FactSources, last_folders::LastFolders, named_images::Deployed,
-    sent_folders::SentFolders,
+    data_facts::LocalData, facts::FactSources, named_images::Deployed, sent_folders::SentFolders,
 };
 use super::{
     objects,
@@ -61,7 +61,6 @@ pub(super) struct PreparedProject {
     pub(super) image_volumes: ImageVolumes,
     pub(super) sent_folders: SentFolders,
     pub(super) facts: ProjectFacts,
-    pub(super) last_folders: LastFolders,
 }
 
 /// Whether a service is from `swarmctl up`.
@@ -91,41 +90,31 @@ pub(super) async fn prepare(
     client: &mut Client,
     stack: &mut Stack,
     running: &[Service],
-    stored: Option<StackPlaces>,
+    stored: &GetStackResponse,
     options: &DeployOptions,
     findings: &mut Vec<Finding>,
 ) -> Result<PreparedProject, Error> {
-    if stack.project_folder.is_none() {
-        let MountFlags { send_files, reset_mounts, overwrite } = &options.mounts;
-        if *send_files || *reset_mounts || !overwrite.is_empty() {
-            return Err(Error::usage(
-                "--send-files, --reset-mounts and --overwrite need --compose",
-            ));
-        }
-        findings.extend(Box::pin(settle_orders(client, stack, running)).await);
-        Box::pin(external_volumes::search(client, stack, findings)).await;
-        return Ok(PreparedProject { facts: facts::of_command(stack), ..Default::default() });
-    }
+    let Some(folder) = stack.project_folder.clone() else {
+        return Box::pin(prepare_plain_stack(client, stack, running, options, findings)).await;
+    };
 
     Box::pin(external_volumes::check(client, stack, findings)).await?;
     let pusher = Pusher::new(client, options.manner.quiet).await?;
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
 
-    let stored = stored.unwrap_or_default();
+    let stored_places = stored.places.clone().unwrap_or_default();
+    let mut places = stored_places.clone();
+    let mut local = LocalData::examine(client, &folder, &mut places, options);
     let planning =
-        plan_mounts(client, stack, deployed, &pusher.nodes, &stored, &options.mounts, findings);
-    let plan = Box::pin(planning).await?;
+        plan_mounts(client, stack, deployed, &pusher.nodes, &places, &options.mounts, findings);
+    let mut plan = Box::pin(planning).await?;
+    local.check(stack, &mut plan.places, findings)?;
+
     let mut sent_folders = SentFolders::new(&plan, options)?;
 
     findings.extend(Box::pin(settle_orders(client, stack, running)).await);
 
-    let last_folders = Box::pin(LastFolders::open(client, stack)).await;
-    if running.is_empty() {
-        findings.extend(Box::pin(renamed::find(client, stack, &last_folders)).await);
-    } else {
-        last_folders.find_namesake(&stack.name, findings);
-    }
     if !stack.builds.is_empty() || !plan.fills.is_empty() {
         Box::pin(rights::check_before_push(client, stack, running)).await?;
     }
@@ -155,10 +144,28 @@ pub(super) async fn prepare(
         sent_folders: &sent_folders,
         image_volumes: &image_volumes,
     };
-    let facts = Box::pin(sources.collect(client, findings)).await?;
+    let mut facts = Box::pin(sources.collect(client, findings)).await?;
+    let data = local.into_facts(stack, stored.data.as_deref(), options);
+    facts.data = Some(Box::new(DataFacts { images: image_volumes.known_paths(stack), ..data }));
 
-    let places = Some(plan.places).filter(|places| *places != stored);
-    Ok(PreparedProject { places, image_volumes, sent_folders, facts, last_folders })
+    let places = Some(plan.places).filter(|places| *places != stored_places);
+    Ok(PreparedProject { places, image_volumes, sent_folders, facts })
+}
+
+async fn prepare_plain_stack(
+    client: &mut Client,
+    stack: &mut Stack,
+    running: &[Service],
+    options: &DeployOptions,
+    findings: &mut Vec<Finding>,
+) -> Result<PreparedProject, Error> {
+    let MountFlags { send_files, reset_mounts, overwrite } = &options.mounts;
+    if *send_files || *reset_mounts || !overwrite.is_empty() {
+        return Err(Error::usage("--send-files, --reset-mounts and --overwrite need --compose"));
+    }
+    findings.extend(Box::pin(settle_orders(client, stack, running)).await);
+    Box::pin(external_volumes::search(client, stack, findings)).await;
+    Ok(PreparedProject { facts: facts::of_command(stack), ..Default::default() })
 }
 
 /// Replaces the bind mounts of a project, packs the files to send, and says what becomes of each mount.
@@ -184,7 +191,7 @@ async fn plan_mounts(
         deployed: deployed.services.iter().filter_map(mounts_of).collect(),
     })?;
     findings.extend(of_mounts);
-    sent::add_secrets(stack, &plan.sent_files, findings)?;
+    sent::add_secrets(stack, &plan, findings)?;
     Ok(plan)
 }
 

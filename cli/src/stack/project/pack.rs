@@ -1,6 +1,7 @@
 //! Packs a file or a folder of a project for its way to a node.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, Metadata},
     io::{self, BufWriter, Read, Write},
     os::unix::{ffi::OsStrExt, fs::MetadataExt},
@@ -19,7 +20,7 @@ use protocol::{
 };
 use ring::digest::{Context, Digest, SHA256, digest};
 use swarm_client::error::reason;
-use tar::{Builder, Header};
+use tar::{Builder, Header, HeaderMode};
 
 use crate::image::archive::{ImageArchive, scratch_file};
 
@@ -30,6 +31,7 @@ const READ_BY_ALL: u32 = 0o004;
 pub(super) struct FolderContent {
     pub(super) digest: String,
     pub(super) has_files: bool,
+    pub(super) listing: FolderListing,
 }
 
 /// The data of a secret.
@@ -65,11 +67,12 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 /// Packs a file or folder as a secret. Equal content gives equal data, so an unchanged file replaces no task.
-pub(super) fn secret(path: &Path) -> io::Result<SecretFile> {
+/// The folders at the relative paths `mount_points` are packed empty.
+pub(super) fn secret(path: &Path, mount_points: &[PathBuf]) -> io::Result<SecretFile> {
     let found = path.metadata().map_err(unreadable(path))?;
     let [uid, gid, mode] = access(&found);
     let file = FileTarget { name: String::new(), uid: uid.to_string(), gid: gid.to_string(), mode };
-    let private_path = first_private_path(path)?;
+    let private_path = first_private_path(path, mount_points)?;
     if found.is_file() && (1..=SECRET_BYTES_MAX as u64).contains(&found.len()) {
         let data = fs::read(path).map_err(unreadable(path))?;
         return Ok(SecretFile { data, is_packed: false, file, private_path });
@@ -86,7 +89,8 @@ pub(super) fn secret(path: &Path) -> io::Result<SecretFile> {
         Ok(())
     };
     let data =
-        archive(path, GzEncoder::new(Vec::new(), Compression::default()), normalize)?.finish()?;
+        archive(path, mount_points, GzEncoder::new(Vec::new(), Compression::default()), normalize)?
+            .finish()?;
     if data.len() > SECRET_BYTES_MAX {
         return Err(unreadable(path)(too_large()));
     }
@@ -94,11 +98,11 @@ pub(super) fn secret(path: &Path) -> io::Result<SecretFile> {
 }
 
 /// A private file of another owner was given to the user that needs it.
-fn first_private_path(top: &Path) -> io::Result<Option<PathBuf>> {
+fn first_private_path(top: &Path, mount_points: &[PathBuf]) -> io::Result<Option<PathBuf>> {
     let own_id = rustix::process::geteuid().as_raw();
 
     let mut first = None;
-    walk(top, |entry| {
+    walk(top, mount_points, |entry| {
         if entry.metadata.mode() & READ_BY_ALL == 0 && entry.metadata.uid() == own_id {
             first.get_or_insert_with(|| entry.path.clone());
         }
@@ -109,14 +113,14 @@ fn first_private_path(top: &Path) -> io::Result<Option<PathBuf>> {
 
 /// An image with a folder as it is.
 pub(super) fn image(folder: &Path, platform: &Platform) -> io::Result<ImageArchive> {
-    let layer = archive(folder, BufWriter::new(scratch_file()?), |_, _| Ok(()))?;
+    let layer = archive(folder, &[], BufWriter::new(scratch_file()?), |_, _| Ok(()))?;
     ImageArchive::of_layer(layer.into_inner()?, platform)
 }
 
 /// Reads a folder without packing it.
 pub(super) fn content(folder: &Path) -> io::Result<FolderContent> {
     let mut entries = Vec::new();
-    walk(folder, |entry| {
+    walk(folder, &[], |entry| {
         let name =
             entry.name.strip_prefix(FILL_FOLDER).unwrap_or(&entry.name).as_os_str().as_bytes();
         if name.is_empty() {
@@ -142,7 +146,7 @@ pub(super) fn content(folder: &Path) -> io::Result<FolderContent> {
 
     let listing = FolderListing::new(entries);
     let digest = cluster_image::digest(digest(&SHA256, &listing.encode_to_vec()).as_ref());
-    Ok(FolderContent { digest, has_files: listing.has_files() })
+    Ok(FolderContent { digest, has_files: listing.has_files(), listing })
 }
 
 fn hash_of(path: &Path) -> io::Result<Digest> {
@@ -160,11 +164,12 @@ fn hash_of(path: &Path) -> io::Result<Digest> {
 /// Writes a tar archive whose top entry is a file or folder. `edit` can change each header.
 fn archive<W: Write>(
     top: &Path,
+    mount_points: &[PathBuf],
     output: W,
     mut edit: impl FnMut(&mut Header, &Metadata) -> io::Result<()>,
 ) -> io::Result<W> {
     let mut archive = Builder::new(output);
-    walk(top, |WalkedEntry { path, name, metadata }| {
+    walk(top, mount_points, |WalkedEntry { path, name, metadata }| {
         let mut header = Header::new_gnu();
         header.set_metadata(metadata);
         edit(&mut header, metadata)?;
@@ -183,7 +188,20 @@ fn archive<W: Write>(
         }
         Ok(())
     })?;
+    for folder in missing_folders(top, mount_points) {
+        let mut header = Header::new_gnu();
+        header.set_metadata_in_mode(&top.metadata()?, HeaderMode::Deterministic);
+        archive.append_data(&mut header, Path::new(FILL_FOLDER).join(folder), io::empty())?;
+    }
     archive.into_inner()
+}
+
+/// Returns the mount points, and the folders around them that `top` lacks. Each folder precedes its content.
+fn missing_folders<'p>(top: &Path, mount_points: &'p [PathBuf]) -> BTreeSet<&'p Path> {
+    let around = mount_points.iter().flat_map(|point| point.ancestors());
+    let absent = around.filter(|folder| !top.join(folder).exists());
+
+    absent.chain(mount_points.iter().map(PathBuf::as_path)).collect()
 }
 
 /// A file, a folder or a symbolic link.
@@ -195,9 +213,18 @@ struct WalkedEntry {
 }
 
 /// Visits a file or folder and all that is in it, each folder before its content, in the order of the names.
-fn walk(top: &Path, mut visit: impl FnMut(&WalkedEntry) -> io::Result<()>) -> io::Result<()> {
+/// It skips `mount_points`.
+fn walk(
+    top: &Path,
+    mount_points: &[PathBuf],
+    mut visit: impl FnMut(&WalkedEntry) -> io::Result<()>,
+) -> io::Result<()> {
     let mut open = vec![(top.canonicalize()?, PathBuf::from(FILL_FOLDER))];
     while let Some((path, name)) = open.pop() {
+        if mount_points.iter().any(|point| name == Path::new(FILL_FOLDER).join(point)) {
+            continue;
+        }
+
         let metadata = path.symlink_metadata().map_err(unreadable(&path))?;
         let entry = WalkedEntry { path, name, metadata };
 
@@ -241,7 +268,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(17 << 20).unwrap();
 
-        let error = secret(file.path()).err().unwrap();
+        let error = secret(file.path(), &[]).err().unwrap();
 
         assert!(error.to_string().contains("at most 500 KiB"), "{error}");
     }

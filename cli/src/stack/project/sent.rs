@@ -1,15 +1,18 @@
 //! Packs the files that the mount plan sends, and gives them to their services as secrets.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
-use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
+use compose::{Declared, FileRole, NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
     compose_project::SENT_FILE_LABEL,
-    container_option::Instruction,
+    container_option::{Instruction, volume_name},
     finding::{Finding, FindingCode},
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
 };
-use rollout::mounts::SentFile;
+use rollout::mounts::{MountPlan, SentFile};
 use swarm_client::Error;
 
 use super::pack::{self, SecretFile};
@@ -17,15 +20,20 @@ use super::pack::{self, SecretFile};
 /// Adds a secret for each sent file to a stack. Services that mount the same file share its secret.
 pub(super) fn add_secrets(
     stack: &mut Stack,
-    sent_files: &[SentFile],
+    plan: &MountPlan,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Error> {
     let mut secrets = BTreeMap::new();
-    for sent in sent_files {
+    for sent in &plan.sent_files {
+        check_not_data(stack, sent)?;
+        let covered = covered_folders(stack, plan, sent);
+        let name = secret_name(sent, &covered);
+
         let service = stack.services.iter_mut().find(|service| service.spec.name() == sent.service);
         let StackService { spec, place, .. } = service.expect("the plan has got only these");
 
-        let packed = pack::secret(&sent.source).map_err(|error| place.diagnostic(error))?;
+        let packed =
+            pack::secret(&sent.source, &covered).map_err(|error| place.diagnostic(error))?;
         let SecretFile { data, is_packed, file, private_path } = packed;
 
         let container = spec.container_mut().expect("every service of a stack has one");
@@ -42,17 +50,63 @@ pub(super) fn add_secrets(
             container.add_instruction(unpack).map_err(|error| place.diagnostic(error))?;
         }
         container.secrets.push(SecretReference {
-            secret_name: sent.secret.clone(),
+            secret_name: name.clone(),
             target: Some(Target::File(FileTarget { name: sent.target.clone(), ..file })),
             ..Default::default()
         });
 
-        let value = secret_spec(&stack.name, &sent.secret, data);
-        secrets.insert(&sent.secret, Declared { place: place.clone(), value });
+        let value = secret_spec(&stack.name, &name, data);
+        secrets.insert(name, Declared { place: place.clone(), value });
     }
 
     stack.secrets.own.extend(secrets.into_values());
     Ok(())
+}
+
+/// Fails for a single file that is declared as data, because its tasks could not write to it.
+fn check_not_data(stack: &Stack, sent: &SentFile) -> Result<(), Error> {
+    match stack.data.files.get(&sent.source) {
+        Some(Declared { place, value: FileRole::Data }) if sent.source.is_file() => {
+            let text = "a single file is sent read-only: mount the folder that contains it";
+            Err(place.diagnostic(text).into())
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns the written folders inside a sent one over which its service mounts their live data.
+fn covered_folders(stack: &Stack, plan: &MountPlan, sent: &SentFile) -> Vec<PathBuf> {
+    let project = stack.project_folder.clone().unwrap_or_default();
+    let service = stack.services.iter().find(|service| service.spec.name() == sent.service);
+    let mounts = service
+        .and_then(|service| service.spec.container())
+        .into_iter()
+        .flat_map(|container| &container.mounts);
+
+    let is_written = |inner: &&Path| {
+        let source = sent.source.join(inner);
+        let is_volume = plan.fills.values().any(|folder| folder.source == source);
+        is_volume
+            || (!source.is_file()
+                && plan.places.paths.keys().any(|key| project.join(key) == source))
+    };
+
+    let inner = mounts
+        .filter(|mount| mount.readonly)
+        .filter_map(|mount| Path::new(&mount.target).strip_prefix(&sent.target).ok());
+    inner.filter(is_written).map(Path::to_owned).collect()
+}
+
+/// Returns the name of a secret. Another service may need the same folder with the content of the `covered` ones.
+fn secret_name(sent: &SentFile, covered: &[PathBuf]) -> String {
+    if covered.is_empty() {
+        return sent.secret.clone();
+    }
+
+    let variant = volume_name(&sent.secret, &PathBuf::from_iter(covered).to_string_lossy());
+    let (words, _) = sent.secret.rsplit_once('-').expect("it ends in a checksum");
+    let (_, checksum) = variant.rsplit_once('-').expect("it ends in a checksum");
+    format!("{words}-{checksum}")
 }
 
 fn secret_spec(stack: &str, name: &str, data: Vec<u8>) -> SecretSpec {

@@ -37,6 +37,7 @@ async fn prepare(visit: &Visit) -> Result<PreparedRollback, Error> {
         ticket: found.ticket,
         options: Some(Default::default()),
         dry_run: false,
+        leaving_services: Vec::new(),
     };
     Ok(PreparedRollback { request, differences: found.differences, newest_revision })
 }

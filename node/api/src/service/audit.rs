@@ -90,6 +90,7 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "Stacks/Rollback"
         | "Stacks/Forget"
         | "HttpRoutes/RenewHost"
+        | "FolderMerges/PreviewMerge"
         | "SentFolders/CompareFolder"
         | "VolumeMoves/CancelMove"
         | "ClusterImages/CommitPush"

@@ -17,6 +17,7 @@ mod dispatcher;
 mod exec;
 mod extensions;
 mod first_message;
+mod folder_merges;
 mod health;
 mod http_routes;
 mod images;
@@ -62,12 +63,13 @@ use protocol::{
         advisor_server::AdvisorServer, conditions_server::ConditionsServer,
         diagnostics_server::DiagnosticsServer, doubt_server::DoubtServer,
         exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
-        extensions_server::ExtensionsServer, ingress_server::IngressServer,
-        local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
-        permissions_server::PermissionsServer, plans_server::PlansServer,
-        replication_server::ReplicationServer, sent_folders_server::SentFoldersServer,
-        stacks_server::StacksServer, summaries_server::SummariesServer,
-        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
+        extensions_server::ExtensionsServer, folder_merges_server::FolderMergesServer,
+        ingress_server::IngressServer, local_volumes_server::LocalVolumesServer,
+        networks_server::NetworksServer, permissions_server::PermissionsServer,
+        plans_server::PlansServer, replication_server::ReplicationServer,
+        sent_folders_server::SentFoldersServer, stacks_server::StacksServer,
+        summaries_server::SummariesServer, updates_server::UpdatesServer,
+        usage_server::UsageServer, viewer_server::ViewerServer,
         volume_backups_server::VolumeBackupsServer, volume_data_server::VolumeDataServer,
         volume_moves_server::VolumeMovesServer,
     },
@@ -229,6 +231,8 @@ impl Services {
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
         let volume_backups = VolumeBackupsServer::new(volumes.clone());
         let volume_data = VolumeDataServer::new(volumes.clone());
+        let folder_merges =
+            FolderMergesServer::new(folder_merges::MergePreviews::new(volumes.clone()));
         let sent_folders = SentFoldersServer::new(volumes.clone());
         let volume_moves = VolumeMovesServer::new(volumes.clone());
         let volumes = LocalVolumesServer::new(volumes);
@@ -277,6 +281,7 @@ impl Services {
             .add_service(limited!(volume_backups).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(volume_moves))
             .add_service(limited!(sent_folders))
+            .add_service(limited!(folder_merges))
             .add_service(limited!(volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(volume_data.max_decoding_message_size(EXEC_BYTES_MAX))
             // Assignments have no limit: a node opens the stream again until it has received them.

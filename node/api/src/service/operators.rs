@@ -4,6 +4,7 @@
 use std::{future::ready, time::Duration};
 
 use actors_security::access::logic::deployer;
+use actors_state::api::Caller;
 use futures_util::{StreamExt, stream};
 use http::Request;
 use http_body::Frame;
@@ -64,7 +65,10 @@ async fn check_deployer(
         let data =
             body.frame().await.ok_or_else(unreadable)??.into_data().map_err(|_| unreadable())?;
         if let Some(message) = first.push(&data).map_err(|_| unreadable())? {
-            deployer::check(rpc, message, &(access.view)())
+            let Some(Caller::Operator { name, .. }) = head.extensions.get() else {
+                return Err(Status::internal("the caller is no operator"));
+            };
+            deployer::check(name, rpc, message, &(access.view)())
                 .map_err(|error| control_error(&error))?;
             break;
         }

@@ -76,6 +76,6 @@ fn check_call(view: &View, caller: &Caller, call: &IntendedCall) -> Result<(), E
             let request: ImageRequest = deployer::decode(&call.request)?;
             retention::remove(view, &request.image, is_admin(caller)).map(drop)
         }
-        _ => deployer::check(rpc, &call.request, view),
+        _ => deployer::check(&author(view, caller)?.name, rpc, &call.request, view),
     }
 }

@@ -2,8 +2,10 @@
 
 use std::{
     fs, io,
-    os::fd::AsRawFd,
-    os::unix::fs::{PermissionsExt, fchown},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{PermissionsExt, fchown},
+    },
     path::{Path, PathBuf},
 };
 
@@ -19,6 +21,7 @@ use crate::{
     observed_container::ObservedContainer,
     plan::ContainerPlan,
     source_disks::{Presence, SourceDisks, mount_points},
+    used_folders::UsedFolders,
 };
 
 /// The minor version of the API from which an engine creates the source of a bind mount itself.
@@ -43,10 +46,18 @@ impl TaskContainer {
             if self.creates_local_folder(mount) && !is_system_path(&source) {
                 self.await_disk(Path::new(&source)).await?;
             }
-            if self.is_new_folder_of_project(mount).await {
+            let holds_data = self.is_data_of_project(mount);
+            if holds_data {
+                self.check_not_vanished(&source).await?;
+            }
+
+            if holds_data && self.is_new_folder(&source).await {
                 let path = PathBuf::from(&source);
                 let created = spawn_blocking(move || create_and_open(&path)).await;
                 self.new_folders.borrow_mut().extend(created.ok().and_then(Result::ok));
+
+                // This records the folder, which exists now.
+                self.check_not_vanished(&source).await?;
             }
             if self.needs_folder_from_daemon(mount).await? {
                 // An error is ignored, because the engine then refuses the container and names the
@@ -82,20 +93,48 @@ impl TaskContainer {
         Ok(())
     }
 
-    /// Whether the source of a writable bind mount of a Compose project is missing, and meant for its data.
-    async fn is_new_folder_of_project(&self, mount: &Mount) -> bool {
+    /// Returns a temporary error while a folder is missing that an earlier task of the service has had. Only `up`,
+    /// which names that folder, starts it empty. The output folder of a job may well be deleted.
+    async fn check_not_vanished(&self, source: &str) -> Result<(), ExecutorError> {
+        let record_folder = self.node.config.record_folder.parent();
+        let Some(folder) = record_folder.filter(|_| self.task.job_iteration.is_none()) else {
+            return Ok(());
+        };
+        let is_missing = is_missing(source).await;
+
+        // No other task runs between reading and writing the record.
+        let used = UsedFolders::load(folder);
+        let was_used = used.contains(&self.task, source);
+        if is_missing && was_used {
+            return Err(ExecutorError::Temporary(format!(
+                "waiting for {source}, which was moved or deleted: run `swarmctl up` in the new \
+                 project folder, or create it to start without its data"
+            )));
+        }
+
+        if !is_missing
+            && !was_used
+            && let Err(error) = used.add(&self.task, source, folder)
+        {
+            tracing::warn!(task_id = self.task.id, %error, "use of a folder not recorded");
+        }
+        Ok(())
+    }
+
+    /// Whether a mount is a writable folder of a Compose project, and so meant for its data.
+    fn is_data_of_project(&self, mount: &Mount) -> bool {
         let source = mount.source.as_deref().unwrap_or_default();
         let is_compose = self.task.service_annotations.as_ref().is_some_and(is_of_project);
         let is_of_system = is_system_path(source) || Path::new(source).starts_with("/etc");
         let is_writable = mount.read_only != Some(true);
-        if !is_compose || is_of_system || !is_writable || !self.creates_local_folder(mount) {
-            return false;
-        }
 
-        let found = tokio::fs::symlink_metadata(source).await;
-        let is_missing = found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        is_compose && !is_of_system && is_writable && self.creates_local_folder(mount)
+    }
+
+    /// Whether this daemon creates a folder for the user of the container.
+    async fn is_new_folder(&self, source: &str) -> bool {
         // The users of a rootless engine have numbers on this machine that the daemon does not know.
-        is_missing && self.confinement().await.is_ok_and(|engine| !engine.is_rootless)
+        is_missing(source).await && self.confinement().await.is_ok_and(|engine| !engine.is_rootless)
     }
 
     /// Gives the folders that were created for this container to its user, who could otherwise not write to them.
@@ -170,4 +209,9 @@ fn create_and_open(path: &Path) -> io::Result<fs::File> {
 fn is_empty(folder: &fs::File) -> bool {
     let path = format!("/proc/self/fd/{}", folder.as_raw_fd());
     Presence::of(Path::new(&path)) == Presence::Empty
+}
+
+async fn is_missing(path: &str) -> bool {
+    let found = tokio::fs::symlink_metadata(path).await;
+    found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }

@@ -4,10 +4,8 @@
 //! the next task completes the change or undoes it.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    ffi::OsStr,
+    collections::BTreeSet,
     io,
-    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
 };
 
@@ -15,23 +13,22 @@ use bytes::Bytes;
 use node_images::digest_of;
 use prost::Message;
 use protocol::swarm::{
-    CompareFolderRequest, FolderAnnouncement, FolderComparison, FolderListing, ListedEntry,
-    SentFolderRecord, folder_comparison::State, listed_entry::Kind,
+    CompareFolderRequest, FolderAnnouncement, FolderComparison, FolderListing, FolderRules,
+    SentFolderRecord, folder_comparison::State,
 };
-use walkdir::WalkDir;
 
 use super::{
-    layer::{Layer, LayerEntry},
-    logic::{self, FoundEntry, Need, TaskWish},
-    record::LockedRecord,
-    volume_files::{NewAccess, VolumeFiles},
+    execution::FolderChange,
+    layer::Layer,
+    logic::{self, Need, TaskWish},
+    merge::{Merge, MergeRequest, NodeFiles, unknown_file},
+    record::{ImageNote, LockedRecord},
+    summary::{self, NAMED_PATHS_MAX},
+    volume_files::VolumeFiles,
 };
 use crate::confinement::Confinement;
 
-/// How many conflicts are named.
-const CONFLICTS_MAX: usize = 5;
-
-/// The beginning of the name of a folder beside the data, with the files of tasks that one change has overwritten.
+/// The beginning of the name of a folder beside the data, with the files that one change has set aside.
 const OVERWRITTEN_PREFIX: &str = "overwritten-";
 
 /// The folder that an engine has for a volume.
@@ -63,8 +60,7 @@ impl VolumeFolder {
         locked.save()
     }
 
-    /// Records that an image was sent, if the volume has all its files. A folder that was sent without files is meant
-    /// for data, and never gets a version.
+    /// Records that an image was sent, if the volume has all its files, or has come from a volume that had got it.
     pub(super) fn recognize(&self, image: &str, layer: &Layer) -> io::Result<()> {
         let mut locked = self.lock()?;
         if !logic::may_recognize(&locked.record, image) {
@@ -72,7 +68,10 @@ impl VolumeFolder {
         }
 
         let versions = vec![layer.listing()?];
-        if versions[0].has_files() && self.conflicts(&versions)?.is_empty() {
+        if let Some(note) = ImageNote::read(&self.beside).filter(|note| note.image == image) {
+            self.take_over(&mut locked.record, &versions[0], &note)?;
+        } else if self.conflicts(&versions)?.is_empty() {
+            locked.record.began_empty = !versions[0].has_files();
             locked.record.versions = versions;
             logic::note_image(&mut locked.record, image);
         } else {
@@ -81,7 +80,50 @@ impl VolumeFolder {
         locked.save()
     }
 
-    /// Answers the question of a deployment, and records its announcement.
+    /// Begins the record of a volume that was moved or restored, from the listing of its last image.
+    fn take_over(
+        &self,
+        record: &mut SentFolderRecord,
+        listing: &FolderListing,
+        note: &ImageNote,
+    ) -> io::Result<()> {
+        let files = VolumeFiles::open(&self.data)?;
+
+        // If changes were withheld, it is unknown what was sent to the paths that differ.
+        let mut entries = Vec::new();
+        for entry in &listing.entries {
+            let is_known = !note.is_partial || files.find(&entry.path)?.matches(Some(entry));
+            entries.push(if is_known { entry.clone() } else { unknown_file(&entry.path) });
+        }
+
+        // Until a deployment brings the rules, all files count as ignored, so a rollback deletes none.
+        let ignore_files = [(String::new(), "*".to_owned())].into();
+        record.rules.get_or_insert(FolderRules { ignore_files, ..Default::default() });
+
+        record.versions = vec![FolderListing::new(entries)];
+        record.is_partial = note.is_partial;
+        logic::note_image(record, &note.image);
+        Ok(())
+    }
+
+    /// Says what a merge with the listing of a client would do.
+    pub(super) fn preview(
+        &self,
+        request: &CompareFolderRequest,
+        wanted: &FolderListing,
+    ) -> io::Result<FolderComparison> {
+        let mut locked = self.lock()?;
+        let record = &mut locked.record;
+        record.rules = request.rules.as_deref().cloned();
+
+        let request = MergeRequest { record, wanted, overwrites: request.overwrites };
+        let merge = Merge::plan(request, &VolumeFiles::open(&self.data)?)?;
+
+        Ok(summary::comparison(&merge, record, wanted))
+    }
+
+    /// Records the announcement and the rules of a deployment. A client of release 0.4 has no rules, and gets a
+    /// comparison of the folder as a whole.
     pub(super) fn compare(
         &self,
         request: &CompareFolderRequest,
@@ -96,9 +138,20 @@ impl VolumeFolder {
             locked.save()?;
         }
 
-        let record = &locked.record;
+        let Some(rules) = request.rules.clone() else {
+            return self.compare_whole(&locked.record, request);
+        };
+        locked.record.rules = Some(*rules);
+        locked.save().map(|()| FolderComparison::default())
+    }
+
+    fn compare_whole(
+        &self,
+        record: &SentFolderRecord,
+        request: &CompareFolderRequest,
+    ) -> io::Result<FolderComparison> {
         let mut comparison = FolderComparison::default();
-        if record.versions.is_empty() {
+        if record.versions.is_empty() || record.began_empty {
             return Ok(comparison);
         }
         if has_only(record, &request.content_digest) {
@@ -128,34 +181,42 @@ impl VolumeFolder {
         // Another task may have made the change since the caller has read the record.
         let need = logic::need(&locked.record, wish, unix_seconds);
         let wanted = layer.listing()?;
-        let wanted_digest = digest_of(&wanted.encode_to_vec());
+        let overwrites = need == Need::Overwrite;
 
         let mut conflicts = Vec::new();
-        match need {
-            Need::Nothing => {}
-            // An empty folder, as after a failed checkout, deletes nothing.
-            Need::Change if !wanted.has_files() => {}
-            Need::Change if has_only(&locked.record, &wanted_digest) => {
-                logic::note_image(&mut locked.record, &wish.image);
-            }
-            Need::Change | Need::Overwrite => {
-                let aside = self.beside.join(format!("{OVERWRITTEN_PREFIX}{unix_seconds}"));
-                let change = FolderChange::survey(self, &locked.record, &wanted, aside)?;
+        if overwrites || (need == Need::Change && wanted.has_files()) {
+            let files = VolumeFiles::open(&self.data)?;
+            let request = MergeRequest { record: &locked.record, wanted: &wanted, overwrites };
+            let merge = Merge::plan(request, &files)?;
 
-                if need == Need::Overwrite || change.conflicts.is_empty() {
-                    change.apply(&mut locked, layer, confinement)?;
-                    logic::note_image(&mut locked.record, &wish.image);
-                } else {
-                    conflicts = change.conflicts.into_iter().take(CONFLICTS_MAX).collect();
-                    locked.record.refused_digest = wanted_digest;
-                    locked.record.refused_paths.clone_from(&conflicts);
-                }
+            if merge.contested.is_empty() {
+                merge.record_start(&mut locked.record);
+                locked.save()?;
+
+                let aside = self.free_aside_folder(unix_seconds);
+                FolderChange { merge: &merge, files: &files, confinement, aside }.apply(layer)?;
+
+                merge.record_end(&mut locked.record);
+                locked.record.merged_digest = digest_of(&wanted.encode_to_vec());
+                locked.record.began_empty &= !overwrites;
+                logic::note_image(&mut locked.record, &wish.image);
+            } else {
+                conflicts = merge.contested.into_iter().take(NAMED_PATHS_MAX).collect();
+                locked.record.refused_digest = digest_of(&wanted.encode_to_vec());
+                locked.record.refused_paths.clone_from(&conflicts);
             }
         }
 
         logic::note_wish(&mut locked.record, wish);
         locked.save()?;
         Ok(conflicts)
+    }
+
+    /// Returns a folder that no earlier change has used, even within the same second.
+    fn free_aside_folder(&self, unix_seconds: u64) -> PathBuf {
+        let mut folders =
+            (unix_seconds..).map(|time| self.beside.join(format!("{OVERWRITTEN_PREFIX}{time}")));
+        folders.find(|folder| !folder.exists()).expect("the numbers do not end")
     }
 
     fn lock(&self) -> io::Result<LockedRecord<'_>> {
@@ -177,7 +238,7 @@ impl VolumeFolder {
 
         let mut found = Vec::new();
         for path in paths {
-            if found.len() == CONFLICTS_MAX {
+            if found.len() == NAMED_PATHS_MAX {
                 break;
             }
             if !files.find(path)?.is_from(versions, path) {
@@ -186,163 +247,15 @@ impl VolumeFolder {
         }
         Ok(found)
     }
-
-    /// Whether a folder of the volume contains anything that was not sent.
-    fn has_unsent_content(&self, path: &[u8], sent: &[FolderListing]) -> bool {
-        let entries =
-            WalkDir::new(self.data.join(OsStr::from_bytes(path))).follow_root_links(false);
-        entries.into_iter().flatten().any(|entry| {
-            let relative = entry.path().strip_prefix(&self.data).unwrap_or(entry.path());
-            is_unsent(relative.as_os_str().as_bytes(), sent)
-        })
-    }
 }
 
 /// Whether the last change is complete, and has brought the content with this digest.
 fn has_only(record: &SentFolderRecord, digest: &str) -> bool {
     let [version] = &record.versions[..] else { return false };
-    !record.image.is_empty() && digest_of(&version.encode_to_vec()) == digest
-}
-
-fn is_unsent(path: &[u8], sent: &[FolderListing]) -> bool {
-    sent.iter().all(|version| version.get(path).is_none())
+    let is_merged = !record.is_partial && record.merged_digest == digest;
+    !record.image.is_empty() && (is_merged || digest_of(&version.encode_to_vec()) == digest)
 }
 
 fn paths_of<'v>(versions: impl IntoIterator<Item = &'v FolderListing>) -> BTreeSet<&'v Bytes> {
     versions.into_iter().flat_map(|version| &version.entries).map(|entry| &entry.path).collect()
-}
-
-/// One change of a volume.
-struct FolderChange<'c> {
-    files: VolumeFiles,
-    sent: Vec<FolderListing>,
-    wanted: &'c FolderListing,
-    /// What the volume has at each path of the sent and the wanted versions.
-    found: BTreeMap<Bytes, FoundEntry>,
-    conflicts: BTreeSet<Bytes>,
-    /// The files that tasks had written before a version brought the same.
-    kept: BTreeSet<Bytes>,
-    /// The folder for what tasks have written at a path of the wanted version.
-    aside: PathBuf,
-}
-
-impl<'c> FolderChange<'c> {
-    /// Reads what the volume has at the paths that the change concerns.
-    fn survey(
-        folder: &VolumeFolder,
-        record: &SentFolderRecord,
-        wanted: &'c FolderListing,
-        aside: PathBuf,
-    ) -> io::Result<Self> {
-        let files = VolumeFiles::open(&folder.data)?;
-        let sent = &record.versions;
-        let known = || sent.iter().chain([wanted]);
-
-        let mut found = BTreeMap::new();
-        let mut conflicts = BTreeSet::new();
-        let mut kept = BTreeSet::from_iter(record.kept_paths.iter().cloned());
-        for path in paths_of(known()) {
-            let entry = files.find(path)?;
-            let becomes_file = wanted.get(path).is_some_and(|new| new.kind() != Kind::Folder);
-            let is_in_the_way =
-                entry.is_folder() && becomes_file && folder.has_unsent_content(path, sent);
-            if is_in_the_way || !entry.is_from(known(), path) {
-                conflicts.insert(path.clone());
-            } else if becomes_file && entry != FoundEntry::Absent && is_unsent(path, sent) {
-                kept.insert(path.clone());
-            }
-            found.insert(path.clone(), entry);
-        }
-        Ok(Self { files, sent: sent.clone(), wanted, found, conflicts, kept, aside })
-    }
-
-    /// Changes the files. The caller stores the record afterwards.
-    fn apply(
-        mut self,
-        locked: &mut LockedRecord<'_>,
-        layer: &Layer,
-        confinement: &Confinement,
-    ) -> io::Result<()> {
-        // From here on, files may be from the wanted version too.
-        if !locked.record.versions.contains(self.wanted) {
-            locked.record.versions.push(self.wanted.clone());
-        }
-        locked.record.image.clear();
-        locked.record.kept_paths = self.kept.iter().cloned().collect();
-        locked.save()?;
-
-        self.clear_paths()?;
-        layer.for_each(|path, entry| {
-            let written = self.write(path, entry, confinement);
-            written.map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", path.escape_ascii()))
-            })
-        })?;
-        self.files.sync()?;
-
-        locked.record.versions = vec![self.wanted.clone()];
-        locked.record.kept_paths.retain(|path| self.wanted.get(path).is_some());
-        Ok(())
-    }
-
-    /// Removes the sent files that the wanted version lacks, and what is in the way of its files. The content of a
-    /// folder goes before the folder.
-    fn clear_paths(&mut self) -> io::Result<()> {
-        for (path, found) in self.found.iter_mut().rev() {
-            let wanted = self.wanted.get(path);
-            let is_conflict = self.conflicts.contains(path);
-            let is_replaced_in_place = match (&*found, wanted) {
-                (FoundEntry::Listed(found), Some(wanted)) => {
-                    found.kind == wanted.kind && !is_conflict
-                }
-                (FoundEntry::Listed(_) | FoundEntry::Special | FoundEntry::Absent, _) => false,
-            };
-            let stays_with_tasks = (is_conflict || self.kept.contains(path)) && wanted.is_none();
-            if *found == FoundEntry::Absent || is_replaced_in_place || stays_with_tasks {
-                continue;
-            }
-
-            if is_conflict {
-                self.files.set_aside(path, &self.aside)?;
-            } else if !found.is_folder() {
-                self.files.remove_file(path)?;
-            } else if !self.files.remove_empty_folder(path)? {
-                continue;
-            }
-            *found = FoundEntry::Absent;
-        }
-        Ok(())
-    }
-
-    /// Writes an entry of the wanted version, unless the volume has it.
-    fn write(
-        &self,
-        path: &[u8],
-        entry: &mut LayerEntry<'_, '_>,
-        confinement: &Confinement,
-    ) -> io::Result<()> {
-        let wanted = self.wanted.get(path).expect("the listing is from this layer");
-        let header = entry.header();
-        let owner = confinement.host_owner(header.uid()?, header.gid()?);
-        let access = NewAccess { owner, mode: header.mode()? };
-
-        if matches!(&self.found[path], FoundEntry::Listed(found) if found.has_content_of(wanted)) {
-            return if self.has_new_mode(wanted) {
-                self.files.set_mode(path, access.mode)
-            } else {
-                Ok(())
-            };
-        }
-        match wanted.kind() {
-            Kind::File => self.files.write_file(path, entry, access),
-            Kind::Folder => self.files.create_folder(path, access),
-            Kind::Link => self.files.write_link(path, &wanted.content, owner),
-        }
-    }
-
-    /// Whether the user has changed the permissions of an entry. Otherwise, those that tasks have set stay.
-    fn has_new_mode(&self, wanted: &ListedEntry) -> bool {
-        let mut earlier = self.sent.iter().filter_map(|version| version.get(&wanted.path));
-        earlier.any(|earlier| earlier.mode != wanted.mode)
-    }
 }

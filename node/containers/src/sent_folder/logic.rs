@@ -3,10 +3,8 @@
 //! Services that share a folder can name different images, for example after `up --no-deps`. So a task changes the
 //! files only if its wish is newer than they are, and not when it merely starts with an older image.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
-use protocol::swarm::{FolderListing, ListedEntry, SentFolderRecord, listed_entry::Kind};
+use protocol::swarm::SentFolderRecord;
 
 /// How long the permission to overwrite counts. A deployment that was given up must not overwrite files days later.
 const OVERWRITE_SECONDS: u64 = 3600;
@@ -36,46 +34,6 @@ pub(super) enum Need {
     Overwrite,
 }
 
-/// What a volume has at a path.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum FoundEntry {
-    Absent,
-    Listed(ListedEntry),
-    /// A socket, a pipe or a device.
-    Special,
-}
-
-impl FoundEntry {
-    /// Whether this is what a version has at the path.
-    pub(super) fn matches(&self, listed: Option<&ListedEntry>) -> bool {
-        match (self, listed) {
-            (Self::Listed(found), Some(listed)) => found.has_content_of(listed),
-            // The loss of a folder shows in its files, and an empty one is created again.
-            (Self::Absent, Some(listed)) => listed.kind() == Kind::Folder,
-            (Self::Absent, None) => true,
-            (Self::Listed(_), None) | (Self::Special, _) => false,
-        }
-    }
-
-    /// Whether any of these versions has this at a path.
-    pub(super) fn is_from<'v>(
-        &self,
-        versions: impl IntoIterator<Item = &'v FolderListing>,
-        path: &[u8],
-    ) -> bool {
-        let listed = Vec::from_iter(versions.into_iter().map(|version| version.get(path)));
-
-        // While a file becomes a link, for example, nothing is at its path.
-        let kinds = BTreeSet::from_iter(listed.iter().flatten().map(|entry| entry.kind));
-        let is_between_kinds = *self == Self::Absent && kinds.len() > 1;
-        is_between_kinds || listed.into_iter().any(|entry| self.matches(entry))
-    }
-
-    pub(super) fn is_folder(&self) -> bool {
-        matches!(self, Self::Listed(entry) if entry.kind() == Kind::Folder)
-    }
-}
-
 /// Returns what the wish of a starting task needs.
 pub(super) fn need(record: &SentFolderRecord, wish: &TaskWish, unix_seconds: u64) -> Need {
     let announcement =
@@ -86,7 +44,9 @@ pub(super) fn need(record: &SentFolderRecord, wish: &TaskWish, unix_seconds: u64
     if may_overwrite {
         return Need::Overwrite;
     }
-    if record.versions.is_empty() || record.image == wish.image {
+    // The same image is announced again if a declaration has released changes that were withheld.
+    let has_image = record.image == wish.image && announcement.is_none();
+    if record.versions.is_empty() || has_image {
         return Need::Nothing;
     }
 

@@ -1,13 +1,18 @@
 //! Brings the changes of a folder that `swarmctl up` has sent into the volume that stands for it
 //! (`docs/internals/design/sent-folders.md`).
 //!
-//! A *version* is the listing of an image with the folder's content. A *conflict* is a path of a version at which tasks
-//! have written something else. A volume with a conflict holds data, and stays as it is.
+//! A *version* is the listing of an image with the folder's content. A *conflict* is a path that both the user and
+//! tasks have changed. A volume with a conflict stays as it is.
 
 mod change;
+mod client_listing;
+mod execution;
 mod layer;
 mod logic;
+mod merge;
+mod open_files;
 mod record;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod volume_files;
@@ -15,14 +20,17 @@ mod volume_files;
 use std::{io, path::PathBuf, time::SystemTime};
 
 use actors_agent::agent::traits::{ExecutorError, StorageError};
-use protocol::swarm::{CompareFolderRequest, FolderComparison, folder_comparison::State};
-use tokio::task::spawn_blocking;
+use protocol::swarm::{
+    ArchivePart, CompareFolderRequest, FolderComparison, folder_comparison::State,
+};
+use tokio::{sync::mpsc, task::spawn_blocking};
 
 pub(crate) use self::logic::TaskWish;
 use self::{
     change::VolumeFolder,
     layer::Layer,
     logic::{Need, describe_conflicts},
+    record::ImageNote,
 };
 use crate::{
     EngineAddress, NodeEngine,
@@ -51,8 +59,14 @@ enum FoundVolume {
 pub(crate) async fn compare(
     node: &NodeEngine,
     request: CompareFolderRequest,
+    listing: mpsc::Receiver<ArchivePart>,
 ) -> Result<FolderComparison, StorageError> {
     let failed = |error: &dyn std::fmt::Display| StorageError(error.to_string());
+    let mut encoded = None;
+    if request.is_preview {
+        encoded = Some(client_listing::receive(listing).await.map_err(|error| failed(&error))?);
+    }
+
     let folder = match find(node, &request.volume).await.map_err(|error| failed(&error))? {
         FoundVolume::Absent => {
             return Ok(FolderComparison { state: State::Absent.into(), ..Default::default() });
@@ -63,10 +77,14 @@ pub(crate) async fn compare(
         FoundVolume::Folder(folder) => folder,
     };
 
-    for image in request.deployed_images.iter().take(CANDIDATES_MAX) {
+    let passed_on = ImageNote::read(folder.beside()).map(|note| note.image);
+    for image in passed_on.iter().chain(&request.deployed_images).take(CANDIDATES_MAX) {
         recognize(node, &folder, image, u64::MAX).await;
     }
-    let comparison = blocking(&folder, move |folder| folder.compare(&request, unix_seconds()));
+    let comparison = blocking(&folder, move |folder| match encoded {
+        Some(encoded) => folder.preview(&request, &client_listing::decode(encoded)?),
+        None => folder.compare(&request, unix_seconds()),
+    });
     comparison.await.map_err(|error| failed(&error))
 }
 
@@ -83,7 +101,10 @@ pub(crate) async fn update(
         ExecutorError::Temporary(format!("cannot update volume {volume}: {error}"))
     };
 
-    recognize(node, &folder, &wish.image, RECOGNIZED_AT_START_BYTES_MAX).await;
+    let passed_on = ImageNote::read(folder.beside()).map(|note| note.image);
+    for image in passed_on.iter().chain([&wish.image]) {
+        recognize(node, &folder, image, RECOGNIZED_AT_START_BYTES_MAX).await;
+    }
     let record = blocking(&folder, VolumeFolder::record).await.map_err(failed)?;
     if logic::need(&record, &wish, unix_seconds()) == Need::Nothing {
         // Only a later rollback needs the wish, so a full disk does not hold up the task.

@@ -2,6 +2,7 @@
 //! volume.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, ErrorKind},
     os::unix::fs::MetadataExt,
@@ -10,7 +11,7 @@ use std::{
 
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
 use prost::Message;
-use protocol::swarm::SentFolderRecord;
+use protocol::{sent_folder::IMAGE_FILE, swarm::SentFolderRecord};
 use rustix::fs::{FlockOperation, flock};
 
 const RECORD_FILE: &str = "swarm-sent";
@@ -40,7 +41,14 @@ impl<'f> LockedRecord<'f> {
         let decoded = SentFolderRecord::decode(&*bytes).ok();
         let valid = decoded.filter(|record| record.data_inode == data_inode);
 
-        let record = valid.unwrap_or(SentFolderRecord { data_inode, ..Default::default() });
+        let mut record = valid.unwrap_or(SentFolderRecord { data_inode, ..Default::default() });
+
+        // Release 0.4 has listed the files of tasks as sent if a version brought the same.
+        let of_tasks = BTreeSet::from_iter(record.kept_paths.drain(..));
+        for version in &mut record.versions {
+            version.entries.retain(|entry| !of_tasks.contains(&entry.path));
+        }
+
         Ok(Self { stored: record.clone(), record, folder, _lock: lock })
     }
 
@@ -50,6 +58,40 @@ impl<'f> LockedRecord<'f> {
             write_durable(self.folder, RECORD_FILE, &self.record.encode_to_vec(), MODE_PRIVATE)?;
             self.stored.clone_from(&self.record);
         }
+
+        // A folder that began empty must count as data on the next node too, so it passes on no image.
+        let note =
+            ImageNote { image: self.record.image.clone(), is_partial: self.record.is_partial };
+        let has_source = !note.image.is_empty() && !self.record.began_empty;
+        if has_source && ImageNote::read(self.folder).as_ref() != Some(&note) {
+            note.write(self.folder)?;
+        }
         Ok(())
+    }
+}
+
+/// What a move or a restore passes on of a record.
+#[derive(PartialEq)]
+pub(super) struct ImageNote {
+    /// The image that has last brought files.
+    pub(super) image: String,
+    /// Whether some of its files were withheld.
+    pub(super) is_partial: bool,
+}
+
+impl ImageNote {
+    const PARTIAL: &str = " partial";
+
+    pub(super) fn read(folder: &Path) -> Option<Self> {
+        let text =
+            fs::read_to_string(folder.join(IMAGE_FILE)).ok().filter(|text| !text.is_empty())?;
+        let image = text.trim_end_matches(Self::PARTIAL).to_owned();
+
+        Some(Self { is_partial: image != text, image })
+    }
+
+    fn write(&self, folder: &Path) -> io::Result<()> {
+        let text = [self.image.as_str(), if self.is_partial { Self::PARTIAL } else { "" }].concat();
+        write_durable(folder, IMAGE_FILE, text.as_bytes(), MODE_PRIVATE)
     }
 }

@@ -1,6 +1,7 @@
 //! Reads and writes the files of a volume. Running tasks can put links anywhere in it, so no step follows one.
 
 use std::{
+    cell::OnceCell,
     ffi::OsStr,
     fs::{self, File, Permissions},
     io::{self, Read},
@@ -14,16 +15,22 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use bytes::Bytes;
 use protocol::swarm::ListedEntry;
 use rustix::{
     fs::{
-        AtFlags, CWD, Gid, Mode, OFlags, Uid, chownat, mkdirat, openat, readlinkat, renameat,
-        symlinkat, syncfs, unlinkat,
+        AtFlags, CWD, Gid, Mode, OFlags, Uid, chownat, linkat, mkdirat, openat, readlinkat,
+        renameat, symlinkat, syncfs, unlinkat,
     },
     io::Errno,
 };
+use walkdir::WalkDir;
 
-use super::{layer::hash_of, logic::FoundEntry};
+use super::{
+    layer::hash_of,
+    merge::{FoundEntry, NodeFiles, as_path, to_bytes},
+    open_files::OpenFiles,
+};
 use crate::confinement::HostOwner;
 
 /// The name of a file until it is complete. It is in the folder of the file, to get that folder's SELinux label.
@@ -35,7 +42,10 @@ const FOLDER_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFl
 const PERMISSIONS: u32 = 0o1777;
 
 /// The directory of a volume.
-pub(super) struct VolumeFiles(OwnedFd);
+pub(super) struct VolumeFiles {
+    directory: OwnedFd,
+    open_files: OnceCell<OpenFiles>,
+}
 
 /// A name in an open folder of a volume.
 struct NamedEntry<'p> {
@@ -52,28 +62,8 @@ pub(super) struct NewAccess {
 
 impl VolumeFiles {
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
-        Ok(Self(openat(CWD, directory, FOLDER_FLAGS, Mode::empty())?))
-    }
-
-    /// Says what the volume has at a path. Below a file or a link, there is nothing.
-    pub(super) fn find(&self, path: &[u8]) -> io::Result<FoundEntry> {
-        let handle = match self.entry(path).and_then(|entry| entry.handle()) {
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(FoundEntry::Absent),
-            handle => handle?,
-        };
-
-        let metadata = handle.metadata()?;
-        let listed = if metadata.is_file() {
-            let hash = hash_of(File::open(path_of(&handle))?)?;
-            ListedEntry::file(path, hash.as_ref(), metadata.mode())
-        } else if metadata.is_dir() {
-            ListedEntry::folder(path, metadata.mode())
-        } else if metadata.is_symlink() {
-            ListedEntry::link(path, readlinkat(&handle, "", Vec::new())?.as_bytes())
-        } else {
-            return Ok(FoundEntry::Special);
-        };
-        Ok(FoundEntry::Listed(listed))
+        let directory = openat(CWD, directory, FOLDER_FLAGS, Mode::empty())?;
+        Ok(Self { directory, open_files: OnceCell::new() })
     }
 
     /// Replaces or creates a file in one step. It keeps the owner of the file that it replaces, which the entry point
@@ -138,12 +128,12 @@ impl VolumeFiles {
         Ok(unlinkat(&entry.folder, entry.name, AtFlags::empty())?)
     }
 
-    /// Removes a folder unless it has content, and returns whether it is gone.
-    pub(super) fn remove_empty_folder(&self, path: &[u8]) -> io::Result<bool> {
+    /// Removes a folder unless it has content.
+    pub(super) fn remove_empty_folder(&self, path: &[u8]) -> io::Result<()> {
         let entry = self.entry(path)?;
         match unlinkat(&entry.folder, entry.name, AtFlags::REMOVEDIR) {
-            Err(Errno::NOTEMPTY | Errno::BUSY) => Ok(false),
-            removed => Ok(removed.map(|()| true)?),
+            Err(Errno::NOTEMPTY | Errno::BUSY) => Ok(()),
+            removed => Ok(removed?),
         }
     }
 
@@ -156,9 +146,18 @@ impl VolumeFiles {
         Ok(renameat(&entry.folder, entry.name, CWD, target)?)
     }
 
+    /// Gives a file a second name below `folder`, so that it can be replaced in one step and still be kept.
+    pub(super) fn link_aside(&self, path: &[u8], folder: &Path) -> io::Result<()> {
+        let target = folder.join(as_path(path));
+        fs::create_dir_all(target.parent().unwrap_or(folder))?;
+
+        let entry = self.entry(path)?;
+        Ok(linkat(&entry.folder, entry.name, CWD, target, AtFlags::empty())?)
+    }
+
     /// Waits until all changes are on the disk.
     pub(super) fn sync(&self) -> io::Result<()> {
-        Ok(syncfs(&self.0)?)
+        Ok(syncfs(&self.directory)?)
     }
 
     /// Opens the folder of a path that only descends, one name at a time.
@@ -166,11 +165,55 @@ impl VolumeFiles {
         let mut names = Path::new(OsStr::from_bytes(path)).iter();
         let name = names.next_back().ok_or(Errno::INVAL)?;
 
-        let mut folder = openat(&self.0, ".", FOLDER_FLAGS, Mode::empty())?;
+        let mut folder = openat(&self.directory, ".", FOLDER_FLAGS, Mode::empty())?;
         for inner in names {
             folder = openat(&folder, inner, FOLDER_FLAGS, Mode::empty())?;
         }
         Ok(NamedEntry { folder, name })
+    }
+}
+
+impl NodeFiles for VolumeFiles {
+    fn find(&self, path: &[u8]) -> io::Result<FoundEntry> {
+        let handle = match self.entry(path).and_then(|entry| entry.handle()) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => {
+                return Ok(FoundEntry::Absent);
+            }
+            handle => handle?,
+        };
+
+        let metadata = handle.metadata()?;
+        let listed = if metadata.is_file() {
+            let hash = hash_of(File::open(path_of(&handle))?)?;
+            ListedEntry::file(path, hash.as_ref(), metadata.mode())
+        } else if metadata.is_dir() {
+            ListedEntry::folder(path, metadata.mode())
+        } else if metadata.is_symlink() {
+            ListedEntry::link(path, readlinkat(&handle, "", Vec::new())?.as_bytes())
+        } else {
+            return Ok(FoundEntry::Special);
+        };
+        Ok(FoundEntry::Listed(listed))
+    }
+
+    fn is_open_for_writing(&self, path: &[u8]) -> bool {
+        let Ok(entry) = self.entry(path) else { return false };
+        let Ok(Ok(file)) = entry.handle().map(|handle| handle.metadata()) else { return false };
+
+        self.open_files.get_or_init(OpenFiles::list).contains(entry.name, &file)
+    }
+
+    fn paths_below(&self, folder: &[u8]) -> io::Result<Vec<Bytes>> {
+        let entry = self.entry(folder)?;
+        let handle = File::from(openat(&entry.folder, entry.name, FOLDER_FLAGS, Mode::empty())?);
+        let top = path_of(&handle);
+
+        let mut paths = Vec::new();
+        for inner in WalkDir::new(&top).min_depth(1) {
+            let inner = inner?.into_path();
+            paths.push(to_bytes(&as_path(folder).join(inner.strip_prefix(&top).unwrap_or(&inner))));
+        }
+        Ok(paths)
     }
 }
 

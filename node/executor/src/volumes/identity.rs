@@ -22,7 +22,7 @@ use protocol::{
 };
 use tokio::task::spawn_blocking;
 
-use super::NodeVolumes;
+use super::{NodeVolumes, sent_image};
 
 const FILE: &str = "swarm-identity";
 
@@ -147,6 +147,7 @@ fn add_identity(volume: &mut LocalVolume) -> io::Result<()> {
         identity => identity?,
     };
     volume.can_be_marked = true;
+    volume.sent_image = sent_image::read(volume);
     Ok(())
 }
 

@@ -5,6 +5,7 @@ mod end_mark;
 mod foreign;
 mod identity;
 mod receive;
+mod sent_image;
 mod transfer;
 mod usage;
 
@@ -215,12 +216,16 @@ impl NodeStorage for NodeVolumes {
         Box::pin(async move { volumes.mark(request).await })
     }
 
-    fn compare_folder(&self, request: CompareFolderRequest) -> StorageFuture<FolderComparison> {
+    fn compare_folder(
+        &self,
+        request: CompareFolderRequest,
+        listing: mpsc::Receiver<ArchivePart>,
+    ) -> StorageFuture<FolderComparison> {
         let containers = self.containers.clone().filter(|_| is_name(&request.volume));
         Box::pin(async move {
             let missing =
                 || StorageError(format!("it has no volume {} of containers", request.volume));
-            containers.ok_or_else(missing)?.compare_folder(request).await
+            containers.ok_or_else(missing)?.compare_folder(request, listing).await
         })
     }
 

@@ -26,7 +26,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{NodeVolumes, archive, transfer::check_unused};
+use super::{NodeVolumes, archive, sent_image, transfer::check_unused};
 
 /// The volume in which archives are unpacked. It is on the file system of the other volumes, and
 /// `volume ls` shows what a crash has left in it.
@@ -195,6 +195,7 @@ impl NodeVolumes {
             rename(&path, &aside)?;
         }
 
+        sent_image::write(volume, &path).map_err(|error| failed(&path, &error))?;
         rename(staging, &path)?;
         on_disk(&path, sync).await?;
         tracing::info!(node_id, volume = name, executor, "local volume received");

@@ -213,7 +213,7 @@ impl MountPlanner<'_> {
     }
 
     /// Whether the constraints of a service, if it has any, let it run on a node.
-    fn is_allowed_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
+    pub(super) fn is_allowed_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
         spec.constraints().is_empty() || self.node(node_id).is_some_and(|node| can_run(node, spec))
     }
 

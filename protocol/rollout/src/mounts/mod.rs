@@ -7,6 +7,8 @@
 
 mod deployed;
 mod home;
+pub mod moves;
+mod nested;
 mod rewrite;
 mod sources;
 mod together;
@@ -149,8 +151,9 @@ pub fn plan_with_findings(
     }
     for spec in &mut specs {
         let service = spec.name().to_owned();
+        planner.add_nested_data(spec);
         planner.add_service(spec).map_err(|reason| MountRefusal { service, reason })?;
-        planner.find_replaced_sources(spec);
+
         planner.find_unplaced_host_gateway(spec);
         planner.find_bypassed_middlewares(spec);
     }

@@ -45,7 +45,7 @@ impl MountPlanner<'_> {
         for MountChange { old, new } in deployed.replaced_by(spec) {
             if old.r#type() == Type::Bind && self.sources.is_writable(new) {
                 let node_id = deployed.node_id.clone().unwrap_or_default();
-                let place = MountPlace { node_id, path: old.source.clone() };
+                let place = MountPlace { node_id, path: old.source.clone(), ..Default::default() };
                 self.plan.places.paths.entry(self.sources.key(new).to_owned()).or_insert(place);
             }
         }
@@ -179,7 +179,11 @@ impl MountPlanner<'_> {
             let holds_project_data = is_writable && !self.sources.is_of_node(mount);
             let path = if holds_project_data { &file.resolved } else { &mount.source };
             let node_id = home.unwrap_or_default().to_owned();
-            return Ok(Replacement::Path(MountPlace { node_id, path: path.clone() }));
+            return Ok(Replacement::Path(MountPlace {
+                node_id,
+                path: path.clone(),
+                ..Default::default()
+            }));
         }
 
         let may_be_absent = mount.bind_options.is_some_and(|options| options.createmountpoint);
@@ -228,7 +232,7 @@ impl MountPlanner<'_> {
     }
 
     /// Whether a path is the source of a mount, with or without its links.
-    fn is_source_of(&self, mount: &Mount, path: &str) -> bool {
+    pub(super) fn is_source_of(&self, mount: &Mount, path: &str) -> bool {
         let resolved = &self.project.files[&mount.source].resolved;
         [&mount.source, resolved].into_iter().any(|source| Path::new(source) == Path::new(path))
     }

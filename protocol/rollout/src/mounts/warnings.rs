@@ -4,7 +4,7 @@ use std::path::Path;
 
 use protocol::{finding::FindingCode, wire::ServiceSpec};
 
-use super::{MountPlanner, deployed::MountChange, home::is_global};
+use super::{MountPlanner, home::is_global};
 
 impl MountPlanner<'_> {
     /// Warns if a service calls the machine that it runs on, and could run on any.
@@ -34,23 +34,6 @@ impl MountPlanner<'_> {
                 "use their options `auth` and `allow`, or give the routes to a proxy of your own";
             let finding = FindingCode::MiddlewareBypassed.of_service(spec.name(), statement);
             self.findings.push(finding.with_remedy(remedy));
-        }
-    }
-
-    /// Warns if a writable target of a deployed service gets another source.
-    pub(super) fn find_replaced_sources(&mut self, spec: &ServiceSpec) {
-        let Some(deployed) = self.cluster.deployed.get(spec.name()) else { return };
-
-        for MountChange { old, new } in deployed.replaced_by(spec) {
-            // Every deployment warns of the local volumes that it leaves, and a template cannot be compared.
-            let is_covered = old.binds() || new.source.contains("{{");
-            if old.source != new.source && !is_covered {
-                let statement = format!(
-                    "{} was {:?} and becomes {:?}: no data is copied",
-                    new.target, old.source, new.source
-                );
-                self.findings.push(FindingCode::DataLeftBehind.of_service(spec.name(), statement));
-            }
         }
     }
 

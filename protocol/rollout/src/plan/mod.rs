@@ -4,6 +4,7 @@
 mod chores;
 mod claims;
 pub mod consequences;
+pub mod data;
 mod mounted_files;
 mod replacements;
 mod snapshot;
@@ -17,8 +18,8 @@ use std::collections::BTreeMap;
 use protocol::{
     finding::Finding,
     swarm::{
-        DeployStackRequest, MountedFiles, ReplaceCause, RolloutChores, RolloutOptions, RolloutStep,
-        StackService, rollout_options::Wait, rollout_step::Action,
+        DataFacts, DeployStackRequest, MountedFiles, ReplaceCause, RolloutChores, RolloutOptions,
+        RolloutStep, StackService, rollout_options::Wait, rollout_step::Action,
     },
 };
 
@@ -46,6 +47,7 @@ pub struct Plan {
     pub chores: RolloutChores,
     /// The record that replaces the one in the snapshot.
     pub mounted_files: MountedFiles,
+    pub data: data::DataPlan,
     /// Why services get new tasks apart from their specs, by name.
     causes: BTreeMap<String, ReplaceCause>,
     pruning: Pruning,
@@ -88,6 +90,20 @@ impl Plan {
             &mut findings,
         )?;
 
+        let wanted = Vec::from_iter(snapshot::wanted_specs(&request));
+        let data_facts = facts.data.unwrap_or_default();
+        let mut staying = request.inactive_services.clone();
+        if !request.prune {
+            staying.extend(data::services_of_other_files(
+                &data_facts,
+                &cluster.running,
+                &cluster.data.record,
+            ));
+        }
+
+        let data = data::plan_data(&wanted, &staying, &data_facts, &cluster.running, &cluster.data);
+        data.check()?;
+
         let pruning = if request.prune {
             Pruning::AllExcept(request.inactive_services)
         } else {
@@ -98,6 +114,7 @@ impl Plan {
             findings,
             chores,
             mounted_files,
+            data,
             causes,
             pruning,
             ..Self::default()
@@ -110,10 +127,18 @@ impl Plan {
     pub fn of_rollback(
         restored: Vec<StackService>,
         added_since: Vec<String>,
+        leaving_services: Vec<String>,
         options: Option<RolloutOptions>,
         cluster: &ClusterFacts<'_>,
     ) -> Self {
+        let wanted = Vec::from_iter(restored.iter().filter_map(|service| service.spec.as_ref()));
+        let staying = Vec::from_iter(
+            cluster.running.keys().filter(|name| !added_since.contains(name)).cloned(),
+        );
+        let facts = DataFacts { leaving_services, ..Default::default() };
+
         let plan = Self {
+            data: data::plan_data(&wanted, &staying, &facts, &cluster.running, &cluster.data),
             services: restored,
             mounted_files: cluster.mounted_files.clone(),
             pruning: Pruning::Only(added_since),
@@ -134,6 +159,7 @@ impl Plan {
         self.planner = Planner::new(self.services.clone());
 
         let steps = self.steps(&cluster.running);
+        self.findings.append(&mut self.data.findings);
         self.findings.extend(succession::findings(&steps, &self.planner, &cluster.running));
         self.findings.extend(consequences::of_steps(&steps, &self.planner, cluster, occasion));
         self

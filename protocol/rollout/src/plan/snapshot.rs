@@ -10,6 +10,7 @@ use protocol::{
     wire::{NodeRole, ServiceSpec, Task},
 };
 
+use super::data::DataSnapshot;
 use crate::planner::Running;
 
 /// The cluster at the moment of a plan.
@@ -29,6 +30,7 @@ pub struct ClusterFacts<'c> {
     pub protected_services: BTreeSet<String>,
     /// What earlier deployments have recorded.
     pub mounted_files: MountedFiles,
+    pub data: DataSnapshot,
     /// Whether the cluster makes `sticky: require` the default.
     pub is_required_by_default: bool,
     pub executor: Executor,

@@ -251,7 +251,13 @@ fn constraint_without_a_node_is_named() {
 fn rollback_names_the_service_that_it_removes() {
     let deployed = spec(WEB);
 
-    let plan = Plan::of_rollback(Vec::new(), vec![WEB.into()], None, &cluster(&deployed, &[Runs]));
+    let plan = Plan::of_rollback(
+        Vec::new(),
+        vec![WEB.into()],
+        Vec::new(),
+        None,
+        &cluster(&deployed, &[Runs]),
+    );
 
     assert!(has_finding(&plan, FindingCode::ServiceStops));
 }

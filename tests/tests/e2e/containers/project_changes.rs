@@ -22,7 +22,7 @@ fn project_follows_the_changes_of_its_user() {
     rollback_names_the_folder_that_it_leaves(&machine);
     failed_update_is_tried_again(&machine);
     volume_of_one_service_is_replaced_and_deleted(&machine);
-    other_project_is_offered_only_if_its_folder_is_gone(&machine);
+    other_project_is_offered_only_if_it_had_this_folder(&machine);
     deleted_volume_is_not_said_to_stay(&machine);
 }
 
@@ -142,7 +142,7 @@ fn new_folder_belongs_to_the_user_of_the_container(machine: &Machine) {
 fn rollback_names_the_folder_that_it_leaves(machine: &Machine) {
     let output = machine.run("stack rollback shop --dry-run");
 
-    assert_has(&output, "after the rollback, /storage no longer has the data in ");
+    assert_has(&output, "/storage no longer has its data, which stays behind in /");
 }
 
 fn failed_update_is_tried_again(machine: &Machine) {
@@ -176,18 +176,18 @@ fn volume_of_one_service_is_replaced_and_deleted(machine: &Machine) {
     assert_has(&machine.run("ps"), "shop_web");
 }
 
-fn other_project_is_offered_only_if_its_folder_is_gone(machine: &Machine) {
+fn other_project_is_offered_only_if_it_had_this_folder(machine: &Machine) {
     let keys = format!("image: '{IMAGE}', volumes: [data:/data]");
     let deploy = |name: &str, flags: &str| {
         machine.write_project(&format!("{name}/compose.yml"), &keys);
         machine.run(&format!("-p {name} -f {name}/compose.yml up{flags}"))
     };
     deploy("old", "");
-    assert!(!deploy("new", " --dry-run").contains("starts empty"));
+    machine.run("-p old down");
+    assert!(!deploy("unrelated", " --dry-run").contains("starts empty"));
 
-    fs::remove_dir_all(machine.folder.path().join("old")).expect("it exists");
-
-    assert_has(&deploy("new", " --dry-run"), "the project old, whose folder is gone");
+    machine.rename("old", "new");
+    assert_has(&deploy("new", " --dry-run"), "the project old of this folder has its data");
 }
 
 fn deleted_volume_is_not_said_to_stay(machine: &Machine) {

@@ -27,7 +27,7 @@ fn await_problem(machine: &Machine, text: &str) {
 
 fn unchanged_facts_and_cached_builds_need_verbose(machine: &Machine) {
     machine.write("app/Dockerfile", &format!("FROM {IMAGE}\nENV BUILT=here\n"));
-    let keys = "image: built, build: app, volumes: ['./app:/app:ro']";
+    let keys = "image: built, build: app, volumes: ['./app:/app:ro', data:/data]";
     machine.write_services(&format!("web: {{<<: *quick, command: sleep 1000, {keys}}}"));
     assert_has(&machine.run("up"), "shop_web: ");
 

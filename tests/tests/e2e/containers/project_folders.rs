@@ -66,12 +66,8 @@ fn folder_with_data_stays_until_it_is_overwritten(machine: &Machine) {
     assert!(!machine.run(UP).contains("is not sent"));
 
     machine.write("code/app", "five");
-    let output = machine.run(UP);
-    assert_has(
-        &output,
-        "./code is not sent, because it holds data on node m1: tasks have written to app",
-    );
-    assert_has(&output, "Keeping service shop_renamed");
+    let refusal = machine.try_run(UP).expect_err("the file is contested");
+    assert_has(&refusal, "./code/app changed both here and on node m1");
     assert_eq!(machine.shell("renamed", "cat /code/app"), "rows");
 
     machine.run("up --send-files --overwrite code");

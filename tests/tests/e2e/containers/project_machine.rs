@@ -1,24 +1,27 @@
 //! One machine on which tests deploy a Compose project.
 
-use std::{fs, process::Stdio};
+use std::{
+    fs,
+    process::{Command, Stdio},
+};
 
 use tempfile::TempDir;
 
 use crate::{
-    daemon::{Daemon, Place, eventually, swarmctl},
+    daemon::{Daemon, Place, binary, eventually, swarmctl},
     docker_engine::{Engine, IMAGE},
     volumes::await_output,
 };
 
 /// A manager with an engine, and a folder for the project `shop`, whose service is `web`.
-pub(super) struct Machine {
-    pub(super) manager: Daemon,
-    pub(super) engine: Engine,
-    pub(super) folder: TempDir,
+pub(crate) struct Machine {
+    pub(crate) manager: Daemon,
+    pub(crate) engine: Engine,
+    pub(crate) folder: TempDir,
 }
 
 impl Machine {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let engine = Engine::isolated();
         let place =
             Place { network: Some(engine.network()), engine: engine.host(), ..Place::here("m1") };
@@ -29,14 +32,19 @@ impl Machine {
         Self { manager, engine, folder: TempDir::new().expect("a folder") }
     }
 
-    pub(super) fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         let path = self.folder.path().join(name);
         fs::create_dir_all(path.parent().expect("a folder")).expect("it can be created");
         fs::write(path, text).expect("it can be written");
     }
 
+    pub(crate) fn rename(&self, from: &str, to: &str) {
+        fs::rename(self.folder.path().join(from), self.folder.path().join(to))
+            .expect("it can be moved");
+    }
+
     /// Writes a compose file in which `web` has these keys.
-    pub(super) fn write_project(&self, name: &str, keys: &str) {
+    pub(crate) fn write_project(&self, name: &str, keys: &str) {
         let quick = "stop_signal: SIGKILL, deploy: {update_config: {monitor: 1s}}";
         let web = format!("{{command: sleep 1000, {quick}, {keys}}}");
         let volumes = "{data: {}, kept: {external: true}}";
@@ -44,10 +52,22 @@ impl Machine {
     }
 
     /// Runs `swarmctl` in the folder, and returns both its outputs.
-    pub(super) fn try_run(&self, line: &str) -> Result<String, String> {
-        let mut command = swarmctl(&self.manager.socket(), &Vec::from_iter(line.split(' ')));
+    pub(crate) fn try_run(&self, line: &str) -> Result<String, String> {
+        self.outputs(swarmctl(&self.manager.socket(), &Vec::from_iter(line.split(' '))))
+    }
+
+    /// The same with the file of an operator in the folder, from the network of the manager.
+    pub(crate) fn run_as(&self, operator: &str, line: &str) -> Result<String, String> {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", self.engine.network().display())).arg(binary("swarmctl"));
+        command.arg("--context").arg(self.folder.path().join(operator)).args(line.split(' '));
+
+        self.outputs(command)
+    }
+
+    fn outputs(&self, mut command: Command) -> Result<String, String> {
         command.current_dir(self.folder.path()).stdin(Stdio::null());
-        command.env("DOCKER_HOST", self.engine.host());
+        command.env("DOCKER_HOST", self.engine.host()).env_remove("CI");
         for variable in ["DOCKER_CONFIG", "XDG_STATE_HOME"] {
             command.env(variable, self.folder.path());
         }
@@ -58,7 +78,7 @@ impl Machine {
     }
 
     /// Writes a compose file with these services. `*quick` has the keys of one that runs on and stops at once.
-    pub(super) fn write_services(&self, services: &str) {
+    pub(crate) fn write_services(&self, services: &str) {
         let quick = format!(
             "{{image: '{IMAGE}', stop_signal: SIGKILL, deploy: {{update_config: {{monitor: 1s}}}}}}"
         );
@@ -67,18 +87,18 @@ impl Machine {
 
     /// Returns the name of the running container of a service.
     #[track_caller]
-    pub(super) fn container(&self, service: &str) -> String {
+    pub(crate) fn container(&self, service: &str) -> String {
         let name = format!("shop_{service}");
         eventually("a container", || self.engine.running(&name)?.pop().ok_or_else(String::new))
     }
 
     #[track_caller]
-    pub(super) fn shell(&self, service: &str, script: &str) -> String {
+    pub(crate) fn shell(&self, service: &str, script: &str) -> String {
         self.engine.shell(&self.container(service), script)
     }
 
     #[track_caller]
-    pub(super) fn run(&self, line: &str) -> String {
+    pub(crate) fn run(&self, line: &str) -> String {
         self.try_run(line).unwrap_or_else(|error| panic!("{line}: {error}"))
     }
 }

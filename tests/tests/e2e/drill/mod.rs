@@ -11,6 +11,7 @@ mod copies;
 mod engine_faults;
 mod faults;
 mod finding;
+mod folders;
 mod ledger;
 mod outage;
 mod postgres;

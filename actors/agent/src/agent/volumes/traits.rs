@@ -50,7 +50,11 @@ pub trait NodeStorage: 'static {
     fn mark_copy(&self, request: MarkCopyRequest) -> StorageFuture<()>;
 
     /// Compares a volume with the folder that `swarmctl up` has sent into it. By default, the node cannot tell.
-    fn compare_folder(&self, _: CompareFolderRequest) -> StorageFuture<FolderComparison> {
+    fn compare_folder(
+        &self,
+        _: CompareFolderRequest,
+        _listing: mpsc::Receiver<ArchivePart>,
+    ) -> StorageFuture<FolderComparison> {
         Box::pin(async { Ok(FolderComparison::default()) })
     }
 

@@ -139,6 +139,11 @@ impl Redact for protocol::swarm::GetStackResponse {
             difference.running.redact();
         }
 
+        if let Some(data) = &mut self.data {
+            data.origin = None;
+            data.service_files.clear();
+        }
+
         // The message of a revision can quote the error of a task.
         for revision in self.stack.iter_mut().flat_map(|stack| &mut stack.revisions) {
             redact_error(&mut revision.message);

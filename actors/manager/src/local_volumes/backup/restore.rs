@@ -243,12 +243,13 @@ impl VolumeCalls {
 
 /// Returns the copy that a node has to create for a saved volume.
 fn new_copy(volume: &SavedVolume, node: &str) -> LocalVolume {
-    let LocalVolume { executor, labels, .. } = volume.copy.clone().unwrap_or_default();
+    let LocalVolume { executor, labels, sent_image, .. } = volume.copy.clone().unwrap_or_default();
     LocalVolume {
         name: volume.name.clone(),
         node_id: node.to_owned(),
         executor,
         labels,
+        sent_image,
         ..Default::default()
     }
 }

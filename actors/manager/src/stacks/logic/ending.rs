@@ -145,7 +145,7 @@ fn plan_back_to(
         restored_specs::keep_restrictions(view, &stack.name, &stack.revisions[0], &mut services);
 
     let cluster = cluster_snapshot::take(view, &stack.name, now);
-    let mut plan = Plan::of_rollback(services, added_since, None, &cluster);
+    let mut plan = Plan::of_rollback(services, added_since, Vec::new(), None, &cluster);
     plan.findings.extend(kept);
     Ok(plan)
 }

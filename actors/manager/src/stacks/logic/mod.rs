@@ -5,6 +5,8 @@ mod advance;
 pub(crate) mod chores;
 mod cluster_snapshot;
 pub mod content;
+pub(crate) mod data_record;
+mod data_snapshot;
 pub(super) mod decide;
 mod deferred_order;
 pub(crate) mod ending;

@@ -1,5 +1,6 @@
 //! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, sends no service
-//! back to a lost node, and restores sent folders. The stored revision stays as it is. Adapting it again halfway
+//! back to a lost node or a moved folder, and restores sent folders.
+//! The stored revision stays as it is. Adapting it again halfway
 //! through the rollback, as a new leader does, gives the same specs.
 
 use actors_placement::succession::is_required_by_default;
@@ -8,11 +9,11 @@ use protocol::{
     finding::Finding,
     http::restriction,
     objects::Service,
-    swarm::{StackContent, StackRevision, StackService},
+    swarm::{ProjectData, StackContent, StackRevision, StackService},
     wire::{ServiceSpec, node_status::State},
     writers::enforce_stop_first,
 };
-use rollout::NAMESPACE_LABEL;
+use rollout::{NAMESPACE_LABEL, plan::data::follow_moves};
 
 use super::{
     content,
@@ -22,7 +23,14 @@ use super::{
 
 /// Changes the specs of a revision into those that a rollback to it writes.
 pub(super) fn adapt(view: &View, content: &mut StackContent) {
+    let project = content::specs(content).find_map(|spec| spec.label(NAMESPACE_LABEL));
+    let record: ProjectData = project.and_then(|name| view.state(name)).unwrap_or_default();
+
     for spec in content.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
+            follow_moves(&mut mount.source, &record.moved_folders);
+        }
+
         let running = view.service_named(spec.name());
         let deployed = running.map(|service| &*service.spec);
         enforce_stop_first(deployed, spec, is_required_by_default(view));

@@ -10,7 +10,9 @@ use prost::Message;
 use protocol::{
     objects::Kind,
     operator::{Operator, OperatorRole, resource_name},
-    swarm::{MountPlace, ProjectFacts, RevisionAuthor, RolloutStep, Stack, StackPlaces},
+    swarm::{
+        MountPlace, ProjectData, ProjectFacts, RevisionAuthor, RolloutStep, Stack, StackPlaces,
+    },
     wire::ServiceSpec,
 };
 use rollout::planner::{Planner, is_change};
@@ -118,10 +120,21 @@ impl<'v> AuthorRights<'v> {
 pub(super) fn check_facts(
     view: &View,
     author: &RevisionAuthor,
+    record: &ProjectData,
     facts: &mut ProjectFacts,
 ) -> Result<(), Error> {
     if !author.is_deployer {
         return Ok(());
+    }
+
+    if let Some(data) = &mut facts.data {
+        // A move would give an admin's rollback other paths of a node.
+        data.moved_folders.clear();
+
+        if record.is_protected && data.protects == Some(false) {
+            let text = "Permission denied: a deployer cannot lift the protection: ask an admin";
+            return Err(Error::PermissionDenied(text.to_owned()));
+        }
     }
 
     for service in facts.services.values_mut() {

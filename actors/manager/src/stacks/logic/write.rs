@@ -11,7 +11,7 @@ use rollout::planner::{Operation, Planner};
 
 use super::{
     advance::{RoomForStack, advance},
-    deferred_order,
+    data_record, deferred_order,
     ending::{RolloutEnd, finish},
     submit::forget,
     sweep::PayloadSweep,
@@ -49,6 +49,10 @@ impl StackWrite {
             Self::Forget => return forget(tx, name),
             Self::Finish(end) => finish(tx, &mut stack, end, now),
             Self::Sweep { sweep, end } => {
+                if matches!(end, Some(RolloutEnd::Completed)) {
+                    data_record::review(tx, &mut stack)?;
+                }
+
                 sweep.apply(tx, &mut stack);
                 if let Some(end) = end {
                     finish(tx, &mut stack, end, now);

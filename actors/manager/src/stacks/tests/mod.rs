@@ -6,8 +6,10 @@
 //! identifies the deployment and records its start.
 
 mod chores;
+mod data_model;
 mod handover;
 mod new_nodes;
+mod protection;
 mod reruns;
 mod rollbacks;
 mod unused;

@@ -133,7 +133,8 @@ fn view() -> View {
 #[track_caller]
 fn assert_verdict(method: &str, request: impl Message, expected: &str) {
     let rpc = RPCS.iter().find(|rpc| rpc.path.ends_with(method)).expect("a method");
-    let found = check(rpc, &request.encode_to_vec(), &view()).err().map(|error| error.to_string());
+    let found =
+        check("ci", rpc, &request.encode_to_vec(), &view()).err().map(|error| error.to_string());
     assert!(
         found
             .as_ref()
@@ -304,12 +305,12 @@ proptest! {
     #[test]
     fn no_message_panics(mut noise in any::<Vec<u8>>(), at in any::<prop::sample::Index>(), rpc in prop::sample::select(RPCS)) {
         let (view, create) = (view(), find("/docker.swarmkit.v1.Control/CreateService").unwrap());
-        check(&rpc, &noise, &view).ok();
+        check("ci", &rpc, &noise, &view).ok();
         let spec = Some(spec(|task, it| (task.networks, it.mounts) = (attached("overlay"), volume("data", None))));
         let mut message = wire::CreateServiceRequest { spec }.encode_to_vec();
         let at = at.index(message.len());
         message[at] = noise.pop().unwrap_or_default();
-        check(create, &message, &view).ok();
+        check("ci", create, &message, &view).ok();
     }
 }
 
@@ -323,7 +324,7 @@ fn spec_with_label(key: &str, value: &str) -> ServiceSpec {
 /// Whether a deployer may send a request to the method whose path ends with `method`.
 pub(super) fn is_allowed(method: &str, request: &impl Message, view: &View) -> bool {
     let rpc = RPCS.iter().find(|rpc| rpc.path.ends_with(method)).expect("a method");
-    check(rpc, &request.encode_to_vec(), view).is_ok()
+    check("ci", rpc, &request.encode_to_vec(), view).is_ok()
 }
 
 /// The leader turns this label into the container's field `options`, in which a deployer may set `shm-size`

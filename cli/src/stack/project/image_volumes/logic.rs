@@ -1,21 +1,16 @@
 //! Decides what a deployment does and says about the volumes that images declare. `paths` are always those that the
 //! image of a spec declares.
 
-use std::{collections::BTreeSet, path::Path};
-
-use compose::NAMESPACE_LABEL;
 use protocol::{
     compose_project::keep_image_volumes,
     finding::{Finding, FindingCode},
     image::is_host,
     image_volume::VolumeOwner,
-    swarm::{LocalVolume, Sticky},
+    swarm::Sticky,
     wire::{Service, ServiceSpec, Task, TaskSpec, mount::Type, update_config::UpdateOrder},
     writers::Writer,
 };
 use swarm_client::object::task::{created, image, is_running, is_wanted};
-
-use crate::stack::objects::listed;
 
 /// A service that the cluster has.
 #[derive(Clone)]
@@ -69,11 +64,6 @@ impl DeployedService {
         }
     }
 
-    /// Whether a copy is a volume of this service's image.
-    pub(super) fn owns(&self, copy: &LocalVolume) -> bool {
-        VolumeOwner::of_volume(&copy.name).is_some_and(|owner| owner.service_id == self.id)
-    }
-
     /// Returns the path and the name of each volume of the image to which the service is bound.
     fn bound_volumes(&self) -> Vec<(&String, String)> {
         let Some(report) = &self.report else { return Vec::new() };
@@ -84,34 +74,6 @@ impl DeployedService {
         let owner = VolumeOwner::new(self.spec.name(), report.slot, &self.id);
         let paths = unmounted(&self.spec, &report.paths);
         paths.into_iter().map(|path| (path, owner.volume_at(path))).collect()
-    }
-
-    /// Warns of each bound volume that the service loses with a new spec.
-    pub(super) fn dropped_by(&self, spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
-        let name = spec.name();
-        let kept_paths = if keeps_volumes(spec) { unmounted(spec, paths) } else { Vec::new() };
-
-        let mut warnings = Vec::new();
-        for (path, volume) in self.bound_volumes() {
-            if !kept_paths.iter().any(|kept| Path::new(kept) == Path::new(path)) {
-                let statement = format!("the data of {path} stays behind in volume {volume}");
-                let remedy = self.copy_advice(&volume, spec, path).unwrap_or_default();
-                warnings.push(
-                    FindingCode::DataLeftBehind.of_service(name, statement).with_remedy(remedy),
-                );
-            }
-        }
-        warnings
-    }
-
-    /// Says how the data of a volume gets into the named volume that a new spec mounts in its place.
-    fn copy_advice(&self, volume: &str, spec: &ServiceSpec, path: &str) -> Option<String> {
-        let task = spec.task.as_ref().filter(|task| task.has_mount_at(path))?;
-        let mount =
-            task.mount_around(path).filter(|mount| mount.binds() && !mount.is_per_slot())?;
-
-        let command = copy_command(volume, &mount.source, &self.report.as_ref()?.node_id);
-        Some(format!("after the deployment, copy it with {command}"))
     }
 
     /// Warns of each anonymous volume of the present task. The engine keeps it for as long as the ended task is listed.
@@ -280,62 +242,4 @@ fn effect_on_service(spec: &ServiceSpec) -> &'static str {
         "and binds the service to its node; `sticky: prefer` under x-swarm lets the service start \
          on another node with an empty volume"
     }
-}
-
-/// Returns the copies that hold a path for any service in the stack of a spec. A copy that a move has left behind is
-/// outdated, and so is left out.
-pub(super) fn copies_at(
-    copies: &[LocalVolume],
-    spec: &ServiceSpec,
-    path: &str,
-) -> Vec<LocalVolume> {
-    let prefix = format!("{}_", spec.label(NAMESPACE_LABEL).unwrap_or_default());
-    let holds_path = |copy: &&LocalVolume| {
-        VolumeOwner::of_volume(&copy.name).is_some_and(|owner| {
-            // Further replicas without a binding count as stateless.
-            let had_data = owner.slot == 1 || !copy.binding.is_empty();
-            had_data && owner.service.starts_with(&prefix) && owner.volume_at(path) == copy.name
-        })
-    };
-
-    copies.iter().filter(holds_path).filter(|copy| copy.binding != "left behind").cloned().collect()
-}
-
-/// Whether tasks use a copy that belongs to one of these services.
-pub(super) fn is_used_by_any(copy: &LocalVolume, services: &BTreeSet<String>) -> bool {
-    let owner = VolumeOwner::of_volume(&copy.name);
-    let is_used = !copy.task_ids.is_empty() || !copy.users.is_empty();
-
-    is_used && owner.is_some_and(|owner| services.contains(owner.service))
-}
-
-/// Warns that a path of a new service lacks the data of these earlier copies, and says how to get it.
-pub(super) fn earlier_data(
-    spec: &ServiceSpec,
-    path: &str,
-    earlier: &[LocalVolume],
-    created: Option<&DeployedService>,
-) -> Vec<Finding> {
-    let name = spec.name();
-    let source = match earlier {
-        [] => return Vec::new(),
-        [only] => format!("{} --node {}", only.name, only.node_id),
-        _ => "VOLUME --node NODE".to_owned(),
-    };
-
-    let statement = format!(
-        "{path} starts empty, and the data of an earlier service stays behind in volume {}: only \
-         a volume in the compose file passes to a new service",
-        listed(earlier.iter().map(|copy| copy.name.as_str()).collect())
-    );
-    let finding = FindingCode::VolumeEmpty.of_service(name, statement);
-    let mut findings = vec![finding.with_remedy(later_copy_advice(&source))];
-
-    if let Some(DeployedService { id, report: Some(report), .. }) = created {
-        let target = VolumeOwner::new(name, report.slot, id).volume_at(path);
-        let command = copy_command(&source, &target, &report.node_id);
-        let message = format!("Hint: {name} gets the earlier data of {path} with {command}");
-        findings.push(FindingCode::VolumeHint.about(name, message));
-    }
-    findings
 }

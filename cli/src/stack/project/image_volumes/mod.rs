@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose::Stack;
 use protocol::{
     finding::{Finding, FindingCode},
-    swarm::{DeferredOrder, LocalVolume, StoredImage},
+    swarm::{DeferredOrder, ImagePaths, StoredImage},
     wire::{Service, ServiceSpec},
 };
 use rollout::compare::named_image;
@@ -34,8 +34,6 @@ pub(crate) struct ImageVolumes {
     before: BTreeMap<String, DeployedService>,
     /// The names of the services in the files; none unless the stack is a Compose project.
     wanted: BTreeSet<String>,
-    /// The volumes of all nodes. Most deployments need not ask for them.
-    copies: Option<Vec<LocalVolume>>,
     /// The services that ask for start-first with an unknown image, by name.
     pub(super) deferred_orders: BTreeMap<String, DeferredOrder>,
     pub(crate) findings: Vec<Finding>,
@@ -60,47 +58,21 @@ impl ImageVolumes {
         self.wanted = stack.services.iter().map(|service| service.spec.name().to_owned()).collect();
         self.find_images(stack).await;
 
-        let mut unknown = Vec::new();
         for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
             let paths = self.paths_of(spec);
-            Box::pin(self.plan_service(client, spec, paths.as_deref())).await;
+            self.plan_service(spec, paths.as_deref());
 
             if paths.is_none() && logic::would_be_bound(spec) {
-                unknown.push(spec.name());
+                let statement = "if the image declares volumes, they bind the service to its node";
+                self.findings
+                    .push(FindingCode::UnknownImageVolumes.of_service(spec.name(), statement));
             }
-        }
-
-        let creates_unknown = unknown.iter().any(|name| !self.before.contains_key(*name));
-        for name in unknown {
-            let statement = "if the image declares volumes, they bind the service to its node";
-            self.findings.push(FindingCode::UnknownImageVolumes.of_service(name, statement));
-        }
-
-        // A service may have got a new name and a new image at once.
-        if creates_unknown {
-            self.findings.extend(self.left_by_orphans(stack));
         }
         Ok(())
     }
 
-    /// Warns of the volumes of the services that are no longer in the files.
-    fn left_by_orphans(&self, stack: &Stack) -> Vec<Finding> {
-        let mut warnings = Vec::new();
-        for (name, service) in &self.before {
-            if !self.wanted.contains(name) && !stack.inactive_services.contains(name) {
-                warnings.extend(service.left_by_removal());
-            }
-        }
-        warnings
-    }
-
     /// Plans one service. `paths` are those that its image declares, if they are known.
-    async fn plan_service(
-        &mut self,
-        client: &mut Client,
-        spec: &mut ServiceSpec,
-        paths: Option<&[String]>,
-    ) {
+    fn plan_service(&mut self, spec: &mut ServiceSpec, paths: Option<&[String]>) {
         let before = self.before.get(spec.name()).cloned();
         if logic::may_become_stop_first(spec, before.as_ref()) {
             self.choose_order(spec, paths);
@@ -108,13 +80,17 @@ impl ImageVolumes {
 
         let paths = paths.unwrap_or_default();
         self.findings.extend(logic::describe(spec, paths));
-        match before {
-            Some(before) => {
-                self.findings.extend(before.dropped_by(spec, paths));
-                self.findings.extend(before.lost_with_task());
-            }
-            None => self.find_earlier_data(client, spec, paths, None).await,
-        }
+        self.findings.extend(before.iter().flat_map(DeployedService::lost_with_task));
+    }
+
+    /// Returns what the known images of a project declare, by the names of their services.
+    pub(super) fn known_paths(&self, stack: &Stack) -> BTreeMap<String, ImagePaths> {
+        let of_spec = |spec: &ServiceSpec| {
+            let paths = self.paths_of_image.get(image(spec.task.as_ref()))?.clone();
+            Some((spec.name().to_owned(), ImagePaths { paths }))
+        };
+
+        stack.services.iter().filter_map(|service| of_spec(&service.spec)).collect()
     }
 
     /// Replaces the order start-first, unless the image is known to have no volumes of its own.
@@ -145,12 +121,12 @@ impl ImageVolumes {
         running.retain(|service| self.wanted.contains(name(service)));
 
         for service in deployed(client, &running).await?.values() {
-            Box::pin(self.report_service(client, service)).await;
+            self.report_service(service);
         }
         Ok(())
     }
 
-    async fn report_service(&mut self, client: &mut Client, service: &DeployedService) {
+    fn report_service(&mut self, service: &DeployedService) {
         let spec = &service.spec;
         let Some(report) = &service.report else {
             let paths = self.paths_of(spec).unwrap_or_default();
@@ -162,36 +138,6 @@ impl ImageVolumes {
         let has_volumes = !logic::unmounted(spec, &report.paths).is_empty();
         if has_volumes && self.deferred_orders.contains_key(spec.name()) {
             self.findings.push(logic::stop_first_note(spec));
-        }
-        if !self.before.contains_key(spec.name()) {
-            self.find_earlier_data(client, spec, &report.paths, Some(service)).await;
-        }
-    }
-
-    /// Warns if a new service starts empty although an earlier one has left data for the same path, as after `down`
-    /// or under another name. Once the service is `created`, the command that copies the data is known too.
-    async fn find_earlier_data(
-        &mut self,
-        client: &mut Client,
-        spec: &ServiceSpec,
-        paths: &[String],
-        created: Option<&DeployedService>,
-    ) {
-        if !logic::would_be_bound(spec) {
-            return;
-        }
-
-        for path in logic::unmounted(spec, paths) {
-            let mut earlier = logic::copies_at(self.copies(client).await, spec, path);
-            let staying =
-                self.before.values().filter(|service| self.wanted.contains(service.spec.name()));
-            for service in staying {
-                earlier.retain(|copy| !service.owns(copy));
-            }
-            // The services that this deployment has created use their own volumes.
-            earlier.retain(|copy| !logic::is_used_by_any(copy, &self.wanted));
-
-            self.findings.extend(logic::earlier_data(spec, path, &earlier, created));
         }
     }
 
@@ -218,20 +164,6 @@ impl ImageVolumes {
     fn paths_of(&self, spec: &ServiceSpec) -> Option<Vec<String>> {
         let of_last_image = || Some(&self.before.get(spec.name())?.report.as_ref()?.paths);
         self.paths_of_image.get(image(spec.task.as_ref())).or_else(of_last_image).cloned()
-    }
-
-    /// Returns the volumes of all nodes, which are asked at most once. Bound volumes are listed even if their node is
-    /// down. They serve only warnings, so an error does not stop the deployment.
-    async fn copies(&mut self, client: &mut Client) -> &[LocalVolume] {
-        if self.copies.is_none() {
-            let listed = Box::pin(client.local_volumes(None)).await;
-            if let Err(error) = &listed {
-                let message = format!("cannot look for the data of earlier services: {error}");
-                self.findings.push(FindingCode::CheckIncomplete.general(message));
-            }
-            self.copies = Some(listed.unwrap_or_default().volumes);
-        }
-        self.copies.as_deref().unwrap_or_default()
     }
 }
 

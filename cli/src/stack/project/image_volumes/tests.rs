@@ -3,7 +3,6 @@
 use compose::NAMESPACE_LABEL;
 use protocol::{
     container_option::Instruction,
-    image_volume::VolumeOwner,
     swarm::Sticky,
     wire::{self, mount::Type, service_spec::Mode, task_spec::Runtime, update_config::UpdateOrder},
 };
@@ -81,15 +80,6 @@ fn path_with_a_mount_is_no_volume_of_the_image() {
 }
 
 #[test]
-fn new_mount_or_image_warns_of_the_data_that_stays_behind() {
-    let before = running(spec(1));
-
-    assert_says(&before.dropped_by(&with_volume_at(PATH), &[PATH.into()]), "stays behind");
-    assert_says(&before.dropped_by(&spec(1), &["/db".into()]), "stays behind");
-    assert_eq!(before.dropped_by(&spec(3), &[PATH.into()]), []);
-}
-
-#[test]
 fn anonymous_volume_is_named_before_its_task_is_replaced() {
     assert_says(&running(start_first(1)).lost_with_task(), "docker cp shop_db.1.");
 }
@@ -124,13 +114,6 @@ fn removal_says_how_to_get_the_data_back() {
 }
 
 #[test]
-fn plan_of_a_new_service_says_how_to_get_the_earlier_data() {
-    let earlier = LocalVolume { name: "old".into(), node_id: "n".into(), ..Default::default() };
-
-    assert_says(&earlier_data(&spec(1), PATH, &[earlier], None), "volume export old --node n");
-}
-
-#[test]
 fn start_first_does_not_take_the_volumes_from_a_single_replica() {
     let mut wanted = start_first(1);
     assert!(may_become_stop_first(&wanted, Some(&running(spec(1)))));
@@ -149,24 +132,6 @@ fn start_first_stays_if_it_is_deployed_or_the_service_is_stateless() {
     assert!(!may_become_stop_first(&cache, None));
     assert!(!may_become_stop_first(&start_first(3), None));
     assert!(!may_become_stop_first(&start_first(1), Some(&running(start_first(1)))));
-}
-
-#[test]
-fn earlier_data_is_that_of_the_same_stack_and_path() {
-    let copy = |service, path| LocalVolume {
-        name: VolumeOwner::new(service, 1, "old").volume_at(path),
-        ..Default::default()
-    };
-    let copies = [copy("shop_pg", PATH), copy("shop_pg", "/logs"), copy("blog_db", PATH)];
-
-    assert_eq!(copies_at(&copies, &spec(1), PATH), copies[..1]);
-}
-
-#[test]
-fn volume_of_an_unbound_replica_is_no_earlier_data() {
-    let name = VolumeOwner::new("shop_pg", 2, "old").volume_at(PATH);
-
-    assert!(copies_at(&[LocalVolume { name, ..Default::default() }], &spec(1), PATH).is_empty());
 }
 
 #[test]

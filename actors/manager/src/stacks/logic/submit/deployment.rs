@@ -22,7 +22,7 @@ use rand::RngCore;
 use rollout::{
     CONTENT_BYTES_MAX, NAMESPACE_LABEL, SERVICES_MAX,
     compare::named_image,
-    plan::{ClusterFacts, Plan},
+    plan::{ClusterFacts, Plan, data::DataSnapshot},
     planner::Running,
 };
 
@@ -30,7 +30,8 @@ use super::{Submission, stored_or_empty};
 use crate::{
     control::Error,
     stacks::logic::{
-        cluster_snapshot, content, observe, reruns, revisions, rights, rights::AuthorRights,
+        cluster_snapshot, content, data_record, data_snapshot, observe, reruns, revisions, rights,
+        rights::AuthorRights,
     },
 };
 
@@ -63,16 +64,21 @@ impl Submission {
 
         let stack = stored_or_empty(view, name);
         let mut submission = Self::new(view, &stack, request.ticket.take(), author, now)?;
+        let mut cluster = cluster_snapshot::take(view, &stack.name, now);
+        data_snapshot::add_request(&mut cluster.data, view, &request);
+
         submission.places = request.places.take();
         submission.revision.options = request.options;
         let payload_ids = existing_payloads(view, mem::take(&mut request.payload_ids));
 
-        let mut cluster = cluster_snapshot::take(view, &stack.name, now);
         resolve_settings(&mut request.services, &cluster.running, level)?;
         admit_facts(view, &stack, &submission.author(), &mut request, &mut cluster)?;
         submission.plan =
             Plan::of_deployment(request, &cluster).map_err(Error::FailedPrecondition)?;
         check_stored_facts(&submission.plan)?;
+        if data_record::is_kept(view, &stack.name, submission.plan.planner.specs().iter()) {
+            data_record::check_limits(view, &stack.name, &submission.plan.data.record)?;
+        }
 
         let running = cluster.running;
         let steps = submission.plan.steps(&running);
@@ -188,7 +194,12 @@ fn admit_facts(
     let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
     let names = BTreeSet::from_iter(specs.map(wire::ServiceSpec::name));
     facts.services.retain(|name, _| names.contains(name.as_str()));
-    rights::check_facts(view, author, facts)?;
+    rights::check_facts(view, author, &cluster.data.record, facts)?;
+
+    if facts.data.as_ref().is_some_and(|data| data.is_disposable) && !author.operator_id.is_empty()
+    {
+        make_disposable(view, author, &mut cluster.data)?;
+    }
 
     let rights = AuthorRights::new(view, author);
     for name in facts.services.keys().filter(|name| cluster.running.contains_key(*name)) {
@@ -203,6 +214,26 @@ fn admit_facts(
     // The last revision has a step for each of its services.
     let earlier = stack.steps.iter().filter(|step| step.action() != Action::Remove);
     cluster.earlier_services = earlier.map(|step| step.name.clone()).collect();
+    Ok(())
+}
+
+/// Records who may delete the volumes of a new project. An existing project never becomes disposable.
+fn make_disposable(
+    view: &View,
+    author: &RevisionAuthor,
+    data: &mut DataSnapshot,
+) -> Result<(), Error> {
+    if data_snapshot::is_new(view, &data.project) {
+        data.record.disposable_by.clone_from(&author.operator_id);
+    }
+
+    if data.record.disposable_by.is_empty() {
+        return Err(Error::FailedPrecondition(format!(
+            "nothing was deployed, because the project {} exists and is not disposable: choose \
+             another name with -p, or omit --disposable",
+            data.project
+        )));
+    }
     Ok(())
 }
 

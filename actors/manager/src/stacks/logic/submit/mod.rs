@@ -19,8 +19,8 @@ use protocol::{
     finding::Severity,
     id::ID_CHARS,
     swarm::{
-        DeploymentPlan, DeploymentTicket, MountedFiles, RevisionAuthor, RolloutChores, RolloutStep,
-        Stack, StackPart, StackPlaces, StackRevision, stack_revision::State,
+        DeploymentPlan, DeploymentTicket, MountedFiles, ProjectData, RevisionAuthor, RolloutChores,
+        RolloutStep, Stack, StackPart, StackPlaces, StackRevision, stack_revision::State,
     },
 };
 use rollout::{
@@ -32,7 +32,7 @@ pub use self::{deployment::unsupported_beyond, dry_run::ServiceRefusal};
 use super::{
     chores,
     content::{self, KeyedPart},
-    observe, revisions,
+    data_record, observe, revisions,
     rights::{self, AuthorRights},
 };
 use crate::control::Error;
@@ -50,6 +50,8 @@ pub struct Submission {
     /// The number of the newest revision if it has not completed, but runs well.
     recovered: Option<u64>,
     plan: Plan,
+    /// Whether the project was protected when the submission was prepared.
+    was_protected: bool,
     /// The places of mounts that replace the stored ones, if the request has any.
     places: Option<StackPlaces>,
     /// Part 0 of each new content, which is stored together with the revision.
@@ -89,6 +91,7 @@ impl Submission {
             adopted: None,
             recovered: revisions::recovered(view, stack, now),
             plan: Plan::default(),
+            was_protected: is_protected(view, &stack.name),
             places: None,
             first_parts: Vec::new(),
             uploads: Vec::new(),
@@ -127,6 +130,7 @@ impl Submission {
         }
 
         self.store_places(tx)?;
+        self.store_data_record(tx)?;
         if tx.state::<MountedFiles>(&self.name).unwrap_or_default() != self.plan.mounted_files {
             tx.put_state(&self.name, &self.plan.mounted_files)?;
         }
@@ -143,6 +147,18 @@ impl Submission {
             self.add_revisions(tx, &mut stack, steps)?;
         }
         Ok(tx.put_state(&stack.name, &stack)?)
+    }
+
+    fn store_data_record(&self, tx: &mut Transaction) -> Result<(), Error> {
+        if is_protected(tx, &self.name) != self.was_protected {
+            let text = "the protection of the project has just changed: try again";
+            return Err(Error::FailedPrecondition(text.to_owned()));
+        }
+
+        if data_record::is_kept(tx, &self.name, self.plan.planner.specs().iter()) {
+            data_record::store(tx, &self.name, &self.plan.data.record)?;
+        }
+        Ok(())
     }
 
     /// Replaces the stored places with the places in the request. If the request omits them, the stored places stay; if
@@ -194,6 +210,10 @@ impl Submission {
     }
 }
 
+fn is_protected(view: &View, project: &str) -> bool {
+    view.state::<ProjectData>(project).is_some_and(|record| record.is_protected)
+}
+
 fn stored_or_empty(view: &View, name: &str) -> Stack {
     view.state(name).unwrap_or_else(|| Stack { name: name.to_owned(), ..Default::default() })
 }
@@ -242,8 +262,9 @@ pub fn check_forget(view: &View, name: &str, author: &RevisionAuthor) -> Result<
     stack.steps.iter().try_for_each(|step| rights.check(&without_specs, step))
 }
 
-/// Deletes the revisions of a stack, and the checksums of its files.
+/// Deletes the revisions of a stack, and the checksums of its files. The record of its data stays.
 pub fn forget(tx: &mut Transaction, name: &str) -> Result<(), store::Error> {
+    data_record::note_removal(tx, name)?;
     tx.remove_state::<MountedFiles>(name)?;
     tx.remove_state::<Stack>(name)
 }

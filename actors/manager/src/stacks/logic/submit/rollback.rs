@@ -37,9 +37,15 @@ impl Submission {
         submission.plan = Plan::of_rollback(
             restoration.services,
             restoration.added_since,
+            request.leaving_services,
             request.options,
             &cluster,
         );
+
+        submission.plan.data.check().map_err(Error::FailedPrecondition)?;
+
+        // A rollback only returns to volumes, so it makes the project the owner of none.
+        submission.plan.data.record.own_volumes = cluster.data.record.own_volumes;
 
         submission.revision.set_kind(RevisionKind::Rollback);
         submission.revision.options = request.options;

@@ -1,6 +1,7 @@
 //! The requests that a deployer may make. Its role allows a method; this decides about the message, so that a
 //! deployer does not become root on a node.
 
+mod disposable;
 mod inputs;
 mod spec;
 
@@ -33,8 +34,8 @@ pub fn is_checked(rpc: &Rpc) -> bool {
     !rpc.is_read_only || rpc.path == PLAN
 }
 
-/// Checks the first message of a call. Methods that are not listed are refused.
-pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
+/// Checks the first message of a call by the deployer with a name. Methods that are not listed are refused.
+pub fn check(deployer: &str, rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
     match rpc.path {
         PLAN => {
             let swarm::PlanRequest { spec, service_id, .. } = decode(message)?;
@@ -77,8 +78,12 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
         "/docker.swarmkit.v1.Control/RemoveTask" => {
             task(&decode::<wire::RemoveTaskRequest>(message)?.task_id, view)
         }
-        "/swarm.v1.SentFolders/CompareFolder" => {
+        "/swarm.v1.FolderMerges/PreviewMerge" | "/swarm.v1.SentFolders/CompareFolder" => {
             check_sent_folder(&decode::<swarm::CompareFolderRequest>(message)?.volume, view)
+        }
+        "/swarm.v1.LocalVolumes/RemoveLocalVolume" => {
+            let request: swarm::RemoveLocalVolumeRequest = decode(message)?;
+            disposable::check_removal(deployer, &request.name, view)
         }
         "/swarm.v1.Exec/Run" => match decode::<swarm::ExecInput>(message)?.input {
             Some(Input::Start(start)) => task(&start.task_id, view),

@@ -1,25 +1,27 @@
-//! Sends the writable folders of a project into their volumes, unless those hold data
+//! Sends the writable folders of a project into their volumes. Their nodes decide about each file
 //! (`docs/internals/design/sent-folders.md`).
+
+pub(super) mod calls;
+mod outcome;
+mod rules;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
-use compose::Stack;
+use compose::{DataSettings, Stack};
+use prost::Message;
 use protocol::{
     container_option::Instruction,
     finding::{Finding, FindingCode},
-    swarm::{
-        CompareFolderRequest, FolderComparison, folder_comparison::State,
-        sent_folders_client::SentFoldersClient,
-    },
+    swarm::{CompareFolderRequest, FolderComparison, folder_comparison::State},
     wire::{Service, ServiceSpec},
 };
 use rollout::mounts::{MountPlan, SentFolder};
 use swarm_client::{Client, Error};
-use tonic::Code;
 
+use self::calls::MergeQuestion;
 use super::{
     ProjectImages,
     pack::{self, FolderContent},
@@ -31,11 +33,13 @@ use crate::{image::push::blocking, stack::options::DeployOptions};
 pub(crate) struct SentFolders {
     /// The keys of the folders that `--overwrite` names.
     overwritten: BTreeSet<String>,
-    is_dry: bool,
+
     /// Whether the command waits for the rollout, and can then ask what has arrived.
     confirms: bool,
     /// The question about each folder that was sent, by its key.
-    sent: BTreeMap<String, CompareFolderRequest>,
+    sent: BTreeMap<String, MergeQuestion>,
+    /// What the nodes must know before the rollout. A refused plan tells them nothing.
+    pub(crate) announcements: Vec<CompareFolderRequest>,
     /// The services that need new tasks for a folder, although their specs stay.
     pub(super) services_without_new_image: BTreeSet<String>,
     /// The announcements with which the leader permits `--overwrite`.
@@ -67,9 +71,8 @@ impl SentFolders {
             overwritten.insert(folder.key.clone());
         }
 
-        let is_dry = options.manner.dry_run;
-        let confirms = !is_dry && options.manner.wait_unless_detached().is_some();
-        Ok(Self { overwritten, is_dry, confirms, ..Self::default() })
+        let confirms = !options.manner.dry_run && options.manner.wait_unless_detached().is_some();
+        Ok(Self { overwritten, confirms, ..Self::default() })
     }
 
     /// Pushes the folders that have changed, and tells the services from which image each volume gets its content.
@@ -80,12 +83,22 @@ impl SentFolders {
         plan: &MountPlan,
         running: &[Service],
     ) -> Result<(), Error> {
+        rules::check_declarations(stack, plan, &mut images.findings);
+        let project = stack.project_folder.clone().unwrap_or_default();
+
         for (volume, folder) in &plan.fills {
             let deployed = deployed_images(running, volume);
             let specs = stack.services.iter_mut().map(|service| &mut service.spec);
             let users = Vec::from_iter(specs.filter(|spec| mounts(spec, volume)));
 
-            let target = FolderTarget { volume, folder, deployed: &deployed, user: users[0] };
+            let target = FolderTarget {
+                volume,
+                folder,
+                deployed: &deployed,
+                user: users[0],
+                project: &project,
+                settings: &stack.data,
+            };
             let choice = Box::pin(self.choose_image(images, target)).await?;
 
             for spec in users {
@@ -110,13 +123,26 @@ impl SentFolders {
         Ok(())
     }
 
-    /// Names each folder that was sent, and has not arrived.
-    pub(crate) async fn unsent(&self, client: &Client) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        for (key, request) in &self.sent {
-            findings.extend(unsent_copies(key, &compare(client, request.clone()).await));
+    /// Names each folder that was sent, and has not arrived. Fails if tasks have contested a file meanwhile.
+    pub(crate) async fn confirm(
+        &self,
+        client: &Client,
+        findings: &mut Vec<Finding>,
+    ) -> Result<(), Error> {
+        for (key, question) in &self.sent {
+            let copies = question.ask(client).await;
+            outcome::check_uncontested(key, &copies).map_err(|why| {
+                Error::Failed(format!(
+                    "the services run with the old files of {key}, because {why}"
+                ))
+            })?;
+
+            findings.extend(outcome::unsent(key, &copies));
+
+            // A task that has stopped since the preview may have made data of an ignored folder.
+            findings.extend(outcome::planned(key, &copies).into_iter().filter(Finding::is_warning));
         }
-        findings
+        Ok(())
     }
 
     /// Returns the image for a volume; `None` if its services keep what they have.
@@ -125,72 +151,76 @@ impl SentFolders {
         images: &mut ProjectImages<'_>,
         target: FolderTarget<'_>,
     ) -> Result<Option<String>, Error> {
-        let FolderTarget { volume, folder, deployed, user } = target;
-        let overwrites = self.overwritten.contains(&folder.key);
-        let is_deployed = !deployed.is_empty();
-        let Some(content) =
-            read_content(folder, is_deployed && !overwrites, &mut images.findings).await?
-        else {
+        let FolderTarget { volume, folder, deployed, .. } = target;
+        let key = &folder.key;
+        let overwrites = self.overwritten.contains(key);
+        let may_stay = !deployed.is_empty() && !overwrites;
+
+        let Some(content) = read_content(folder, may_stay, &mut images.findings).await? else {
             return Ok(None);
         };
+        let mut question = target.question(&content, overwrites)?;
+        let copies = question.ask(images.client).await;
 
-        let deployed_images = BTreeSet::from_iter(deployed.values().flatten().cloned());
-        let mut request = CompareFolderRequest {
-            volume: volume.to_owned(),
-            content_digest: content.digest,
-            deployed_images: deployed_images.iter().cloned().collect(),
-            ..Default::default()
+        outcome::check_uncontested(key, &copies)
+            .map_err(|why| Error::Failed(format!("nothing was deployed, because {why}")))?;
+        images.findings.extend(outcome::planned(key, &copies));
+
+        // Without a deployed service, there is no task to spare.
+        let deployed_images = deployed.values().flatten().cloned().collect();
+        let stays_empty =
+            !content.has_files && copies.iter().any(|copy| copy.state() == State::Current);
+        let verdict = if !may_stay {
+            Verdict::Send
+        } else if stays_empty {
+            Verdict::Keep
+        } else {
+            judge(&copies, &deployed_images)
         };
-        let copies = compare(images.client, request.clone()).await;
-
-        // Without a deployed service, there is no task to spare, and the node decides when one starts.
-        let is_sent_anyway = overwrites || !is_deployed;
-        let verdict = if is_sent_anyway { Verdict::Send } else { judge(&copies, &deployed_images) };
-
-        let key = &folder.key;
         let is_confirmed_later = verdict == Verdict::Send && self.confirms;
+
         if overwrites {
-            let message = format!(
-                "{key}: if --overwrite replaces files that tasks have written, the old files are \
-                 kept on the node, in `overwritten-TIME` beside the data of volume {volume}"
-            );
-            images.findings.push(FindingCode::FolderOverwritten.about(key, message));
+            images.findings.push(outcome::overwritten(key, volume));
         } else if !content.has_files && copies.iter().any(|copy| copy.state() == State::Outdated) {
-            let message = format!("{key} is empty, and is not sent");
-            let remedy = format!("`up --overwrite {key}` deletes the files sent earlier");
-            let finding = FindingCode::FolderUnsent.about(key, message);
-            images.findings.push(finding.with_remedy(remedy));
+            images.findings.push(outcome::empty(key));
             return Ok(None);
         } else if content.has_files && !is_confirmed_later {
-            images.findings.extend(unsent_copies(key, &copies));
+            images.findings.extend(outcome::unsent(key, &copies));
         }
 
-        match verdict {
-            Verdict::Keep => return Ok(None),
-            Verdict::Unchanged(image) => return Ok(Some(image.to_owned())),
-            Verdict::Send => {}
-        }
+        question.request.overwrites = false;
+        let mut announcement = question.request.clone();
+        let image = match verdict {
+            Verdict::Keep => None,
+            Verdict::Unchanged(image) => Some(image.to_owned()),
+            Verdict::Send => {
+                announcement.announced_image = Box::pin(target.push(images)).await?;
 
-        let platform = images.platform(user);
-        let image = Box::pin(images.push_folder(volume, &folder.source, platform)).await?;
-        if !self.is_dry && !copies.is_empty() {
-            let announcement =
-                CompareFolderRequest { announced_image: image.clone(), ..request.clone() };
-            if overwrites {
-                // Viewers can read what the leader stores, and the permission needs no digest.
-                self.overwrites.push(CompareFolderRequest {
-                    content_digest: String::new(),
-                    ..announcement.clone()
-                });
+                if content.has_files || overwrites {
+                    question.request.deployed_images = vec![announcement.announced_image.clone()];
+                    self.sent.insert(key.clone(), question);
+                }
+                Some(announcement.announced_image.clone())
             }
-            compare(images.client, announcement).await;
-        }
+        };
 
-        if content.has_files || overwrites {
-            request.deployed_images = vec![image.clone()];
-            self.sent.insert(folder.key.clone(), request);
+        // No node may overwrite files without knowing the declarations.
+        if copies.iter().any(|copy| overwrites || copy.failure.is_empty()) {
+            self.add_announcement(announcement, overwrites);
         }
-        Ok(Some(image))
+        Ok(image)
+    }
+
+    fn add_announcement(&mut self, announcement: CompareFolderRequest, overwrites: bool) {
+        if overwrites {
+            // Viewers can read what the leader stores, and the permission needs neither of these.
+            self.overwrites.push(CompareFolderRequest {
+                content_digest: String::new(),
+                rules: None,
+                ..announcement.clone()
+            });
+        }
+        self.announcements.push(announcement);
     }
 }
 
@@ -202,6 +232,30 @@ struct FolderTarget<'t> {
     deployed: &'t DeployedImages,
     /// One of the services that mount it.
     user: &'t ServiceSpec,
+    project: &'t Path,
+    settings: &'t DataSettings,
+}
+
+impl FolderTarget<'_> {
+    async fn push(&self, images: &mut ProjectImages<'_>) -> Result<String, Error> {
+        let platform = images.platform(self.user);
+        images.push_folder(self.volume, &self.folder.source, platform).await
+    }
+
+    fn question(&self, content: &FolderContent, overwrites: bool) -> Result<MergeQuestion, Error> {
+        let rules = rules::collect(self.folder, &content.listing, self.project, self.settings)?;
+        let deployed_images = BTreeSet::from_iter(self.deployed.values().flatten().cloned());
+
+        let request = CompareFolderRequest {
+            volume: self.volume.to_owned(),
+            content_digest: content.digest.clone(),
+            deployed_images: deployed_images.into_iter().collect(),
+            overwrites,
+            rules: Some(rules.into()),
+            ..Default::default()
+        };
+        Ok(MergeQuestion { request, listing: content.listing.encode_to_vec().into() })
+    }
 }
 
 /// The deployed services that mount a volume, by name, each with the image that it names for the volume. A folder that
@@ -252,22 +306,6 @@ async fn read_content(
     }
 }
 
-/// Asks the nodes that have a volume. A failed call counts as the answer of a node that cannot tell.
-pub(crate) async fn compare(
-    client: &Client,
-    request: CompareFolderRequest,
-) -> Vec<FolderComparison> {
-    let failure = match SentFoldersClient::new(client.channel.clone()).compare_folder(request).await
-    {
-        Ok(answer) => return answer.into_inner().copies,
-        Err(status) if status.code() == Code::Unimplemented => {
-            "the managers need swarmd 0.4.0".to_owned()
-        }
-        Err(status) => Error::from(status).to_string(),
-    };
-    vec![FolderComparison { failure, ..Default::default() }]
-}
-
 /// Decides about a folder that deployed services mount.
 fn judge<'c>(copies: &'c [FolderComparison], deployed_images: &BTreeSet<String>) -> Verdict<'c> {
     let can_get_folder =
@@ -284,36 +322,6 @@ fn judge<'c>(copies: &'c [FolderComparison], deployed_images: &BTreeSet<String>)
         Some(_) => Verdict::Send,
         None => Verdict::Keep,
     }
-}
-
-fn unsent_copies(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
-    let messages = copies.iter().filter_map(|copy| describe_unsent(key, copy));
-    messages.map(|message| FindingCode::FolderUnsent.about(key, message)).collect()
-}
-
-/// Says why a node lacks the content of a folder, and what the user can do. Returns `None` if it has that content.
-fn describe_unsent(key: &str, copy: &FolderComparison) -> Option<String> {
-    let node = &copy.node_name;
-    let reason = match copy.state() {
-        State::Absent | State::Current => return None,
-        State::Outdated => {
-            return Some(format!(
-                "the changes of {key} reach node {node} when a task that mounts the folder \
-                 starts, unless tasks have written to the same files; `swarmctl ps` reports such \
-                 a conflict"
-            ));
-        }
-        State::Unknown if !copy.failure.is_empty() => {
-            return Some(format!("changes of {key} are not sent: {}", copy.failure));
-        }
-        State::Unknown => "the volume began empty, or differs from what was sent".to_owned(),
-        State::Changed => format!("tasks have written to {}", copy.changed_paths.join(", ")),
-    };
-
-    Some(format!(
-        "{key} is not sent, because it holds data on node {node}: {reason}. To replace files on \
-         the node with your local files of the same name, run `swarmctl up --overwrite {key}`"
-    ))
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Changes of a volume in a temporary folder. A version is written as `PATH=TEXT` and `PATH->TARGET`, with spaces between
 //! them, and is also the name of its image.
 
+mod databases;
+
 use std::{
     collections::BTreeSet,
     fs,
@@ -144,7 +146,7 @@ fn changes_arrive_and_roll_back_around_the_files_of_tasks() {
 }
 
 #[test]
-fn folder_with_a_changed_or_deleted_file_stays_as_a_whole() {
+fn one_contested_file_stops_all_changes() {
     let change = |volume: &TestVolume| volume.write("db=rows");
     let delete = |volume: &TestVolume| fs::remove_file(volume.data().join("db")).unwrap();
 
@@ -154,7 +156,7 @@ fn folder_with_a_changed_or_deleted_file_stays_as_a_whole() {
         let before = volume.files();
 
         assert_eq!(volume.state("app=2 db=seed"), State::Changed);
-        assert_eq!(volume.start("web", "app=2 db=seed"), ["db"]);
+        assert_eq!(volume.start("web", "app=2 db=mine"), ["db"]);
         assert_eq!(volume.files(), before);
     }
 }
@@ -191,7 +193,7 @@ fn overwriting_sets_the_files_of_tasks_aside_and_keeps_those_that_the_folder_lac
     volume.start("web", "app=2 conf/a=2");
 
     assert_eq!(volume.files(), "app=2 conf/a=2 db=rows");
-    assert_eq!(read_files(&volume.top.path().join("overwritten-1000000")), "conf/a=edited");
+    assert_eq!(read_files(&volume.top.path().join("overwritten-1000000")), "app=1 conf/a=edited");
 }
 
 #[test]

@@ -1,0 +1,146 @@
+//! Reads from the store what is known about the data of a project.
+
+use std::collections::BTreeSet;
+
+use actors_loops::orchestrator::task::is_wanted;
+use actors_placement::bindings::{image_volumes::report, of_volume};
+use actors_state::store::View;
+use protocol::{
+    container_option::volume_name,
+    objects::Service,
+    swarm::{
+        DeployStackRequest, ImagePaths, ProjectData, ServiceImages, StackPlaces, VolumeBinding,
+    },
+    wire::ServiceSpec,
+};
+use rollout::{
+    NAMESPACE_LABEL,
+    plan::data::{DataSnapshot, EarlierProject, location_of},
+};
+
+pub(super) fn take(view: &View, project: &str) -> DataSnapshot {
+    let mut snapshot = DataSnapshot::default();
+    project.clone_into(&mut snapshot.project);
+    add_sent_volumes(&mut snapshot, &view.state(project).unwrap_or_default());
+
+    let record: ProjectData = view.state(project).unwrap_or_default();
+    add_bindings(&mut snapshot, view, volumes_in(&record));
+    snapshot.record = record;
+
+    // The names of the volumes of images begin with that of their service.
+    add_bindings(&mut snapshot, view, named_after(view, project).into_iter());
+
+    for service in view.services().filter(|service| is_of(&service.spec, project)) {
+        add_bindings(&mut snapshot, view, sources(&service.spec));
+        add_image(&mut snapshot, view, service);
+    }
+    snapshot
+}
+
+/// Adds what the volumes and the folder of a deployment have to do with other projects.
+pub(super) fn add_request(snapshot: &mut DataSnapshot, view: &View, request: &DeployStackRequest) {
+    let project = request.name.as_str();
+    let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
+    add_bindings(snapshot, view, specs.flat_map(sources));
+    if let Some(places) = &request.places {
+        add_sent_volumes(snapshot, places);
+    }
+
+    let others = view.services().filter(|service| !is_of(&service.spec, project));
+    snapshot.foreign_volumes =
+        others.flat_map(|service| sources(&service.spec)).map(str::to_owned).collect();
+
+    let origin = request.facts.as_ref().and_then(|facts| facts.data.as_ref()?.origin.as_ref());
+    if let Some(origin) = origin.filter(|_| is_new(view, project)) {
+        add_other_projects(snapshot, view, &origin.folder_identity);
+    }
+}
+
+/// Whether a project has neither a record nor a service.
+pub(super) fn is_new(view: &View, project: &str) -> bool {
+    view.state_version::<ProjectData>(project).is_none() && !is_deployed(view, project)
+}
+
+fn add_other_projects(snapshot: &mut DataSnapshot, view: &View, folder_identity: &str) {
+    for (name, _) in view.states::<ProjectData>("") {
+        let record: ProjectData = view.state(name).unwrap_or_default();
+        snapshot.foreign_volumes.extend(volumes_in(&record).map(str::to_owned));
+
+        let has_same_folder =
+            record.origin.as_ref().is_some_and(|origin| origin.folder_identity == folder_identity);
+        if has_same_folder && !folder_identity.is_empty() {
+            add_bindings(snapshot, view, volumes_in(&record));
+
+            let mut earlier = EarlierProject::default();
+            name.clone_into(&mut earlier.name);
+            earlier.is_deployed = is_deployed(view, name);
+            earlier.record = record;
+            snapshot.predecessors.push(earlier);
+        }
+    }
+
+    let mut unclaimed = named_after(view, &snapshot.project);
+    unclaimed.retain(|volume| !snapshot.foreign_volumes.contains(*volume));
+    snapshot.unclaimed_volumes = unclaimed.into_iter().map(str::to_owned).collect();
+}
+
+/// Adds what the image of a service declares. A stopped service may have no task left to report it.
+fn add_image(snapshot: &mut DataSnapshot, view: &View, service: &Service) {
+    let name = service.name();
+    let tasks = view.tasks_of_service(&service.id).filter(|task| report(task).is_some());
+    let newest = tasks.max_by_key(|task| (is_wanted(task), task.created_index));
+
+    if let Some(task) = newest.filter(|task| task.slot != 1 && service.spec.replicas() == Some(1)) {
+        snapshot.slots.insert(name.to_owned(), task.slot);
+    }
+
+    let reported = newest.and_then(|task| report(task)).map(|declared| declared.paths.clone());
+    let stored =
+        || Some(view.state::<ServiceImages>(service.id.as_str())?.images.first()?.paths.clone());
+    if let Some(paths) = reported.or_else(stored) {
+        snapshot.images.insert(name.to_owned(), ImagePaths { paths });
+    }
+}
+
+fn add_sent_volumes(snapshot: &mut DataSnapshot, places: &StackPlaces) {
+    for (key, _) in places.paths.iter().filter(|(_, place)| place.path.is_empty()) {
+        snapshot.sent_volumes.insert(volume_name(&snapshot.project, key.trim_start_matches("./")));
+    }
+}
+
+fn add_bindings<'v>(
+    snapshot: &mut DataSnapshot,
+    view: &View,
+    volumes: impl Iterator<Item = &'v str>,
+) {
+    for volume in volumes {
+        if let Some((_, binding)) = of_volume(view, volume).next() {
+            snapshot
+                .bound_volumes
+                .insert(volume.to_owned(), view.node_name(&binding.node_id).to_owned());
+        }
+    }
+}
+
+/// Returns the bound volumes whose names begin with that of a project.
+fn named_after<'v>(view: &'v View, project: &str) -> BTreeSet<&'v str> {
+    let bindings = view.states::<VolumeBinding>(&format!("{project}_"));
+    bindings.filter_map(|(key, _)| key.split('/').next()).collect()
+}
+
+pub(super) fn volumes_in(record: &ProjectData) -> impl Iterator<Item = &str> {
+    let used = record.uses.iter().map(|one| &one.location);
+    used.chain(&record.own_volumes).map(String::as_str)
+}
+
+fn sources(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    spec.task.iter().flat_map(|task| task.binding_mounts()).map(location_of)
+}
+
+fn is_of(spec: &ServiceSpec, project: &str) -> bool {
+    spec.label(NAMESPACE_LABEL) == Some(project)
+}
+
+pub(super) fn is_deployed(view: &View, project: &str) -> bool {
+    view.services().any(|service| is_of(&service.spec, project))
+}

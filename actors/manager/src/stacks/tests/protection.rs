@@ -1,0 +1,77 @@
+//! Who can change the protection of a project, and doubts about its name.
+
+use protocol::{
+    swarm::{DataFacts, ProjectData, ProjectFacts, ProjectOrigin},
+    writers::COMPOSE_LABEL,
+};
+
+use super::*;
+
+impl StackRig {
+    fn up(&mut self, data: DataFacts, author: &RevisionAuthor) -> Result<(), Error> {
+        let mut request = self.request(CONTAINER);
+        let annotations = request.services[0].spec.as_mut().unwrap().annotations.as_mut().unwrap();
+        annotations.labels.insert(COMPOSE_LABEL.into(), "true".into());
+
+        request.facts = Some(ProjectFacts { data: Some(data.into()), ..Default::default() });
+        self.submit(request, author)
+    }
+
+    fn record(&self) -> ProjectData {
+        self.view.state(STACK).unwrap()
+    }
+}
+
+fn protecting(protects: Option<bool>) -> DataFacts {
+    DataFacts { protects, ..Default::default() }
+}
+
+#[test]
+fn only_an_admin_who_says_so_lifts_the_protection() {
+    let mut rig = StackRig::new();
+    let deployer = rig.add_deployer();
+    rig.up(protecting(Some(true)), &deployer).unwrap();
+
+    rig.up(protecting(None), &admin()).unwrap();
+    rig.up(protecting(Some(false)), &deployer).unwrap_err();
+    assert!(rig.record().is_protected);
+
+    rig.up(protecting(Some(false)), &admin()).unwrap();
+    assert!(!rig.record().is_protected);
+}
+
+#[test]
+fn other_repository_stops_a_protected_project_until_it_is_named() {
+    let from = |remote: &'static str, is_named_after_folder| DataFacts {
+        origin: Some(ProjectOrigin { remote_hash: remote.into(), ..Default::default() }),
+        is_named_after_folder,
+        ..protecting(Some(true))
+    };
+    let mut rig = StackRig::new();
+    rig.up(from("shop", true), &admin()).unwrap();
+
+    let refusal = rig.up(from("blog", true), &admin()).unwrap_err().to_string();
+
+    assert!(refusal.contains("another Git repository"), "{refusal}");
+    rig.up(from("blog", false), &admin()).unwrap();
+}
+
+#[test]
+fn existing_project_does_not_become_disposable() {
+    let mut rig = StackRig::with_revision(CONTAINER);
+    let deployer = rig.add_deployer();
+    rig.settle();
+
+    rig.up(DataFacts { is_disposable: true, ..Default::default() }, &deployer).unwrap_err();
+}
+
+#[test]
+fn deployer_cannot_move_the_paths_that_a_rollback_mounts() {
+    let mut rig = StackRig::new();
+    let deployer = rig.add_deployer();
+
+    let moved_folders = [("/srv/shop".into(), "/etc".into())].into();
+    rig.up(DataFacts { moved_folders, ..Default::default() }, &deployer).unwrap();
+
+    assert!(rig.record().moved_folders.is_empty());
+}

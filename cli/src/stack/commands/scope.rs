@@ -1,0 +1,85 @@
+//! Decides which services of a project `down` removes.
+
+use std::collections::BTreeSet;
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::ProjectData,
+    wire::Service,
+};
+use swarm_client::{Error, object::service::name};
+
+use super::target::DeployedProject;
+use crate::stack::{files::ProjectFiles, objects, project::file_key};
+
+/// What the command line says about the services to remove.
+pub(super) struct RemovalScope<'s> {
+    pub(super) files: &'s ProjectFiles,
+    pub(super) keys: &'s [String],
+    pub(super) with_orphans: bool,
+}
+
+impl RemovalScope<'_> {
+    /// Returns the services that the user has selected by keys, profiles or files; `None` for the whole project.
+    pub(super) fn selected_part(
+        &self,
+        project: &DeployedProject,
+        record: &ProjectData,
+        findings: &mut Vec<Finding>,
+    ) -> Result<Option<Vec<Service>>, Error> {
+        if !self.keys.is_empty() {
+            return project.selected(self.keys).map(Some);
+        }
+
+        let Some(of_other_profiles) = self.files.services_of_other_profiles_if_known()? else {
+            // Release 0.3 removes the whole project in this case.
+            let message = "no compose file was found: --profile is ignored, and `down` applies to all services";
+            findings.push(FindingCode::IneffectiveFlag.general(message));
+            return Ok(None);
+        };
+        let of_other_files = self.services_of_other_files(project, record)?;
+
+        let mut selected = project.services.clone();
+        for (others, names) in [("profiles", of_other_profiles), ("files", of_other_files)] {
+            let staying =
+                Vec::from_iter(selected.extract_if(.., |service| names.contains(name(service))));
+
+            if !staying.is_empty() {
+                let names = objects::listed(staying.iter().map(name).collect());
+                findings.push(
+                    FindingCode::ServiceKept
+                        .general(format!("Keeping the services of other {others}: {names}")),
+                );
+            }
+        }
+
+        Ok((selected.len() < project.services.len()).then_some(selected))
+    }
+
+    /// Returns the deployed services that the files of `-f` neither define, nor are known to have defined.
+    fn services_of_other_files(
+        &self,
+        project: &DeployedProject,
+        record: &ProjectData,
+    ) -> Result<BTreeSet<String>, Error> {
+        let named = BTreeSet::from_iter(self.files.named_files().iter().map(|file| file_key(file)));
+        if named.is_empty() || self.with_orphans {
+            return Ok(BTreeSet::new());
+        }
+
+        let mut others =
+            BTreeSet::from_iter(project.services.iter().map(|service| name(service).to_owned()));
+        others.retain(|service| {
+            record.service_files.get(service).is_none_or(|file| !named.contains(file))
+        });
+
+        // With -p, the files need not be readable if the record says enough.
+        if !others.is_empty() {
+            let defined = self.files.load()?;
+            for key in defined.service_keys() {
+                others.remove(&compose::project_service_name(&project.name, key));
+            }
+        }
+        Ok(others)
+    }
+}

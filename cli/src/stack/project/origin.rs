@@ -1,0 +1,89 @@
+//! Describes the folder of a project, so that the leader recognises it after a move, and tells it from a namesake.
+
+use std::{env, os::unix::fs::MetadataExt, path::Path, process::Command, time::UNIX_EPOCH};
+
+use protocol::swarm::ProjectOrigin;
+use ring::digest::{SHA256, digest};
+
+pub(super) fn of_folder(folder: &Path) -> ProjectOrigin {
+    let folder = folder.canonicalize().unwrap_or(folder.to_owned());
+    let hash = |remote: String| digest(&SHA256, remote.as_bytes()).as_ref().to_vec();
+
+    ProjectOrigin {
+        folder: folder.display().to_string(),
+        folder_identity: identity(&folder).unwrap_or_default(),
+        remote_hash: remote(&folder).map(hash).unwrap_or_default().into(),
+    }
+}
+
+/// The inode alone would not identify a folder, because file systems reuse it at once.
+fn identity(folder: &Path) -> Option<String> {
+    let metadata = folder.metadata().ok()?;
+    let birth =
+        metadata.created().ok()?.duration_since(UNIX_EPOCH).ok().filter(|age| !age.is_zero())?;
+
+    Some(format!("{}-{}", metadata.ino(), birth.as_nanos()))
+}
+
+pub(super) fn repository(path: &Path) -> Option<&Path> {
+    path.ancestors().find(|outer| outer.join(".git").exists())
+}
+
+fn remote(folder: &Path) -> Option<String> {
+    let mut git = Command::new("git");
+    git.args(["config", "--get", "remote.origin.url"]).current_dir(repository(folder)?);
+
+    let output = git.output().ok().filter(|output| output.status.success())?;
+    repository_name(String::from_utf8_lossy(&output.stdout).trim())
+}
+
+/// Returns the owner and the name of a repository, which are the same over SSH and HTTPS, and through any alias of its
+/// host. A local path says nothing.
+fn repository_name(url: &str) -> Option<String> {
+    let path = url.trim_end_matches('/').trim_end_matches(".git").to_lowercase();
+    let mut parts = path.rsplit(['/', ':', '@']);
+
+    let name = parts.next()?;
+    let owner = parts.next()?;
+    url.contains(':').then(|| format!("{owner}/{name}"))
+}
+
+/// Whether a project has the name that Compose derives from a folder.
+pub(super) fn is_named_after(project: &str, folder: &str) -> bool {
+    let essence =
+        |name: &str| name.to_lowercase().replace(|sign: char| !sign.is_ascii_alphanumeric(), "");
+    folder.rsplit('/').next().map(essence) == Some(essence(project))
+}
+
+/// Whether the `last` folder of a project is another one of its name, and still exists. CI jobs leave such folders.
+pub(super) fn has_namesake(project: &str, last: &ProjectOrigin, present: &ProjectOrigin) -> bool {
+    let exists = identity(Path::new(&last.folder)).as_ref() == Some(&last.folder_identity);
+    let is_other = last.folder_identity != present.folder_identity;
+
+    exists && is_other && is_named_after(project, &last.folder) && env::var_os("CI").is_none()
+}
+
+/// Returns the name under which the record has a compose file. Inside a repository, it is the same in every clone.
+pub(crate) fn file_key(file: &Path) -> String {
+    let file = file.canonicalize().unwrap_or(file.to_owned());
+    let in_repository = repository(&file).and_then(|top| file.strip_prefix(top).ok());
+
+    in_repository.unwrap_or(&file).display().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repository_has_one_name_under_all_its_urls() {
+        for url in [
+            "git@host:acme/shop.git",
+            "https://user:token@host/Acme/shop/",
+            "ssh://git@alias:22/acme/shop",
+        ] {
+            assert_eq!(repository_name(url).as_deref(), Some("acme/shop"), "{url}");
+        }
+        assert_eq!(repository_name("/srv/shop"), None);
+    }
+}

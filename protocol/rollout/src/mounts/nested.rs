@@ -1,0 +1,108 @@
+//! Lets a service that reads an outer folder see the live data inside it, as a backup job with `./data:ro` must see what
+//! a database writes to `./data/db`.
+
+use std::{collections::BTreeSet, path::Path};
+
+use protocol::{
+    container_option::volume_name,
+    finding::FindingCode,
+    wire::{Mount, ServiceSpec},
+};
+
+use super::{FileKind, MountPlanner, bind_mounts, home::is_global};
+
+impl MountPlanner<'_> {
+    /// Also mounts each written folder inside the read-only folders of a service, if its data is not in this checkout.
+    pub(super) fn add_nested_data(&mut self, spec: &mut ServiceSpec) {
+        let is_only_read =
+            |mount: &&Mount| !self.sources.is_of_node(mount) && !self.sources.is_writable(mount);
+
+        for outer in Vec::from_iter(bind_mounts(spec).filter(is_only_read).cloned()) {
+            // A mount in between is meant to hide the data.
+            let mut nested = self.data_inside(&outer);
+            nested.retain(|inner| {
+                spec.task.as_ref().and_then(|task| task.mount_around(&inner.target)) == Some(&outer)
+            });
+            let Some(first) = nested.first() else { continue };
+
+            if !self.can_run_beside(spec, &nested) {
+                let key = self.sources.key(first);
+                let statement = format!(
+                    "{} is a copy of this folder's {key}, and not the live data",
+                    first.target
+                );
+                let finding = FindingCode::MountElsewhere.of_service(spec.name(), statement);
+                self.findings
+                    .push(finding.with_remedy(format!("if it needs that, mount {key} itself")));
+                continue;
+            }
+
+            // The engine cannot create a mount point in a read-only folder.
+            let Some(container) = spec.container_mut() else { return };
+            if self.kind_of(&outer) == Some(FileKind::Absent) {
+                container.mounts.retain(|mount| *mount != outer);
+            } else if self.cluster.local_node.is_some() {
+                nested.retain(|inner| self.kind_of(inner) == Some(FileKind::Folder));
+            }
+            container.mounts.extend(nested);
+        }
+    }
+
+    /// Whether a service has a single task, and one node has both its own data and that of these mounts.
+    fn can_run_beside(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
+        let own_node = self.plan.places.services.get(spec.name()).map(String::as_str);
+        let mut nodes = BTreeSet::from_iter(own_node.into_iter().chain(self.node_of_volumes(spec)));
+
+        for inner in nested {
+            let volume =
+                volume_name(self.project.stack, self.sources.key(inner).trim_start_matches("./"));
+            let users = self
+                .cluster
+                .deployed
+                .values()
+                .filter(|user| user.mounts.iter().any(|mount| mount.source == volume));
+
+            nodes.extend(users.filter_map(|user| user.node_id.as_deref()));
+            nodes.extend(self.recorded_place(inner).map(|place| place.node_id.as_str()));
+        }
+        nodes.remove("");
+
+        let is_single = !is_global(spec) && spec.replicas_max() <= Some(1);
+        is_single && nodes.len() <= 1 && nodes.iter().all(|node| self.is_allowed_on(spec, node))
+    }
+
+    /// Returns a read-only mount for each outermost written folder inside the source of a mount.
+    fn data_inside(&self, outer: &Mount) -> Vec<Mount> {
+        let mut nested = Vec::<Mount>::new();
+
+        for source in self.sources.keys.keys() {
+            let Ok(rest) = Path::new(source).strip_prefix(&outer.source) else { continue };
+            let target = Path::new(&outer.target).join(rest).display().to_string();
+            let inner = Mount { source: source.clone(), target, ..outer.clone() };
+
+            let is_folder =
+                matches!(self.kind_of(&inner), Some(FileKind::Folder | FileKind::Absent));
+            let is_covered =
+                nested.iter().any(|other| Path::new(source).starts_with(&other.source));
+            if is_folder
+                && !is_covered
+                && self.sources.is_writable(&inner)
+                && self.is_elsewhere(&inner)
+            {
+                nested.push(inner);
+            }
+        }
+        nested
+    }
+
+    /// Whether tasks write a source to another place than this checkout.
+    fn is_elsewhere(&self, mount: &Mount) -> bool {
+        let is_recorded_elsewhere =
+            self.recorded_place(mount).is_some_and(|place| !self.is_source_of(mount, &place.path));
+        self.cluster.local_node.is_none() || is_recorded_elsewhere
+    }
+
+    fn kind_of(&self, mount: &Mount) -> Option<FileKind> {
+        self.project.files.get(&mount.source).map(|file| file.kind)
+    }
+}

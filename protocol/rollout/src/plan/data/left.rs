@@ -1,0 +1,235 @@
+//! Finds the paths in containers that would start without the data which they have had.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{DataUse, ImagePaths, ProjectData, data_use::Kind},
+};
+
+use super::{
+    DataSnapshot,
+    uses::{ServiceMounts, is_part_of},
+};
+
+/// A path that starts without its data.
+pub(super) struct LeftData<'d> {
+    pub(super) service: &'d ServiceMounts<'d>,
+    pub(super) path: &'d str,
+    pub(super) old: &'d DataUse,
+    /// What the service writes to at the path instead.
+    new: Option<&'d DataUse>,
+    cause: LossCause,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LossCause {
+    /// The path gets another place, or none.
+    OtherPlace,
+    /// A new mount covers a part of the old place.
+    MountBelow,
+    /// The new image declares its volume at another path.
+    MovedByImage,
+    /// The folder on the node is no longer the same.
+    ReplacedFolder,
+}
+
+/// Compares the recorded uses with those of `services`. A `staying` service is not taken for a renamed one.
+pub(super) fn find<'d>(
+    before: &'d ProjectData,
+    services: &'d [ServiceMounts<'d>],
+    staying: &BTreeSet<&String>,
+) -> Vec<LeftData<'d>> {
+    let by_name = BTreeMap::from_iter(services.iter().map(|service| (service.name, service)));
+    let known = BTreeSet::from_iter(before.uses.iter().map(|one| (&one.service, &one.target)));
+    let additions = |service: &'d ServiceMounts<'d>| {
+        Vec::from_iter(
+            service.written.iter().filter(|one| !known.contains(&(&one.service, &one.target))),
+        )
+    };
+
+    let mut left = Vec::new();
+    for old in &before.uses {
+        let successor = match by_name.get(old.service.as_str()) {
+            Some(service) => Some(*service),
+            None if staying.contains(&old.service) => None,
+            None => heir(old, services, additions),
+        };
+        let Some(service) = successor else { continue };
+
+        let mut new_paths = additions(service);
+        new_paths.retain(|new| !known.contains(&(&old.service, &new.target)));
+        left.extend(check_use(old, before.images.get(&old.service), service, &new_paths));
+    }
+    left
+}
+
+/// Returns the service that may be a removed one under a new name: it begins to write at or near the path of a use.
+fn heir<'d>(
+    old: &DataUse,
+    services: &'d [ServiceMounts<'d>],
+    additions: impl Fn(&'d ServiceMounts<'d>) -> Vec<&'d DataUse>,
+) -> Option<&'d ServiceMounts<'d>> {
+    let is_near = |new: &&DataUse| {
+        Path::new(&new.target).starts_with(&old.target)
+            || Path::new(&old.target).starts_with(&new.target)
+    };
+
+    let candidates = services.iter().filter(|service| additions(service).iter().any(is_near));
+    candidates.min_by_key(|service| !service.continues(old))
+}
+
+/// Checks whether a service has the data of an old use. `additions` are its uses at new paths.
+fn check_use<'d>(
+    old: &'d DataUse,
+    old_image: Option<&ImagePaths>,
+    service: &'d ServiceMounts<'d>,
+    additions: &[&'d DataUse],
+) -> Option<LeftData<'d>> {
+    let declares = |image: Option<&ImagePaths>, target: &str| {
+        image.map(|image| image.paths.iter().any(|path| Path::new(path) == Path::new(target)))
+    };
+    let has_lost_declaration = declares(old_image, &old.target) == Some(true)
+        && declares(service.image.as_ref(), &old.target) == Some(false);
+    let at_new_path = |new: &'d DataUse, cause| LeftData {
+        service,
+        path: &new.target,
+        old,
+        new: Some(new),
+        cause,
+    };
+
+    // A volume of an image is new only if the last image is known to lack it.
+    let mut added = additions.iter().filter(|new| {
+        new.kind() != Kind::ImageVolume || declares(old_image, &new.target) == Some(false)
+    });
+    if has_lost_declaration
+        && let Some(new) = added.clone().find(|new| new.kind() == Kind::ImageVolume)
+    {
+        return Some(at_new_path(new, LossCause::MovedByImage));
+    }
+
+    if !service.continues(old) {
+        return Some(LeftData::at_old_path(service, old, LossCause::OtherPlace));
+    }
+
+    let covering =
+        added.find(|new| Path::new(&new.target).starts_with(&old.target) && !is_part_of(new, old));
+    covering.map(|new| at_new_path(new, LossCause::MountBelow))
+}
+
+/// Finds the uses of the `paths` that were deleted or replaced on their node.
+pub(super) fn replaced<'d>(
+    before: &'d ProjectData,
+    services: &'d [ServiceMounts<'d>],
+    paths: &[String],
+) -> Vec<LeftData<'d>> {
+    let is_replaced =
+        |old: &&DataUse| paths.iter().any(|path| Path::new(path) == Path::new(&old.location));
+
+    let mut left = Vec::new();
+    for old in before.uses.iter().filter(is_replaced) {
+        let writers = services
+            .iter()
+            .filter(|service| service.continues(old) && service.writes_below(&old.location));
+        left.extend(
+            writers.map(|service| LeftData::at_old_path(service, old, LossCause::ReplacedFolder)),
+        );
+    }
+    left
+}
+
+impl<'d> LeftData<'d> {
+    fn at_old_path(service: &'d ServiceMounts<'d>, old: &'d DataUse, cause: LossCause) -> Self {
+        let new = service.written.iter().find(|new| new.target == old.target);
+        Self { service, path: &old.target, old, new, cause }
+    }
+
+    pub(super) fn is_due_to_image(&self) -> bool {
+        [self.old].into_iter().chain(self.new).any(|one| one.kind() == Kind::ImageVolume)
+    }
+
+    /// Names the place that has the data.
+    pub(super) fn place(&self, cluster: &DataSnapshot) -> String {
+        let location = &self.old.location;
+
+        match cluster.bound_volumes.get(location) {
+            Some(node) => format!("volume {location} on {node}"),
+            None if self.old.kind() == Kind::NodePath => location.clone(),
+            None => format!("volume {location}"),
+        }
+    }
+
+    pub(super) fn finding(&self, cluster: &DataSnapshot) -> Finding {
+        let Self { path, old, .. } = self;
+        let place = self.place(cluster);
+
+        let statement = match self.cause {
+            LossCause::OtherPlace if old.service != self.service.name => {
+                format!("{path} lacks the data of {}, which stays behind in {place}", old.service)
+            }
+            LossCause::OtherPlace => {
+                format!("{path} no longer has its data, which stays behind in {place}")
+            }
+            LossCause::MountBelow => format!(
+                "{path} has a new mount, and what was written there stays behind in {place}"
+            ),
+            LossCause::MovedByImage => format!(
+                "the new image keeps its data in {path}, which starts empty, and the data of {} \
+                 stays behind in {place}",
+                old.target
+            ),
+            LossCause::ReplacedFolder => {
+                format!("{path} may lack its data, because {place} was deleted or replaced")
+            }
+        };
+
+        FindingCode::DataLeftBehind
+            .of_service(self.service.name, statement)
+            .with_remedy(self.remedy(cluster))
+    }
+
+    fn remedy(&self, cluster: &DataSnapshot) -> String {
+        let DataUse { location, target, .. } = self.old;
+
+        match self.cause {
+            LossCause::MountBelow => "to use that data, remove the new mount".to_owned(),
+            LossCause::MovedByImage => {
+                "to use that data, deploy the earlier image, and follow its steps for an upgrade"
+                    .to_owned()
+            }
+            LossCause::ReplacedFolder => {
+                "to use that data, run `swarmctl stop`, put the folder back, and run `up`"
+                    .to_owned()
+            }
+            LossCause::OtherPlace if self.old.kind() == Kind::NodePath => {
+                format!("to use that data, mount {location} at {target}")
+            }
+            LossCause::OtherPlace => {
+                let mounting =
+                    format!("to use that data, mount a volume with `name: {location}` at {target}");
+                [mounting].into_iter().chain(self.copy_advice(cluster)).collect()
+            }
+        }
+    }
+
+    /// Says how the data gets into the volume that takes its place, unless that would overwrite other data.
+    fn copy_advice(&self, cluster: &DataSnapshot) -> Option<String> {
+        let new = &self
+            .new
+            .filter(|new| new.kind() != Kind::NodePath && !new.location.is_empty())?
+            .location;
+        let old = &self.old.location;
+
+        let has_data = |volume| cluster.bound_volumes.contains_key(volume);
+        (has_data(old) && !has_data(new)).then(|| {
+            format!(
+                ", or after the deployment copy it with `swarmctl volume export {old} --stop | \
+                 swarmctl volume import {new} --replace`"
+            )
+        })
+    }
+}

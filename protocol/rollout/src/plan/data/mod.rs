@@ -1,0 +1,261 @@
+//! Judges what a deployment or a rollback does to the data of a project, and keeps the record of where that data is
+//! (`docs/internals/design/project-data.md`).
+
+mod left;
+mod origin;
+mod uses;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{
+    finding::Finding,
+    image_volume::VolumeOwner,
+    swarm::{DataFacts, DataUse, ImagePaths, ProjectData, data_use::Kind},
+    wire::ServiceSpec,
+};
+
+pub use self::uses::{follow_moves, location_of};
+use self::{left::LeftData, uses::ServiceMounts};
+use crate::planner::Running;
+
+/// What the cluster knows about the data of a project.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct DataSnapshot {
+    pub project: String,
+    pub record: ProjectData,
+    /// What the tasks of each deployed service have reported about its image.
+    pub images: BTreeMap<String, ImagePaths>,
+    /// The slot of each single replica that is not in slot 1.
+    pub slots: BTreeMap<String, u64>,
+    /// The name of the node of each volume that has data.
+    pub bound_volumes: BTreeMap<String, String>,
+    /// The volumes that stand for sent folders.
+    pub sent_volumes: BTreeSet<String>,
+    /// The volumes that other projects or services have.
+    pub foreign_volumes: BTreeSet<String>,
+    /// Only for a new project: the others that were last deployed from its folder.
+    pub predecessors: Vec<EarlierProject>,
+    /// Only for a project without a record: the unused volumes that an earlier release may have left of it.
+    pub unclaimed_volumes: Vec<String>,
+}
+
+/// Another project with data.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct EarlierProject {
+    pub name: String,
+    pub record: ProjectData,
+    pub is_deployed: bool,
+}
+
+/// What a change means for the data of a project.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct DataPlan {
+    /// The record after the change.
+    pub record: ProjectData,
+    pub findings: Vec<Finding>,
+    /// Why a user's command must stop, with the choices.
+    pub stops: Vec<String>,
+}
+
+impl DataPlan {
+    /// Fails if a user's command must stop. An automatic rollback does not ask, because nobody could answer.
+    pub fn check(&self) -> Result<(), String> {
+        self.stops
+            .first()
+            .map_or(Ok(()), |stop| Err(format!("nothing was changed, because {stop}")))
+    }
+
+    fn add_left_data(&mut self, left: &LeftData<'_>, facts: &DataFacts, cluster: &DataSnapshot) {
+        let finding = left.finding(cluster);
+        let service = left.service.name;
+
+        let is_reset =
+            facts.resets_mounts && matches!(left.old.kind(), Kind::NodePath | Kind::SentFolder);
+        let is_asked_for = is_reset || facts.leaving_services.iter().any(|name| name == service);
+        if self.record.is_protected && left.service.is_compose && !is_asked_for {
+            self.stops.push(format!(
+                "the project is protected, and {} of {service} would lose its data in {}: {}; to \
+                 start without that data, add --leave-data {service}",
+                left.path,
+                left.place(cluster),
+                finding.remedy
+            ));
+        }
+        self.findings.push(finding);
+    }
+}
+
+/// Plans the change that gives some services the `wanted` specs. No `staying` service is taken for a renamed one.
+pub fn plan_data(
+    wanted: &[&ServiceSpec],
+    staying: &[String],
+    facts: &DataFacts,
+    running: &Running,
+    cluster: &DataSnapshot,
+) -> DataPlan {
+    let mut before = with_deployed(running, cluster);
+    uses::record_moves(&mut before, &facts.moved_folders);
+
+    let mounts_of = |spec| ServiceMounts::planned(spec, facts, &before, running, cluster);
+    let services = Vec::from_iter(wanted.iter().copied().map(mounts_of));
+
+    let mut left = left::find(&before, &services, &staying.iter().collect());
+    left.extend(left::replaced(&before, &services, &facts.replaced_paths));
+
+    let mut plan =
+        DataPlan { record: next_record(&before, &services, &left), ..Default::default() };
+    plan.record.is_protected = facts.protects.unwrap_or(before.is_protected);
+    plan.record.service_files.extend(facts.service_files.clone());
+    plan.record.origin = facts.origin.clone().or(before.origin.clone());
+    claim_new_volumes(&mut plan.record, &facts.external_volumes, cluster);
+
+    // Another folder may have taken the path of one that has moved.
+    plan.record
+        .moved_folders
+        .retain(|earlier, _| !services.iter().any(|one| one.writes_below(earlier)));
+
+    for one in &left {
+        plan.add_left_data(one, facts, cluster);
+    }
+    origin::check(&mut plan, facts, cluster);
+    plan
+}
+
+/// Returns the deployed services that none of the compose files of a deployment has defined.
+pub(super) fn services_of_other_files(
+    facts: &DataFacts,
+    running: &Running,
+    record: &ProjectData,
+) -> Vec<String> {
+    let files = BTreeSet::from_iter(facts.service_files.values());
+    let has_other_file =
+        |name: &&String| record.service_files.get(*name).is_some_and(|file| !files.contains(file));
+
+    running.keys().filter(has_other_file).cloned().collect()
+}
+
+/// Brings the record up to date after a rollout, and names what only the reports about new images could show.
+pub fn review_data(running: &Running, cluster: &DataSnapshot) -> DataPlan {
+    let mut planned = cluster.record.clone();
+    planned.uses.retain(|one| has_data(one, cluster));
+
+    let services = deployed_mounts(running, cluster);
+    let mut left = left::find(&planned, &services, &BTreeSet::new());
+
+    // If only an image shows that a service was renamed, none of its places has been named yet.
+    let due_to_images = left.iter().filter(|one| one.is_due_to_image());
+    let affected = BTreeSet::from_iter(due_to_images.map(|one| &one.old.service));
+    left.retain(|one| affected.contains(&one.old.service));
+
+    let mut record = next_record(&planned, &services, &left);
+    uses::follow_recorded_moves(&mut record);
+    claim_image_volumes(&mut record);
+
+    // A renamed service has handed its places on. Should the old name return, that is another rename.
+    let is_handed_on = |old: &DataUse| {
+        services.iter().any(|heir| heir.continues(old) && heir.writes_below(&old.location))
+    };
+    record.uses.retain(|one| running.contains_key(&one.service) || !is_handed_on(one));
+
+    DataPlan {
+        record,
+        findings: left.iter().map(|one| one.finding(cluster)).collect(),
+        stops: Vec::new(),
+    }
+}
+
+/// Returns the record of a project whose services are removed; `None` if nothing is left to remember.
+pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option<ProjectData> {
+    let mut record = with_deployed(running, cluster);
+    claim_image_volumes(&mut record);
+    record.uses.retain(|one| has_data(one, cluster));
+    record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
+    record.service_files.clear();
+    record.moved_folders.clear();
+
+    let is_needed =
+        record.is_protected || !record.uses.is_empty() || !record.own_volumes.is_empty();
+    is_needed.then_some(record)
+}
+
+/// Names the data that one service leaves with a new spec, as far as the two specs tell.
+pub fn left_by_update(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Finding> {
+    let service = protocol::wire::Service { spec: Some(before.clone()), ..Default::default() };
+    let running = Running::from([(before.name().to_owned(), service)]);
+
+    plan_data(&[after], &[], &DataFacts::default(), &running, &DataSnapshot::default()).findings
+}
+
+/// Returns the record with the services as they are deployed, which a failed rollout or another client may have made
+/// differ from the last plan. It forgets the volumes that were deleted or released.
+fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
+    let mut record = cluster.record.clone();
+    record.uses.retain(|one| has_data(one, cluster));
+    record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
+
+    let users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
+    record.images.retain(|service, _| users.contains(service));
+    record.service_files.retain(|service, _| running.contains_key(service));
+
+    let mut record = next_record(&record, &deployed_mounts(running, cluster), &[]);
+    uses::follow_recorded_moves(&mut record);
+    record
+}
+
+fn deployed_mounts<'r>(running: &'r Running, cluster: &DataSnapshot) -> Vec<ServiceMounts<'r>> {
+    running.values().filter_map(|service| ServiceMounts::deployed(service, cluster)).collect()
+}
+
+/// Whether the place of a use may have data. No node reports on its paths.
+fn has_data(data_use: &DataUse, cluster: &DataSnapshot) -> bool {
+    data_use.kind() == Kind::NodePath || cluster.bound_volumes.contains_key(&data_use.location)
+}
+
+/// Returns a record in which these services have their new uses. What a finding has named is not named again.
+fn next_record(
+    before: &ProjectData,
+    services: &[ServiceMounts<'_>],
+    left: &[LeftData<'_>],
+) -> ProjectData {
+    let names = BTreeSet::from_iter(services.iter().map(|service| service.name));
+
+    let mut record = before.clone();
+    record.uses.retain(|one| {
+        !names.contains(one.service.as_str()) && left.iter().all(|named| named.old != one)
+    });
+
+    for service in services {
+        record.uses.extend(service.written.iter().filter(|one| !one.location.is_empty()).cloned());
+        record.images.extend(service.image.clone().map(|image| (service.name.to_owned(), image)));
+    }
+
+    record
+        .uses
+        .sort_by(|one, other| (&one.service, &one.target).cmp(&(&other.service, &other.target)));
+    record
+}
+
+/// Makes a project the owner of the volumes that it is the first to use.
+fn claim_new_volumes(record: &mut ProjectData, external: &[String], cluster: &DataSnapshot) {
+    claim(record, |DataUse { location: volume, .. }| {
+        let exists =
+            cluster.bound_volumes.contains_key(volume) || cluster.foreign_volumes.contains(volume);
+        let is_of_image = VolumeOwner::of_volume(volume).is_some();
+        !exists && !is_of_image && !external.contains(volume)
+    });
+}
+
+fn claim_image_volumes(record: &mut ProjectData) {
+    claim(record, |one| one.kind() == Kind::ImageVolume);
+}
+
+fn claim(record: &mut ProjectData, is_own: impl Fn(&DataUse) -> bool) {
+    let own = record.uses.iter().filter(|one| one.kind() != Kind::NodePath && is_own(one));
+
+    record.own_volumes.extend(own.map(|one| one.location.clone()));
+    record.own_volumes.sort();
+    record.own_volumes.dedup();
+}

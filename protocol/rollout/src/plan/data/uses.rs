@@ -1,0 +1,182 @@
+//! Which places a spec mounts, and where they are after a move of the project folder.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use protocol::{
+    image_volume::VolumeOwner,
+    local_volume::{SLOT_SUFFIX, is_system_path},
+    swarm::{DataFacts, DataUse, ImagePaths, ProjectData, Sticky, data_use::Kind},
+    wire::{Mount, Service, ServiceSpec, mount::Type},
+    writers::COMPOSE_LABEL,
+};
+
+use super::DataSnapshot;
+use crate::planner::Running;
+
+/// All that one service mounts.
+pub(super) struct ServiceMounts<'s> {
+    pub(super) name: &'s str,
+    pub(super) is_compose: bool,
+    /// The places that can get data. A volume of an image has no location until its service exists.
+    pub(super) written: Vec<DataUse>,
+    /// The places that it only reads, or whose content is disposable.
+    others: Vec<DataUse>,
+    /// `None` while no image of the service is known.
+    pub(super) image: Option<ImagePaths>,
+}
+
+/// Returns the volume or the path of a mount. Of the volumes of several slots, the first stands for all.
+pub fn location_of(mount: &Mount) -> &str {
+    mount.source.trim_end_matches(SLOT_SUFFIX)
+}
+
+impl<'s> ServiceMounts<'s> {
+    pub(super) fn deployed(service: &'s Service, cluster: &DataSnapshot) -> Option<Self> {
+        let spec = service.spec.as_ref()?;
+        let image = cluster.images.get(spec.name()).or(cluster.record.images.get(spec.name()));
+
+        Some(Self::new(spec, Some(service), image, cluster))
+    }
+
+    /// An unknown image is taken to declare the same as the last one of its service.
+    pub(super) fn planned(
+        spec: &'s ServiceSpec,
+        facts: &DataFacts,
+        before: &ProjectData,
+        running: &Running,
+        cluster: &DataSnapshot,
+    ) -> Self {
+        let image = facts.images.get(spec.name()).or(before.images.get(spec.name()));
+        Self::new(spec, running.get(spec.name()), image, cluster)
+    }
+
+    fn new(
+        spec: &'s ServiceSpec,
+        deployed: Option<&Service>,
+        image: Option<&ImagePaths>,
+        cluster: &DataSnapshot,
+    ) -> Self {
+        let mut mounts = Self {
+            name: spec.name(),
+            is_compose: spec.label(COMPOSE_LABEL).is_some(),
+            written: Vec::new(),
+            others: Vec::new(),
+            image: image.cloned(),
+        };
+
+        for mount in spec.container().into_iter().flat_map(|container| &container.mounts) {
+            mounts.add_mount(mount, cluster);
+        }
+
+        let slot = cluster.slots.get(spec.name()).copied().unwrap_or(1);
+        let owner = deployed.map(|service| VolumeOwner::new(spec.name(), slot, &service.id));
+        for path in image.into_iter().flat_map(|image| &image.paths) {
+            mounts.add_image_volume(spec, path, owner);
+        }
+        mounts
+    }
+
+    fn add_mount(&mut self, mount: &Mount, cluster: &DataSnapshot) {
+        let kind = if mount.r#type() == Type::Bind {
+            Kind::NodePath
+        } else if cluster.sent_volumes.contains(&mount.source) {
+            Kind::SentFolder
+        } else {
+            Kind::Volume
+        };
+        let data_use = self.use_of(kind, &mount.target, location_of(mount));
+
+        let is_own_folder = kind == Kind::NodePath && !is_system_path(&mount.source);
+        if !mount.readonly && (is_own_folder || mount.binds()) {
+            self.written.push(data_use);
+        } else {
+            self.others.push(data_use);
+        }
+    }
+
+    fn add_image_volume(&mut self, spec: &ServiceSpec, path: &str, owner: Option<VolumeOwner<'_>>) {
+        let Some(task) = &spec.task else { return };
+        if !task.instructions().keeps_image_volumes() || task.has_mount_at(path) {
+            return;
+        }
+
+        let location = owner.map(|owner| owner.volume_at(path)).unwrap_or_default();
+        let data_use = self.use_of(Kind::ImageVolume, path, &location);
+
+        if spec.binds_image_volumes() && task.sticky() != Sticky::Prefer {
+            self.written.push(data_use);
+        } else {
+            self.others.push(data_use);
+        }
+    }
+
+    fn use_of(&self, kind: Kind, target: &str, location: &str) -> DataUse {
+        DataUse {
+            service: self.name.to_owned(),
+            target: normalized(Path::new(target)),
+            kind: kind.into(),
+            location: normalized(Path::new(location)),
+        }
+    }
+
+    /// Whether the service has the place of a use at the same path, also as a part of an outer folder.
+    pub(super) fn continues(&self, old: &DataUse) -> bool {
+        let around = self
+            .written
+            .iter()
+            .chain(&self.others)
+            .filter(|own| Path::new(&old.target).starts_with(&own.target));
+        let innermost = around.max_by_key(|own| own.target.len());
+
+        innermost.is_some_and(|own| is_part_of(old, own))
+    }
+
+    pub(super) fn writes_below(&self, folder: &str) -> bool {
+        self.written.iter().any(|own| Path::new(&own.location).starts_with(folder))
+    }
+}
+
+/// Whether a use shows the same files that `outer` has at its path.
+pub(super) fn is_part_of(inner: &DataUse, outer: &DataUse) -> bool {
+    let rest = Path::new(&inner.target).strip_prefix(&outer.target);
+    rest.is_ok_and(|rest| Path::new(&outer.location).join(rest) == Path::new(&inner.location))
+}
+
+/// Drops a trailing slash.
+fn normalized(path: &Path) -> String {
+    PathBuf::from_iter(path).display().to_string()
+}
+
+/// Changes a path inside a folder that has moved. `moves` has the new path of each folder by its old one.
+pub fn follow_moves(path: &mut String, moves: &BTreeMap<String, String>) {
+    // In reverse order, an inner folder comes first.
+    for (old, new) in moves.iter().rev() {
+        let has_arrived = new.len() > old.len() && Path::new(path).starts_with(new);
+
+        if !has_arrived && let Ok(rest) = Path::new(path).strip_prefix(old) {
+            *path = normalized(&Path::new(new).join(rest));
+            return;
+        }
+    }
+}
+
+/// Lets the places of a record follow their folders, and remembers the moves for rollbacks.
+pub(super) fn record_moves(record: &mut ProjectData, moves: &BTreeMap<String, String>) {
+    let locations = record.uses.iter_mut().map(|one| &mut one.location);
+    for path in locations.chain(record.moved_folders.values_mut()) {
+        follow_moves(path, moves);
+    }
+
+    record.moved_folders.extend(moves.clone());
+    record.moved_folders.retain(|old, new| old != new);
+}
+
+/// Corrects the uses of the services that a failed or partial rollout has left with the paths from before a move.
+pub(super) fn follow_recorded_moves(record: &mut ProjectData) {
+    for one in &mut record.uses {
+        follow_moves(&mut one.location, &record.moved_folders);
+    }
+}
