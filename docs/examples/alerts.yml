@@ -187,6 +187,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The runs of {{ $labels.service }} fail, hang or are missed. See `swarmctl service inspect`."
+      - alert: SwarmBackupOverdue
+        expr: max by (job) (swarm_backup_due_timestamp_seconds) < time()
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A complete backup is overdue. Read `journalctl -u swarm-backup` where it runs."
       - alert: SwarmMetricsIncomplete
         expr: max by (job, kind) (swarm_metrics_omitted_objects) > 0
         for: 1h

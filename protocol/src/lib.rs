@@ -4,6 +4,7 @@
 //! The interface of this crate is public: programs that use it compile with later releases.
 
 pub mod address;
+pub mod backup_due;
 pub mod bulk;
 pub mod cluster_image;
 mod codec;

@@ -77,6 +77,7 @@ tests:
       - {series: 'swarm_http_certificate_expiry_days{host="a"}', values: 3+0x70}
       - {series: 'swarm_schedule_success_due_timestamp_seconds{service="late"}', values: 60+0x70}
       - {series: 'swarm_schedule_success_due_timestamp_seconds{service="fine"}', values: 90+60x70}
+      - {series: swarm_backup_due_timestamp_seconds, values: 60+0x70}
       - {series: 'swarm_metrics_omitted_objects{kind="service"}', values: 1+0x70}
     promql_expr_test:
       - expr: *firing
@@ -103,4 +104,5 @@ tests:
           - {labels: '{alertname="SwarmTrafficProblem"}', value: 1}
           - {labels: '{alertname="SwarmHttpCertificateExpires"}', value: 1}
           - {labels: '{alertname="SwarmScheduleFails"}', value: 1}
+          - {labels: '{alertname="SwarmBackupOverdue"}', value: 1}
           - {labels: '{alertname="SwarmMetricsIncomplete"}', value: 1}

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use clap::{Args, value_parser};
 use prost_types::Duration;
 use protocol::{
+    backup_due,
     swarm::PlacementStrategy,
     wire::{ClusterSpec, Driver, ExternalCa, KeyRotation, UpdateClusterRequest, Version},
 };
-use swarm_client::Error;
+use swarm_client::{Error, time};
 
 use super::http_flags::HttpFlags;
 use crate::value::{self, Authority, List};
@@ -21,6 +22,9 @@ pub(crate) struct UpdateCluster {
     /// Require an unlock key when a manager starts
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
+    /// Report the backup as overdue after this time from now, such as 26h; 0 to expect none
+    #[arg(long, value_name = "DURATION", value_parser = value::duration)]
+    backup_due: Option<Duration>,
     /// Validity period of node certificates
     #[arg(long, visible_alias = "cert-expiry")]
     #[arg(allow_hyphen_values = true, value_parser = value::duration)]
@@ -91,6 +95,7 @@ pub(crate) struct ClusterChanges {
     pub(super) rotation: KeyRotation,
     pub(super) rotate_data_key: bool,
     pub(super) autolock: Option<bool>,
+    backup_due: Option<Duration>,
     certificate_expiry: Option<Duration>,
     exec: Option<bool>,
     external: Option<Vec<ExternalCa>>,
@@ -133,6 +138,7 @@ impl UpdateCluster {
             rotation,
             rotate_data_key: self.rotate_data_key,
             autolock: self.autolock,
+            backup_due: self.backup_due,
             certificate_expiry: self.certexpiry,
             exec: self.exec,
             external,
@@ -199,6 +205,10 @@ impl ClusterChanges {
 
     /// Applies the changes to a spec. Settings without a flag keep their value.
     pub(super) fn apply(&self, spec: &mut ClusterSpec) {
+        if let Some(Duration { seconds, .. }) = self.backup_due {
+            let due_at = (seconds != 0).then(|| time::now().seconds.saturating_add(seconds));
+            backup_due::set(spec, due_at);
+        }
         if let Some(limit) = self.task_history {
             spec.orchestration.get_or_insert_default().task_history_retention_limit = limit;
         }

@@ -1,6 +1,7 @@
 //! `cluster status`: what needs attention, with an exit code for cron.
 
 use clap::Args;
+use prost_types::Timestamp;
 use protocol::swarm::ClusterSummary;
 use serde::Serialize;
 use serde_json::json;
@@ -9,6 +10,7 @@ use swarm_client::{
     attention::{self, Problem, Subject},
     convergence::{POLL_TIMEOUT, within},
     health::Severity,
+    human, time,
 };
 
 use crate::{
@@ -46,6 +48,7 @@ pub(super) async fn run(mut client: Client, arguments: StatusArguments) -> Resul
 
     let mut rows = Vec::from_iter(missing_leader(&summary));
     rows.extend(attention::problems(&summary).into_iter().map(|problem| row(problem, &summary)));
+    rows.extend(overdue_backup(&summary));
 
     if !rows.is_empty() || !arguments.quiet {
         print(&rows, arguments.format)?;
@@ -66,6 +69,22 @@ fn missing_leader(summary: &ClusterSummary) -> Option<StatusRow<'_>> {
         severity: Severity::Bad.name(),
         condition: "no leader",
         reason: "start the managers that are down; this list may be outdated".to_owned(),
+    })
+}
+
+fn overdue_backup(summary: &ClusterSummary) -> Option<StatusRow<'_>> {
+    let now = time::now();
+    let due = Timestamp { seconds: summary.backup_due_at, nanos: 0 };
+
+    (due.seconds != 0 && due.seconds < now.seconds).then(|| StatusRow {
+        kind: "cluster",
+        name: "default",
+        severity: Severity::Bad.name(),
+        condition: "backup overdue",
+        reason: format!(
+            "a complete backup was due {}; read `journalctl -u swarm-backup` where it runs",
+            human::relative(&due, &now)
+        ),
     })
 }
 

@@ -10,6 +10,7 @@ use std::{
 
 use crate::{
     daemon::{Daemon, Place, eventually},
+    nightly_backup::{backup_program, write_settings},
     swarm::Swarm,
     volume_data::assert_has,
     volumes::create,
@@ -45,6 +46,8 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
         take_back,
         load_dump,
     ] = scripts(folder, &restored.state());
+    let settings = GUIDE.split("```").find_map(|block| block.strip_prefix("bash\n"));
+    write_settings(folder, settings.expect("the guide has settings"));
 
     let swarm = Swarm::of(1);
     let worker = swarm.worker(Place::here("server-3"));
@@ -58,7 +61,6 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
     drop((swarm, worker));
     fs::remove_dir_all(folder.join("backups")).expect("the local copies");
 
-    // The second script uses the variables of the first.
     let report = shell(&restored, &format!("{list_snapshots}{restore_manager}"));
     assert_has(&report, "`swarmctl volume restore ");
     restored.launch();
@@ -79,22 +81,18 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
 }
 
 /// Returns the scripts of the guide, with all files below `folder`, and `state` for the new manager. The blocks that are
-/// marked as `console` or `bash` are left out, because they need systemd or a container.
+/// marked as `console` or `bash` are left out, because they need systemd or are settings.
 fn scripts(folder: &Path, state: &Path) -> [String; 8] {
     let top = folder.display();
     let guide = GUIDE
-        .replace(
-            "sftp:backup.example.com:swarm",
-            &format!("{top}/offsite RESTIC_CACHE_DIR={top}/cache"),
-        )
+        .replace("swarm-backup ", &format!("{} ", backup_program(folder)))
         .replace("/etc/swarmd", &format!("{top}/etc"))
         .replace("/var/backups/swarm", &format!("{top}/backups"))
-        .replace("/var/lib/swarmd", &state.display().to_string())
-        .replace("-h db", &format!("-h {top}"));
+        .replace("/var/lib/swarmd", &state.display().to_string());
 
     let blocks = guide.split("```").skip(1).step_by(2);
     let left_out = blocks.clone().filter(|block| !block.starts_with("sh\n"));
-    assert_eq!(left_out.count(), 3, "mark a new block as `sh`, so that this test runs it");
+    assert_eq!(left_out.count(), 2, "mark a new block as `sh`, so that this test runs it");
 
     let scripts: Vec<_> =
         blocks.filter_map(|block| block.strip_prefix("sh\n")).map(str::to_owned).collect();
@@ -108,7 +106,7 @@ fn start_database(manager: &Daemon, folder: &Path) {
     let top = folder.display();
     let flags = format!(
         "--name shop_db --sticky require --constraint node.role==worker \
-         --mount source=data,target={top}/data --workdir {top}/data"
+         --mount source=data,target={top}/data --workdir {top}/data --env PGHOST={top}"
     );
     create(manager, &flags, SERVER);
 }

@@ -143,6 +143,9 @@ fn packages_have_the_programs_and_their_files() {
     for text in [
         "./usr/bin/swarmd",
         "./usr/bin/swarm-sim",
+        "./usr/bin/swarm-backup",
+        "systemd/system/swarm-backup.timer",
+        "\n/etc/default/swarm-backup\n",
         "systemd/system/swarmd.service",
         "systemd/system/swarmd-processes.service",
         "\n/etc/default/swarmd\n",
@@ -156,6 +159,7 @@ fn packages_have_the_programs_and_their_files() {
     ] {
         assert!(is_built && said.contains(text), "{text}: {said}");
     }
+    assert!(!said.contains("'swarm-backup."), "the installation starts the backup: {said}");
 }
 
 /// When the machine shuts down, a task gets the stop signal of its spec, here SIGUSR2, and time to

@@ -46,6 +46,7 @@ mod modes;
 mod monitoring;
 mod name_lookups;
 mod network;
+mod nightly_backup;
 mod nodes;
 mod open_files;
 mod operators;

@@ -53,6 +53,16 @@ pub(crate) fn await_busiest(manager: &Daemon, name: &str) {
     });
 }
 
+fn assert_metrics_of_alerts_exist(manager: &Daemon) {
+    manager.swarmctl("cluster update default --backup-due 26h");
+    let page = await_text(manager, "/metrics", "\nswarm_backup_due_timestamp_seconds ");
+
+    // The tests of routes check the metrics of HTTP.
+    for name in metrics_of_alert_rules().filter(|name| !name.starts_with("swarm_http_")) {
+        assert!(page.contains(name), "{name}");
+    }
+}
+
 #[test]
 fn services_have_metrics_and_tasks_their_usage() {
     let mut swarm = Swarm::of(1);
@@ -92,10 +102,7 @@ fn services_have_metrics_and_tasks_their_usage() {
         );
     }
 
-    // The tests of routes check the metrics of HTTP.
-    for name in metrics_of_alert_rules().filter(|name| !name.starts_with("swarm_http_")) {
-        assert!(page.contains(name), "{name}");
-    }
+    assert_metrics_of_alerts_exist(manager);
     assert_eq!(
         manager.log().matches("service has no running task").count(),
         1,

@@ -1,5 +1,6 @@
 //! `cluster backup`.
 
+mod completeness;
 mod sink;
 mod volumes;
 
@@ -12,12 +13,9 @@ use std::{
 
 use backup::{BackupWriter, Contents, PART_BYTES_MAX, Passphrase};
 use clap::Args;
-use protocol::{
-    finding::{Finding, FindingCode},
-    swarm::{
-        BackupPart, ExportRequest, VolumeCatalog, backups_client::BackupsClient,
-        local_manager_client::LocalManagerClient,
-    },
+use protocol::swarm::{
+    BackupPart, ExportRequest, backups_client::BackupsClient,
+    local_manager_client::LocalManagerClient,
 };
 use swarm_client::{Error, context::file_beside, error::reason};
 use tokio::sync::oneshot;
@@ -41,6 +39,12 @@ pub(crate) struct BackupArguments {
     /// Stop the tasks that use a volume while that volume is backed up
     #[arg(long, requires = "volumes")]
     stop: bool,
+    /// Fail after writing the backup if it lacks images, or a folder or named volume that a service writes to
+    #[arg(long, requires = "volumes")]
+    require_complete: bool,
+    /// Volume or folder that you save in another way, and that a complete backup may lack
+    #[arg(long, value_name = "VOLUME|PATH", requires = "require_complete")]
+    saved_elsewhere: Vec<PathBuf>,
     /// File to create, or - for standard output
     file: PathBuf,
 }
@@ -65,13 +69,8 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
         }
     };
 
-    text::findings::print_all(&gaps(&contents, &arguments));
-    if contents.catalog.as_ref().is_some_and(VolumeCatalog::has_failures) {
-        let advice = "the backup can be restored, but lacks some volumes of services: fix the problems \
-             above, and make another backup";
-        return Err(Error::Failed(advice.to_owned()));
-    }
-    Ok(())
+    text::findings::print_all(&completeness::gaps(&contents, &arguments));
+    completeness::check(&contents, &arguments)
 }
 
 /// What a backup needs, wherever it is written.
@@ -183,34 +182,4 @@ fn summary(contents: &Contents) -> String {
 
 fn counted_volumes(count: usize) -> String {
     if count == 1 { "1 volume".to_owned() } else { format!("{count} volumes") }
-}
-
-/// Finds out whether a backup lacks data of tasks or images that were requested, or may lack recent writes.
-fn gaps(contents: &Contents, arguments: &BackupArguments) -> Vec<Finding> {
-    let mut findings = Vec::new();
-
-    if let Some(catalog) = &contents.catalog {
-        for omission in &catalog.omissions {
-            let message = format!("the backup lacks {}", omission.message);
-            findings.push(FindingCode::BackupIncomplete.general(message));
-        }
-    } else if contents.bound_volume_count > 0 {
-        let volumes = counted_volumes(contents.bound_volume_count);
-        let message = format!("the backup omits the data of {volumes}: --volumes includes it");
-        findings.push(FindingCode::BackupIncomplete.general(message));
-    }
-
-    let header = &contents.header;
-    if header.may_be_behind {
-        let message =
-            "there is no leader: the backup has the data of this manager, which is possibly behind";
-        findings.push(FindingCode::NoLeader.general(message));
-    }
-    if !arguments.no_images && header.missing_blob_count > 0 {
-        let message = "the backup lacks images that this manager does not have: `swarmctl image ls` counts \
-             their copies";
-        findings.push(FindingCode::BackupIncomplete.general(message));
-    }
-
-    findings
 }

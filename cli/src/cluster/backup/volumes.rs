@@ -41,7 +41,11 @@ pub(super) async fn plan(client: &mut Client) -> Result<VolumeCatalog, Error> {
         if !planned.contains(&(&copy.node_id, &copy.name)) {
             let node = nodes.name(&copy.node_id);
             let message = format!("volume {} on {node}: this copy is not bound", copy.name);
-            plan.omissions.push(BackupOmission { message, is_failure: false });
+            plan.omissions.push(BackupOmission {
+                message,
+                is_dispensable: true,
+                ..Default::default()
+            });
         }
     }
     Ok(plan)
@@ -64,7 +68,11 @@ pub(super) async fn save(
             Ok(volumes) => catalog.groups.push(SavedGroup { volumes, ..group }),
             Err(SaveError::Group(status)) => {
                 let message = format!("{subject}: {}", Error::from(status));
-                catalog.omissions.push(BackupOmission { message, is_failure: true });
+                catalog.omissions.push(BackupOmission {
+                    message,
+                    is_failure: true,
+                    ..Default::default()
+                });
             }
             Err(SaveError::Backup(error)) => return Err(error),
         }

@@ -18,6 +18,8 @@ pub(super) fn add(page: &mut MetricFamilies, cluster: &ClusterSummary, restarts:
     add_nodes(page, first(nodes));
     add_conditions(page, first(nodes));
     add_networks(page, first(networks));
+    add_backup(page, cluster.backup_due_at);
+
     let counts = [("service", services.len()), ("node", nodes.len()), ("network", networks.len())];
     let omitted = counts
         .map(|(kind, count)| gauge(&[("kind", kind)], count.saturating_sub(OBJECTS_MAX) as f64));
@@ -110,6 +112,14 @@ fn add_schedules(page: &mut MetricFamilies, services: &[ServiceSummary]) {
         "swarm_schedule_success_due_timestamp_seconds",
         "From when a schedule counts as failing",
         |runs| runs.success_due_at,
+    );
+}
+
+fn add_backup(page: &mut MetricFamilies, due_at: i64) {
+    page.gauges(
+        "swarm_backup_due_timestamp_seconds",
+        "From when the next complete backup is overdue",
+        (due_at != 0).then(|| gauge(&[], due_at as f64)),
     );
 }
 

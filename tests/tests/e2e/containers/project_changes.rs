@@ -186,8 +186,8 @@ fn other_project_is_offered_only_if_it_had_this_folder(machine: &Machine) {
     machine.run("-p old down");
     assert!(!deploy("unrelated", " --dry-run").contains("starts empty"));
 
-    machine.rename("old", "new");
-    assert_has(&deploy("new", " --dry-run"), "the project old of this folder has its data");
+    machine.rename("old", "moved");
+    assert_has(&deploy("moved", " --dry-run"), "the project old of this folder has its data");
 }
 
 fn deleted_volume_is_not_said_to_stay(machine: &Machine) {

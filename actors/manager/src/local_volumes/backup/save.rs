@@ -107,8 +107,8 @@ impl VolumeCalls {
         for copy in &copies {
             check_source(&view, copy, mode)?;
             if let Some(message) = catalog::describe_lost_data(&view, copy) {
-                send(parts, Content::Omission(BackupOmission { message, is_failure: false }))
-                    .await?;
+                let omission = BackupOmission { message, ..Default::default() };
+                send(parts, Content::Omission(omission)).await?;
             }
         }
         Ok(copies)

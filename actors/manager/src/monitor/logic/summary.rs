@@ -9,6 +9,7 @@ use actors_loops::orchestrator::{
 };
 use actors_state::{raft::Status, store::View};
 use protocol::{
+    backup_due,
     objects::{Node, Service, Task, TaskState},
     swarm::{ClusterSummary, JobRuns, MemberSummary, NodeSummary, RaftSummary, ServiceSummary},
     wire::{service_spec::Mode, task_spec::Runtime},
@@ -100,7 +101,15 @@ pub fn summarize(view: &View) -> ClusterSummary {
     let mut services =
         Vec::from_iter(services.values().map(|(it, tally)| of_service(view, it, tally)));
     services.sort_by(|left, right| left.name.cmp(&right.name));
-    ClusterSummary { services, nodes, networks: networks::summarize(view), ..Default::default() }
+
+    let backup_due_at = view.clusters().find_map(|cluster| backup_due::get(&cluster.spec));
+    ClusterSummary {
+        services,
+        nodes,
+        networks: networks::summarize(view),
+        backup_due_at: backup_due_at.unwrap_or_default(),
+        ..Default::default()
+    }
 }
 
 /// Summarizes one service, without its restarts.

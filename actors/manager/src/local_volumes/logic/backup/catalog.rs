@@ -3,18 +3,17 @@
 use std::collections::BTreeSet;
 
 use actors_loops::orchestrator::task::is_global;
-use actors_placement::bindings::{copies, image_volumes, of_volume, record, users_on};
+use actors_placement::bindings::{copies, of_volume, record, users_on};
 use actors_state::store::View;
 use protocol::{
-    local_volume::is_system_path,
-    objects::Service,
     swarm::{
         BackupOmission, CopyFault, LocalVolume, SavedGroup, SavedVolume, VolumeBinding,
         VolumeCatalog, copy_expectation::Phase,
     },
-    wire::{Mount, mount::Type, node_status::State},
+    wire::node_status::State,
 };
 
+use super::unsaved;
 use crate::local_volumes::logic::{generations, group::VolumeGroup};
 
 /// Returns the groups of all bound copies, and the mounts of services that are no such copies.
@@ -46,10 +45,7 @@ pub(crate) fn plan(view: &View) -> VolumeCatalog {
     }
 
     for service in view.services() {
-        for data in unsaved_data(view, service) {
-            let message = format!("{data} of service {}", service.name());
-            catalog.omissions.push(BackupOmission { message, is_failure: false });
-        }
+        catalog.omissions.extend(unsaved::of_service(view, service));
     }
     catalog
 }
@@ -61,40 +57,6 @@ fn bound_copies(view: &View) -> impl Iterator<Item = (&str, String)> {
 
     let local = volumes.into_iter().filter(|volume| !record(view, volume).is_remote);
     local.flat_map(|volume| of_volume(view, volume).map(move |(_, bound)| (volume, bound.node_id)))
-}
-
-/// Names the places in which a service can keep data that no backup includes.
-fn unsaved_data(view: &View, service: &Service) -> BTreeSet<String> {
-    let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
-    let mut places: BTreeSet<_> =
-        mounts.filter_map(|mount| unsaved_mount(view, service, mount)).collect();
-
-    for report in view.tasks_of_service(&service.id).filter_map(|task| image_volumes::report(task))
-    {
-        places.extend(report.anonymous_paths.iter().map(|path| format!("anonymous volume {path}")));
-    }
-
-    if let Some(spec) = service.task_spec().filter(|_| !service.spec.binds_image_volumes()) {
-        let unbound = image_volumes::kept(view, service, spec, 1);
-        places
-            .extend(unbound.iter().map(|volume| format!("the replicas' volumes {}", volume.path)));
-    }
-    places
-}
-
-fn unsaved_mount(view: &View, service: &Service, mount: &Mount) -> Option<String> {
-    let source = &mount.source;
-
-    match mount.r#type() {
-        Type::Bind if !is_system_path(source) => Some(format!("bind mount {source}")),
-        Type::Cluster => Some(format!("cluster volume {source}")),
-        Type::Volume if source.is_empty() => Some(format!("anonymous volume {}", mount.target)),
-        Type::Volume if is_global(service) => Some(format!("volume {source} on each node")),
-        Type::Volume if !mount.binds() || record(view, source).is_remote => {
-            Some(format!("remote or temporary volume {source}"))
-        }
-        Type::Bind | Type::Volume | Type::Tmpfs | Type::Npipe => None,
-    }
 }
 
 /// Returns the copies of a volume to save, among those that its node has listed. Processes and containers can each
@@ -180,10 +142,15 @@ fn absent(view: &View, volume: &str, node: &str, cause: &str) -> BackupOmission 
     let is_mounted = users_on(view, volume, node).next().is_some();
     let had_data = copies::expectation(view, volume, node).phase() != Phase::New;
 
-    BackupOmission { is_failure: is_mounted && had_data, ..omission(view, volume, node, cause) }
+    let is_failure = is_mounted && had_data;
+    BackupOmission {
+        is_failure,
+        is_dispensable: !is_failure,
+        ..omission(view, volume, node, cause)
+    }
 }
 
 fn omission(view: &View, volume: &str, node: &str, cause: &str) -> BackupOmission {
     let message = format!("volume {volume} on {}: {cause}", view.node_name(node));
-    BackupOmission { message, is_failure: true }
+    BackupOmission { message, is_failure: true, is_dispensable: false, source: volume.to_owned() }
 }

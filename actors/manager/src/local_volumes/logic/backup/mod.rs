@@ -3,3 +3,4 @@
 pub(crate) mod catalog;
 pub(crate) mod pins;
 pub(crate) mod restore;
+mod unsaved;

@@ -1,0 +1,92 @@
+//! What `swarm-backup` does when something is missing, and how the cluster reports that.
+
+use std::{fs, path::Path};
+
+use crate::{
+    daemon::{Daemon, eventually},
+    volume_data::assert_has,
+    volumes::create,
+    workloads::shell,
+};
+
+const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/package/swarm-backup.sh");
+
+/// Returns the command line of `swarm-backup` with the settings in `folder`.
+pub(crate) fn backup_program(folder: &Path) -> String {
+    format!("SWARM_BACKUP_SETTINGS={}/settings '{PROGRAM}'", folder.display())
+}
+
+/// Writes `settings`, followed by those that keep all files in `folder`.
+pub(crate) fn write_settings(folder: &Path, settings: &str) {
+    let top = folder.display();
+    let text = format!(
+        "{settings}
+        RESTIC_REPOSITORY={top}/offsite
+        RESTIC_CACHE_DIR={top}/cache
+        RESTIC_PASSWORD_FILE={top}/etc/passphrase
+        FOLDER={top}/backups"
+    );
+    fs::write(folder.join("settings"), text).expect("a file");
+}
+
+fn await_overdue(daemon: &Daemon) {
+    eventually("an overdue backup", || {
+        let status = shell(daemon, "swarmctl cluster status || true");
+        status.contains("backup overdue").then_some(()).ok_or(status)
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn broken_dump_neither_counts_as_complete_nor_displaces_a_complete_backup() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let program = backup_program(folder.path());
+    let daemon = Daemon::start();
+    write_settings(folder.path(), "DUMPS[db]='echo whole'; OVERDUE_AFTER=1s");
+    shell(&daemon, &format!("{program} init; {program} run"));
+
+    let broken = "DUMPS[db]='echo half; false | cat'; DUMPS[db-empty]=true; KEEP=(--keep-last 1)";
+    write_settings(folder.path(), broken);
+    assert_has(&shell(&daemon, &format!("! {program} run")), "the snapshot is partial");
+
+    await_overdue(&daemon);
+    let complete = shell(&daemon, &format!("{program} restic dump --tag complete latest db"));
+    assert_has(&complete, "whole");
+    let partial = shell(&daemon, &format!("{program} restic ls --tag partial latest"));
+    assert!(partial.contains("\n/cluster.age") && !partial.contains("\n/db"), "{partial}");
+}
+
+#[test]
+fn overdue_backup_is_reported_until_the_next_one() {
+    let daemon = Daemon::start();
+
+    for next in ["0", "26h"] {
+        daemon.swarmctl("cluster update default --backup-due 1s");
+        await_overdue(&daemon);
+
+        daemon.swarmctl(&format!("cluster update default --backup-due {next}"));
+        eventually("no overdue backup", || {
+            let status = shell(&daemon, "swarmctl cluster status || true");
+            (!status.contains("backup overdue")).then_some(()).ok_or(status)
+        });
+    }
+}
+
+#[test]
+fn complete_backup_may_lack_only_what_is_read_or_saved_elsewhere() {
+    let daemon = Daemon::start();
+    let flags = "--name db --replicas 0 --mount type=bind,source=/srv/shop/pg,target=/pg \
+        --mount type=bind,source=/srv/conf,target=/conf,readonly";
+    create(&daemon, flags, "true");
+
+    let passphrase = daemon.state().with_file_name("passphrase");
+    fs::write(&passphrase, "secret").expect("a file");
+    let backup = format!(
+        "swarmctl cluster backup --volumes --require-complete --passphrase-file {} - >/dev/null",
+        passphrase.display()
+    );
+
+    let refusal = shell(&daemon, &format!("! {backup} --saved-elsewhere /srv/sh"));
+    assert_has(&refusal, "can be restored, but lacks bind mount /srv/shop/pg");
+    shell(&daemon, &format!("{backup} --saved-elsewhere /srv/shop"));
+}
