@@ -61,7 +61,7 @@ pub struct DataPlan {
 }
 
 impl DataPlan {
-    /// Fails if a user's command must stop. An automatic rollback does not ask, because nobody could answer.
+    /// Fails if a user's command must stop. An automatic rollback goes on, because it has no user to ask.
     pub fn check(&self) -> Result<(), String> {
         self.stops
             .first()
