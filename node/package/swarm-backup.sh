@@ -53,6 +53,7 @@ expect_next_backup() {
 initialize() {
     if restic cat config &>/dev/null; then
         echo "The repository exists already."
+        echo "If this cluster has no complete backup yet, it cannot report an overdue one: run \`swarm-backup run\`."
         return
     fi
 
