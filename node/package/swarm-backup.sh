@@ -5,13 +5,17 @@ umask 077
 
 settings=${SWARM_BACKUP_SETTINGS:-/etc/default/swarm-backup}
 
+# The exit code of `swarmctl cluster backup` for a backup that can be restored, but lacks some data.
+partial_status=3
+
 usage() {
     cat <<END
 Usage: swarm-backup COMMAND
 
-  init          Create the passphrase and the repository, unless they exist
-  run           Make a backup, upload it, and delete old ones
-  restic ARGS   Run restic on the repository
+  init              Create the passphrase and the repository, unless they exist
+  run               Make a backup, and delete old ones
+  fetch FILE [ID]   Download cluster.backup or a dump, by default from the last complete backup
+  restic ARGS       Run restic on the repository
 
 The settings are in $settings.
 END
@@ -41,7 +45,8 @@ read_settings() {
 
     [[ -n ${RESTIC_REPOSITORY:-} ]] || fail "set RESTIC_REPOSITORY in $settings"
     for name in "${!DUMPS[@]}"; do
-        [[ $name != */* && $name != cluster.age ]] || fail "choose another file name for DUMPS[$name], without a folder"
+        [[ $name =~ ^[[:alnum:]][[:alnum:]._-]*$ && $name != cluster.backup ]] ||
+            fail "choose another file name for DUMPS[$name], with only letters, digits and ._-"
     done
     command -v restic >/dev/null || fail "restic is missing: install it"
 }
@@ -73,83 +78,107 @@ initialize() {
     expect_next_backup
 }
 
-# Writes one dump, which gets its name only if its command succeeds.
-write_dump() {
-    local name=$1
-    local command=(timeout --kill-after 1m "$DUMP_TIMEOUT" bash -e -o pipefail -c "${DUMPS[$name]}")
-    rm -f -- "$name"
-
-    # A process that outlives the timeout must not keep the lock.
-    if "${command[@]}" </dev/null >"$work/$name" {lock}<&- && [[ -s $work/$name ]]; then
-        mv "$work/$name" .
-    else
-        echo "Error: the command for $name failed, printed nothing, or took longer than $DUMP_TIMEOUT" >&2
-        return 1
-    fi
-}
-
-# Writes cluster.age. The file exists only if it is verified, although it may then lack some data.
-write_cluster() {
-    local status=0
-    rm -f cluster.age
-
-    swarmctl cluster backup --volumes --require-complete "${BACKUP_FLAGS[@]}" \
-        --passphrase-file "$RESTIC_PASSWORD_FILE" "$work/cluster.age" || status=$?
-    [[ -e $work/cluster.age ]] && mv "$work/cluster.age" . && return "$status"
-}
-
-# Uploads files as one snapshot. restic also saves a snapshot of files that it could not read, so the tag is set afterwards.
+# Pipes the output of a command into a snapshot with one file, and returns the status of that command.
+# restic cannot tell whether its input is whole, so the snapshot is `unfinished` until the end of the run.
 upload() {
-    local tag=$1
+    local name=$1
     shift
-    local unfinished=unfinished-$EPOCHSECONDS-$$
 
-    # A run that was killed has left its lock. This removes only stale ones.
-    restic unlock --quiet
-    restic backup --tag "partial,$unfinished" -- "$@"
-    restic tag --quiet --tag "$unfinished" --set "$tag"
+    # A process that outlives this run must not keep the lock.
+    "$@" </dev/null {lock}<&- | restic backup --stdin --stdin-filename "$name" --tag "unfinished,$run_id"
+    local statuses=("${PIPESTATUS[@]}")
+
+    ((statuses[1] == 0)) || return 1
+    return "${statuses[0]}"
 }
 
-# Deletes old snapshots of one tag, so that partial snapshots never displace a complete one.
-prune() {
-    local tag=$1
-    # Nor may snapshots that have only a dump displace those with cluster.age.
-    local groups=host,paths
-    [[ $tag == partial ]] || groups=host
+print_dump() {
+    timeout --kill-after 1m "$DUMP_TIMEOUT" bash -e -o pipefail -c "${DUMPS[$1]}"
+}
 
-    restic forget --quiet --host "$HOSTNAME" --tag "$tag" --group-by $groups "${KEEP[@]}" --prune
+print_cluster() {
+    swarmctl cluster backup --volumes --plain-data --require-complete "${BACKUP_FLAGS[@]}" \
+        --passphrase-file "$RESTIC_PASSWORD_FILE" -
+}
+
+has_content() {
+    [[ $(restic stats --json --tag "$run_id" --path "/$1") == *'"total_size":'[1-9]* ]]
+}
+
+# Uploads everything. Lists the files that can be restored in `saved`, and fails if anything is missing.
+upload_all() {
+    local status=0
+
+    for name in "${!DUMPS[@]}"; do
+        if upload "$name" print_dump "$name" && has_content "$name"; then
+            saved+=("$name")
+        else
+            echo "Error: $name is not saved: its command or restic failed, or it was empty or took over $DUMP_TIMEOUT" >&2
+            status=1
+        fi
+    done
+
+    upload cluster.backup print_cluster
+    case $? in
+    0) saved+=(cluster.backup) ;;
+    "$partial_status")
+        saved+=(cluster.backup)
+        status=1
+        ;;
+    *) status=1 ;;
+    esac
+
+    return $status
+}
+
+# Deletes broken and old snapshots. Each tag is counted by itself, so partial snapshots never displace a complete one.
+prune() {
+    local listing
+    listing=$(restic snapshots --json --host "$HOSTNAME" --tag unfinished)
+    { grep --only-matching --perl-regexp '"id":"\K\w+' <<<"$listing" || true; } | xargs --no-run-if-empty restic forget --quiet
+
+    restic forget --quiet --host "$HOSTNAME" --tag complete --tag partial --group-by paths,tags "${KEEP[@]}" --prune
 }
 
 run_backup() {
     [[ -e $RESTIC_PASSWORD_FILE ]] || fail "$RESTIC_PASSWORD_FILE is missing: run \`swarm-backup init\`"
-
-    mkdir -p "$FOLDER"
-    cd "$FOLDER"
-    exec {lock}<.
+    exec {lock}<"$RESTIC_PASSWORD_FILE"
     flock --nonblock "$lock" || fail "another backup is running: wait for it"
 
-    work=$PWD/.unfinished
-    rm -rf "$work"
-    mkdir "$work"
-    trap 'rm -rf "$work"' EXIT
+    # This removes the lock of a run that was killed. It also finds an unreachable repository before any service stops.
+    restic unlock --quiet
 
+    run_id=run-$EPOCHSECONDS-$$
+    saved=()
     local tag=complete
-    for name in "${!DUMPS[@]}"; do
-        write_dump "$name" || tag=partial
+    upload_all || tag=partial
+
+    for name in "${saved[@]}"; do
+        restic tag --quiet --tag "$run_id" --path "/$name" --set $tag
     done
-    write_cluster || tag=partial
+    if [[ $tag == complete ]]; then
+        expect_next_backup || fail "the backup is complete, but the cluster was not told and will report it as overdue"
+    fi
 
-    local files=()
-    for name in cluster.age "${!DUMPS[@]}"; do
-        [[ ! -e $name ]] || files+=("$name")
-    done
-    ((${#files[@]} > 0)) || fail "nothing was saved: see the errors above"
+    prune
+    ((${#saved[@]} > 0)) || fail "nothing was saved: see the errors above"
+    [[ $tag == complete ]] || fail "the backup is partial: see the errors above"
+}
 
-    upload $tag "${files[@]}"
-    prune $tag
+# Downloads one file into FOLDER, where only root can read it.
+fetch() {
+    local name=$1
+    local snapshot=(--tag complete --path "/$name" latest)
+    (($# == 1)) || snapshot=("$2")
 
-    [[ $tag == complete ]] || fail "the snapshot is partial: see the errors above"
-    expect_next_backup || fail "the snapshot is complete, but the cluster was not told and will report it as overdue"
+    mkdir -p "$FOLDER"
+    unfinished=$FOLDER/.unfinished-$$
+    trap 'rm -f "$unfinished"' EXIT
+
+    restic dump --quiet "${snapshot[@]}" "/$name" >"$unfinished" ||
+        fail "cannot download $name: \`swarm-backup restic snapshots\` lists the files and their IDs"
+    mv "$unfinished" "$FOLDER/$name"
+    echo "$FOLDER/$name"
 }
 
 case "$*" in
@@ -160,6 +189,10 @@ init)
 run)
     read_settings
     run_backup
+    ;;
+"fetch "*)
+    read_settings
+    fetch "${@:2}"
     ;;
 "restic "*)
     read_settings

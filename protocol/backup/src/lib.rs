@@ -6,11 +6,16 @@
 //! A backup with volumes begins with `swarm backup 2`, so that a release which would ignore their data refuses it.
 //! Its last part is the catalog, because only then is it known which volumes the nodes have delivered.
 //!
+//! A backup with *plain data* encrypts everything but volumes and images. The module `plain` describes its format.
+//!
 //! The interface of this crate is public: programs that use it compile with later releases.
 
+mod encryption;
 mod error;
+mod frames;
 mod inventory;
 mod passphrase;
+mod plain;
 #[cfg(test)]
 mod tests;
 
@@ -26,26 +31,24 @@ use protocol::{
     wire::StoreSnapshot,
 };
 
-use self::error::damaged;
 pub use self::{
     error::Error,
+    frames::PART_BYTES_MAX,
     inventory::{Contents, Inventory},
     passphrase::{Passphrase, PassphraseError},
 };
+use self::{error::damaged, frames::read_up_to, plain::PlainWriter};
 
 const MAGIC: &[u8] = b"swarm backup 1\n";
 const MAGIC_WITH_VOLUMES: &[u8] = b"swarm backup 2\n";
 
-/// The largest part. Managers send far smaller ones.
-pub const PART_BYTES_MAX: usize = 16 << 20;
-
-/// The cost of the key derivation, as a power of two: 256 MiB and about a second. It is fixed, so that a slow
-/// machine can read what a fast one has written. A file may ask for four times as much.
-const WORK_FACTOR: u8 = if cfg!(test) { 2 } else { 18 };
-const WORK_FACTOR_MAX: u8 = WORK_FACTOR + 2;
-
 /// Encrypts the parts of a backup.
-pub struct BackupWriter<W: Write>(StreamWriter<W>);
+pub struct BackupWriter<W: Write>(Encoding<W>);
+
+enum Encoding<W> {
+    Encrypted(StreamWriter<W>),
+    PlainData(PlainWriter<W>),
+}
 
 impl<W: Write> BackupWriter<W> {
     /// Begins a file. It takes about a second.
@@ -58,30 +61,32 @@ impl<W: Write> BackupWriter<W> {
         Self::begin(file, passphrase, MAGIC_WITH_VOLUMES)
     }
 
+    /// Begins a file whose volumes and images are not encrypted, so that a backup program can tell what has changed.
+    /// It must end with the catalog.
+    pub fn with_plain_data(file: W, passphrase: &Passphrase) -> io::Result<Self> {
+        Ok(Self(Encoding::PlainData(PlainWriter::new(file, passphrase)?)))
+    }
+
     fn begin(file: W, passphrase: &Passphrase, magic: &[u8]) -> io::Result<Self> {
-        let mut recipient = scrypt::Recipient::new(passphrase.0.clone());
-        recipient.set_work_factor(WORK_FACTOR);
-        let encryptor =
-            Encryptor::with_recipients(iter::once(&recipient as _)).map_err(io::Error::other)?;
-        let mut stream = encryptor.wrap_output(file)?;
+        let mut stream = encryption::encrypt(file, passphrase)?;
         stream.write_all(magic)?;
-        Ok(Self(stream))
+        Ok(Self(Encoding::Encrypted(stream)))
     }
 
     /// Adds the next part.
     pub fn write(&mut self, part: &BackupPart) -> io::Result<()> {
-        if part.encoded_len() > PART_BYTES_MAX {
-            return Err(io::Error::other("a part is too large to be read again"));
+        match &mut self.0 {
+            Encoding::Encrypted(stream) => frames::write(stream, &part.encode_to_vec()),
+            Encoding::PlainData(writer) => writer.write(part),
         }
-
-        let length = u32::try_from(part.encoded_len()).map_err(io::Error::other)?;
-        self.0.write_all(&length.to_be_bytes())?;
-        self.0.write_all(&part.encode_to_vec())
     }
 
     /// Ends the file, which is incomplete before.
     pub fn finish(self) -> io::Result<W> {
-        self.0.finish()
+        match self.0 {
+            Encoding::Encrypted(stream) => stream.finish(),
+            Encoding::PlainData(writer) => writer.finish(),
+        }
     }
 }
 
@@ -114,26 +119,24 @@ pub fn read_with_blobs(
 /// Reads a whole backup. Passes its decoded objects to `add`, and every part to `add_part`.
 /// Both are complete and unchanged only if this succeeds.
 pub fn read_parts(
-    file: impl Read,
+    mut file: impl Read,
     passphrase: &Passphrase,
-    add: impl FnMut(StoreSnapshot),
-    add_part: impl FnMut(BackupPart),
+    mut add: impl FnMut(StoreSnapshot),
+    mut add_part: impl FnMut(BackupPart),
 ) -> Result<Contents, Error> {
-    let mut identity = scrypt::Identity::new(passphrase.0.clone());
-    identity.set_max_work_factor(WORK_FACTOR_MAX);
-    let decryptor = Decryptor::new_buffered(io::BufReader::new(file));
-    let decrypted = decryptor.and_then(|decryptor| decryptor.decrypt(iter::once(&identity as _)));
+    let beginning = read_up_to(&mut file, plain::MAGIC.len())?;
+    if beginning != plain::MAGIC {
+        let content = encryption::decrypt(beginning.chain(file), passphrase)?;
+        return read_content(content, add, add_part);
+    }
 
-    let content = decrypted.map_err(|error| match error {
-        DecryptError::DecryptionFailed | DecryptError::KeyDecryptionFailed => Error::Passphrase,
-        DecryptError::InvalidMac => damaged("its header has changed"),
-        DecryptError::Io(error) => damaged(error),
-        DecryptError::ExcessiveWork { .. }
-        | DecryptError::InvalidHeader
-        | DecryptError::NoMatchingKeys
-        | DecryptError::UnknownFormat => Error::NoBackup,
+    let mut inventory = Inventory::default();
+    plain::read(file, passphrase, |part| {
+        add(inventory.add(&part)?);
+        add_part(part);
+        Ok(())
     })?;
-    read_content(content, add, add_part)
+    with_catalog(inventory.finish()?)
 }
 
 /// Reads the decrypted parts of a backup, and checks that none is missing.
@@ -148,33 +151,18 @@ fn read_content(
     }
 
     let mut inventory = Inventory::default();
-    while let Some(part) = next_part(&mut content)? {
+    while let Some(part) = frames::read_message(&mut content)? {
         add(inventory.add(&part)?);
         add_part(part);
     }
 
     let contents = inventory.finish()?;
-    if magic == MAGIC_WITH_VOLUMES && contents.catalog.is_none() {
+    if magic == MAGIC_WITH_VOLUMES { with_catalog(contents) } else { Ok(contents) }
+}
+
+fn with_catalog(contents: Contents) -> Result<Contents, Error> {
+    if contents.catalog.is_none() {
         return Err(damaged("the list of its volumes is missing"));
     }
     Ok(contents)
-}
-
-fn read_up_to(content: &mut impl Read, length: usize) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    content.take(length as u64).read_to_end(&mut bytes).map_err(damaged)?;
-    Ok(bytes)
-}
-
-fn next_part(content: &mut impl Read) -> Result<Option<BackupPart>, Error> {
-    let (prefix, cut) = (read_up_to(content, 4)?, || damaged("a part is incomplete"));
-    if prefix.is_empty() {
-        return Ok(None);
-    }
-    let length = u32::from_be_bytes(prefix.try_into().map_err(|_| cut())?) as usize;
-    let bytes = read_up_to(content, length.min(PART_BYTES_MAX))?;
-    if bytes.len() != length {
-        return Err(cut());
-    }
-    BackupPart::decode(&*bytes).map(Some).map_err(damaged)
 }

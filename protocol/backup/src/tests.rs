@@ -106,6 +106,69 @@ fn volumes_without_a_catalog_are_refused() {
     assert!(matches!(read_with_catalog(None), Err(Error::Damaged(_))));
 }
 
+/// Returns a backup with plain data that has a private key, a blob, and an archive in many parts.
+fn plain_backup(archive: &[u8]) -> Vec<u8> {
+    let mut writer = BackupWriter::with_plain_data(Vec::new(), &passphrase("right")).unwrap();
+    let header =
+        BackupHeader { private_key: "planted".into(), blob_count: 1, ..Default::default() };
+    writer.write(&BackupPart { header: Some(header), ..Default::default() }).unwrap();
+
+    let blob = BlobPart { data: "a layer".into(), is_last: true, ..Default::default() };
+    writer.write(&BackupPart { blob: Some(blob), ..Default::default() }).unwrap();
+
+    let mut checksum = ArchiveChecksum::default();
+    let pieces = archive.chunks(7).map(Vec::from).chain([Vec::new()]);
+    let parts = pieces.map(|piece| Content::Archive(checksum.part(piece.into())));
+    for content in [Content::Start(saved("data"))].into_iter().chain(parts) {
+        let volume = Some(VolumePart { content: Some(content) });
+        writer.write(&BackupPart { volume, ..Default::default() }).unwrap();
+    }
+
+    let groups = vec![SavedGroup { volumes: vec![saved("data")], ..Default::default() }];
+    let catalog = Some(VolumeCatalog { groups, ..Default::default() });
+    writer.write(&BackupPart { catalog, ..Default::default() }).unwrap();
+    writer.finish().unwrap()
+}
+
+#[test]
+fn plain_data_is_in_one_piece_and_the_state_is_hidden() {
+    let file = plain_backup(b"the files of a volume");
+    let text = String::from_utf8_lossy(&file);
+
+    assert!(text.contains("the files of a volume") && text.contains("a layer"));
+    assert!(!text.contains("planted"));
+    assert!(matches!(secrets_in(&file, "wrong"), Err(Error::Passphrase)));
+}
+
+#[test]
+fn plain_archive_of_any_length_is_read_again() {
+    for length in 0..=u8::MAX {
+        let written = Vec::from_iter(0..length);
+        let mut read = Vec::new();
+        let collect = |part: BackupPart| {
+            if let Some(Content::Archive(archive)) = part.volume.unwrap_or_default().content {
+                read.extend(archive.data);
+            }
+        };
+
+        read_parts(&*plain_backup(&written), &passphrase("right"), drop, collect).unwrap();
+        assert_eq!(read, written);
+    }
+}
+
+#[test]
+fn plain_backup_with_any_change_is_refused() {
+    let file = plain_backup(b"the files of a volume");
+    for position in 0..file.len() {
+        let mut changed = file.clone();
+        changed[position] ^= 1;
+
+        assert!(secrets_in(&changed, "right").is_err(), "changed at {position}");
+        assert!(secrets_in(&file[..position], "right").is_err(), "cut at {position}");
+    }
+    assert!(secrets_in(&[&file[..], b"\n"].concat(), "right").is_err());
+}
+
 #[test]
 fn passphrase_is_one_line_as_editors_save_it() {
     for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \n\n"] {

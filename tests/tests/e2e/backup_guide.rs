@@ -59,7 +59,6 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
 
     // Only the repository and the passphrase survive.
     drop((swarm, worker));
-    fs::remove_dir_all(folder.join("backups")).expect("the local copies");
 
     let report = shell(&restored, &format!("{list_snapshots}{restore_manager}"));
     assert_has(&report, "`swarmctl volume restore ");

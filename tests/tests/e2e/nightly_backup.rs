@@ -47,13 +47,27 @@ fn broken_dump_neither_counts_as_complete_nor_displaces_a_complete_backup() {
 
     let broken = "DUMPS[db]='echo half; false | cat'; DUMPS[db-empty]=true; KEEP=(--keep-last 1)";
     write_settings(folder.path(), broken);
-    assert_has(&shell(&daemon, &format!("! {program} run")), "the snapshot is partial");
+    assert_has(&shell(&daemon, &format!("! {program} run")), "the backup is partial");
 
     await_overdue(&daemon);
-    let complete = shell(&daemon, &format!("{program} restic dump --tag complete latest db"));
-    assert_has(&complete, "whole");
-    let partial = shell(&daemon, &format!("{program} restic ls --tag partial latest"));
-    assert!(partial.contains("\n/cluster.age") && !partial.contains("\n/db"), "{partial}");
+    assert_has(&shell(&daemon, &format!("cat $({program} fetch db)")), "whole");
+    let others =
+        shell(&daemon, &format!("{program} restic snapshots --tag partial --tag unfinished"));
+    assert!(others.contains(" /cluster.backup") && !others.contains(" /db"), "{others}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn broken_stream_of_the_cluster_leaves_no_snapshot() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let program = backup_program(folder.path());
+    let daemon = Daemon::start();
+    write_settings(folder.path(), "");
+    shell(&daemon, &format!("{program} init"));
+
+    write_settings(folder.path(), "swarmctl() { echo half; return 137; }");
+    assert_has(&shell(&daemon, &format!("! {program} run")), "nothing was saved");
+    assert_has(&shell(&daemon, &format!("{program} restic snapshots --json")), "[]");
 }
 
 #[test]
@@ -86,7 +100,8 @@ fn complete_backup_may_lack_only_what_is_read_or_saved_elsewhere() {
         passphrase.display()
     );
 
-    let refusal = shell(&daemon, &format!("! {backup} --saved-elsewhere /srv/sh"));
+    let refusal = shell(&daemon, &format!("{backup} --saved-elsewhere /srv/sh || echo code $?"));
+    assert_has(&refusal, "code 3");
     assert_has(&refusal, "can be restored, but lacks bind mount /srv/shop/pg");
     shell(&daemon, &format!("{backup} --saved-elsewhere /srv/shop"));
 }

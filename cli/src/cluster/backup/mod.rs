@@ -8,7 +8,7 @@ use std::{
     fs::File,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
-    thread,
+    process, thread,
 };
 
 use backup::{BackupWriter, Contents, PART_BYTES_MAX, Passphrase};
@@ -24,6 +24,9 @@ use tonic::{Code, Streaming, transport::Channel};
 use self::sink::{BackupSink, Destination, unwritable};
 use crate::{connection::Connection, signals::Signals, text};
 
+/// Tells a script that the backup can be restored, but lacks some data.
+const PARTIAL_EXIT_CODE: i32 = 3;
+
 /// The arguments of `cluster backup`.
 #[derive(Args)]
 pub(crate) struct BackupArguments {
@@ -33,13 +36,16 @@ pub(crate) struct BackupArguments {
     /// Leave out the images that were pushed to the cluster
     #[arg(long)]
     no_images: bool,
-    /// Include the data of the local volumes that are bound to nodes
+    /// Include the data of the local volumes that are bound to nodes, and the writable folders of projects
     #[arg(long)]
     volumes: bool,
     /// Stop the tasks that use a volume while that volume is backed up
     #[arg(long, requires = "volumes")]
     stop: bool,
-    /// Fail after writing the backup if it lacks images, or a folder or named volume that a service writes to
+    /// Leave volumes and images unencrypted, for a program such as restic that encrypts and deduplicates them
+    #[arg(long, requires = "volumes")]
+    plain_data: bool,
+    /// Exit with code 3 after writing the backup if it lacks images, or a folder or named volume that a service writes to
     #[arg(long, requires = "volumes")]
     require_complete: bool,
     /// Volume or folder that you save in another way, and that a complete backup may lack
@@ -70,7 +76,13 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
     };
 
     text::findings::print_all(&completeness::gaps(&contents, &arguments));
-    completeness::check(&contents, &arguments)
+    match completeness::check(&contents, &arguments) {
+        Err(gap) if arguments.require_complete => {
+            text::report_error(&gap, String::new);
+            process::exit(PARTIAL_EXIT_CODE)
+        }
+        outcome => outcome,
+    }
 }
 
 /// What a backup needs, wherever it is written.
@@ -118,7 +130,9 @@ impl BackupJob<'_> {
     /// stopped by this backup.
     async fn write(&self, destination: Destination) -> Result<Contents, Error> {
         let arguments = self.arguments;
-        let writer = if arguments.volumes {
+        let writer = if arguments.plain_data {
+            BackupWriter::with_plain_data(destination, &self.passphrase)
+        } else if arguments.volumes {
             BackupWriter::with_volumes(destination, &self.passphrase)
         } else {
             BackupWriter::new(destination, &self.passphrase)

@@ -36,8 +36,14 @@ const OPTIONS: [&str; 6] = [
     "--xattrs-exclude=security.selinux",
 ];
 
-const PACK_OPTIONS: [&str; 4] =
-    ["--create", "--format=posix", "--sparse", "--warning=no-file-ignored"];
+const PACK_OPTIONS: [&str; 5] = [
+    "--create",
+    "--format=posix",
+    "--sparse",
+    "--warning=no-file-ignored",
+    // Unchanged files give the same archive. Unpacking sets neither of these times.
+    "--pax-option=exthdr.name=%d/PaxHeaders/%f,delete=atime,delete=ctime",
+];
 
 /// The options that keep tar silent about files which change while it reads them.
 const LIVE_OPTIONS: [&str; 3] =
