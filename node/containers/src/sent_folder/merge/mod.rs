@@ -285,10 +285,11 @@ impl MergeDraft<'_> {
         let mut earlier = Vec::from_iter(survey.sent.iter().map(|version| version.get(path)));
         earlier.dedup();
 
-        // After an interrupted change, the file shows from which version it is.
+        // After an interrupted change, the file shows from which version it is. If a task has written it since, it
+        // must still count as sent, or its folder would no longer count as data.
         if earlier.len() > 1 {
             let found = survey.find(path)?;
-            earlier.sort_by_key(|entry| !found.matches(*entry));
+            earlier.sort_by_key(|entry| (!found.matches(*entry), entry.is_none()));
         }
         Ok(earlier.first().copied().flatten().cloned())
     }

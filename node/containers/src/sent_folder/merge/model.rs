@@ -316,6 +316,19 @@ fn no_sequence_loses_data_or_keeps_old_code() {
 }
 
 #[test]
+fn file_of_an_interrupted_merge_protects_its_folder_once_a_task_has_written_it() {
+    use ModelStep::{Delete, Deploy, DeployAndCrash, Edit, TaskWrites};
+
+    let mut model = FolderModel::new(&MergeRule::ALL, ModelStart::Empty);
+    let interrupted =
+        [Delete("pg/log"), ModelStep::Overwrite, Edit("pg/log"), Edit("pg/table"), DeployAndCrash];
+
+    for step in interrupted.into_iter().chain([TaskWrites("pg/log"), Deploy, Deploy]) {
+        model.run(step).unwrap();
+    }
+}
+
+#[test]
 fn model_fails_without_any_one_rule() {
     for disabled in MergeRule::ALL {
         let rules = Vec::from_iter(MergeRule::ALL.into_iter().filter(|rule| *rule != disabled));
