@@ -200,6 +200,10 @@ fn configure() -> tonic_prost_build::Builder {
         builder = builder.enum_attribute(oneof, traits);
     }
 
+    // It was released with these traits, which prost does not derive for a message with a list of messages.
+    let builder =
+        builder.message_attribute(".swarm.v1.ListLocalVolumesRequest", "#[derive(Eq, Hash)]");
+
     // Few services and tasks have these fields. Unboxed, the fields would make all of them larger.
     builder
         .boxed(".docker.swarmkit.v1.ContainerStatus.image_volumes")
@@ -208,6 +212,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".swarm.v1.CompareFolderRequest.rules")
         .boxed(".swarm.v1.FolderComparison.merge")
         .boxed(".swarm.v1.GetStackResponse.data")
+        .boxed(".swarm.v1.LocalVolume.project_path")
         .boxed(".swarm.v1.ProjectFacts.data")
         .boxed(".swarm.v1.StableSpec.workload")
 }

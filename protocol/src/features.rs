@@ -18,15 +18,19 @@ use crate::{
 /// The metadata key with the features of a manager that joins. It may have no description yet.
 pub const METADATA_KEY: &str = "swarm-features";
 
+/// The feature of nodes that can hold, send and restore the paths of projects, and mount parts.
+pub const PROJECT_PATHS: &str = "project-paths";
+
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 9] = [
+const OTHERS: [&str; 10] = [
     cluster_image::FEATURE,
     exec::SETTINGS_FEATURE,
     NETWORK_OF,
     PLANS_FEATURE,
+    PROJECT_PATHS,
     RERUNS_FEATURE,
     RunStreams::FEATURE,
     sent_folder::FEATURE,
@@ -75,6 +79,9 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
     }
     if task.instructions().network_owner().is_some() {
         features.push(NETWORK_OF);
+    }
+    if task.binding_mounts().any(|mount| mount.project_part().is_some()) {
+        features.push(PROJECT_PATHS);
     }
     let run_streams = task.container().and_then(ContainerSpec::run_streams);
     if run_streams.is_some_and(RunStreams::needs_feature) {

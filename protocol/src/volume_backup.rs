@@ -1,6 +1,6 @@
 //! Describes the volumes in a backup, for the programs that write, list and restore them.
 
-use crate::swarm::{SavedGroup, VolumeCatalog};
+use crate::swarm::{ProjectPath, SavedGroup, SavedVolume, VolumeCatalog};
 
 impl SavedGroup {
     /// Returns the names of its volumes. A name that both executors of the node have appears once.
@@ -10,16 +10,36 @@ impl SavedGroup {
         names
     }
 
-    /// Returns how messages name the group: `volume data`, or `volumes data, log`.
+    /// Returns how messages name the group: `volume data`, or `volumes data, log`. A path follows its name.
     pub fn label(&self) -> String {
-        match &self.names()[..] {
+        let describe = |volume: &SavedVolume| match volume.project_path() {
+            Some(original) => format!("{} ({})", volume.name, original.path),
+            None => volume.name.clone(),
+        };
+        let mut names = Vec::from_iter(self.volumes.iter().map(describe));
+        names.dedup();
+
+        match &names[..] {
             [name] => format!("volume {name}"),
             names => format!("volumes {}", names.join(", ")),
         }
     }
 }
 
+impl SavedVolume {
+    /// Returns the folder or file of a project that was saved under this name.
+    pub fn project_path(&self) -> Option<&ProjectPath> {
+        self.copy.as_ref()?.project_path.as_deref()
+    }
+}
+
 impl VolumeCatalog {
+    /// Returns the names under which the backup has paths of projects.
+    pub fn path_names(&self) -> Vec<String> {
+        let volumes = self.groups.iter().flat_map(|group| &group.volumes);
+        volumes.filter_map(SavedVolume::project_path).map(ProjectPath::name).collect()
+    }
+
     /// Returns how many archives the backup has.
     pub fn volume_count(&self) -> usize {
         self.groups.iter().map(|group| group.volumes.len()).sum()

@@ -7,10 +7,11 @@ use std::{
 
 use protocol::finding::Finding;
 use rollout::mounts::{
-    self, ClusterSnapshot, FileFacts, FileKind, MountPlan, ProjectFolder, bind_mounts,
+    self, ClusterSnapshot, DeclaredSources, FileFacts, FileKind, MountPlan, ProjectFolder,
+    bind_mounts,
 };
 
-use crate::{Diagnostic, Stack};
+use crate::{Diagnostic, FileRole, Stack};
 
 impl Stack {
     /// Rewrites the bind mounts of a Compose project for a cluster. The specs of a plain stack stay as they are.
@@ -29,16 +30,36 @@ impl Stack {
         {
             files.insert(mount.source.clone(), file_facts(Path::new(&mount.source)));
         }
+        let declared = self.declared_sources(files.keys());
         let relative_sources = &self.relative_sources;
         let unselected = self.unselected.iter().map(|service| &service.spec).collect();
         let project =
             ProjectFolder { stack: &self.name, path, relative_sources, unselected, files };
 
         let specs = self.services.iter_mut().map(|service| &mut service.spec).collect();
-        mounts::plan_with_findings(&project, specs, cluster).map_err(|refusal| {
+        mounts::plan_with_findings(&project, specs, cluster, &declared).map_err(|refusal| {
             let refused = self.service(&refusal.service).expect("the plan has got only these");
             refused.place.diagnostic(refusal.reason)
         })
+    }
+
+    /// Sorts sources by the longest declaration that covers them.
+    fn declared_sources<'s>(&self, sources: impl Iterator<Item = &'s String>) -> DeclaredSources {
+        let mut sorted = DeclaredSources::default();
+        for source in sources {
+            let Some(declared) =
+                Path::new(source).ancestors().find_map(|outer| self.data.files.get(outer))
+            else {
+                continue;
+            };
+            let of_role = if declared.value == FileRole::Data {
+                &mut sorted.data
+            } else {
+                &mut sorted.source
+            };
+            of_role.insert(source.clone());
+        }
+        sorted
     }
 }
 

@@ -188,7 +188,10 @@ async fn ls(
     node: Option<&str>,
     wanted: CommonFilters,
 ) -> Result<(), Error> {
-    let (mut cluster, mut local) = (Vec::new(), Vec::new());
+    let mut cluster = Vec::new();
+    let mut local = Vec::new();
+    let mut movable = Vec::new();
+
     // Local volumes have no ID.
     if wanted.id_prefixes.is_empty() && (node.is_some() || !listing.quiet) {
         let listed = if listing.quiet {
@@ -196,6 +199,8 @@ async fn ls(
         } else {
             client.measured_local_volumes(node).await?
         };
+        movable
+            .extend(listed.movable_paths.iter().filter(|path| is_wanted(path, &wanted)).cloned());
         local = print_gaps(listed);
         local.retain(|volume| is_wanted(volume, &wanted));
     }
@@ -221,6 +226,7 @@ async fn ls(
         Format::Table | Format::Template(_) => {
             let names = client.volume_nodes(&cluster, &local).await;
             moves::report_listed(&local);
+            moves::report_movable(&movable);
             text::print(&page::listing(&cluster, &local, &names))
         }
     }

@@ -35,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// `volume move`.
 #[derive(Args)]
 pub(crate) struct MoveVolume {
-    /// Volume name; other volumes that the same tasks mount are moved too
+    /// Volume, or folder of a project as `volume ls` names it; the other data of the same tasks is moved too
     volume: String,
     /// Node that receives the data; repeat the command to follow a move in progress
     #[arg(long, value_name = "NODE", required_unless_present = "cancel")]
@@ -70,6 +70,18 @@ pub(super) fn report_listed(volumes: &[LocalVolume]) {
     let moves: BTreeSet<_> = volumes.iter().map(|volume| &volume.last_move).collect();
     for line in moves.into_iter().filter(|line| !line.is_empty()) {
         text::report_line(format!("Note: {line}"));
+    }
+}
+
+/// Prints the names under which the written folders of projects can be moved.
+pub(super) fn report_movable(paths: &[LocalVolume]) {
+    let originals = paths.iter().filter_map(|volume| volume.project_path.as_deref());
+    for original in originals.filter(|original| original.is_written) {
+        text::report_line(format!(
+            "Note: {} is mounted directly, and can be moved as {}",
+            original.path,
+            original.name()
+        ));
     }
 }
 
@@ -109,11 +121,11 @@ struct MoveClient<'c> {
 impl MoveClient<'_> {
     /// Names the volumes that stay on a node because no service has them, such as those of a project that is down.
     async fn unused_volumes(&mut self, node_id: &str) -> Result<Vec<Finding>, Error> {
-        let volumes = self.client.local_volumes(Some(node_id)).await?.volumes;
+        let listed = self.client.local_volumes(Some(node_id)).await?;
+        let bound = listed.volumes.iter().filter(|copy| copy.binding == "bound");
 
         let mut findings = Vec::new();
-        for volume in volumes.iter().filter(|copy| copy.binding == "bound" && copy.users.is_empty())
-        {
+        for volume in bound.chain(&listed.movable_paths).filter(|copy| copy.users.is_empty()) {
             let message = format!(
                 "volume {name} stays, because no service uses it: to keep its data, run `swarmctl \
                  volume move {name} --to NODE`",
@@ -130,13 +142,16 @@ impl MoveClient<'_> {
         let mut failures = Vec::new();
         loop {
             // The list is read again each time, because a move can take other volumes along.
-            let volumes = self.client.local_volumes(Some(node_id)).await?.volumes;
-            let mut bound = volumes.into_iter().filter(|volume| !volume.users.is_empty());
+            let listed = self.client.local_volumes(Some(node_id)).await?;
+            let mut bound = listed
+                .volumes
+                .into_iter()
+                .chain(listed.movable_paths)
+                .filter(|volume| !volume.users.is_empty());
             let Some(next) = bound.find(|volume| !tried.contains(&volume.name)) else { break };
             tried.insert(next.name.clone());
             // The other volumes of these users share the outcome. Trying them would repeat a cancelled move.
-            let companions =
-                bound.filter(|volume| volume.users.iter().any(|user| next.users.contains(user)));
+            let companions = bound.filter(|volume| moves_with(volume, &next));
             tried.extend(companions.map(|volume| volume.name));
 
             let request = BindVolumeRequest {
@@ -203,6 +218,19 @@ impl MoveClient<'_> {
         };
         Box::pin(call_leader(self.client, &may_continue(&name), follow)).await
     }
+}
+
+/// Whether a drain takes a volume or a path along with `moved`. The users of a path are whole services, and all paths of
+/// a project move together.
+fn moves_with(other: &LocalVolume, moved: &LocalVolume) -> bool {
+    if let Some((one, another)) = other.project_path.as_ref().zip(moved.project_path.as_ref()) {
+        return one.project == another.project;
+    }
+
+    moved.users.iter().any(|user| {
+        let service = user.rsplit_once('.').map_or(user.as_str(), |(service, _slot)| service);
+        other.users.iter().any(|name| name == user || name == service)
+    })
 }
 
 /// Cancels a move, and returns the leader's description of the result.

@@ -6,6 +6,7 @@ mod answers;
 mod api_socket;
 mod attach_connection;
 mod attachment;
+mod awaited_paths;
 mod cdi;
 mod cleanup;
 mod cluster_images;
@@ -100,6 +101,8 @@ pub use self::{
     kind::{ENGINE, ExecutorKind},
     plan::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, tmpfs_flags},
 };
+pub use awaited_paths::store as await_paths;
+pub use container::create_folder;
 pub use mount_check::{MountCheckError, check_mounts};
 pub use node_devices::describe_devices;
 pub use records::mark_shutdown;

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    path::{Path, PathBuf},
     rc::Rc,
 };
 
@@ -15,7 +15,7 @@ use bollard::{
 };
 use protocol::swarm::{ArchivePart, CompareFolderRequest, FolderComparison, LocalVolume};
 use serde_json::Value;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::{
     CALL_TIMEOUT, NodeEngine,
@@ -24,7 +24,10 @@ use super::{
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read, sent_folder,
 };
-use crate::kind::{ENGINE, ExecutorKind};
+use crate::{
+    kind::{ENGINE, ExecutorKind},
+    source_disks::{Presence, SourceDisks, mount_points},
+};
 
 /// Lists and removes the volumes of tasks in this node's engine.
 #[derive(Clone)]
@@ -83,14 +86,34 @@ impl EngineVolumes {
 
         let found = read(&self.node.engine, |docker| answers::get(docker, "/volumes")).await;
         let found = found.map_err(|error| failed(&error))?;
-        let mut volumes = items(&found["Volumes"])
+        let volumes = items(&found["Volumes"])
             .filter_map(local_volume)
-            .filter(|volume| !volume.is_foreign || names.contains(&*volume.name))
-            .map(|volume| (volume.name.clone(), volume))
-            .collect();
+            .filter(|volume| !volume.is_foreign || names.contains(&*volume.name));
+        self.with_users(volumes.collect()).await
+    }
 
-        self.add_users(&mut volumes).await.map_err(|error| failed(&error))?;
-        Ok(volumes.into_values().collect())
+    /// Adds their containers to volumes, or to paths of projects, and sorts them by name.
+    pub async fn with_users(
+        &self,
+        volumes: Vec<LocalVolume>,
+    ) -> Result<Vec<LocalVolume>, StorageError> {
+        let mut by_name = volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect();
+        self.add_users(&mut by_name).await.map_err(|error| failed(&error))?;
+        Ok(by_name.into_values().collect())
+    }
+
+    /// Fails if the disk of a mounted path is absent, so that its empty mount point is not taken for the data.
+    pub async fn check_disk(&self, source: PathBuf) -> Result<(), StorageError> {
+        let Some(folder) = self.node.config.record_folder.parent() else { return Ok(()) };
+        let mut disks = SourceDisks::load(folder);
+
+        let look = move || disks.absent_disk(&source, Presence::of(&source), &mount_points().ok()?);
+        match spawn_blocking(look).await.unwrap_or_default() {
+            Some(disk) => {
+                Err(StorageError(format!("the disk at {} is absent: mount it", disk.display())))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Returns one volume without its users, even if no task has created it. The caller has checked the name.
@@ -141,7 +164,7 @@ impl EngineVolumes {
                 ["running", "paused", "restarting"].contains(&text(&container["State"]));
 
             for mount in items(&container["Mounts"]) {
-                let Some(volume) = volumes.get_mut(text(&mount["Name"])) else { continue };
+                let Some(volume) = used_by(mount, volumes) else { continue };
                 match task {
                     Some(task) => volume.task_ids.push(task.to_owned()),
                     None => volume.containers.push(name.to_owned()),
@@ -164,6 +187,24 @@ impl EngineVolumes {
         };
         self.node.engine.call(CALL_TIMEOUT, remove).await.map_err(|error| failed(&error))
     }
+}
+
+/// Returns the volume that a mount of a container uses, or the path of a project to which it can write.
+fn used_by<'v>(
+    mount: &Value,
+    volumes: &'v mut BTreeMap<String, LocalVolume>,
+) -> Option<&'v mut LocalVolume> {
+    let source = Path::new(text(&mount["Source"]));
+    if let Some(name) =
+        mount["Name"].as_str().or_else(|| sent_folder::parts::volume_of_link(source))
+    {
+        return volumes.get_mut(name).filter(|volume| volume.project_path.is_none());
+    }
+
+    let mut paths = volumes
+        .values_mut()
+        .filter(|volume| volume.project_path.as_ref().is_some_and(|path| path.is_written));
+    paths.find(|volume| source.starts_with(&volume.path) && mount["RW"] == true)
 }
 
 /// Converts a volume that the engine has listed. A volume without this executor's owner label is

@@ -19,12 +19,9 @@ mod plain;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    io::{self, Read, Write},
-    iter,
-};
+use std::io::{self, Read, Write};
 
-use age::{DecryptError, Decryptor, Encryptor, scrypt, stream::StreamWriter};
+use age::stream::StreamWriter;
 use prost::Message;
 use protocol::{
     swarm::{BackupHeader, BackupPart, BlobPart},

@@ -18,7 +18,7 @@ use protocol::{
     local_volume::DOCKER,
     swarm::{
         BindVolumeRequest, ListLocalVolumesRequest, ListLocalVolumesResponse,
-        ListVolumeWarningsResponse, LocalVolume, RemoveLocalVolumeRequest,
+        ListVolumeWarningsResponse, LocalVolume, ProjectPath, RemoveLocalVolumeRequest,
     },
 };
 use rand::rngs::StdRng;
@@ -28,7 +28,7 @@ use super::logic::{
     backup::restore::describe_due_report,
     dropped, generations,
     group::VolumeGroup,
-    image_warnings, listing, move_reports, refused, removal,
+    image_warnings, listing, move_reports, refused, relocation, removal,
     requests::{self, CopyChoice},
     standing,
 };
@@ -89,8 +89,17 @@ impl VolumeCalls {
         &self,
         node: &str,
         volumes: &[String],
+        paths: &[ProjectPath],
     ) -> Result<Vec<LocalVolume>, Error> {
-        let found = self.find(node, volumes).await?;
+        let found = self.find_with_paths(node, volumes, paths).await?;
+        if let Some(missing) =
+            paths.iter().find(|path| found.iter().all(|copy| copy.name != path.name()))
+        {
+            return Err(refused(format!(
+                "{} does not exist: put it back, or create it",
+                missing.path
+            )));
+        }
 
         for name in volumes {
             if !found.iter().any(|copy| copy.name == *name) {
@@ -113,6 +122,29 @@ impl VolumeCalls {
         self.nodes().find_volumes(&view, node, volumes, ANSWER_TIMEOUT).await.map_err(refused)
     }
 
+    /// As [`Self::find`], but the names of these paths stand for the paths.
+    pub(super) async fn find_with_paths(
+        &self,
+        node: &str,
+        names: &[String],
+        paths: &[ProjectPath],
+    ) -> Result<Vec<LocalVolume>, Error> {
+        let mut found = if names.is_empty() { Vec::new() } else { self.find(node, names).await? };
+        if paths.is_empty() {
+            return Ok(found);
+        }
+
+        found.retain(|copy| paths.iter().all(|path| path.name() != copy.name));
+        let view = self.store.view();
+        found.extend(
+            self.nodes()
+                .find_project_paths(&view, node, paths, ANSWER_TIMEOUT)
+                .await
+                .map_err(refused)?,
+        );
+        Ok(found)
+    }
+
     /// Lists the volumes of one node with their bindings, or those of all nodes if the ID is empty. The request names
     /// the volumes that tasks have used, because a node otherwise omits those that no task has created.
     pub async fn list(
@@ -126,7 +158,7 @@ impl VolumeCalls {
             names: listing::known_names(&view),
             only_names: false,
             with_usage: asked.with_usage,
-            searched_names: Vec::new(),
+            ..Default::default()
         };
         let mut listed = self.nodes().list_volumes(&view, request).await?;
 
@@ -134,6 +166,7 @@ impl VolumeCalls {
         listing::complete(&view, only_node, &mut listed.volumes);
         move_reports::add_to_listing(&view, &mut listed.volumes);
         standing::fill(&view, &mut listed);
+        listed.movable_paths = relocation::movable_paths(&view, only_node);
         Ok(listed)
     }
 

@@ -68,7 +68,7 @@ impl VolumeCalls {
             )));
         };
 
-        let mut copies = self.copies(&node, std::slice::from_ref(name)).await?;
+        let mut copies = self.copies(&node, std::slice::from_ref(name), &[]).await?;
         copies.retain(|copy| request.executor.is_empty() || copy.executor == request.executor);
         let [copy] = copies.as_slice() else {
             return Err(refused(format!(

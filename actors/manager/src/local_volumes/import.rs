@@ -97,8 +97,13 @@ impl VolumeCalls {
             try_join(self.receive(request, receiver), pass_archive(archives, &sender, lease))
                 .await?;
 
-        Ok(set_aside
-            .map(|aside| format!("the earlier files of {name} are now the volume {}", aside.name)))
+        let Some(aside) = set_aside else { return Ok(None) };
+        let place = if aside.path.is_empty() {
+            format!("the volume {}", aside.name)
+        } else {
+            format!("in {}", aside.path)
+        };
+        Ok(Some(format!("the earlier files of {name} are now {place}")))
     }
 
     /// Returns the copy that a request fills. Without an executor, the node selects one.

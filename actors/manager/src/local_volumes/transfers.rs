@@ -108,7 +108,7 @@ impl VolumeCalls {
     /// restore of the managers. The node itself refuses the transfer while any other user has a volume open.
     async fn wait_for_unknown_tasks(&self, group: &VolumeGroup) -> Result<(), Error> {
         loop {
-            let copies = self.find(&group.node, &group.volumes).await?;
+            let copies = self.find_with_paths(&group.node, &group.volumes, &group.paths).await?;
 
             let view = self.store.view();
             let is_unknown = |id: &String| view.task(&id.as_str().into()).is_none();

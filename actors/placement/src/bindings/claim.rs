@@ -12,13 +12,14 @@ use protocol::{
     id::NodeId,
     objects::Task,
     reason::DATA_AWAITED,
-    swarm::{VolumeBinding, VolumeMove, VolumeRecord},
+    swarm::{ProjectPath, VolumeBinding, VolumeMove, VolumeRecord},
     wire::node_status::State,
 };
 
 use super::{
     MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies, record,
     remedies::{self, node_argument},
+    ties::tie_of,
     users_on,
 };
 use crate::spec::satisfies_constraints;
@@ -58,6 +59,10 @@ pub struct VolumeHome {
 /// Returns where the volumes of a task let it run. A task that must stay with its data requires the
 /// node with that data. Any other task, and a task without data so far, only gets preferences.
 pub fn claim(view: &View, task: &Task) -> Claim {
+    if let Some(reason) = describe_held_path(view, task) {
+        return Claim::Wait(reason);
+    }
+
     let Some(user) = VolumeUser::of(view, task) else { return Claim::Prefer(Vec::new()) };
 
     let mut homes = RankedHomes::default();
@@ -307,4 +312,13 @@ fn hold_reason(view: &View, volume: &str, hold_id: &str) -> String {
         ),
         None => format!("volume {volume} is being moved or exported"),
     }
+}
+
+/// Says which transfer holds a path of its project that a task mounts.
+fn describe_held_path(view: &View, task: &Task) -> Option<String> {
+    let tie = tie_of(view, view.service(&task.service_id)?)?;
+    tie.paths.iter().map(ProjectPath::name).find_map(|name| {
+        let hold_id = record(view, &name).hold_id;
+        (!hold_id.is_empty()).then(|| hold_reason(view, &name, &hold_id))
+    })
 }

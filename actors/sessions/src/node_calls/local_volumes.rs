@@ -12,7 +12,8 @@ use protocol::{
     id::NodeId,
     local_volume::FEATURE,
     swarm::{
-        ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest,
+        ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, ProjectPath,
+        RemoveLocalVolumeRequest,
     },
 };
 
@@ -114,11 +115,55 @@ impl NodeCalls {
         // The answer is filtered and bounded here too, so that a faulty node cannot fill the leader's memory.
         let keep_requested = |_: &NodeId, volumes: &mut Vec<LocalVolume>, volume: LocalVolume| {
             if names.contains(&volume.name) && volumes.len() < VOLUMES_PER_NAME_MAX * names.len() {
-                volumes.push(LocalVolume { node_id: node.to_owned(), ..volume });
+                volumes.push(LocalVolume {
+                    node_id: node.to_owned(),
+                    project_path: None,
+                    ..volume
+                });
             }
             Ok(())
         };
 
+        let answer =
+            self.gather(view, node_id, request, Deadline::after(limit), keep_requested).await;
+        answer.outcome.map(|()| answer.value)
+    }
+
+    /// Asks a node which of these paths exist. It lists them like volumes.
+    pub async fn find_project_paths(
+        &self,
+        view: &View,
+        node: &str,
+        paths: &[ProjectPath],
+        limit: Duration,
+    ) -> Result<Vec<LocalVolume>, NodeCallError> {
+        let node_id = NodeId::from(node);
+        if !view.node(&node_id).is_some_and(|node| node.knows_project_paths()) {
+            return Err(NodeCallError::of_node(view, &node_id, "it needs swarmd 0.5.0 or later"));
+        }
+
+        // A restore writes to the path, so a node must not be able to name another one.
+        let keep_requested = |_: &NodeId, volumes: &mut Vec<LocalVolume>, volume: LocalVolume| {
+            let Some(asked) = paths.iter().find(|path| path.name() == volume.name) else {
+                return Ok(());
+            };
+            let ProjectPath { is_file, is_empty, has_inner_folders, identity, .. } =
+                *volume.project_path.clone().unwrap_or_default();
+            let found =
+                ProjectPath { is_file, is_empty, has_inner_folders, identity, ..asked.clone() };
+
+            if volumes.len() < paths.len() {
+                volumes.push(LocalVolume {
+                    node_id: node.to_owned(),
+                    project_path: Some(found.into()),
+                    ..volume
+                });
+            }
+            Ok(())
+        };
+
+        let request =
+            ListLocalVolumesRequest { project_paths: paths.to_vec(), ..Default::default() };
         let answer =
             self.gather(view, node_id, request, Deadline::after(limit), keep_requested).await;
         answer.outcome.map(|()| answer.value)

@@ -16,11 +16,12 @@ const LAPTOP: Option<&str> = None;
 const N1: Option<&str> = Some("n1");
 const N2: Option<&str> = Some("n2");
 
-fn node(id: &str) -> Node {
+fn node(id: &str, engine_version: &str) -> Node {
     let mut description = NodeDescription { hostname: id.into(), ..Default::default() };
     description.set_own_version();
     let docker = PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
     description.engine.get_or_insert_default().plugins.push(docker);
+    description.engine.get_or_insert_default().engine_version = engine_version.into();
 
     let mut node = Node {
         id: id.into(),
@@ -49,6 +50,7 @@ struct Cluster {
     earlier_mount: Option<Mount>,
     /// The services that deployments name; all if empty.
     selected: Vec<String>,
+    engine_version: &'static str,
 }
 
 /// The result of a plan.
@@ -81,7 +83,7 @@ impl Cluster {
             is_pinned: false,
         };
         let (plan, _findings) = stack.plan_mounts(&ClusterSnapshot {
-            nodes: &["n1", "n2"].map(node),
+            nodes: &["n1", "n2"].map(|id| node(id, self.engine_version)),
             local_node: from,
             places: self.places.clone(),
             resets_places: false,
@@ -369,4 +371,29 @@ fn new_service_with_a_bind_mount_runs_beside_the_volume_that_it_shares() {
 
     assert_eq!(constraints("/srv/archive"), "node.id==n2");
     assert_eq!(constraints("./dir"), "", "the folder is sent, and the volume binds the service");
+}
+
+#[test]
+fn inner_folder_shares_the_volume_of_the_outer_one_on_recent_engines() {
+    let folder = checkout("volumes: [.:/app, ./dir:/data]");
+
+    for (engine_version, part) in [("26.1.5", Some("dir")), ("20.10.24", None)] {
+        let mut cluster = Cluster { engine_version, ..Cluster::default() };
+        let Planned { stack, plan } = cluster.plan(folder.path(), LAPTOP).unwrap();
+
+        let mounts = &stack.services[0].spec.container().unwrap().mounts;
+        assert_eq!(mounts[1].project_part(), part);
+        assert_eq!(mounts[0].source == mounts[1].source, part.is_some());
+        assert_eq!(plan.warnings.is_empty(), part.is_some());
+    }
+}
+
+#[test]
+fn inner_folder_keeps_its_volume_after_an_upgrade_of_the_engines() {
+    let folder = checkout("volumes: [.:/app, ./dir:/data]");
+    let mut cluster = Cluster::default();
+    cluster.plan(folder.path(), LAPTOP).unwrap();
+
+    cluster.engine_version = "26.1.5";
+    assert_eq!(cluster.plan(folder.path(), LAPTOP).unwrap().plan.fills.len(), 2);
 }

@@ -48,8 +48,8 @@ pub(crate) struct BackupArguments {
     /// Exit with code 3 after writing the backup if it lacks images, or a folder or named volume that a service writes to
     #[arg(long, requires = "volumes")]
     require_complete: bool,
-    /// Volume or folder that you save in another way, and that a complete backup may lack
-    #[arg(long, value_name = "VOLUME|PATH", requires = "require_complete")]
+    /// Volume or folder that you save in another way, and that a complete backup may lack; such a folder is left out
+    #[arg(long, value_name = "VOLUME|PATH", requires = "volumes")]
     saved_elsewhere: Vec<PathBuf>,
     /// File to create, or - for standard output
     file: PathBuf,
@@ -78,7 +78,7 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
     text::findings::print_all(&completeness::gaps(&contents, &arguments));
     match completeness::check(&contents, &arguments) {
         Err(gap) if arguments.require_complete => {
-            text::report_error(&gap, String::new);
+            text::report_error(&gap, text::Page::default);
             process::exit(PARTIAL_EXIT_CODE)
         }
         outcome => outcome,
@@ -147,7 +147,7 @@ impl BackupJob<'_> {
         }
 
         if arguments.volumes {
-            let plan = volumes::plan(&mut client).await?;
+            let plan = volumes::plan(&mut client, &arguments.saved_elsewhere).await?;
             volumes::save(&client, plan, arguments.stop, &mut sink).await?;
         }
         sink.finish()

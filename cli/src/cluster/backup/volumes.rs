@@ -1,6 +1,9 @@
 //! Adds the data of volumes to a backup. A *group* is the volumes of one node that are mounted together.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use protocol::{
     finding::{Finding, FindingCode},
@@ -24,8 +27,12 @@ enum SaveError {
 }
 
 /// Returns the groups to save, and all other data that the cluster knows of.
-pub(super) async fn plan(client: &mut Client) -> Result<VolumeCatalog, Error> {
-    let answer = client.volume_backups().list_groups(ListGroupsRequest {}).await;
+pub(super) async fn plan(
+    client: &mut Client,
+    saved_elsewhere: &[PathBuf],
+) -> Result<VolumeCatalog, Error> {
+    let answer =
+        client.volume_backups().list_groups(ListGroupsRequest { with_project_paths: true }).await;
     let mut plan =
         answer.map_err(|status| Error::of_call("backups of volumes", status))?.into_inner();
 
@@ -48,7 +55,32 @@ pub(super) async fn plan(client: &mut Client) -> Result<VolumeCatalog, Error> {
             });
         }
     }
+    leave_out(&mut plan, saved_elsewhere);
     Ok(plan)
+}
+
+/// Takes the paths of projects out of a plan that the user saves in another way.
+fn leave_out(plan: &mut VolumeCatalog, saved_elsewhere: &[PathBuf]) {
+    for group in &mut plan.groups {
+        group.volumes.retain(|volume| {
+            let Some(source) = volume.project_path().map(|original| original.path.clone()) else {
+                return true;
+            };
+            if !saved_elsewhere.iter().any(|saved| Path::new(&source).starts_with(saved)) {
+                return true;
+            }
+
+            let message = format!("{source} on {}: it is saved elsewhere", group.node_name);
+            plan.omissions.push(BackupOmission {
+                message,
+                source,
+                is_dispensable: true,
+                is_failure: false,
+            });
+            false
+        });
+    }
+    plan.groups.retain(|group| !group.volumes.is_empty());
 }
 
 /// Writes the archives of all groups, and then the catalog, which says which of them are valid.
@@ -96,6 +128,7 @@ async fn save_group(
         name: names.next().unwrap_or_default(),
         other_names: names.collect(),
         stop,
+        with_project_paths: group.with_project_paths,
     };
     let answer = client.volume_backups().save_group(request).await;
     let mut parts = answer.map_err(SaveError::Group)?.into_inner();

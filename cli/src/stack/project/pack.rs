@@ -14,6 +14,7 @@ use prost::Message;
 use protocol::{
     cluster_image::{self, FILL_FOLDER},
     container_option::{UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES},
+    project_path::FILE_NAME,
     sent_folder::ENTRIES_MAX,
     swarm::{FolderListing, ListedEntry},
     wire::{FileTarget, Platform},
@@ -111,10 +112,23 @@ fn first_private_path(top: &Path, mount_points: &[PathBuf]) -> io::Result<Option
     Ok(first)
 }
 
-/// An image with a folder as it is.
-pub(super) fn image(folder: &Path, platform: &Platform) -> io::Result<ImageArchive> {
-    let layer = archive(folder, &[], BufWriter::new(scratch_file()?), |_, _| Ok(()))?;
+/// An image with a folder as it is, or with a folder that has only this file.
+pub(super) fn image(source: &Path, platform: &Platform) -> io::Result<ImageArchive> {
+    let output = BufWriter::new(scratch_file()?);
+    let layer = if source.is_file() {
+        archive_of_file(source, output).map_err(unreadable(source))?
+    } else {
+        archive(source, &[], output, |_, _| Ok(()))?
+    };
+
     ImageArchive::of_layer(layer.into_inner()?, platform)
+}
+
+fn archive_of_file<W: Write>(file: &Path, output: W) -> io::Result<W> {
+    let mut archive = Builder::new(output);
+    archive.sparse(false);
+    archive.append_path_with_name(file, Path::new(FILL_FOLDER).join(FILE_NAME))?;
+    archive.into_inner()
 }
 
 /// Reads a folder without packing it.

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use compose::{Declared, FileRole, NAMESPACE_LABEL, Stack, StackService};
+use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
     compose_project::SENT_FILE_LABEL,
     container_option::{Instruction, volume_name},
@@ -25,7 +25,6 @@ pub(super) fn add_secrets(
 ) -> Result<(), Error> {
     let mut secrets = BTreeMap::new();
     for sent in &plan.sent_files {
-        check_not_data(stack, sent)?;
         let covered = covered_folders(stack, plan, sent);
         let name = secret_name(sent, &covered);
 
@@ -61,17 +60,6 @@ pub(super) fn add_secrets(
 
     stack.secrets.own.extend(secrets.into_values());
     Ok(())
-}
-
-/// Fails for a single file that is declared as data, because its tasks could not write to it.
-fn check_not_data(stack: &Stack, sent: &SentFile) -> Result<(), Error> {
-    match stack.data.files.get(&sent.source) {
-        Some(Declared { place, value: FileRole::Data }) if sent.source.is_file() => {
-            let text = "a single file is sent read-only: mount the folder that contains it";
-            Err(place.diagnostic(text).into())
-        }
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// Returns the written folders inside a sent one over which its service mounts their live data.

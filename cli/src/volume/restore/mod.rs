@@ -9,7 +9,9 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use protocol::{
     finding::FindingCode,
-    swarm::{BackupOmission, CopyFault, RestoreGroupRequest, SavedGroup, VolumeCatalog},
+    swarm::{
+        BackupOmission, CopyFault, RestoreGroupRequest, SavedGroup, SavedVolume, VolumeCatalog,
+    },
 };
 use swarm_client::{Client, Error};
 use tokio::sync::mpsc;
@@ -66,7 +68,7 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
         let request = RestoreGroupRequest {
             node_id: named.get(&group.node_id).cloned().unwrap_or_default(),
             name: group.names().into_iter().next().unwrap_or_default(),
-            group: Some(group.clone()),
+            group: Some(SavedGroup { paths_of_backup: catalog.path_names(), ..group.clone() }),
             preferred_node_id: used.get(&group.node_id).cloned().unwrap_or_default(),
             replace: flags.replace,
             part: None,
@@ -148,12 +150,13 @@ async fn without_intact_others(
 
     let listed = client.local_volumes(None).await?.volumes;
     for volume in group.volumes.iter().filter(|volume| !named.contains(&volume.name)) {
-        let is_intact = listed.iter().any(|copy| {
-            let has_same_user = copy.users.iter().any(|user| volume.users.contains(user));
-            copy.name == volume.name
-                && has_same_user
-                && copy.standing == CopyFault::None.adjective()
-        });
+        let is_intact = has_files(client, group, volume).await
+            || listed.iter().any(|copy| {
+                let has_same_user = copy.users.iter().any(|user| volume.users.contains(user));
+                copy.name == volume.name
+                    && has_same_user
+                    && copy.standing == CopyFault::None.adjective()
+            });
         if is_intact {
             wanted.volumes.retain(|other| other.name != volume.name);
             let message = format!(
@@ -165,6 +168,21 @@ async fn without_intact_others(
         }
     }
     Ok(wanted)
+}
+
+/// Whether a saved path of a project may still have files, so that the leader would not restore it unasked.
+async fn has_files(client: &Client, group: &SavedGroup, volume: &SavedVolume) -> bool {
+    if volume.project_path().is_none() {
+        return false;
+    }
+
+    let alone = SavedGroup { volumes: vec![volume.clone()], ..group.clone() };
+    let request =
+        RestoreGroupRequest { name: volume.name.clone(), group: Some(alone), ..Default::default() };
+    match client.volume_backups().place_group(request).await {
+        Ok(placement) => placement.into_inner().is_present,
+        Err(_) => true,
+    }
 }
 
 /// Resolves the values of `--node`. `OLD=NODE` has precedence over a plain `NODE`.
@@ -237,7 +255,6 @@ fn call_error(status: Status) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use protocol::swarm::SavedVolume;
 
     use super::*;
 

@@ -20,9 +20,9 @@ impl VolumeBackups for LocalVolumeService {
 
     async fn list_groups(
         &self,
-        _: Request<ListGroupsRequest>,
+        request: Request<ListGroupsRequest>,
     ) -> Result<Response<VolumeCatalog>, Status> {
-        Ok(Response::new(self.calls().await?.list_groups()))
+        Ok(Response::new(self.calls().await?.list_groups(request.into_inner())))
     }
 
     async fn save_group(

@@ -8,6 +8,7 @@ mod image_volumes;
 mod liveness;
 mod mount_sources;
 mod name_files;
+mod project_volumes;
 mod route_target;
 mod sent_files;
 mod shared_network;
@@ -50,6 +51,8 @@ use super::{
     stop_guard::StopGuard,
     unfinished_request::{CHANGE_TIMEOUT, UnfinishedRequest},
 };
+
+pub use self::mount_sources::create_folder;
 
 /// The container of one task.
 pub(super) struct TaskContainer {
@@ -147,6 +150,7 @@ impl TaskContainer {
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
         Box::pin(self.create_mount_sources(&plan)).await?;
+        Box::pin(self.create_project_volumes()).await?;
 
         let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
             // The engine may have another network with the name or the subnet of the ingress network.
@@ -162,6 +166,7 @@ impl TaskContainer {
         Box::pin(self.mount_own_files(&mut plan)).await?;
         Box::pin(self.name_image_volumes(&mut plan, volume_paths)).await?;
         Box::pin(self.label_bind_mounts(&mut plan)).await?;
+        Box::pin(self.provide_parts(&mut plan)).await?;
         Box::pin(self.share_network(&mut plan)).await?;
 
         match self.create(&plan, networks).await {
@@ -204,14 +209,15 @@ impl TaskContainer {
             Box::pin(stray_writers::check(&self.node, &self.task)).await?;
 
             let routers = self.overlays().routers(Some(&container)).await?;
-            let plan = self.plan(&routers).await?;
+            let mut plan = self.plan(&routers).await?;
             let id = container.status.container_id.clone();
 
             // A reboot deletes the files.
             self.write_files(&plan).await?;
             Box::pin(self.hand_over_private_files(&container, &plan)).await?;
-            Box::pin(self.hand_over_new_folders(&container)).await?;
             Box::pin(self.update_sent_folders()).await?;
+            Box::pin(self.provide_parts(&mut plan)).await?;
+            Box::pin(self.hand_over_new_folders(&container)).await?;
             Box::pin(self.claim_name(&container)).await;
             Box::pin(self.write_hosts(&id, &plan.body)).await?;
             self.overlays().set_name_sources(None).await;

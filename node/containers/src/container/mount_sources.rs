@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 
 use super::{TaskContainer, volume_fill::VolumeFiller};
 use crate::{
-    EngineAddress,
+    EngineAddress, awaited_paths,
     confinement::selinux_option,
     observed_container::ObservedContainer,
     plan::ContainerPlan,
@@ -44,6 +44,7 @@ impl TaskContainer {
             }
 
             if self.creates_local_folder(mount) && !is_system_path(&source) {
+                self.await_restore(&source)?;
                 self.await_disk(Path::new(&source)).await?;
             }
             let holds_data = self.is_data_of_project(mount);
@@ -66,6 +67,19 @@ impl TaskContainer {
             }
         }
         Ok(())
+    }
+
+    /// Returns a temporary error while a source has yet to come from a backup.
+    fn await_restore(&self, source: &str) -> Result<(), ExecutorError> {
+        let folder = self.node.config.record_folder.parent();
+        let Some(path) = folder.and_then(|folder| awaited_paths::find(source, folder)) else {
+            return Ok(());
+        };
+
+        Err(ExecutorError::Temporary(format!(
+            "waiting for {path}, which is in the backup: run `swarmctl volume restore`, or create \
+             it to start without its data"
+        )))
     }
 
     /// Returns a temporary error while the disk on which a missing source has been is not mounted.
@@ -190,8 +204,8 @@ impl TaskContainer {
     }
 }
 
-/// Creates a folder and its missing parents with [`FOLDER_MODE`], whatever the daemon's umask is.
-fn create_folder(path: &Path) -> io::Result<()> {
+/// Creates a folder and its missing parents so that all users can read them, whatever the daemon's umask is.
+pub fn create_folder(path: &Path) -> io::Result<()> {
     let missing = Vec::from_iter(path.ancestors().take_while(|folder| !folder.exists()));
     for folder in missing.into_iter().rev() {
         fs::create_dir_all(folder)?;

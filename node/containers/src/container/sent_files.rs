@@ -13,6 +13,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use node_task_inputs::payloads::{PayloadFile, PayloadReference};
 use protocol::{
     compose_project::{SENT_FILE_LABEL, is_of_project},
+    project_path::FILE_NAME,
     sent_folder::RESTORATION_LABEL,
 };
 use walkdir::WalkDir;
@@ -46,7 +47,10 @@ impl TaskContainer {
         for fill in self.task.instructions().volume_fills() {
             // A deployer may name any volume in the instruction, but mount only some.
             let mut mounts = self.task.container().into_iter().flat_map(|spec| &spec.mounts);
-            if !mounts.any(|mount| mount.source == fill.volume) {
+            let Some(mount) = mounts.find(|mount| mount.source == fill.volume) else { continue };
+
+            // A single file is data, so it is sent only into a new volume.
+            if mount.project_part() == Some(FILE_NAME) {
                 continue;
             }
 

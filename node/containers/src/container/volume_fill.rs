@@ -101,6 +101,7 @@ impl<'a> VolumeFiller<'a> {
         // The task's mount may have options that would prevent the copy.
         mount.read_only = None;
         mount.volume_options.get_or_insert_default().no_copy = None;
+        mount.volume_options.get_or_insert_default().subpath = None;
 
         let body = Box::new(ContainerCreateBody {
             image: Some(local_name(self.image)),

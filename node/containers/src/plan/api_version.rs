@@ -1,15 +1,22 @@
 //! The options that only newer engines know. Older ones ignore them without an error.
 
 use bollard::{ClientVersion, models::Mount};
+use protocol::wire::{Task, TaskSpec};
 
 use super::UnsupportedContainer;
 
 /// Refuses a mount that an engine with this API version would make differently than it is meant.
 pub(super) fn check_mounts(
+    task: &Task,
     mounts: &[Mount],
     version: ClientVersion,
 ) -> Result<(), UnsupportedContainer> {
-    for mount in mounts {
+    // The daemon provides the parts of a project's volumes itself.
+    let volumes = task.spec.iter().flat_map(TaskSpec::binding_mounts);
+    let parts = volumes.filter(|volume| volume.project_part().is_some());
+    let provided = Vec::from_iter(parts.map(|part| Some(&part.target)));
+
+    for mount in mounts.iter().filter(|mount| !provided.contains(&mount.target.as_ref())) {
         let bind = mount.bind_options.clone().unwrap_or_default();
         let volume = mount.volume_options.clone().unwrap_or_default();
         let flags = mount.tmpfs_options.clone().and_then(|tmpfs| tmpfs.options);

@@ -150,7 +150,7 @@ pub(super) fn container_plan(
         host.dns = Some(vec![server.to_string()]);
     }
     compose::pass_tmpfs_options(&container, host);
-    check_mounts(host.mounts.as_deref().unwrap_or_default(), version)?;
+    check_mounts(task, host.mounts.as_deref().unwrap_or_default(), version)?;
     compose::describe(task, &container, &mut body);
     options::apply(&container, &mut body).map_err(UnsupportedContainer::Option)?;
 

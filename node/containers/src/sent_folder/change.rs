@@ -45,6 +45,10 @@ impl VolumeFolder {
         Some(Self { beside: data.parent()?.to_owned(), data })
     }
 
+    pub(super) fn data(&self) -> &Path {
+        &self.data
+    }
+
     /// Returns a folder on the disk of the volume that tasks do not see.
     pub(super) fn beside(&self) -> &Path {
         &self.beside

@@ -11,6 +11,7 @@ mod layer;
 mod logic;
 mod merge;
 mod open_files;
+pub(crate) mod parts;
 mod record;
 mod summary;
 #[cfg(test)]

@@ -151,8 +151,31 @@ impl VolumeFiles {
         let target = folder.join(as_path(path));
         fs::create_dir_all(target.parent().unwrap_or(folder))?;
 
+        self.link(path, &target)
+    }
+
+    /// Gives a file a second name outside the volume. A link is not followed, so the caller checks what it has got.
+    pub(super) fn link(&self, path: &[u8], target: &Path) -> io::Result<()> {
         let entry = self.entry(path)?;
         Ok(linkat(&entry.folder, entry.name, CWD, target, AtFlags::empty())?)
+    }
+
+    /// Creates a folder and its parents. Returns the open folder if it is new.
+    pub(super) fn create_missing(&self, path: &Path, mode: u32) -> io::Result<Option<File>> {
+        let mut created = None;
+        for folder in Vec::from_iter(path.ancestors()).into_iter().rev().skip(1) {
+            let entry = self.entry(folder.as_os_str().as_bytes())?;
+            match mkdirat(&entry.folder, entry.name, Mode::RWXU) {
+                Err(Errno::EXIST) => continue,
+                outcome => outcome?,
+            }
+
+            let opened =
+                File::from(openat(&entry.folder, entry.name, FOLDER_FLAGS, Mode::empty())?);
+            opened.set_permissions(Permissions::from_mode(mode))?;
+            created = Some(opened);
+        }
+        Ok(created)
     }
 
     /// Waits until all changes are on the disk.

@@ -1,6 +1,7 @@
 //! `swarmd restore` and `swarmd inspect`, which work on files while no daemon runs.
 
 mod inspect;
+mod missing_paths;
 mod restore;
 
 use std::{fs::File, path::Path};

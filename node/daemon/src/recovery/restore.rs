@@ -1,7 +1,6 @@
 //! Makes the state directory of a manager from a backup.
 
 use std::{
-    collections::BTreeSet,
     fs,
     io::{self, Write},
     path::{Path, PathBuf},
@@ -18,17 +17,17 @@ use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::{
     restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT, mark_volumes},
     swarm::{BackupHeader, BlobPart},
-    wire::{NodeRole, StoreSnapshot, mount::Type, node_status::State},
+    wire::{NodeRole, StoreSnapshot, node_status::State},
 };
 use rand::{Rng, rngs::OsRng};
 use tonic::Status;
 
-use super::{read_backup, with_log};
+use super::{missing_paths::MissingPaths, read_backup, with_log};
 use crate::{
     configuration::Configuration,
     state_directory::{
         AUDIT, CERTIFICATES, CLUSTER_VOLUMES, FORCED, FORMER_MANAGER, IMAGES, LOCAL_VOLUMES, LOCK,
-        RAFT, StateDirectory,
+        RAFT, StateDirectory, WORKER,
     },
 };
 
@@ -72,7 +71,8 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
         node_id: identity.chain.subject.node_id.to_string(),
         cluster_id: cluster.id.to_string(),
     };
-    let report = report(header, &view, &member.node_id, &state_dir);
+    let missing = MissingPaths::find(&view, &member.node_id, &contents);
+    let report = report(header, &view, &member.node_id, &state_dir, &missing);
 
     let state = StateDirectory::open(&state_dir)?;
     check_empty(&state_dir)?;
@@ -85,6 +85,8 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
             writeln!(io::stderr(), "{warning}: {error}").ok();
         }
 
+        missing.hold_services(&state)?;
+
         // The log comes first: a daemon refuses a log without its key, but would join with a key alone.
         let keys = vec![identity.data_key.clone()];
         with_log(&state.folder(RAFT)?, keys, async |log| {
@@ -95,7 +97,7 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
         anyhow::Ok(identity.write()?)
     };
     if let Err(error) = written.await {
-        for folder in [CERTIFICATES, RAFT] {
+        for folder in [CERTIFICATES, RAFT, WORKER] {
             fs::remove_dir_all(state_dir.join(folder)).ok();
         }
         fs::remove_file(state_dir.join(LOCK)).ok();
@@ -223,21 +225,14 @@ fn step_for_volumes(contents: &Contents, file: &Path, passphrase_file: &Path) ->
     })
 }
 
-/// Returns the paths that the tasks of the restored node mount, and that this machine lacks. No backup has them.
-fn missing_bind_sources(view: &View, node_id: &str) -> BTreeSet<String> {
-    let mut missing = BTreeSet::new();
-    for task in view.tasks_on_node(&node_id.into()) {
-        for mount in task.spec.container().into_iter().flat_map(|container| &container.mounts) {
-            if mount.r#type() == Type::Bind && !Path::new(&mount.source).exists() {
-                missing.insert(mount.source.clone());
-            }
-        }
-    }
-    missing
-}
-
 /// Returns the result and the warnings.
-fn report(header: &BackupHeader, view: &View, node_id: &str, state_dir: &Path) -> (String, String) {
+fn report(
+    header: &BackupHeader,
+    view: &View,
+    node_id: &str,
+    state_dir: &Path,
+    missing: &MissingPaths,
+) -> (String, String) {
     let BackupHeader { cluster_id, object_count, created_at, .. } = header;
     let time = prost_types::Timestamp { nanos: 0, ..created_at.unwrap_or_default() };
     let result = format!(
@@ -256,11 +251,15 @@ fn report(header: &BackupHeader, view: &View, node_id: &str, state_dir: &Path) -
         Warning: tasks that are newer than the backup stop, and nodes that joined after it must join again; after a root rotation since, all must.\n\
         Warning: operators and nodes that were removed after the backup return, and so do its join tokens."
         .to_owned();
-    let missing = missing_bind_sources(view, node_id);
-    if !missing.is_empty() {
+    if !missing.unsaved.is_empty() {
         warnings += "\nWarning: before you start swarmd, copy these bind mounts to this machine, or \
                      their tasks may start with empty folders: ";
-        warnings.extend(Vec::from_iter(missing).join(", ").escape_debug());
+        warnings.extend(Vec::from_iter(missing.unsaved.clone()).join(", ").escape_debug());
+    }
+    if !missing.occupied.is_empty() {
+        warnings += "\nWarning: tasks will start on the files that these paths have now; if those \
+                     are not their data, use `swarmctl volume restore --replace`: ";
+        warnings.extend(Vec::from_iter(missing.occupied.clone()).join(", ").escape_debug());
     }
     if header.missing_blob_count > 0 {
         warnings += "\nWarning: the backup lacks images of the cluster: run `swarmctl up` or \

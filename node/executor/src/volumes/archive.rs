@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use nix::fcntl::{FcntlArg, fcntl};
 use protocol::{
     local_volume::{ArchiveChecksum, PART_BYTES_MAX},
+    project_path::FILE_NAME,
     swarm::ArchivePart,
 };
 use tokio::{
@@ -115,7 +116,7 @@ pub(super) async fn disk_bytes(directory: &Path) -> Result<u64, StorageError> {
 
     // The exit code is ignored: du fails if a file vanishes, but still prints the total.
     let mut du = command("du");
-    du.args(["-sk", "."]).current_dir(directory).stderr(Stdio::null());
+    du.arg("-skD").arg(directory).stderr(Stdio::null());
     let output = du.output().await.map_err(|_| unmeasured())?;
 
     let line = String::from_utf8_lossy(&output.stdout);
@@ -168,10 +169,10 @@ fn explain(message: &str) -> StorageError {
     StorageError(message.to_owned())
 }
 
-/// Sends the archive of a directory, without the sockets in the directory. The last part, whose checksum
+/// Sends the archive of a file, or of a directory without its sockets. The last part, whose checksum
 /// makes the archive valid, is returned and not sent, so that the caller can still fail the transfer.
 pub(super) async fn pack(
-    directory: &Path,
+    source: &Path,
     changes: FileChanges,
     output: &TransferOutput,
 ) -> Result<ArchivePart, StorageError> {
@@ -183,7 +184,15 @@ pub(super) async fn pack(
         accepted_codes = &[EXIT_SUCCESS, EXIT_FILES_CHANGED];
     }
 
-    let mut tar = tar.arg("--directory").arg(directory).arg(".").spawn().map_err(failed)?;
+    if source.is_file() {
+        tar.args(["--absolute-names", &format!("--transform=s/.*/{FILE_NAME}/")])
+            .arg("--no-unquote")
+            .arg(source);
+    } else {
+        tar.arg("--directory").arg(source).arg(".");
+    }
+
+    let mut tar = tar.spawn().map_err(failed)?;
     let pipe = tar.stdout.take().expect("it is piped");
     widen(&pipe);
 

@@ -130,7 +130,7 @@ impl IdentityFile {
 
 /// Tells a directory from a later one with the same path. The inode alone would not, because file systems reuse it at
 /// once. The fingerprint of a missing directory is empty.
-fn fingerprint(directory: &Path) -> String {
+pub(super) fn fingerprint(directory: &Path) -> String {
     let Ok(metadata) = fs::metadata(directory) else { return String::new() };
     let birth = metadata.created().unwrap_or(UNIX_EPOCH).duration_since(UNIX_EPOCH);
 

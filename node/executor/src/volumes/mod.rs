@@ -4,8 +4,10 @@ mod archive;
 mod end_mark;
 mod foreign;
 mod identity;
+mod project_paths;
 mod receive;
 mod sent_image;
+mod staging;
 mod transfer;
 mod usage;
 
@@ -193,6 +195,13 @@ impl NodeStorage for NodeVolumes {
     ) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)> {
         let volumes = self.clone();
         Box::pin(async move {
+            if !request.project_paths.is_empty() {
+                return match volumes.list_paths(request.project_paths).await {
+                    Ok(found) => (found, Ok(())),
+                    Err(error) => (Vec::new(), Err(error)),
+                };
+            }
+
             let names = request.names.iter().map(String::as_str).collect();
             let (mut found, result) = volumes.list(ANY_EXECUTOR, &names).await;
             if request.only_names {

@@ -6,37 +6,31 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
+    fs::{self},
     io,
     os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
-    thread,
-    time::Duration,
 };
 
 use actors_agent::agent::traits::StorageError;
-use nix::{sys::statvfs::statvfs, unistd::syncfs};
 use protocol::{
     local_volume::DOCKER,
     swarm::{ArchivePart, LocalVolume, RemoveLocalVolumeRequest},
 };
-use tokio::{
-    sync::{OwnedSemaphorePermit, mpsc},
-    task::spawn_blocking,
-    time::timeout,
-};
+use tokio::sync::mpsc;
 
-use super::{NodeVolumes, archive, sent_image, transfer::check_unused};
+use super::{
+    NodeVolumes, archive, project_paths, sent_image,
+    staging::{
+        StagingGuard, available_bytes, create_empty, delete, failed, on_disk, rename, sync,
+        take_turn,
+    },
+    transfer::check_unused,
+};
 
 /// The volume in which archives are unpacked. It is on the file system of the other volumes, and
 /// `volume ls` shows what a crash has left in it.
 pub(super) const INCOMING: &str = "swarm-incoming";
-
-/// How long a transfer waits for the previous one to clean up.
-const TURN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The delay before the second attempt to delete a staging directory.
-const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What the target of a transfer has so far.
 enum TargetContent {
@@ -45,35 +39,14 @@ enum TargetContent {
     Files,
 }
 
-/// Deletes the staging directory even if its transfer is cancelled.
-struct StagingGuard {
-    path: PathBuf,
-    /// Keeps the next transfer waiting until the directory is gone. Only `drop` takes it.
-    turn: Option<OwnedSemaphorePermit>,
-}
-
-impl Drop for StagingGuard {
-    /// Deletes the staging directory on another thread, and only then lets the next transfer begin.
-    fn drop(&mut self) {
-        let path = self.path.clone();
-        let turn = self.turn.take();
-
-        spawn_blocking(move || {
-            // A cancelled transfer kills its tar, which may still create a file and so make the
-            // first deletion fail.
-            if delete(&path).is_err() {
-                thread::sleep(DELETE_RETRY_DELAY);
-                delete(&path).ok();
-            }
-            drop(turn);
-        });
-    }
-}
-
 impl NodeVolumes {
     /// Returns the space that is free for a volume, or fails if the volume could not be received. The volume may
     /// not exist yet, so the space is measured in a staging directory on the same file system.
     pub(super) async fn free_bytes(&self, volume: &LocalVolume) -> Result<u64, StorageError> {
+        if let Some(original) = &volume.project_path {
+            return on_disk(original.path.as_ref(), project_paths::free_bytes).await;
+        }
+
         // Files in the volume are no obstacle yet, because the transfer may set them aside.
         self.inspect_target(volume).await?;
 
@@ -89,6 +62,10 @@ impl NodeVolumes {
         aside_name: Option<&str>,
         parts: mpsc::Receiver<ArchivePart>,
     ) -> Result<Option<LocalVolume>, StorageError> {
+        if let Some(original) = &volume.project_path {
+            return self.restore_path(original, aside_name, parts).await;
+        }
+
         self.check_target(volume, aside_name).await?;
 
         let unpack_and_install = async |staging: &Path| {
@@ -152,10 +129,7 @@ impl NodeVolumes {
         volume: &LocalVolume,
         work: impl AsyncFnOnce(&Path) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let next_turn = self.receiving.clone().acquire_owned();
-        let Ok(Ok(turn)) = timeout(TURN_TIMEOUT, next_turn).await else {
-            return Err(StorageError("it is receiving another volume: try again later".to_owned()));
-        };
+        let turn = take_turn(&self.receiving).await?;
 
         // The directory is inside a temporary volume of the same executor, so that a rename can
         // move it into place.
@@ -218,54 +192,10 @@ impl NodeVolumes {
     }
 }
 
-/// Runs `work` on another thread, so that a slow disk does not delay the agent's heartbeats.
-async fn on_disk<T: Send + 'static>(
-    path: &Path,
-    work: fn(&Path) -> io::Result<T>,
-) -> Result<T, StorageError> {
-    let owned_path = path.to_owned();
-    let joined = spawn_blocking(move || work(&owned_path)).await;
-
-    let result = joined.unwrap_or_else(|panic| Err(panic.into()));
-    result.map_err(|error| failed(path, &error))
-}
-
-/// Moves a directory to a path that is free or an empty directory. The rename runs on this thread, because on the
-/// blocking pool it could still happen after the transfer has been cancelled.
-fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
-    fs::rename(from, to).map_err(|error| failed(to, &error))
-}
-
-/// Deletes a directory with its content, if it exists.
-fn delete(path: &Path) -> io::Result<()> {
-    if path.try_exists()? { fs::remove_dir_all(path) } else { Ok(()) }
-}
-
-/// Creates a directory, in place of one that a crash has left.
-fn create_empty(path: &Path) -> io::Result<()> {
-    delete(path)?;
-    fs::create_dir(path)
-}
-
 /// Looks whether the directory of a volume has any entry.
 fn content_of(path: &Path) -> io::Result<TargetContent> {
     let has_entries = path.try_exists()? && fs::read_dir(path)?.next().is_some();
     Ok(if has_entries { TargetContent::Files } else { TargetContent::Empty })
-}
-
-/// Returns the free space of the file system that has a path, without the reserve of root.
-fn available_bytes(path: &Path) -> io::Result<u64> {
-    let file_system = statvfs(path)?;
-    Ok(file_system.blocks_available().saturating_mul(file_system.fragment_size()))
-}
-
-/// Writes the whole file system of a path to the disk, which covers all unpacked files in one call.
-fn sync(path: &Path) -> io::Result<()> {
-    Ok(syncfs(File::open(path)?)?)
-}
-
-fn failed(path: &Path, error: &io::Error) -> StorageError {
-    StorageError(format!("cannot use {}: {error}", path.display()))
 }
 
 /// Returns the error for an existing volume that a transfer must not replace.

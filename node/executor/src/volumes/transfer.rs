@@ -94,6 +94,10 @@ impl NodeVolumes {
         &self,
         wanted: &LocalVolume,
     ) -> Result<Option<LocalVolume>, StorageError> {
+        if let Some(path) = wanted.project_path.as_deref() {
+            return Ok(self.list_paths(vec![path.clone()]).await?.pop());
+        }
+
         let names = BTreeSet::from([wanted.name.as_str()]);
         let volumes = self.list_completely(&wanted.executor, &names).await?;
         Ok(volumes.into_iter().find(|volume| volume.name == wanted.name))

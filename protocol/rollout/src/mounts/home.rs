@@ -185,6 +185,7 @@ impl MountPlanner<'_> {
     fn has_records(&self, spec: &ServiceSpec) -> bool {
         self.plan.places.services.contains_key(spec.name())
             || bind_mounts(spec).any(|mount| self.recorded_place(mount).is_some())
+            || bind_mounts(spec).any(|mount| self.sent_folder_around(mount).is_some())
     }
 
     /// Whether a service mounts a writable path of a node that has no place yet.

@@ -9,9 +9,12 @@ mod deployed;
 mod home;
 pub mod moves;
 mod nested;
+mod parts;
+pub mod relocation;
 mod rewrite;
 mod sources;
 mod together;
+mod volume_mount;
 mod warnings;
 
 use std::{
@@ -43,6 +46,14 @@ pub struct ProjectFolder<'p> {
     pub unselected: Vec<&'p ServiceSpec>,
     /// What this machine has at the source of each bind mount, by its absolute path.
     pub files: BTreeMap<String, FileFacts>,
+}
+
+/// The absolute sources of bind mounts that `x-swarm.files` covers.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct DeclaredSources {
+    pub data: BTreeSet<String>,
+    pub source: BTreeSet<String>,
 }
 
 /// What a machine has at a path.
@@ -94,7 +105,7 @@ pub struct MountPlan {
     pub warnings: Vec<String>,
 }
 
-/// A writable folder that reaches its services as a volume.
+/// A writable folder, or a file with data, that reaches its services as a volume.
 #[derive(Debug)]
 pub struct SentFolder {
     pub key: String,
@@ -125,7 +136,8 @@ pub fn plan(
     specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
 ) -> Result<MountPlan, MountRefusal> {
-    plan_with_findings(project, specs, cluster).map(|(plan, _findings)| plan)
+    plan_with_findings(project, specs, cluster, &DeclaredSources::default())
+        .map(|(plan, _findings)| plan)
 }
 
 /// As [`plan`], and also returns the notes and warnings as findings.
@@ -133,12 +145,15 @@ pub fn plan_with_findings(
     project: &ProjectFolder<'_>,
     mut specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
+    declared: &DeclaredSources,
 ) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
     let all = [&wanted[..], &project.unselected].concat();
     let mut planner = MountPlanner {
         project,
         cluster,
+        declared,
+        parts: BTreeSet::new(),
         sources: Sources::new(project, &all, &cluster.deployed),
         shares_loopback: home::shares_loopback(&all),
         network_groups: together::network_groups(&all),
@@ -176,7 +191,10 @@ pub fn plan_with_findings(
 struct MountPlanner<'p> {
     project: &'p ProjectFolder<'p>,
     cluster: &'p ClusterSnapshot<'p>,
+    declared: &'p DeclaredSources,
     sources: Sources,
+    /// The sources that are mounted as parts of an outer volume.
+    parts: BTreeSet<String>,
     /// Whether a service on the network of its node may use a port of another service on loopback.
     shares_loopback: bool,
     /// The services that share a network, with the specs that they have in the files.

@@ -114,7 +114,7 @@ pub fn record_folder(places: &mut StackPlaces, node_id: &str, origin: &ProjectOr
 }
 
 /// Returns the project folder in which a place was recorded: `/srv/shop` for `./pg` at `/srv/shop/pg`.
-fn folder_of(key: &str, place: &MountPlace) -> Option<String> {
+pub fn folder_of(key: &str, place: &MountPlace) -> Option<String> {
     let inner = Path::new(key.strip_prefix("./")?);
     let path = Path::new(&place.path);
 

@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, path::Path};
 
 use protocol::{
-    container_option::volume_name,
     finding::FindingCode,
+    project_path::volume_of,
     wire::{Mount, ServiceSpec},
 };
 
@@ -49,13 +49,12 @@ impl MountPlanner<'_> {
     }
 
     /// Whether a service has a single task, and one node has both its own data and that of these mounts.
-    fn can_run_beside(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
+    pub(super) fn can_run_beside(&self, spec: &ServiceSpec, nested: &[Mount]) -> bool {
         let own_node = self.plan.places.services.get(spec.name()).map(String::as_str);
         let mut nodes = BTreeSet::from_iter(own_node.into_iter().chain(self.node_of_volumes(spec)));
 
         for inner in nested {
-            let volume =
-                volume_name(self.project.stack, self.sources.key(inner).trim_start_matches("./"));
+            let volume = volume_of(self.project.stack, self.sources.key(inner));
             let users = self
                 .cluster
                 .deployed
@@ -102,7 +101,7 @@ impl MountPlanner<'_> {
         self.cluster.local_node.is_none() || is_recorded_elsewhere
     }
 
-    fn kind_of(&self, mount: &Mount) -> Option<FileKind> {
+    pub(super) fn kind_of(&self, mount: &Mount) -> Option<FileKind> {
         self.project.files.get(&mount.source).map(|file| file.kind)
     }
 }

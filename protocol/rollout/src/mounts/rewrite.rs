@@ -6,20 +6,17 @@ use std::{
 };
 
 use protocol::{
-    container_option::{Instruction, PortAddress, volume_name},
+    container_option::PortAddress,
     finding::FindingCode,
-    swarm::{MountPlace, Sticky},
-    wire::{
-        ContainerSpec, Mount, ServiceSpec,
-        mount::{Type, VolumeOptions},
-    },
+    project_path::{FILE_NAME, volume_of},
+    swarm::MountPlace,
+    wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
 use super::{
     FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder, bind_mounts, deployed::MountChange,
-    home::is_global,
+    volume_mount::VolumePlace,
 };
-use crate::NAMESPACE_LABEL;
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
 const SECRET_WORDS_BYTES_MAX: usize = 48;
@@ -28,7 +25,7 @@ const SECRET_WORDS_BYTES_MAX: usize = 48;
 enum Replacement {
     /// A path of a node.
     Path(MountPlace),
-    Volume,
+    Volume(MountPlace),
     Secret,
 }
 
@@ -63,6 +60,9 @@ impl MountPlanner<'_> {
         self.plan.places.services.insert(name.clone(), home.clone().unwrap_or_default());
         if self.is_local(home.as_deref()) {
             self.note_followed_sources(spec);
+            if bind_mounts(spec).any(|mount| self.sources.key(mount).starts_with("./")) {
+                self.plan.places.folder = self.project.path.display().to_string();
+            }
         }
 
         for mount in mem::take(&mut container(spec).mounts) {
@@ -97,7 +97,7 @@ impl MountPlanner<'_> {
     }
 
     /// Whether a service with this home runs on the node that has the project's folder.
-    fn is_local(&self, home: Option<&str>) -> bool {
+    pub(super) fn is_local(&self, home: Option<&str>) -> bool {
         home.is_some() && home == self.cluster.local_node
     }
 
@@ -133,21 +133,16 @@ impl MountPlanner<'_> {
         spec: &mut ServiceSpec,
         home: Option<&str>,
     ) -> Result<(), String> {
-        let replacement = self.replacement(&mount, spec.name(), home)?;
-
-        let place = match &replacement {
-            Replacement::Path(place) => Some(place.clone()),
-            // An empty place records a volume.
-            Replacement::Volume => Some(MountPlace::default()),
-            Replacement::Secret => None,
-        };
-        if let Some(place) = place.filter(|_| self.sources.is_writable(&mount)) {
-            self.plan.places.paths.insert(self.sources.key(&mount).to_owned(), place);
+        let replacement = self.replacement(&mount, spec, home)?;
+        if let Replacement::Path(place) | Replacement::Volume(place) = &replacement
+            && self.sources.is_writable(&mount)
+        {
+            self.plan.places.paths.insert(self.sources.key(&mount).to_owned(), place.clone());
         }
 
         match replacement {
             Replacement::Path(place) => self.mount_path(mount, place.path, spec, home),
-            Replacement::Volume => self.mount_volume(mount, spec)?,
+            Replacement::Volume(place) => self.mount_volume(mount, &place, spec)?,
             Replacement::Secret => self.send_file(mount, spec.name()),
         }
         Ok(())
@@ -157,18 +152,27 @@ impl MountPlanner<'_> {
     fn replacement(
         &mut self,
         mount: &Mount,
-        service: &str,
+        spec: &ServiceSpec,
         home: Option<&str>,
     ) -> Result<Replacement, String> {
         match self.recorded_place(mount).cloned() {
-            Some(place) if place.path.is_empty() => return Ok(Replacement::Volume),
+            // A move has made a volume of this file, which the user now wants to be sent.
+            Some(place) if place.is_file && self.declared.source.contains(&mount.source) => {}
+            Some(place) if place.path.is_empty() => return Ok(Replacement::Volume(place)),
             Some(place) if self.has_writer(mount, &place) => return Ok(Replacement::Path(place)),
             Some(place) => {
-                return Ok(Replacement::Path(
-                    self.place_without_writer(mount, place, service, home),
-                ));
+                return Ok(Replacement::Path(self.place_without_writer(
+                    mount,
+                    place,
+                    spec.name(),
+                    home,
+                )));
             }
             None => {}
+        }
+
+        if let Some(part_of) = self.outer_volume(mount, spec, home) {
+            return Ok(Replacement::Volume(MountPlace { part_of, ..Default::default() }));
         }
 
         let key = self.sources.key(mount);
@@ -188,9 +192,12 @@ impl MountPlanner<'_> {
 
         let may_be_absent = mount.bind_options.is_some_and(|options| options.createmountpoint);
         match file.kind {
-            FileKind::Absent if may_be_absent => Ok(Replacement::Volume),
+            FileKind::Absent if may_be_absent => Ok(Replacement::Volume(MountPlace::default())),
             FileKind::Absent => Err(format!("{key} does not exist: create it")),
-            FileKind::Folder if is_writable => Ok(Replacement::Volume),
+            FileKind::Folder if is_writable => Ok(Replacement::Volume(MountPlace::default())),
+            FileKind::Other if is_writable && self.declared.data.contains(&mount.source) => {
+                Ok(Replacement::Volume(MountPlace { is_file: true, ..Default::default() }))
+            }
             FileKind::Folder | FileKind::Other => Ok(Replacement::Secret),
         }
     }
@@ -266,39 +273,60 @@ impl MountPlanner<'_> {
         container(spec).mounts.push(Mount { source: path, ..mount });
     }
 
-    /// Mounts the volume that stands for a folder. All replicas then share it, as they would share the folder.
-    fn mount_volume(&mut self, mount: Mount, spec: &mut ServiceSpec) -> Result<(), String> {
-        let stack = self.project.stack;
-        let key = self.sources.key(&mount);
-        let volume = volume_name(stack, key.trim_start_matches("./"));
+    /// Mounts the volume that has a source, and plans to fill it.
+    fn mount_volume(
+        &mut self,
+        mount: Mount,
+        place: &MountPlace,
+        spec: &mut ServiceSpec,
+    ) -> Result<(), String> {
+        let own_key = self.sources.key(&mount);
+        let is_part = !place.part_of.is_empty();
+        let key = if is_part { &place.part_of } else { own_key };
+        let volume = volume_of(self.project.stack, key);
 
-        let statement = format!("{key} is volume {volume}");
-        self.findings.push(FindingCode::FolderVolume.of_service(spec.name(), statement));
-        let folder = SentFolder { key: key.to_owned(), source: PathBuf::from(&mount.source) };
-        self.plan.fills.insert(volume.clone(), folder);
-
-        let has_policy = spec.task.as_ref().is_some_and(|task| task.sticky() != Sticky::Default);
-        if !is_global(spec) && !has_policy {
-            let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
-            placement.set_sticky(Sticky::Require);
-            container(spec).add_instruction(Instruction::ShareVolumes { stack })?;
+        let is_data_file = self.kind_of(&mount) == Some(FileKind::Other)
+            && self.declared.data.contains(&mount.source);
+        if is_data_file && *place == MountPlace::default() {
+            return Err(format!(
+                "{key} was first deployed as a folder: give the file another name, and mount that"
+            ));
         }
 
-        let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
-        container(spec).mounts.push(Mount {
-            r#type: Type::Volume.into(),
-            source: volume,
-            bind_options: None,
-            volume_options: Some(VolumeOptions { nocopy: true, labels, ..Default::default() }),
-            ..mount
-        });
-        Ok(())
+        let relation = if is_part { "is in" } else { "is" };
+        let statement = format!("{own_key} {relation} volume {volume}");
+        self.findings.push(FindingCode::FolderVolume.of_service(spec.name(), statement));
+        if is_part {
+            self.parts.insert(mount.source.clone());
+        }
+
+        let source = self.sources.with_key(key);
+        if let Some(source) = source {
+            self.plan
+                .fills
+                .insert(volume, SentFolder { key: key.to_owned(), source: source.into() });
+        }
+
+        if (place.is_file || source.is_none()) && !self.declared.data.contains(&mount.source) {
+            let statement = format!("{own_key} counts as data, so its local changes are not sent");
+            let way_to_send =
+                if place.is_file { "as `source`".to_owned() } else { format!("mount {key} again") };
+            let remedy =
+                format!("declare it under x-swarm.files as `data`, or {way_to_send} to send them");
+            self.findings.push(
+                FindingCode::FolderUnsent.of_service(spec.name(), statement).with_remedy(remedy),
+            );
+        }
+
+        let inner = own_key.strip_prefix(key).unwrap_or_default().trim_start_matches('/');
+        let subpath = if place.is_file { FILE_NAME } else { inner };
+        VolumePlace { project: self.project.stack, key, subpath }.mount(mount, spec)
     }
 
     /// Plans the secret that stands for a file or a read-only folder.
     fn send_file(&mut self, mount: Mount, service: &str) {
         let key = self.sources.key(&mount);
-        let long_name = volume_name(self.project.stack, key.trim_start_matches("./"));
+        let long_name = volume_of(self.project.stack, key);
         let (words, checksum) = long_name.rsplit_once('-').expect("it ends in a checksum");
         let secret = format!("{words:.SECRET_WORDS_BYTES_MAX$}-{checksum}");
 
@@ -308,7 +336,8 @@ impl MountPlanner<'_> {
         } else {
             let statement = format!("{statement}, which is read-only");
             let finding = FindingCode::FileReadOnly.of_service(service, statement);
-            self.findings.push(finding.with_remedy("add :ro, or mount its folder"));
+            self.findings
+                .push(finding.with_remedy("add :ro, or declare it as `data` under x-swarm.files"));
         }
 
         self.plan.sent_files.push(SentFile {

@@ -59,6 +59,10 @@ impl Sources {
         &self.keys[&mount.source]
     }
 
+    pub(super) fn with_key(&self, wanted: &str) -> Option<&str> {
+        self.keys.iter().find(|(_, key)| *key == wanted).map(|(source, _)| source.as_str())
+    }
+
     /// Whether the source of a mount is an absolute path of a node, and no part of the project.
     pub(super) fn is_of_node(&self, mount: &Mount) -> bool {
         self.key(mount).starts_with('/')

@@ -44,7 +44,9 @@ impl MountPlanner<'_> {
 
             let outer =
                 self.plan.fills.iter().find(|(_, folder)| parent.starts_with(&folder.source));
-            if let Some((volume, _)) = outer {
+            if let Some((volume, _)) = outer
+                && !self.parts.contains(source)
+            {
                 let message = format!(
                     "{key} is separate from its copy in volume {volume}: changes in one do not \
                      show in the other"

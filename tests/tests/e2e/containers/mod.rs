@@ -17,6 +17,7 @@ mod project_containers;
 mod project_data;
 mod project_folders;
 pub(crate) mod project_machine;
+mod project_paths;
 mod project_routes;
 mod proxy;
 mod redis;

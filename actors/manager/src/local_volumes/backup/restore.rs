@@ -67,13 +67,14 @@ impl VolumeCalls {
             self.receive_group(&restore.saved, &target, archives, &lease).await
         };
         let mut warnings = self.while_leased(&lease, work).await?;
+        let listed = self.find_with_paths(&target, &[], &restore.paths()).await?;
         warnings.extend(self.change_pins(&restore, &target).await?);
 
         let message = format!("restored {} on {}", restore.saved.label(), placement.node_name);
         let names = restore.saved.names();
         let hold_id = lease.id.clone();
         let node_id = target.clone();
-        self.write(move |tx| restore.commit(tx, &hold_id, &target)).await?;
+        self.write(move |tx| restore.commit(tx, &hold_id, &target, &listed)).await?;
 
         tracing::info!(volume = request.name, node_id, "local volume restored");
         self.wait_for_marks(&names).await;
@@ -98,7 +99,7 @@ impl VolumeCalls {
         let mut listed = Vec::new();
         for home in &restore.homes {
             if is_ready(&self.store.view(), &home.node) {
-                listed.extend(self.find(&home.node, &home.volumes).await?);
+                listed.extend(self.find_with_paths(&home.node, &home.volumes, &home.paths).await?);
             }
         }
 
@@ -110,7 +111,9 @@ impl VolumeCalls {
         restore.check_replaceable(&view, &listed)?;
 
         let target = self.select_node(restore, request).await?;
-        restore.check_replaceable(&view, &self.find(&target, &restore.saved.names()).await?)?;
+        let on_target =
+            self.find_with_paths(&target, &restore.saved.names(), &restore.paths()).await?;
+        restore.check_replaceable(&view, &on_target)?;
         Ok(placement(&target))
     }
 
@@ -130,7 +133,7 @@ impl VolumeCalls {
                 unsuitable.push(error.to_string());
                 continue;
             }
-            match self.check_space_for(&restore.saved, node.id.as_str()).await {
+            match self.check_space_for(restore, node.id.as_str()).await {
                 Ok(()) => return Ok(node.id.to_string()),
                 Err(error) => refusals.push(error.to_string()),
             }
@@ -145,9 +148,11 @@ impl VolumeCalls {
     }
 
     /// Fails if a node lacks the space or the executor for a group.
-    async fn check_space_for(&self, saved: &SavedGroup, node: &str) -> Result<(), Error> {
+    async fn check_space_for(&self, restore: &GroupRestore, node: &str) -> Result<(), Error> {
+        let saved = &restore.saved;
+
         // This fails clearly for a node that is too old to receive volumes.
-        self.find(node, &saved.names()).await?;
+        self.find_with_paths(node, &saved.names(), &restore.paths()).await?;
 
         // A node does not measure for a volume that is in use, so the request has a name that no task mounts.
         let first = &saved.volumes[0];
@@ -208,9 +213,11 @@ impl VolumeCalls {
                 }
             }
 
-            let filled = volume.clone();
-            let node = target.to_owned();
-            self.write(move |tx| record_origin(tx, &filled, &node)).await?;
+            if volume.project_path().is_none() {
+                let filled = volume.clone();
+                let node = target.to_owned();
+                self.write(move |tx| record_origin(tx, &filled, &node)).await?;
+            }
         }
         Ok(notes)
     }
@@ -223,13 +230,11 @@ impl VolumeCalls {
     ) -> Result<Vec<String>, Error> {
         let view = self.store.view();
         let Some(change) = restore.pin_change(&view, target) else { return Ok(Vec::new()) };
-        let names = restore.saved.names();
-        let mut services = change.users(&view, &names);
-        services.extend(change.companions(&view, &names));
-
         let mut warnings = Vec::new();
-        for id in services {
-            warnings.extend(view.service(&id).map(|service| change.describe(&view, service)));
+        for id in restore.followers(&view, &change) {
+            warnings.extend(
+                view.service(&id).map(|service| change.describe(&view, service, &restore.paths())),
+            );
 
             let change = change.clone();
             let now = self.now;
@@ -243,13 +248,15 @@ impl VolumeCalls {
 
 /// Returns the copy that a node has to create for a saved volume.
 fn new_copy(volume: &SavedVolume, node: &str) -> LocalVolume {
-    let LocalVolume { executor, labels, sent_image, .. } = volume.copy.clone().unwrap_or_default();
+    let LocalVolume { executor, labels, sent_image, project_path, .. } =
+        volume.copy.clone().unwrap_or_default();
     LocalVolume {
         name: volume.name.clone(),
         node_id: node.to_owned(),
         executor,
         labels,
         sent_image,
+        project_path,
         ..Default::default()
     }
 }

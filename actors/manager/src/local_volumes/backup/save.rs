@@ -11,8 +11,8 @@ use protocol::{
     id::NodeId,
     objects::TaskState,
     swarm::{
-        BackupOmission, LocalVolume, SaveGroupRequest, VolumeCatalog, VolumePart,
-        volume_part::Content,
+        BackupOmission, ListGroupsRequest, LocalVolume, ProjectPath, SaveGroupRequest,
+        VolumeCatalog, VolumePart, volume_part::Content,
     },
 };
 use tokio::{
@@ -24,7 +24,12 @@ use crate::{
     control::Error,
     local_volumes::{
         calls::VolumeCalls,
-        logic::{backup::catalog, group::VolumeGroup, refused, transfer::check_source},
+        logic::{
+            backup::{catalog, paths},
+            group::{Reach, VolumeGroup},
+            refused,
+            transfer::check_source,
+        },
     },
 };
 
@@ -35,8 +40,10 @@ const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl VolumeCalls {
     /// Returns the groups that a backup should get, and the mounts that it cannot get.
-    pub fn list_groups(&self) -> VolumeCatalog {
-        catalog::plan(&self.store.view())
+    pub fn list_groups(&self, request: ListGroupsRequest) -> VolumeCatalog {
+        let view = self.store.view();
+        let written = if request.with_project_paths { paths::savable(&view) } else { Vec::new() };
+        catalog::plan(&view, &written)
     }
 
     /// Sends the archives of a group. If its tasks are to stop, they stop once for all archives.
@@ -47,14 +54,28 @@ impl VolumeCalls {
     ) -> Result<(), Error> {
         let lease = self.lease(&request.name)?;
         let mode = if request.stop { SendMode::Exact } else { SendMode::Live };
-        let copies = self.copies_to_save(&request, mode, &parts).await?;
+
+        let mut names = vec![request.name.clone()];
+        names.extend_from_slice(&request.other_names);
+        let mut written = if request.with_project_paths {
+            paths::savable(&self.store.view())
+        } else {
+            Vec::new()
+        };
+        written.retain(|path| path.node_id == request.node_id && names.contains(&path.name()));
+        names.retain(|name| written.iter().all(|path| path.name() != *name));
+
+        let mut copies = self.copies_to_save(&request.node_id, &names, mode, &parts).await?;
+        copies.extend(self.paths_to_save(&request.node_id, &written, &parts).await?);
         if !request.stop || copies.is_empty() {
             return self
                 .while_leased(&lease, self.send_archives(copies, mode, &lease, &parts))
                 .await;
         }
 
-        let group = VolumeGroup::around(&self.store.view(), &request.name, &request.node_id)?;
+        let reach = if request.with_project_paths { Reach::Data } else { Reach::Volumes };
+        let group =
+            VolumeGroup::reaching(&self.store.view(), &request.name, &request.node_id, reach)?;
         let running_before = self.running_count(&group);
         let work = async {
             self.stop_tasks(&group, &lease).await?;
@@ -79,24 +100,23 @@ impl VolumeCalls {
     /// Asks the node for the volumes of a request, and tells the client which of them are left out.
     async fn copies_to_save(
         &self,
-        request: &SaveGroupRequest,
+        node: &str,
+        names: &[String],
         mode: SendMode,
         parts: &mpsc::Sender<VolumePart>,
     ) -> Result<Vec<LocalVolume>, Error> {
-        let mut names = vec![request.name.clone()];
-        names.extend_from_slice(&request.other_names);
         // A new copy gets its identity first, so that a restore can tell that the copy has survived.
-        self.wait_for_marks(&names).await;
-        let listed = self.find(&request.node_id, &names).await?;
+        self.wait_for_marks(names).await;
+        let listed = self.find(node, names).await?;
 
         let view = self.store.view();
         let mut copies = Vec::new();
-        for name in &names {
+        for name in names {
             let mut namesakes = listed.iter().filter(|copy| copy.name == *name);
             let taken_over = namesakes.find_map(|copy| catalog::of_global_service(&view, copy));
             let selected = match taken_over {
                 Some(omission) if mode == SendMode::Exact => Err(omission),
-                Some(_) | None => catalog::select_copies(&view, name, &request.node_id, &listed),
+                Some(_) | None => catalog::select_copies(&view, name, node, &listed),
             };
             match selected {
                 Ok(selected) => copies.extend(selected),
@@ -114,6 +134,21 @@ impl VolumeCalls {
         Ok(copies)
     }
 
+    /// Asks the node for paths of projects, and tells the client which of them do not exist.
+    async fn paths_to_save(
+        &self,
+        node: &str,
+        written: &[ProjectPath],
+        parts: &mpsc::Sender<VolumePart>,
+    ) -> Result<Vec<LocalVolume>, Error> {
+        let found = self.find_with_paths(node, &[], written).await?;
+        for path in written.iter().filter(|path| found.iter().all(|copy| copy.name != path.name()))
+        {
+            send(parts, Content::Omission(paths::missing(&self.store.view(), path))).await?;
+        }
+        Ok(found)
+    }
+
     async fn send_archives(
         &self,
         copies: Vec<LocalVolume>,
@@ -126,6 +161,8 @@ impl VolumeCalls {
             let entry = catalog::entry(&self.store.view(), &volume, archive_id);
             send(parts, Content::Start(entry)).await?;
 
+            // People and other programs also write to a project folder, which must not fail the backup.
+            let mode = if volume.project_path.is_some() { SendMode::Live } else { mode };
             let node = NodeId::from(volume.node_id.as_str());
             let opened =
                 self.nodes().stream(&self.store.view(), &node, SendVolume { volume, mode }).await;

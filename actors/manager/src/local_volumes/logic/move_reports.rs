@@ -1,8 +1,11 @@
 //! What operators are told about a stored move.
 
+use std::path::Path;
+
 use actors_placement::bindings::remedies::node_argument;
 use actors_state::store::View;
 use protocol::swarm::{LocalVolume, MoveProgress, VolumeMove, volume_move::Phase};
+use rollout::mounts::{bind_mounts, relocation::pinned_node};
 
 use super::moves::{history, is_open, last_of};
 
@@ -22,14 +25,58 @@ pub(crate) fn summary(view: &View, stored: &VolumeMove) -> String {
             stored.phase().as_str_name().to_lowercase()
         ),
         Phase::Moved => format!(
-            "moved {0} to {target}; the old data stays on {source} until \
-             `swarmctl volume rm {0} --node {1}`",
+            "moved {} to {target}; {}",
             stored.volumes.join(" "),
-            node_argument(view, &stored.from_node_id)
+            describe_originals(view, stored)
         ),
         Phase::Failed => format!("volume {name} stays on {source}: {}", stored.failure),
         Phase::Cancelled => format!("volume {name} stays on {source}: the move was cancelled"),
     }
+}
+
+/// Says what a completed move has left on its source.
+fn describe_originals(view: &View, stored: &VolumeMove) -> String {
+    let source = view.node_name(&stored.from_node_id);
+    let mut volumes = stored.volumes.clone();
+    volumes.retain(|name| !stored.project_paths.contains_key(name));
+
+    let mut clauses = Vec::new();
+    if !volumes.is_empty() {
+        clauses.push(format!(
+            "the old data stays on {source} until `swarmctl volume rm {} --node {}`",
+            volumes.join(" "),
+            node_argument(view, &stored.from_node_id)
+        ));
+    }
+    if !stored.project_paths.is_empty() {
+        let paths = Vec::from_iter(stored.project_paths.values().cloned()).join(", ");
+        clauses.push(format!("{source} keeps {paths}, which the services no longer mount"));
+        clauses
+            .push("make a new backup, because an older one would return to those files".to_owned());
+        clauses.push(
+            "deployers may now change the services that only these mounts have reserved for admins"
+                .to_owned(),
+        );
+        clauses.extend(
+            remaining_readers(view, stored)
+                .map(|name| format!("service {name} still mounts the old files")),
+        );
+    }
+    clauses.join("; ")
+}
+
+/// Returns the services that can still see the moved paths on the source. Monitoring tools mount the root folder.
+fn remaining_readers<'v>(view: &'v View, stored: &VolumeMove) -> impl Iterator<Item = &'v str> {
+    let overlaps = |source: &str| {
+        let mut paths = stored.project_paths.values().map(Path::new);
+        source != "/"
+            && paths.any(|path| path.starts_with(source) || Path::new(source).starts_with(path))
+    };
+
+    view.services()
+        .filter(|service| pinned_node(&service.spec).is_none_or(|node| node == stored.from_node_id))
+        .filter(move |service| bind_mounts(&service.spec).any(|mount| overlaps(&mount.source)))
+        .map(|service| service.name())
 }
 
 /// Returns what has happened in a move since the state `reported`: each new step, or else the progress of the last.

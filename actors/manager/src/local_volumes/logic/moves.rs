@@ -8,13 +8,16 @@
 //! A move is *open* in the first three phases. Each transaction reads the phase again, so of a cancellation and a
 //! commit only the first takes effect.
 
-use actors_placement::bindings::{VolumeHome, copies, of_volume, remedies};
+use actors_placement::bindings::{VolumeHome, copies, of_volume, project_paths, remedies};
 use actors_state::store::{self, Transaction, View};
+use prost_types::Timestamp;
 use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
+use rand::RngCore;
 
 use super::{
-    group::{RebindCause, VolumeGroup},
+    group::{Reach, RebindCause, VolumeGroup},
     move_reports, refused,
+    relocation::{GroupMove, check_movable},
     removal::end_hold,
     requests::node_or_main,
     transfer::end_unbroken_hold,
@@ -47,7 +50,7 @@ pub(crate) fn last_of<'m>(history: &'m [VolumeMove], volume: &str) -> Option<&'m
 /// Returns the move that a repeated request has begun earlier, if that move is open or its result still holds.
 pub(crate) fn repeated_by(view: &View, request: &BindVolumeRequest) -> Option<VolumeMove> {
     let last = last_of(&history(view), &request.name)?.clone();
-    let source = node_or_main(view, &request.from_node_id, &request.name)?;
+    let source = source_of(view, request)?;
 
     let is_repeated = if is_open(&last) {
         let accepts_target = request.node_id.is_empty() || request.node_id == last.to_node_id;
@@ -83,20 +86,25 @@ pub(crate) fn create(
     request: &BindVolumeRequest,
 ) -> Result<VolumeMove, Error> {
     let name = &request.name;
-    let Some(source) = node_or_main(tx, &request.from_node_id, name) else {
+    let Some(source) = source_of(tx, request) else {
         return Err(refused(format!(
             "no task is bound to volume {name}: name its node with --from"
         )));
     };
-    let group = VolumeGroup::around(tx, name, &source)?;
+    let group = VolumeGroup::reaching(tx, name, &source, reach_for(&request.node_id))?;
 
     let (open, ended): (Vec<_>, Vec<_>) = history(tx).into_iter().partition(is_open);
     if let Some(other) = group.volumes.iter().find_map(|volume| last_of(&open, volume)) {
         return Err(refused(move_reports::summary(tx, other)));
     }
     group.check_free(tx)?;
+    check_movable(tx, &group)?;
     // Until the nodes have reported after a restore, the source may be the old copy of a later move.
-    if let Some(reason) = homes(&group).find_map(|home| remedies::describe_restore(tx, &home)) {
+    // No node reports on a path.
+    let is_volume = |home: &VolumeHome| group.paths.iter().all(|path| path.name() != home.volume);
+    if let Some(reason) =
+        homes(&group).filter(is_volume).find_map(|home| remedies::describe_restore(tx, &home))
+    {
         return Err(refused(reason));
     }
 
@@ -107,6 +115,7 @@ pub(crate) fn create(
     let created = VolumeMove {
         id: id.to_owned(),
         name: name.clone(),
+        project_paths: group.paths.iter().map(|path| (path.name(), path.path.clone())).collect(),
         volumes: group.volumes,
         from_node_id: source,
         to_node_id: request.node_id.clone(),
@@ -114,6 +123,19 @@ pub(crate) fn create(
     };
     tx.put_state(id, &created)?;
     Ok(created)
+}
+
+/// Returns the node from which a request moves a volume, or the path of a project.
+fn source_of(view: &View, request: &BindVolumeRequest) -> Option<String> {
+    match project_paths::all(view).into_iter().find(|path| path.name() == request.name) {
+        Some(path) if request.from_node_id.is_empty() => Some(path.node_id),
+        Some(_) | None => node_or_main(view, &request.from_node_id, &request.name),
+    }
+}
+
+/// A request without a target is from a drain.
+fn reach_for(target: &str) -> Reach {
+    if target.is_empty() { Reach::Project } else { Reach::Needs }
 }
 
 fn homes(group: &VolumeGroup) -> impl Iterator<Item = VolumeHome> {
@@ -140,7 +162,12 @@ pub(crate) fn newer_copy_on(view: &View, group: &VolumeGroup, target: &str) -> O
 
 /// Returns the group that a move takes. Fails if the group no longer has the volumes of the move.
 pub(crate) fn group_of(view: &View, stored: &VolumeMove) -> Result<VolumeGroup, Error> {
-    let group = VolumeGroup::around(view, &stored.name, &stored.from_node_id)?;
+    let group = VolumeGroup::reaching(
+        view,
+        &stored.name,
+        &stored.from_node_id,
+        reach_for(&stored.to_node_id),
+    )?;
     if group.volumes != stored.volumes {
         return Err(refused("the users of the volume have just changed: try again"));
     }
@@ -165,28 +192,22 @@ pub(crate) fn update(
 pub(crate) fn commit(
     tx: &mut Transaction,
     id: &str,
-    group: &VolumeGroup,
+    moved: &GroupMove,
     target: &str,
+    now: Timestamp,
+    random: &mut impl RngCore,
 ) -> Result<(), Error> {
-    check_target(tx, group, target)?;
+    // During a long copy, the target may have been drained, or the services may have changed.
+    let group = &moved.group;
+    if !group.ties.is_empty() || !group.paths.is_empty() {
+        group.check_current(tx)?;
+        check_movable(tx, group)?;
+    }
+    moved.relocate(tx, target, now, random)?;
 
     update(tx, id, |stored| stored.set_phase(Phase::Moved))?;
     end_unbroken_hold(tx, group, id)?;
     group.rebind(tx, target, RebindCause::Move)
-}
-
-/// Fails if the users of a group can no longer run on the target. During a long copy, the target may have been drained,
-/// or a service may have got new constraints.
-fn check_target(view: &View, group: &VolumeGroup, target: &str) -> Result<(), Error> {
-    let Some(node) = view.node(&target.into()) else {
-        return Err(refused("the target was removed from the cluster"));
-    };
-
-    let with_present_specs = VolumeGroup::around(view, &group.volumes[0], &group.node)?;
-    match with_present_specs.obstacle(view, node) {
-        Some(reason) => Err(refused(format!("node {}: {reason}", view.node_name(target)))),
-        None => Ok(()),
-    }
 }
 
 /// Records why a move has failed, unless it has ended. A commit whose outcome was unknown may have ended it.

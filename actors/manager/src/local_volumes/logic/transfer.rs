@@ -2,13 +2,16 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use actors_placement::bindings::{VolumeHome, VolumeUser, copies, record, remedies::use_command};
+use actors_placement::bindings::{
+    VolumeHome, VolumeUser, copies, record, remedies::use_command, ties::tie_of,
+};
 use actors_sessions::node_calls::SendMode;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     local_volume::FEATURE,
     objects::Task,
+    project_path,
     swarm::{CopyExpectation, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
@@ -54,7 +57,12 @@ pub(crate) fn check_source(view: &View, copy: &LocalVolume, mode: SendMode) -> R
 /// Names a service or an outside container that uses a copy without being bound to it.
 fn unbound_user(view: &View, copy: &LocalVolume) -> Option<String> {
     for task in copy.task_ids.iter().filter_map(|id| view.task(&id.as_str().into())) {
-        if view.service(&task.service_id).is_some() && VolumeUser::of(view, task).is_none() {
+        let Some(service) = view.service(&task.service_id) else { continue };
+        let is_bound = match copy.project_path {
+            Some(_) => tie_of(view, service).is_some_and(|tie| tie.sees(&copy.name)),
+            None => VolumeUser::of(view, task).is_some(),
+        };
+        if !is_bound {
             return Some(format!("service {}", task.service_annotations.name));
         }
     }
@@ -69,7 +77,8 @@ pub(crate) fn begin_hold(
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<(), Error> {
-    if let Some(manager) = manager_without(tx, FEATURE) {
+    let feature = if group.paths.is_empty() { FEATURE } else { project_path::FEATURE };
+    if let Some(manager) = manager_without(tx, feature) {
         return Err(refused(format!(
             "manager {} would start the tasks too early: upgrade or demote it first",
             manager.id

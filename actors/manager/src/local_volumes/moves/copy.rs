@@ -39,7 +39,11 @@ impl VolumeCalls {
 
         let aside = aside_name(name, &lease.id);
         let receive = ReceiveVolume {
-            volume: LocalVolume { node_id: to.to_owned(), ..source.volume.clone() },
+            volume: LocalVolume {
+                node_id: to.to_owned(),
+                project_path: None,
+                ..source.volume.clone()
+            },
             aside_name: Some(aside.clone()),
         };
         let send = SendVolume { volume: source.volume.clone(), mode: SendMode::Exact };

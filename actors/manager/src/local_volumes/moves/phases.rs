@@ -2,19 +2,20 @@
 
 use actors_sessions::exec::HoldLease;
 use protocol::swarm::{VolumeMove, volume_move::Phase};
+use rand::{RngCore, SeedableRng, rngs::StdRng};
 
 use super::target::MeasuredCopy;
 use crate::{
     control::Error,
     local_volumes::{
         VolumeCalls,
-        logic::{group::VolumeGroup, moves, refused, transfer::begin_hold},
+        logic::{moves, refused, relocation::GroupMove, transfer::begin_hold},
     },
 };
 
 /// What the checks of a move have found.
 struct MovePlan {
-    group: VolumeGroup,
+    moved: GroupMove,
     copies: Vec<MeasuredCopy>,
     target: String,
 }
@@ -32,26 +33,34 @@ impl VolumeCalls {
             self.copy_all(&plan, lease).await?;
             Ok(plan)
         };
-        let MovePlan { group, target, .. } = self.while_leased(lease, preparation).await?;
+        let MovePlan { moved, target, .. } = self.while_leased(lease, preparation).await?;
 
         let id = lease.id.clone();
-        self.write(move |tx| moves::commit(tx, &id, &group, &target)).await
+        let now = self.now;
+        // A clone of the generator would repeat the IDs of the tasks that the hold has created.
+        let mut random = StdRng::seed_from_u64(self.random.clone().next_u64());
+        self.write(move |tx| moves::commit(tx, &id, &moved, &target, now, &mut random)).await
     }
 
     /// The phase `CHECKING`: finds what would make the move fail, before any task stops.
     async fn check_move(&self, stored: &VolumeMove, lease: &HoldLease) -> Result<MovePlan, Error> {
         let group = moves::group_of(&self.store.view(), stored)?;
         let copies = self.measure_sources(&group, lease).await?;
-        let target = self.select_target(&group, &copies, &stored.to_node_id).await?;
+        let moved = GroupMove {
+            group,
+            found_paths: copies.iter().filter_map(MeasuredCopy::project_path).collect(),
+        };
+
+        let target = self.select_target(&moved, &copies, &stored.to_node_id).await?;
 
         lease.renew();
-        Ok(MovePlan { group, copies, target })
+        Ok(MovePlan { moved, copies, target })
     }
 
     /// The phase `STOPPING`: holds the volumes, and waits for the end of their tasks.
     async fn stop_for_move(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
         let id = lease.id.clone();
-        let group = plan.group.clone();
+        let group = plan.moved.group.clone();
         let target = plan.target.clone();
         let now = self.now;
         let mut random = self.random.clone();
@@ -66,14 +75,14 @@ impl VolumeCalls {
         })
         .await?;
 
-        self.wait_for_stop(&plan.group, lease).await
+        self.wait_for_stop(&plan.moved.group, lease).await
     }
 
     /// The phase `COPYING`: gives the target a complete copy of each volume.
     async fn copy_all(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
         // The bindings may have changed during the checks. From here on, the hold keeps them as they are.
-        plan.group.check_current(&self.store.view())?;
-        if let Some(reason) = plan.group.rival(&self.store.view(), &plan.target) {
+        plan.moved.group.check_current(&self.store.view())?;
+        if let Some(reason) = plan.moved.group.rival(&self.store.view(), &plan.target) {
             return Err(refused(reason));
         }
 

@@ -6,8 +6,11 @@ use actors_sessions::{
     exec::HoldLease,
     node_calls::{MeasureSpace, MeasureVolume, NodeRequest, SendMode},
 };
-use actors_state::store::View;
-use protocol::{objects::Node, swarm::LocalVolume};
+use actors_state::store::{Transaction, View};
+use protocol::{
+    objects::Node,
+    swarm::{LocalVolume, ProjectPath},
+};
 
 use crate::{
     control::{Error, logic::node},
@@ -15,7 +18,7 @@ use crate::{
         VolumeCalls,
         logic::{
             generations::obstacle_to_move, group::VolumeGroup, moves::newer_copy_on, refused,
-            transfer::check_source,
+            relocation::GroupMove, transfer::check_source,
         },
     },
 };
@@ -34,6 +37,12 @@ pub(super) struct MeasuredCopy {
     pub(super) disk_bytes: u64,
 }
 
+impl MeasuredCopy {
+    pub(super) fn project_path(&self) -> Option<ProjectPath> {
+        Some(ProjectPath { disk_bytes: self.disk_bytes, ..*self.volume.project_path.clone()? })
+    }
+}
+
 impl VolumeCalls {
     /// Returns the copies of a group with their sizes. Fails if a copy is missing or cannot be moved.
     pub(super) async fn measure_sources(
@@ -42,7 +51,7 @@ impl VolumeCalls {
         lease: &HoldLease,
     ) -> Result<Vec<MeasuredCopy>, Error> {
         let mut copies = Vec::new();
-        for volume in self.copies(&group.node, &group.volumes).await? {
+        for volume in self.copies(&group.node, &group.volumes, &group.paths).await? {
             check_source(&self.store.view(), &volume, SendMode::Exact)?;
             if let Some(obstacle) = obstacle_to_move(&self.store.view(), &volume) {
                 return Err(refused(obstacle));
@@ -58,25 +67,43 @@ impl VolumeCalls {
     /// Checks the wanted node, or if `wanted` is empty, finds the node with the fewest tasks that can take the group.
     pub(super) async fn select_target(
         &self,
-        group: &VolumeGroup,
+        moved: &GroupMove,
         copies: &[MeasuredCopy],
         wanted: &str,
     ) -> Result<String, Error> {
         let view = self.store.view();
+        let mut unsuitable = Vec::new();
+        let mut refusals = Vec::new();
 
-        let mut reasons = Vec::new();
-        for node in candidates(&view, group, wanted)? {
+        for node in candidates(&view, &moved.group, wanted)? {
             let id = node.id.as_str();
-            if let Some(reason) = obstacle(&view, group, node) {
-                reasons.push(format!("node {}: {reason}", view.node_name(id)));
+            if let Err(error) = self.check_suitable(&view, moved, id) {
+                unsuitable.push(error.to_string());
                 continue;
             }
-            match self.check_space(group, copies, id).await {
+
+            match self.check_space(&moved.group, copies, id).await {
                 Ok(()) => return Ok(id.to_owned()),
-                Err(error) => reasons.push(error.to_string()),
+                Err(error) => refusals.push(error.to_string()),
+            }
+            if refusals.len() == TARGETS_MAX {
+                break;
             }
         }
+
+        let reasons = Vec::from_iter(refusals.into_iter().chain(unsuitable).take(TARGETS_MAX));
         Err(refused(reasons.join("; ")))
+    }
+
+    /// Fails if a group cannot move to a node, as far as the store knows.
+    fn check_suitable(&self, view: &View, moved: &GroupMove, node: &str) -> Result<(), Error> {
+        let mut draft = Transaction::begin(view);
+        moved.relocate(&mut draft, node, self.now, &mut self.random.clone())?;
+
+        match moved.group.rival(view, node).or_else(|| newer_copy_on(view, &moved.group, node)) {
+            Some(reason) => Err(refused(format!("node {}: {reason}", view.node_name(node)))),
+            None => Ok(()),
+        }
     }
 
     /// Fails unless each disk of a node that gets a copy has space for all copies.
@@ -92,7 +119,8 @@ impl VolumeCalls {
         let sizes = copies.iter().map(|copy| copy.disk_bytes);
         let needed = sizes.fold(RESERVE_BYTES, u64::saturating_add);
         for copy in copies {
-            let volume = LocalVolume { node_id: node.to_owned(), ..copy.volume.clone() };
+            let volume =
+                LocalVolume { node_id: node.to_owned(), project_path: None, ..copy.volume.clone() };
             let free = self.measure(node, MeasureSpace(volume)).await?;
             if free < needed {
                 return Err(refused(format!(
@@ -117,7 +145,7 @@ impl VolumeCalls {
     }
 }
 
-/// Returns the nodes to try, the best first. Unsuitable nodes come last, so that a refusal can give their reasons.
+/// Returns the nodes to try, the best first.
 fn candidates<'v>(
     view: &'v View,
     group: &VolumeGroup,
@@ -130,17 +158,6 @@ fn candidates<'v>(
         return Err(refused("the target must be another node"));
     }
 
-    nodes.sort_by_cached_key(|node| {
-        (obstacle(view, group, node).is_some(), view.tasks_on_node(&node.id).count())
-    });
-    nodes.truncate(TARGETS_MAX);
+    nodes.sort_by_cached_key(|node| view.tasks_on_node(&node.id).count());
     Ok(nodes)
-}
-
-/// Says why a group cannot move to a node, as far as the store knows.
-fn obstacle(view: &View, group: &VolumeGroup, node: &Arc<Node>) -> Option<String> {
-    group
-        .obstacle(view, node)
-        .or_else(|| group.rival(view, node.id.as_str()))
-        .or_else(|| newer_copy_on(view, group, node.id.as_str()))
 }

@@ -24,7 +24,12 @@ fn restore_of(view: &View, node: &str) -> GroupRestore {
         archive_id: "archive".into(),
         archive_bytes: 0,
     };
-    let saved = SavedGroup { node_id: node.into(), node_name: node.into(), volumes: vec![volume] };
+    let saved = SavedGroup {
+        node_id: node.into(),
+        node_name: node.into(),
+        volumes: vec![volume],
+        ..Default::default()
+    };
     GroupRestore::new(view, saved).unwrap()
 }
 
@@ -35,7 +40,7 @@ fn marked_copy(node: &str, generation: u64) -> LocalVolume {
 
 fn complete(tx: &mut Transaction, restore: &GroupRestore, target: &str) {
     restore.hold(tx, "hold", NOW, &mut random()).unwrap();
-    restore.commit(tx, "hold", target).unwrap();
+    restore.commit(tx, "hold", target, &[]).unwrap();
 }
 
 fn candidates(view: &View, restore: &GroupRestore) -> Result<Vec<String>, String> {
@@ -73,7 +78,7 @@ fn volumes_that_are_mounted_together_are_saved_together() {
     bind(&mut tx, "log", MAIN, "a");
     bind(&mut tx, "unused", MAIN, "a");
 
-    let labels: Vec<_> = catalog::plan(&tx).groups.iter().map(SavedGroup::label).collect();
+    let labels: Vec<_> = catalog::plan(&tx, &[]).groups.iter().map(SavedGroup::label).collect();
     assert_eq!(labels, ["volumes data, log", "volume unused"]);
 }
 
@@ -82,18 +87,18 @@ fn bind_mount_is_named_and_fails_no_backup() {
     let mut tx = cluster();
     pin(&mut tx, "db");
 
-    let plan = catalog::plan(&tx);
+    let plan = catalog::plan(&tx, &[]);
     assert_eq!(plan.omissions[0].message, "bind mount /srv/uploads of service db");
     assert!(!plan.has_failures());
 }
 
 #[test]
 fn volume_of_a_removed_node_fails_a_backup_only_if_a_service_mounts_it() {
-    assert!(catalog::plan(&cluster_bound_to("removed")).has_failures());
+    assert!(catalog::plan(&cluster_bound_to("removed"), &[]).has_failures());
 
     let mut tx = cluster();
     bind(&mut tx, "unused", MAIN, "removed");
-    assert!(!catalog::plan(&tx).has_failures());
+    assert!(!catalog::plan(&tx, &[]).has_failures());
 }
 
 #[test]
@@ -283,5 +288,5 @@ fn pinned_service_of_the_project_comes_along_unless_it_has_other_volumes() {
     }
 
     let change = restore_of(&tx, "down").pin_change(&tx, "a").unwrap();
-    assert_eq!(change.companions(&tx, &[DATA.into()]), ["web".into()].into());
+    assert_eq!(change.companions(&tx, &[DATA.into()], &[]), ["web".into()].into());
 }

@@ -195,7 +195,7 @@ fn backup_includes_a_bound_volume_and_names_unbound_ones() {
         node.status.set_state(State::Ready);
         tx.update(node).unwrap();
 
-        let catalog = catalog::plan(&tx);
+        let catalog = catalog::plan(&tx, &[]);
 
         assert_eq!((catalog.groups.len(), catalog.omissions.len()), (saved, omitted));
     }

@@ -13,6 +13,7 @@ mod group;
 mod image_volumes;
 mod listing;
 mod moves;
+mod project_paths;
 mod requests;
 
 use actors_loops::orchestrator::task::is_wanted;

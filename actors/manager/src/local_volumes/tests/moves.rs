@@ -5,11 +5,14 @@ use std::sync::Arc;
 use protocol::swarm::{
     BindVolumeRequest, CancelMoveRequest, CopyRecord, CopyReport, VolumeMove, volume_move::Phase,
 };
+use rand::{SeedableRng, rngs::StdRng};
 
-use super::*;
+use super::{NOW, *};
 use crate::{
     control::Error,
-    local_volumes::logic::{group::VolumeGroup, move_reports::progress_since, moves},
+    local_volumes::logic::{
+        group::VolumeGroup, move_reports::progress_since, moves, relocation::GroupMove,
+    },
 };
 
 const ID: &str = "first";
@@ -27,7 +30,8 @@ fn cluster_with_move() -> Transaction {
 
 fn commit(tx: &mut Transaction) -> Result<(), Error> {
     let group = VolumeGroup::single(tx, DATA, "a");
-    moves::commit(tx, ID, &group, "b")
+    let moved = GroupMove { group, found_paths: Vec::new() };
+    moves::commit(tx, ID, &moved, "b", NOW, &mut StdRng::seed_from_u64(1))
 }
 
 fn cancel(tx: &mut Transaction) -> Result<String, Error> {

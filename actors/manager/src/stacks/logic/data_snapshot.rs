@@ -6,8 +6,8 @@ use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::bindings::{image_volumes::report, of_volume};
 use actors_state::store::View;
 use protocol::{
-    container_option::volume_name,
     objects::Service,
+    project_path::volume_of,
     swarm::{
         DeployStackRequest, ImagePaths, ProjectData, ServiceImages, StackPlaces, VolumeBinding,
     },
@@ -104,7 +104,7 @@ fn add_image(snapshot: &mut DataSnapshot, view: &View, service: &Service) {
 
 fn add_sent_volumes(snapshot: &mut DataSnapshot, places: &StackPlaces) {
     for (key, _) in places.paths.iter().filter(|(_, place)| place.path.is_empty()) {
-        snapshot.sent_volumes.insert(volume_name(&snapshot.project, key.trim_start_matches("./")));
+        snapshot.sent_volumes.insert(volume_of(&snapshot.project, key));
     }
 }
 

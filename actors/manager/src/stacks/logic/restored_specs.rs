@@ -13,13 +13,13 @@ use protocol::{
     wire::{ServiceSpec, node_status::State},
     writers::enforce_stop_first,
 };
-use rollout::{NAMESPACE_LABEL, plan::data::follow_moves};
-
-use super::{
-    content,
-    pins::{move_pin, pinned_node},
-    restored_folders,
+use rollout::{
+    NAMESPACE_LABEL,
+    mounts::relocation::{self, move_pin, pinned_node},
+    plan::data::follow_moves,
 };
+
+use super::{content, restored_folders};
 
 /// Changes the specs of a revision into those that a rollback to it writes.
 pub(super) fn adapt(view: &View, content: &mut StackContent) {
@@ -29,6 +29,9 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
     for spec in content.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
         for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
             follow_moves(&mut mount.source, &record.moved_folders);
+        }
+        for moved in &record.relocations {
+            relocation::apply(moved, spec);
         }
 
         let running = view.service_named(spec.name());

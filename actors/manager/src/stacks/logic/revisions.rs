@@ -56,7 +56,7 @@ pub(super) fn is_rollback(revision: &StackRevision) -> bool {
 }
 
 /// Returns the revision that is being rolled out. Only the newest can be.
-pub(super) fn in_progress(stack: &Stack) -> Option<&StackRevision> {
+pub(crate) fn in_progress(stack: &Stack) -> Option<&StackRevision> {
     stack.revisions.first().filter(|newest| newest.state() == State::RollingOut)
 }
 

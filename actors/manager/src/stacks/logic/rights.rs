@@ -4,6 +4,8 @@
 //! A *step* is what a rollout does to one service. The *places* of a stack record where `swarmctl up` has put each
 //! mounted path: on a node, or in a volume.
 
+use std::path::Path;
+
 use actors_security::access::logic::deployer::{DeployerLimits, check_sent_folder};
 use actors_state::{api::Caller, store::View};
 use prost::Message;
@@ -15,9 +17,12 @@ use protocol::{
     },
     wire::ServiceSpec,
 };
-use rollout::planner::{Planner, is_change};
+use rollout::{
+    mounts::relocation::pinned_node,
+    planner::{Planner, is_change},
+};
 
-use super::{content, pins::pinned_node, revisions};
+use super::{content, revisions};
 use crate::control::Error;
 
 /// The largest encoded size of the places of one stack.
@@ -198,9 +203,15 @@ pub(crate) fn check_places(
         )));
     }
 
+    if new.paths.iter().any(|(key, place)| !Path::new(key).starts_with(&place.part_of)) {
+        return Err(Error::invalid("a mounted path can be a part only of a folder around it"));
+    }
+
     let stored = stored.unwrap_or_default();
-    let changes_bind_mounts = places_on_nodes(&stored).ne(places_on_nodes(new));
-    if author.is_deployer && (changes_bind_mounts || forgets_admin_volume(view, &stored, new)) {
+
+    if author.is_deployer
+        && (changes_bind_mounts(&stored, new) || forgets_admin_volume(view, &stored, new))
+    {
         let text = "Permission denied: a deployer cannot use bind mounts, or replace them: ask an \
                     admin";
         return Err(Error::PermissionDenied(text.to_owned()));
@@ -216,10 +227,28 @@ pub(crate) fn check_places(
     Ok(())
 }
 
-/// Whether `new` lacks a path that a service of admins may mount. The next deployment could then replace the volume
+/// Whether `new` says anything else about the paths of nodes. A client of release 0.4 drops the fields that it does not
+/// know, which is no such change.
+fn changes_bind_mounts(stored: &StackPlaces, new: &StackPlaces) -> bool {
+    let is_kept = |(key, place): (&String, &MountPlace)| {
+        let as_released = MountPlace {
+            node_id: place.node_id.clone(),
+            path: place.path.clone(),
+            ..Default::default()
+        };
+        new.paths.get(key).is_some_and(|sent| sent == place || *sent == as_released)
+    };
+
+    let keeps_folder = new.folder.is_empty() || new.folder == stored.folder;
+    let adds_none = places_on_nodes(new).count() == places_on_nodes(stored).count();
+    !(keeps_folder && adds_none && places_on_nodes(stored).all(is_kept))
+}
+
+/// Whether `new` lacks or changes a path that a service of admins may mount. The next deployment could then replace the volume
 /// that stands for the path with a bind mount.
 fn forgets_admin_volume(view: &View, stored: &StackPlaces, new: &StackPlaces) -> bool {
-    if stored.paths.keys().all(|path| new.paths.contains_key(path)) {
+    let mut volumes = stored.paths.iter().filter(|(_, place)| place.is_volume());
+    if volumes.all(|(key, place)| new.paths.get(key) == Some(place)) {
         return false;
     }
 
@@ -251,7 +280,7 @@ fn moved_admin_service<'a>(
     names.find(|name| has_bind_mounts && is_changed(name) && view.service_named(name).is_none())
 }
 
-/// Returns the places that name a node or a path on a node. An empty place means that a volume is mounted instead.
+/// Returns the places that name a node or a path on a node.
 fn places_on_nodes(places: &StackPlaces) -> impl Iterator<Item = (&String, &MountPlace)> {
-    places.paths.iter().filter(|(_, place)| **place != MountPlace::default())
+    places.paths.iter().filter(|(_, place)| !place.is_volume())
 }

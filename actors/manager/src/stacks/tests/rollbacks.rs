@@ -7,14 +7,12 @@ use protocol::{
     swarm::Sticky,
     wire::{ServiceSpec, update_config::UpdateOrder},
 };
+use rollout::mounts::relocation::move_pin;
 
 use super::*;
-use crate::{
-    control::{
-        logic::service::{self, UpdateKind},
-        validate::ValidService,
-    },
-    stacks::logic::pins::move_pin,
+use crate::control::{
+    logic::service::{self, UpdateKind},
+    validate::ValidService,
 };
 
 /// Returns a spec of `a_web` that requires the data of a volume.

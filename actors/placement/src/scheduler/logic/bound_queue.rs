@@ -16,7 +16,9 @@ use protocol::{id::TaskId, objects::Task};
 /// singleton waits for the slot's previous task. The others return to the slot's data, which is in local
 /// volumes or in volumes that the image declares.
 pub(super) fn is_placed_alone(task: &Task) -> bool {
-    task.spec.is_singleton() || task.spec.may_have_local_volumes()
+    task.spec.is_singleton()
+        || task.spec.may_have_local_volumes()
+        || task.spec.may_mount_project_paths()
 }
 
 /// The position of a task in the queue. Slot 1 comes first: it needs the node with the existing

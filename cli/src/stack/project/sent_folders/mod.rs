@@ -61,7 +61,8 @@ impl SentFolders {
     pub(super) fn new(plan: &MountPlan, options: &DeployOptions) -> Result<Self, Error> {
         let mut overwritten = BTreeSet::new();
         for named in &options.mounts.overwrite {
-            let is_named = |folder: &&SentFolder| is_same_folder(named, folder);
+            let is_named =
+                |folder: &&SentFolder| is_same_folder(named, folder) && !folder.source.is_file();
             let Some(folder) = plan.fills.values().find(is_named) else {
                 return Err(Error::usage(format!(
                     "--overwrite: {} is not a writable folder that this deployment sends",
@@ -99,7 +100,12 @@ impl SentFolders {
                 project: &project,
                 settings: &stack.data,
             };
-            let choice = Box::pin(self.choose_image(images, target)).await?;
+            // A single file is data, so only a new volume needs it.
+            let choice = if folder.source.is_file() && deployed.is_empty() {
+                Some(Box::pin(target.push(images)).await?)
+            } else {
+                Box::pin(self.choose_image(images, target)).await?
+            };
 
             for spec in users {
                 let own = deployed.get(spec.name());

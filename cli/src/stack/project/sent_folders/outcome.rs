@@ -110,13 +110,14 @@ fn describe_unsent(key: &str, copy: &FolderComparison) -> Option<String> {
         State::Unknown if copy.merge.as_ref().is_some_and(|merge| merge.withheld.is_none()) => {
             return None;
         }
-        State::Unknown => "the volume began empty, or differs from what was sent".to_owned(),
+        State::Unknown => "it is not known which of its files were sent".to_owned(),
         State::Changed => format!("tasks have written to {}", copy.changed_paths.join(", ")),
     };
 
     Some(format!(
-        "{key} is not sent, because it holds data on node {node}: {reason}. To replace files on \
-         the node with your local files of the same name, run `swarmctl up --overwrite {key}`"
+        "{key} is not sent, because it holds data on node {node}: {reason}. Declare that data, as in \
+         `x-swarm: {{files: {{{key}: data}}}}`. `swarmctl up --overwrite {key}` then replaces the \
+         undeclared files on the node with yours"
     ))
 }
 

@@ -110,6 +110,9 @@ pub fn plan_data(
     plan.record.is_protected = facts.protects.unwrap_or(before.is_protected);
     plan.record.service_files.extend(facts.service_files.clone());
     plan.record.origin = facts.origin.clone().or(before.origin.clone());
+    if facts.resets_mounts {
+        plan.record.relocations.clear();
+    }
     claim_new_volumes(&mut plan.record, &facts.external_volumes, cluster);
 
     // Another folder may have taken the path of one that has moved.
@@ -175,6 +178,7 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
     record.service_files.clear();
     record.moved_folders.clear();
+    record.relocations.clear();
 
     let is_needed =
         record.is_protected || !record.uses.is_empty() || !record.own_volumes.is_empty();

@@ -57,7 +57,7 @@ fn plan_task(view: &View, drained: &View, task: &Task, now: Timestamp) -> Option
             Action::Replace | Action::Stop => Action::Stop,
         };
         reason = "bind mounts or port addresses hold the service on this node";
-        // The warning suggests to move the volumes, which would not free the service.
+        // The warning about the whole service says how to move it.
         volume_warning = None;
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::{
-    bindings::{VolumeUser, binding, image_volumes},
+    bindings::{VolumeUser, binding, image_volumes, ties::tie_of},
     spec::satisfies_constraints,
 };
 use actors_state::store::View;
@@ -93,6 +93,12 @@ fn held_by_mounts(view: &View, service: &Arc<Service>, node: &Node) -> String {
 
 /// Returns what an operator does to run a held service on another node.
 fn steps_to_leave(view: &View, service: &Arc<Service>) -> Vec<String> {
+    if let Some(tie) = tie_of(view, service).filter(|tie| tie.anchor(view).is_none())
+        && (!tie.paths.is_empty() || VolumeUser::in_slot(view, service, 1).is_some())
+    {
+        return vec!["drain the node with --move-volumes".to_owned()];
+    }
+
     let mut steps = Vec::new();
     if bind_mounts(service).any(|mount| !is_system_path(&mount.source)) {
         steps.push("copy its files once it has stopped, and mount their absolute paths".to_owned());

@@ -3,51 +3,82 @@
 use std::collections::BTreeSet;
 
 use actors_loops::orchestrator::task::is_global;
-use actors_placement::bindings::{copies, of_volume, record, users_on};
+use actors_placement::bindings::{MAIN, copies, of_volume, record, users_on};
 use actors_state::store::View;
 use protocol::{
     swarm::{
-        BackupOmission, CopyFault, LocalVolume, SavedGroup, SavedVolume, VolumeBinding,
-        VolumeCatalog, copy_expectation::Phase,
+        BackupOmission, CopyFault, LocalVolume, ProjectPath, SavedGroup, SavedVolume,
+        VolumeBinding, VolumeCatalog, copy_expectation::Phase,
     },
     wire::node_status::State,
 };
+use rollout::mounts::relocation::pinned_node;
 
-use super::unsaved;
-use crate::local_volumes::logic::{generations, group::VolumeGroup};
+use super::{paths, unsaved};
+use crate::local_volumes::logic::{
+    generations,
+    group::{Reach, VolumeGroup},
+};
 
-/// Returns the groups of all bound copies, and the mounts of services that are no such copies.
-pub(crate) fn plan(view: &View) -> VolumeCatalog {
+/// Returns the groups of all bound copies and of these paths, and the other mounts of services.
+pub(crate) fn plan(view: &View, written: &[ProjectPath]) -> VolumeCatalog {
     let mut catalog = VolumeCatalog::default();
     let mut planned = BTreeSet::new();
-    for (volume, node) in bound_copies(view) {
-        if planned.contains(&(volume.to_owned(), node.clone())) {
+
+    let of_volumes = bound_copies(view).map(|(volume, node)| (volume.to_owned(), node));
+    let of_paths = written.iter().map(|path| (path.name(), path.node_id.clone()));
+    for (first, node) in of_volumes.chain(of_paths) {
+        if planned.contains(&(first.clone(), node.clone())) {
             continue;
         }
 
-        // A group that is too large to stop can still be read volume by volume.
-        let group = VolumeGroup::around(view, volume, &node);
-        let mut names = group.map_or_else(|_| vec![volume.to_owned()], |group| group.volumes);
-        names.retain(|name| planned.insert((name.clone(), node.clone())));
+        let mut group = group_around(view, &first, &node, written);
+        group.volumes.retain(|volume| planned.insert((volume.name.clone(), node.clone())));
 
-        if view.node(&node.as_str().into()).is_none_or(|node| node.status.state() == State::Down) {
-            let lost =
-                names.iter().map(|name| absent(view, name, &node, "the node is down or removed"));
-            catalog.omissions.extend(lost);
+        if view.node(&node.as_str().into()).is_some_and(|node| node.status.state() != State::Down) {
+            catalog.groups.push(group);
             continue;
         }
-        let volumes = names.into_iter().map(|name| SavedVolume { name, ..Default::default() });
-        catalog.groups.push(SavedGroup {
-            node_name: view.node_name(&node).to_owned(),
-            node_id: node,
-            volumes: volumes.collect(),
-        });
+        catalog.omissions.extend(group.volumes.iter().map(|volume| match volume.project_path() {
+            Some(path) => paths::unreachable(view, path),
+            None => absent(view, &volume.name, &node, "the node is down or removed"),
+        }));
     }
 
     for service in view.services() {
-        catalog.omissions.extend(unsaved::of_service(view, service));
+        let of_its_node =
+            written.iter().filter(|path| pinned_node(&service.spec) == Some(&path.node_id));
+
+        let mut omissions = unsaved::of_service(view, service);
+        omissions.retain(|omitted| !of_its_node.clone().any(|path| path.provides(&omitted.source)));
+        catalog.omissions.extend(omissions);
     }
     catalog
+}
+
+fn group_around(view: &View, first: &str, node: &str, written: &[ProjectPath]) -> SavedGroup {
+    let on_node = Vec::from_iter(written.iter().filter(|path| path.node_id == node));
+    let reach = if on_node.is_empty() { Reach::Volumes } else { Reach::Data };
+
+    // A group that is too large to stop can still be read volume by volume.
+    let group = VolumeGroup::reaching(view, first, node, reach);
+    let names = group.map_or_else(|_| vec![first.to_owned()], |group| group.volumes);
+
+    let planned = |name: String| {
+        let path = on_node.iter().find(|path| path.name() == name);
+        let copy = path.map(|&path| LocalVolume {
+            project_path: Some(path.clone().into()),
+            ..Default::default()
+        });
+        SavedVolume { name, copy, ..Default::default() }
+    };
+    SavedGroup {
+        node_id: node.to_owned(),
+        node_name: view.node_name(node).to_owned(),
+        volumes: names.into_iter().map(planned).collect(),
+        with_project_paths: reach == Reach::Data,
+        paths_of_backup: Vec::new(),
+    }
 }
 
 /// Returns the volume and the node of each binding. The main copy of a volume comes first.
@@ -127,9 +158,15 @@ pub(crate) fn describe_lost_data(view: &View, copy: &LocalVolume) -> Option<Stri
 /// Returns the entry of the catalog for a copy.
 pub(crate) fn entry(view: &View, copy: &LocalVolume, archive_id: String) -> SavedVolume {
     let bound = of_volume(view, &copy.name).filter(|(_, binding)| binding.node_id == copy.node_id);
+    // A path may have become a volume by the time of its restore.
+    let users = match copy.project_path {
+        Some(_) => vec![MAIN.to_owned()],
+        None => bound.map(|(user, _)| user.to_owned()).collect(),
+    };
+
     SavedVolume {
         name: copy.name.clone(),
-        users: bound.map(|(user, _)| user.to_owned()).collect(),
+        users,
         copy: Some(copy.clone()),
         archive_bytes: 0,
         archive_id,

@@ -2,32 +2,35 @@
 //!
 //! The *home* of a saved volume is the node to which its users are bound now. That need not be the node in the backup.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use actors_placement::bindings::{
     awaited_nodes, binding, copies, key, of_volume, record,
     remedies::{node_argument, repair_listing},
+    ties::tie_of,
 };
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
+    id::ServiceId,
     objects::Node,
     restore::RESTORED_NODE_MESSAGE,
     swarm::{
-        CopyFault, CopyRecord, LocalVolume, RestoreGroupRequest, SavedGroup, SavedVolume,
-        VolumeBinding,
+        CopyFault, CopyRecord, LocalVolume, ProjectPath, RestoreGroupRequest, SavedGroup,
+        SavedVolume, VolumeBinding,
     },
     wire::node_status::State,
 };
 use rand::RngCore;
 
-use super::pins::PinChange;
+use super::paths;
 use crate::{
     control::{Error, logic::node},
     local_volumes::logic::{
         generations::present_fault,
         group::{RebindCause, VolumeGroup},
         refused,
+        relocation::PinChange,
         requests::check_name,
         transfer::{begin_hold, end_unbroken_hold},
     },
@@ -43,17 +46,23 @@ pub(crate) struct GroupRestore {
 
 impl GroupRestore {
     /// Checks a saved group, and finds the homes of its volumes.
-    pub(crate) fn new(view: &View, saved: SavedGroup) -> Result<Self, Error> {
+    pub(crate) fn new(view: &View, mut saved: SavedGroup) -> Result<Self, Error> {
         if saved.volumes.is_empty() || saved.node_id.is_empty() {
             return Err(Error::incomplete());
         }
         saved.volumes.iter().try_for_each(|volume| check_name(&volume.name))?;
+        paths::follow_places(view, &mut saved).map_err(refused)?;
 
         let mut draft = Transaction::begin(view);
         bind_unknown_volumes(&mut draft, &saved)?;
 
         let mut homes = Vec::new();
         for volume in &saved.volumes {
+            if let Some(path) = volume.project_path() {
+                homes.push(VolumeGroup::of_path(view, path.clone()));
+                continue;
+            }
+
             let home = home_of(&draft, volume).ok_or_else(Error::incomplete)?;
             homes.push(VolumeGroup::single(&draft, &volume.name, &home));
         }
@@ -67,10 +76,38 @@ impl GroupRestore {
         &self.homes[0].node
     }
 
+    pub(crate) fn paths(&self) -> Vec<ProjectPath> {
+        self.saved.volumes.iter().filter_map(SavedVolume::project_path).cloned().collect()
+    }
+
+    /// Returns the pinned services that use the data of the group.
+    fn pinned_users(&self, view: &View, change: &PinChange) -> BTreeSet<ServiceId> {
+        let mut services = change.users(view, &self.saved.names());
+        services.extend(self.homes.iter().flat_map(VolumeGroup::tied_ids).cloned());
+        services
+    }
+
+    /// Returns all services whose pins change. One with a path in another group follows that path.
+    pub(crate) fn followers(&self, view: &View, change: &PinChange) -> BTreeSet<ServiceId> {
+        let has_saved_path = |id: &ServiceId| {
+            let tie = view.service(id).and_then(|service| tie_of(view, service));
+            tie.is_some_and(|tie| self.saved.paths_of_backup.iter().any(|name| tie.sees(name)))
+        };
+
+        let mut services = change.companions(view, &self.saved.names(), &self.paths());
+        services.retain(|id| !has_saved_path(id));
+        services.extend(self.pinned_users(view, change));
+        services
+    }
+
     /// Whether the copies that the homes have listed are the saved ones, or were made from this backup. Tasks may have
     /// written to them since.
     pub(crate) fn is_present(&self, view: &View, listed: &[LocalVolume]) -> bool {
         self.saved.volumes.iter().all(|volume| {
+            if volume.project_path().is_some() {
+                return listed.iter().any(|copy| paths::has_data_of(view, copy, volume));
+            }
+
             let saved_identity = volume.copy.as_ref().and_then(|copy| copy.identity.as_ref());
             let mut valid =
                 listed.iter().filter(|copy| copy.name == volume.name && is_valid(view, copy));
@@ -101,13 +138,15 @@ impl GroupRestore {
                 copy.identity.as_ref().is_some_and(|identity| identity.is_superseded);
             // On a bound copy, that mark shows that another node has newer data.
             let is_given_up = is_superseded && !copies::is_bound(view, &copy.name, &copy.node_id);
-            let is_dispensable = is_of_interrupted_restore || is_given_up;
+            let (place, is_dispensable) = match &copy.project_path {
+                Some(found) => (found.path.clone(), found.is_empty),
+                None => (format!("volume {}", copy.name), is_of_interrupted_restore || is_given_up),
+            };
 
             if copy.is_open || !is_dispensable {
                 return Err(refused(format!(
-                    "{} has data in volume {}, and it or another copy may be newer: {}",
+                    "{} has data in {place}, and it or another copy may be newer: {}",
                     view.node_name(&copy.node_id),
-                    copy.name,
                     replace_advice(&copy.name)
                 )));
             }
@@ -164,7 +203,7 @@ impl GroupRestore {
         let mut draft = Transaction::begin(view);
         bind_unknown_volumes(&mut draft, &self.saved)?;
         if let Some(change) = self.pin_change(view, target) {
-            for service in change.users(&draft, &self.saved.names()) {
+            for service in self.pinned_users(&draft, &change) {
                 change.apply(&mut draft, &service, now, random)?;
             }
         }
@@ -174,7 +213,7 @@ impl GroupRestore {
             let obstacle = if copies::is_bound(view, name, target) {
                 Some(format!("other replicas have their own volume {name} there"))
             } else {
-                VolumeGroup::single(&draft, name, &home.node).obstacle(&draft, node)
+                home.as_in(&draft).obstacle(&draft, node)
             };
             if let Some(obstacle) = obstacle {
                 return Err(refused(format!("node {}: {obstacle}", view.node_name(target))));
@@ -205,13 +244,30 @@ impl GroupRestore {
         self.homes.iter().try_for_each(|home| begin_hold(tx, home, id, now, random))
     }
 
-    /// Ends the hold, and makes the copies on `target` the newest, as `volume use` does.
-    pub(crate) fn commit(&self, tx: &mut Transaction, id: &str, target: &str) -> Result<(), Error> {
+    /// Ends the hold, and makes the copies on `target` the newest, as `volume use` does. `listed` is what that node
+    /// has now.
+    pub(crate) fn commit(
+        &self,
+        tx: &mut Transaction,
+        id: &str,
+        target: &str,
+        listed: &[LocalVolume],
+    ) -> Result<(), Error> {
         for home in &self.homes {
             end_unbroken_hold(tx, home, id)?;
-            home.rebind(tx, target, RebindCause::Choice)?;
+            if home.paths.is_empty() {
+                home.rebind(tx, target, RebindCause::Choice)?;
+            }
         }
-        self.saved.volumes.iter().try_for_each(|volume| record_origin(tx, volume, target))
+
+        for volume in &self.saved.volumes {
+            let copy = listed.iter().find(|copy| copy.name == volume.name);
+            match copy.and_then(|copy| copy.project_path.as_ref()) {
+                Some(found) => paths::record_restore(tx, volume, found, target)?,
+                None => record_origin(tx, volume, target)?,
+            }
+        }
+        Ok(())
     }
 }
 
@@ -330,7 +386,7 @@ fn home_of(view: &View, volume: &SavedVolume) -> Option<String> {
 fn bind_unknown_volumes(tx: &mut Transaction, saved: &SavedGroup) -> Result<(), Error> {
     let as_saved = VolumeBinding { node_id: saved.node_id.clone(), ..Default::default() };
     for volume in &saved.volumes {
-        if home_of(tx, volume).is_none() {
+        if volume.project_path().is_none() && home_of(tx, volume).is_none() {
             volume
                 .users
                 .iter()

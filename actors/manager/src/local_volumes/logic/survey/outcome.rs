@@ -18,7 +18,7 @@ use rand::RngCore;
 
 use super::{KnownCopies, RestoreProgress, VolumeSurvey, due_mark};
 use crate::local_volumes::logic::{
-    backup::pins::PinChange, generations::resend_waiting_tasks, user_mounting,
+    generations::resend_waiting_tasks, relocation::PinChange, user_mounting,
 };
 
 /// How many records one outcome writes. The next survey writes the others.
@@ -213,7 +213,7 @@ fn follow_with_pins(
     let change = PinChange { lost: node.to_owned(), target: successor.to_owned() };
     let volumes = [volume.to_owned()];
     let mut services = change.users(tx, &volumes);
-    services.extend(change.companions(tx, &volumes));
+    services.extend(change.companions(tx, &volumes, &[]));
 
     services.iter().try_for_each(|service| change.apply(tx, service, now, random))
 }

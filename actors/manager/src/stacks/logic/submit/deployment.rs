@@ -13,8 +13,8 @@ use protocol::{
     objects::Kind,
     settings,
     swarm::{
-        DeployStackRequest, RevisionAuthor, RevisionKind, Stack, StackContent, StackRevision,
-        StackService, rollout_step::Action, stack_revision::State,
+        DeployStackRequest, RevisionAuthor, RevisionKind, Stack, StackContent, StackPlaces,
+        StackRevision, StackService, rollout_step::Action, stack_revision::State,
     },
     wire,
 };
@@ -58,6 +58,7 @@ impl Submission {
         let name = &request.name;
         check_name(name)?;
         check_services(name, &request.services)?;
+        check_client_knows_places(view, &request)?;
         if let Some(places) = &request.places {
             rights::check_places(view, &author, name, places)?;
         }
@@ -233,6 +234,19 @@ fn make_disposable(
              another name with -p, or omit --disposable",
             data.project
         )));
+    }
+    Ok(())
+}
+
+/// Refuses an `up` of release 0.4, which has no facts, if it would take a place for the whole volume of a folder.
+fn check_client_knows_places(view: &View, request: &DeployStackRequest) -> Result<(), Error> {
+    let places: StackPlaces = view.state(&request.name).unwrap_or_default();
+    let has_parts = places.paths.values().any(|place| place.is_file || !place.part_of.is_empty());
+
+    if has_parts && request.facts.is_none() {
+        let text =
+            "this project mounts files or folders within volumes: deploy it with swarmctl 0.5.0";
+        return Err(Error::FailedPrecondition(text.to_owned()));
     }
     Ok(())
 }

@@ -129,6 +129,7 @@ impl Submission {
             }
         }
 
+        check_not_relocated(tx, &self.name, &self.ticket)?;
         self.store_places(tx)?;
         self.store_data_record(tx)?;
         if tx.state::<MountedFiles>(&self.name).unwrap_or_default() != self.plan.mounted_files {
@@ -237,6 +238,18 @@ fn check_not_overtaken(view: &View, stack: &Stack, ticket: &DeploymentTicket) ->
             "superseded by a deployment of stack {} that began later",
             stack.name
         )));
+    }
+    Ok(())
+}
+
+/// Refuses a deployment that was planned before a move. It would send the services back to their outdated folders.
+fn check_not_relocated(view: &View, project: &str, ticket: &DeploymentTicket) -> Result<(), Error> {
+    let has_moved =
+        view.state::<ProjectData>(project).is_some_and(|record| !record.relocations.is_empty());
+    if has_moved && view.state_version::<StackPlaces>(project) > Some(ticket.index) {
+        return Err(Error::FailedPrecondition(
+            "the data of the project has just moved: try again".to_owned(),
+        ));
     }
     Ok(())
 }

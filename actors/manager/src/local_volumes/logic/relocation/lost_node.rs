@@ -1,23 +1,27 @@
 //! Lets services follow restored volumes although a *pin*, the constraint `node.id==ID`, ties them to a lost node.
 //! `swarmctl up` adds pins for bind mounts and port addresses, and remembers them in `StackPlaces`.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
-use actors_loops::orchestrator::{replacement::replace, task::is_wanted};
 use actors_placement::bindings::{VolumeUser, users_on};
 use actors_state::store::{Error, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
     local_volume::is_system_path,
-    objects::{Service, TaskState},
-    swarm::StackPlaces,
-    wire::{mount::Type, service_spec::Mode},
+    objects::Service,
+    swarm::{ProjectData, ProjectPath, Relocation, StackPlaces},
 };
 use rand::RngCore;
-use rollout::NAMESPACE_LABEL;
+use rollout::{
+    NAMESPACE_LABEL,
+    mounts::{
+        bind_mounts,
+        relocation::{move_pin, pinned_node, record_data},
+    },
+};
 
-use crate::stacks::logic::pins::{move_pin, pinned_node};
+use super::services::rewrite;
 
 /// The replacement of a lost node in pins.
 #[derive(Clone)]
@@ -36,11 +40,17 @@ impl PinChange {
             .collect()
     }
 
-    /// Returns the pinned services without volumes in the stacks that mount these volumes. A service with other
+    /// Returns the pinned services without volumes in the stacks that have these volumes or paths. A service with other
     /// volumes follows those, because it could otherwise start before they are restored.
-    pub(crate) fn companions(&self, view: &View, volumes: &[String]) -> BTreeSet<ServiceId> {
+    pub(crate) fn companions(
+        &self,
+        view: &View,
+        volumes: &[String],
+        paths: &[ProjectPath],
+    ) -> BTreeSet<ServiceId> {
         let users = volumes.iter().flat_map(|volume| users_on(view, volume, &self.lost));
-        let stacks: BTreeSet<_> = users.filter_map(|user| stack_of(&user.service)).collect();
+        let mut stacks: BTreeSet<_> = users.filter_map(|user| stack_of(&user.service)).collect();
+        stacks.extend(paths.iter().map(|path| path.project.clone()));
 
         view.services()
             .filter(|service| self.is_pinned(service))
@@ -54,8 +64,7 @@ impl PinChange {
         pinned_node(&service.spec) == Some(self.lost.as_str())
     }
 
-    /// Pins a service to the target, and replaces its tasks. This is no update of the service, which would run a job
-    /// again, start canaries, and make the lost node the target of a rollback.
+    /// Pins a service to the target, and replaces its tasks.
     pub(crate) fn apply(
         &self,
         tx: &mut Transaction,
@@ -63,39 +72,26 @@ impl PinChange {
         now: Timestamp,
         random: &mut impl RngCore,
     ) -> Result<(), Error> {
-        let Some(mut service) = tx.service(id).map(|stored| Service::clone(stored)) else {
-            return Ok(());
-        };
-        self.change_specs(&mut service);
-        // The scheduler assumes that the tasks of one version have the same constraints.
-        service.spec_version = Some(service.meta.version);
-        service.mark_current_stable();
+        let Some(service) = tx.service(id).cloned() else { return Ok(()) };
 
-        let is_global = matches!(service.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
+        rewrite(tx, &service, |spec| move_pin(spec, &self.lost, &self.target), now, random)?;
         self.change_places(tx, &service)?;
-        tx.update(service)?;
-        if is_global {
-            return Ok(());
-        }
-
-        let tasks: Vec<_> = tx.tasks_of_service(id).cloned().collect();
-        for task in tasks {
-            if is_wanted(&task) && task.status.state <= TaskState::RUNNING {
-                replace(tx, &task, now, random)?;
-            }
-        }
-        Ok(())
+        self.record_for_rollbacks(tx, &service)
     }
 
-    /// Changes the pin in the present spec of a service, and in all to which it can be rolled back.
-    fn change_specs(&self, service: &mut Service) {
-        let mut history = service.history.to_vec();
+    /// A later move names the target as its source, so a rollback needs this step to follow that move.
+    fn record_for_rollbacks(&self, tx: &mut Transaction, service: &Service) -> Result<(), Error> {
+        let Some(project) = stack_of(service) else { return Ok(()) };
+        let Some(mut record) = tx.state::<ProjectData>(&project) else { return Ok(()) };
 
-        let earlier = history.iter_mut().map(|entry| &mut entry.spec);
-        for spec in earlier.chain(&mut service.previous_spec).chain([&mut service.spec]) {
-            move_pin(Arc::make_mut(spec), &self.lost, &self.target);
-        }
-        service.history = history.into();
+        let moved = Relocation {
+            from_node_id: self.lost.clone(),
+            to_node_id: self.target.clone(),
+            services: vec![service.name().to_owned()],
+            paths: Vec::new(),
+        };
+        record_data(&moved, &mut record);
+        tx.put_state(&project, &record)
     }
 
     /// Makes the next `swarmctl up` choose the target too.
@@ -103,7 +99,14 @@ impl PinChange {
         let Some(stack) = stack_of(service) else { return Ok(()) };
         let Some(mut places) = tx.state::<StackPlaces>(&stack) else { return Ok(()) };
 
-        let of_paths = places.paths.values_mut().map(|place| &mut place.node_id);
+        // A path stays with the services that have yet to follow their own data.
+        let others = places.services.keys().filter_map(|name| tx.service_named(name));
+        let of_others =
+            others.filter(|other| self.is_pinned(other)).flat_map(|other| bind_mounts(&other.spec));
+        let awaited = BTreeSet::from_iter(of_others.map(|mount| &mount.source));
+
+        let moved = places.paths.values_mut().filter(|place| !awaited.contains(&place.path));
+        let of_paths = moved.map(|place| &mut place.node_id);
         for node in of_paths.chain(places.services.get_mut(service.name())) {
             if *node == self.lost {
                 node.clone_from(&self.target);
@@ -112,15 +115,21 @@ impl PinChange {
         tx.put_state(&stack, &places)
     }
 
-    /// Tells the operator about the new pin of a service, and which paths the target needs.
-    pub(crate) fn describe(&self, view: &View, service: &Service) -> String {
+    /// Tells the operator about the new pin of a service, and which paths the target needs beside the `restored` ones.
+    pub(crate) fn describe(
+        &self,
+        view: &View,
+        service: &Service,
+        restored: &[ProjectPath],
+    ) -> String {
         let pinned =
             format!("service {} is now pinned to {}", service.name(), view.node_name(&self.target));
 
-        let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
-        let binds =
-            mounts.filter(|mount| mount.r#type() == Type::Bind && !is_system_path(&mount.source));
-        let paths: Vec<_> = binds.map(|mount| mount.source.as_str()).collect();
+        let mut paths =
+            Vec::from_iter(bind_mounts(&service.spec).map(|mount| mount.source.as_str()));
+        paths.retain(|source| {
+            !is_system_path(source) && !restored.iter().any(|path| path.provides(source))
+        });
         if paths.is_empty() {
             return pinned;
         }

@@ -6,6 +6,8 @@
 //! several nodes; new users go to the *main* copy, which the binding `MAIN` names. A *hold* keeps the tasks of a volume
 //! from starting during a transfer, which is a move or an export.
 
+mod reach;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use actors_loops::orchestrator::{
@@ -13,7 +15,7 @@ use actors_loops::orchestrator::{
     task::{creation_order, is_wanted},
 };
 use actors_placement::{
-    bindings::{MAIN, VolumeUser, binding, copies, key, of_volume, record, users_on},
+    bindings::{MAIN, VolumeUser, binding, copies, key, of_volume, record, ties::Tie, users_on},
     scheduler::Filter,
     singleton::is_live,
     spec::satisfies_constraints,
@@ -21,9 +23,10 @@ use actors_placement::{
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
+    id::ServiceId,
     objects::{Node, Task},
     reason::StatusReason,
-    swarm::{CopyRecord, VolumeBinding, VolumeMove, VolumeRecord},
+    swarm::{CopyRecord, ProjectPath, VolumeBinding, VolumeMove, VolumeRecord},
     wire::{node_spec::Availability, node_status::State},
 };
 use rand::RngCore;
@@ -31,8 +34,7 @@ use rand::RngCore;
 use super::{generations, has_data_on, is_held, refused};
 use crate::control::Error;
 
-/// The most volumes, and the most users, of a group. One transaction changes all of them.
-const GROUP_MAX: usize = 100;
+pub(crate) use self::reach::Reach;
 
 /// How many former nodes a record names.
 const FORMER_MAX: usize = 16;
@@ -43,7 +45,12 @@ pub(crate) struct VolumeGroup {
     pub(crate) node: String,
     /// The volume that was named comes first.
     pub(crate) volumes: Vec<String>,
+    /// Those of `volumes` that are folders or files of projects.
+    pub(crate) paths: Vec<ProjectPath>,
+    /// The services of the group that `swarmctl up` has tied to its node.
+    pub(crate) ties: Vec<Tie>,
     users: BTreeMap<String, VolumeUser>,
+    reach: Reach,
 }
 
 /// Why the users of a group are bound to a node.
@@ -69,6 +76,9 @@ impl VolumeGroup {
         Self {
             node: node.to_owned(),
             volumes: vec![volume.to_owned()],
+            paths: Vec::new(),
+            ties: Vec::new(),
+            reach: Reach::Volumes,
             users: users.map(|user| (user.name.clone(), user)).collect(),
         }
     }
@@ -76,36 +86,6 @@ impl VolumeGroup {
     /// Whether an existing service mounts any of these copies.
     pub(crate) fn has_users(&self) -> bool {
         !self.users.is_empty()
-    }
-
-    /// Returns the group of a volume, extended by all other volumes that its users mount on the node, by the users of
-    /// these volumes, and so on. They must move together, because a task needs all its volumes on one node.
-    pub(crate) fn around(view: &View, volume: &str, node: &str) -> Result<Self, Error> {
-        let mut group = Self::single(view, volume, node);
-        while group.volumes.len() <= GROUP_MAX && group.users.len() <= GROUP_MAX {
-            let Some(missing) = group.missing_volume(view) else { return Ok(group) };
-
-            let mut addition = Self::single(view, missing, node);
-            group.volumes.append(&mut addition.volumes);
-            group.users.append(&mut addition.users);
-        }
-
-        Err(refused(format!(
-            "more than {GROUP_MAX} volumes or slots depend on volume {volume}: remove some of its \
-             services first"
-        )))
-    }
-
-    /// Returns a volume that a user of the group mounts on its node, and that the group lacks.
-    fn missing_volume(&self, view: &View) -> Option<&str> {
-        for user in self.users.values() {
-            for name in user.volumes.iter().map(|volume| &volume.name) {
-                if !self.volumes.contains(name) && uses_copy_on(view, name, user, &self.node) {
-                    return Some(name);
-                }
-            }
-        }
-        None
     }
 
     /// Returns the tasks on the node that may have the volumes open, including those of earlier
@@ -120,6 +100,11 @@ impl VolumeGroup {
     /// Whether a task may mount a volume of the group. If its service is removed, a name such as `data-{{.Task.Slot}}`
     /// is not expanded, so every name with a template counts as a match to be safe.
     fn may_be_mounted_by(&self, view: &View, task: &Task) -> bool {
+        let tie = self.ties.iter().find(|tie| tie.service.id == task.service_id);
+        if tie.is_some_and(|tie| self.volumes.iter().any(|name| tie.sees(name))) {
+            return true;
+        }
+
         if view.service(&task.service_id).is_none() {
             return task.spec.binding_mounts().any(|mount| {
                 let is_template = mount.source.contains("{{");
@@ -137,7 +122,8 @@ impl VolumeGroup {
             return Some("it is not ready and active".to_owned());
         }
 
-        for service in self.users.values().map(|user| &user.service) {
+        let tied = self.ties.iter().map(|tie| &tie.service);
+        for service in self.users.values().map(|user| &user.service).chain(tied) {
             if service.task_spec().is_some_and(|spec| !satisfies_constraints(spec, node)) {
                 return Some(format!(
                     "the constraints of {} exclude it; remove them first, and add new ones only \
@@ -183,12 +169,20 @@ impl VolumeGroup {
     /// covered only the earlier volumes and users.
     pub(crate) fn check_current(&self, view: &View) -> Result<(), Error> {
         let named_volume = &self.volumes[0];
-        let current = Self::around(view, named_volume, &self.node)?;
+        let current = Self::reaching(view, named_volume, &self.node, self.reach)?;
+        let has_same_ties = current.paths == self.paths && current.tied_ids().eq(self.tied_ids());
 
-        if current.volumes != self.volumes || current.users.keys().ne(self.users.keys()) {
+        if current.volumes != self.volumes
+            || current.users.keys().ne(self.users.keys())
+            || !has_same_ties
+        {
             return Err(refused("the users of the volume have just changed: try again"));
         }
         Ok(())
+    }
+
+    pub(crate) fn tied_ids(&self) -> impl Iterator<Item = &ServiceId> {
+        self.ties.iter().map(|tie| &tie.service.id)
     }
 
     /// Fails while a transfer holds a volume of the group.

@@ -1,0 +1,117 @@
+//! The written paths of projects in a backup. They are saved like volumes, and restored at their present path.
+
+use actors_placement::bindings::{project_paths, ties::ties_to};
+use actors_state::store::{Error, Transaction, View};
+use protocol::{
+    project_path::FEATURE,
+    swarm::{
+        BackupOmission, LocalVolume, MountPlace, ProjectPath, SavedGroup, SavedVolume, StackPlaces,
+    },
+};
+
+use crate::control::logic::features::manager_without;
+
+/// Whether a backup can get the paths on a node. An older manager would not hold their tasks.
+fn are_savable(view: &View, node: &str) -> bool {
+    view.node(&node.into()).is_some_and(|node| node.knows_project_paths())
+        && manager_without(view, FEATURE).is_none()
+}
+
+/// Returns the paths that a backup can get.
+pub(crate) fn savable(view: &View) -> Vec<ProjectPath> {
+    let mut paths = project_paths::all(view);
+    paths.retain(|path| path.is_written && are_savable(view, &path.node_id));
+    paths
+}
+
+/// Reports a path whose node is down. Only `--require-complete` makes that a failure, as for any bind mount.
+pub(super) fn unreachable(view: &View, path: &ProjectPath) -> BackupOmission {
+    omission(view, path, "the node is down")
+}
+
+/// Reports a path that does not exist. The folder of a job, or of a removed project, may well be deleted.
+pub(crate) fn missing(view: &View, path: &ProjectPath) -> BackupOmission {
+    let mut users = ties_to(view, &path.node_id).into_iter().filter(|tie| tie.sees(&path.name()));
+    let is_dispensable = users.all(|tie| tie.service.spec.is_job());
+
+    BackupOmission { is_dispensable, ..omission(view, path, "it does not exist") }
+}
+
+fn omission(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
+    let message = format!("{} on {}: {cause}", path.path, view.node_name(&path.node_id));
+    BackupOmission { message, source: path.path.clone(), ..Default::default() }
+}
+
+/// Gives the paths of a saved group their present places. One that has become a volume is restored as that volume.
+pub(super) fn follow_places(view: &View, saved: &mut SavedGroup) -> Result<(), String> {
+    for copy in saved.volumes.iter_mut().filter_map(|volume| volume.copy.as_mut()) {
+        let Some(path) = &mut copy.project_path else { continue };
+        match place_of(view, path) {
+            Some(place) if !place.part_of.is_empty() => {
+                return Err(format!(
+                    "{} is now in the volume of {}: use a later backup",
+                    path.key, place.part_of
+                ));
+            }
+            Some(place) if place.is_volume() => copy.project_path = None,
+            Some(place) => {
+                path.node_id = place.node_id;
+                path.path = place.path;
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+fn place_of(view: &View, path: &ProjectPath) -> Option<MountPlace> {
+    view.state::<StackPlaces>(&path.project)?.paths.remove(&path.key)
+}
+
+/// Whether a listed path is the saved one, or was restored from its archive, and has not been emptied.
+pub(super) fn has_data_of(view: &View, listed: &LocalVolume, volume: &SavedVolume) -> bool {
+    let Some(found) = listed.project_path.as_deref().filter(|_| listed.name == volume.name) else {
+        return false;
+    };
+    let Some(saved) = volume.project_path() else { return false };
+
+    let has_survived = found.identity == saved.identity;
+    let is_restored =
+        place_of(view, saved).is_some_and(|place| place.restoration == restoration(volume, found));
+    (has_survived || is_restored) && (saved.is_empty || !found.is_empty)
+}
+
+/// Identifies the folder or file that a restore has made from an archive.
+fn restoration(volume: &SavedVolume, found: &ProjectPath) -> String {
+    format!("{} {}", volume.archive_id, found.identity)
+}
+
+/// Records that the node `target` has made `found` from the archive of a volume.
+pub(crate) fn record_restore(
+    tx: &mut Transaction,
+    volume: &SavedVolume,
+    found: &ProjectPath,
+    target: &str,
+) -> Result<(), Error> {
+    let mut places: StackPlaces = tx.state(&found.project).unwrap_or_default();
+    let place = MountPlace {
+        node_id: target.to_owned(),
+        path: found.path.clone(),
+        restoration: restoration(volume, found),
+        ..Default::default()
+    };
+    places.paths.insert(found.key.clone(), place);
+
+    for place in places.paths.values_mut().filter(|place| found.provides(&place.path)) {
+        target.clone_into(&mut place.node_id);
+        // The project folder may be a new one, which must not count as a loss of this data.
+        place.folder_identity.clear();
+    }
+    for (name, home) in &mut places.services {
+        if *home == found.node_id && *home != target && tx.service_named(name).is_none() {
+            home.clear();
+        }
+    }
+
+    tx.put_state(&found.project, &places)
+}

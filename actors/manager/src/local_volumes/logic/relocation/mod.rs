@@ -1,0 +1,10 @@
+//! Lets the services that `swarmctl up` has tied to a node follow their data, after a move or the loss of that node.
+
+mod lost_node;
+mod moved_group;
+mod services;
+
+pub(crate) use self::{
+    lost_node::PinChange,
+    moved_group::{GroupMove, check_movable, movable_paths},
+};

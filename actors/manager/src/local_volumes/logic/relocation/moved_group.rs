@@ -1,0 +1,177 @@
+//! Gives the tied services of a moved group their new home, and turns the paths of their projects into volumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors_placement::bindings::{MAIN, key, of_volume, project_paths, record, ties::tie_of};
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    objects::Node,
+    project_path::INNER_FOLDERS_SINCE,
+    swarm::{
+        LocalVolume, ProjectData, ProjectPath, Relocation, Stack, StackPlaces, VolumeBinding,
+        VolumeRecord,
+    },
+};
+use rand::RngCore;
+use rollout::mounts::relocation;
+
+use super::services::rewrite;
+use crate::{
+    control::Error,
+    local_volumes::logic::{group::VolumeGroup, refused},
+    stacks::logic::revisions,
+};
+
+/// A group on its way to another node.
+pub(crate) struct GroupMove {
+    pub(crate) group: VolumeGroup,
+    /// The paths of the group as their node has found them.
+    pub(crate) found_paths: Vec<ProjectPath>,
+}
+
+/// Returns the paths that no service holds on their node, with the services that see them.
+pub(crate) fn movable_paths(view: &View, only_node: Option<&str>) -> Vec<LocalVolume> {
+    let mut paths = BTreeMap::new();
+    for path in project_paths::all(view) {
+        let listed = LocalVolume {
+            name: path.name(),
+            node_id: path.node_id.clone(),
+            project_path: Some(path.into()),
+            ..Default::default()
+        };
+        if only_node.is_none_or(|only| only == listed.node_id) {
+            paths.insert((listed.name.clone(), listed.node_id.clone()), listed);
+        }
+    }
+
+    for tie in view.services().filter_map(|service| tie_of(view, service)) {
+        let is_held = tie.anchor(view).is_some();
+        for key in tie.paths.iter().map(|path| (path.name(), path.node_id.clone())) {
+            if is_held {
+                paths.remove(&key);
+            } else if let Some(listed) = paths.get_mut(&key) {
+                listed.users.push(tie.service.name().to_owned());
+            }
+        }
+    }
+    paths.into_values().collect()
+}
+
+/// Fails if a tied service cannot leave its node, or a rollout could bring it back.
+pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Error> {
+    let mut present_ties = group.tied_ids().filter_map(|id| tie_of(view, view.service(id)?));
+    if let Some(anchor) = present_ties.find_map(|tie| tie.anchor(view)) {
+        return Err(refused(format!("{anchor}: change that with `swarmctl up` first")));
+    }
+
+    for project in projects(group) {
+        if view
+            .state::<Stack>(project)
+            .is_some_and(|stack| revisions::in_progress(&stack).is_some())
+        {
+            return Err(refused(format!(
+                "project {project} is being deployed: wait for that, and try again"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn projects(group: &VolumeGroup) -> BTreeSet<&String> {
+    let of_paths = group.paths.iter().map(|path| &path.project);
+    of_paths.chain(group.ties.iter().map(|tie| &tie.project)).collect()
+}
+
+impl GroupMove {
+    /// Changes the services and the records for a target. Fails if the services could not run there.
+    /// The paths become volumes that are bound to the source, so that the caller can treat all alike.
+    pub(crate) fn relocate(
+        &self,
+        tx: &mut Transaction,
+        target: &str,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        let Some(node) = tx.node(&target.into()).cloned() else {
+            return Err(refused("the target was removed from the cluster"));
+        };
+
+        for project in projects(&self.group) {
+            self.relocate_project(tx, project, target, now, random)?;
+        }
+        for name in self.found_paths.iter().map(ProjectPath::name) {
+            // After a restore of the managers, the record from an earlier hold would wait for reports.
+            let hold_id = record(tx, &name).hold_id;
+            tx.put_state(&name, &VolumeRecord { hold_id, ..Default::default() })?;
+
+            // An earlier move may have left a volume with this name, which no service mounts.
+            let users = of_volume(tx, &name).map(|(user, _)| user).chain([MAIN]);
+            for key in Vec::from_iter(users.map(|user| key(&name, user))) {
+                tx.put_state(
+                    &key,
+                    &VolumeBinding { node_id: self.group.node.clone(), ..Default::default() },
+                )?;
+            }
+        }
+
+        match self.group.as_in(tx).obstacle(tx, &node).or_else(|| self.describe_old_engine(&node)) {
+            Some(reason) => Err(refused(format!("node {}: {reason}", tx.node_name(target)))),
+            None => Ok(()),
+        }
+    }
+
+    fn relocate_project(
+        &self,
+        tx: &mut Transaction,
+        project: &str,
+        target: &str,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        let mut places: StackPlaces = tx.state(project).unwrap_or_default();
+        let mut record: ProjectData = tx.state(project).unwrap_or_default();
+
+        let ties = self.group.ties.iter().filter(|tie| tie.project == project);
+        let services = Vec::from_iter(ties.filter_map(|tie| tx.service(&tie.service.id).cloned()));
+        let moved = Relocation {
+            from_node_id: self.group.node.clone(),
+            to_node_id: target.to_owned(),
+            services: services.iter().map(|service| service.name().to_owned()).collect(),
+            paths: self
+                .found_paths
+                .iter()
+                .filter(|path| path.project == project)
+                .cloned()
+                .collect(),
+        };
+
+        for service in &services {
+            rewrite(tx, service, |spec| relocation::apply(&moved, spec), now, random)?;
+        }
+        relocation::record_places(&moved, &mut places);
+        relocation::record_data(&moved, &mut record);
+
+        // A removed service gets its next home from the places of its mounts.
+        for (name, home) in &mut places.services {
+            if *home == self.group.node && tx.service_named(name).is_none() {
+                home.clear();
+            }
+        }
+
+        tx.put_state(project, &places)?;
+        Ok(tx.put_state(project, &record)?)
+    }
+
+    fn describe_old_engine(&self, node: &Node) -> Option<String> {
+        let outer = self.found_paths.iter().find(|path| path.has_inner_folders)?;
+        let is_recent = node.description.as_ref().is_some_and(|node| node.mounts_inner_folders());
+
+        (!is_recent).then(|| {
+            format!(
+                "it needs Docker Engine {INNER_FOLDERS_SINCE} to mount folders within {}",
+                outer.key
+            )
+        })
+    }
+}

@@ -1,0 +1,45 @@
+//! Changes the specs of a service that follows its data.
+
+use std::sync::Arc;
+
+use actors_loops::orchestrator::{replacement::replace, task::is_wanted};
+use actors_state::store::{Error, Transaction};
+use prost_types::Timestamp;
+use protocol::{
+    objects::{Service, TaskState},
+    wire::{ServiceSpec, service_spec::Mode},
+};
+use rand::RngCore;
+
+/// Changes the present spec and all to which it can be rolled back, and replaces the tasks. This is no update of the
+/// service, which would run a job again, start canaries, and make the old node the target of a rollback.
+pub(super) fn rewrite(
+    tx: &mut Transaction,
+    stored: &Service,
+    change: impl Fn(&mut ServiceSpec),
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<(), Error> {
+    let mut service = stored.clone();
+    let mut history = service.history.to_vec();
+    let earlier = history.iter_mut().map(|entry| &mut entry.spec);
+    for spec in earlier.chain(&mut service.previous_spec).chain([&mut service.spec]) {
+        change(Arc::make_mut(spec));
+    }
+    service.history = history.into();
+
+    // The scheduler assumes that the tasks of one version have the same constraints.
+    service.spec_version = Some(service.meta.version);
+    service.mark_current_stable();
+    tx.update(service)?;
+
+    if matches!(stored.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_))) {
+        return Ok(());
+    }
+    for task in Vec::from_iter(tx.tasks_of_service(&stored.id).cloned()) {
+        if is_wanted(&task) && task.status.state <= TaskState::RUNNING {
+            replace(tx, &task, now, random)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! The service `db` of the project `shop` mounts `./pg` directly from a node.
+
+use actors_placement::bindings::{Claim, claim, project_paths};
+use actors_state::store::Transaction;
+use protocol::{
+    project_path::volume_of,
+    swarm::{
+        BindVolumeRequest, LocalVolume, MountPlace, SavedGroup, SavedVolume, StackPlaces,
+        VolumeRecord,
+    },
+    wire::{Mount, mount::Type},
+};
+use rand::{SeedableRng, rngs::StdRng};
+use rollout::NAMESPACE_LABEL;
+
+use super::{NOW, cluster, running_task, update_db};
+use crate::local_volumes::logic::{
+    backup::{catalog, restore::GroupRestore},
+    group::{Reach, VolumeGroup},
+    moves,
+    relocation::{GroupMove, movable_paths},
+};
+
+fn name() -> String {
+    volume_of("shop", "./pg")
+}
+
+fn bind(source: &str) -> Mount {
+    Mount {
+        r#type: Type::Bind.into(),
+        source: source.into(),
+        target: source.into(),
+        ..Default::default()
+    }
+}
+
+fn project_on(node: &str) -> Transaction {
+    let mut tx = cluster();
+    update_db(&mut tx, |spec| {
+        spec.annotations.as_mut().unwrap().labels.insert(NAMESPACE_LABEL.into(), "shop".into());
+        spec.container_mut().unwrap().mounts = vec![bind("/shop/pg")];
+        spec.task
+            .as_mut()
+            .unwrap()
+            .placement
+            .get_or_insert_default()
+            .constraints
+            .push(format!("node.id=={node}"));
+    });
+
+    let mut places = StackPlaces::default();
+    places.services.insert("db".into(), node.into());
+    places.paths.insert(
+        "./pg".into(),
+        MountPlace { node_id: node.into(), path: "/shop/pg".into(), ..Default::default() },
+    );
+    tx.put_state("shop", &places).unwrap();
+    tx
+}
+
+fn group(tx: &Transaction) -> VolumeGroup {
+    VolumeGroup::reaching(tx, &name(), "a", Reach::Needs).unwrap()
+}
+
+fn saved(tx: &Transaction) -> SavedGroup {
+    let path = project_paths::all(tx).remove(0);
+    let node_id = path.node_id.clone();
+    let copy = LocalVolume { name: name(), project_path: Some(path.into()), ..Default::default() };
+
+    let volumes: Vec<SavedVolume> = vec![catalog::entry(tx, &copy, "archive".into())];
+    SavedGroup { node_id, volumes, with_project_paths: true, ..Default::default() }
+}
+
+#[test]
+fn task_waits_while_its_folder_is_held() {
+    let mut tx = project_on("a");
+    group(&tx).hold(&mut tx, "backup").unwrap();
+
+    assert!(matches!(claim(&tx, &running_task(&tx, "a")), Claim::Wait(_)));
+}
+
+#[test]
+fn path_outside_the_project_keeps_its_service_from_moving() {
+    let mut tx = project_on("a");
+    assert_eq!(movable_paths(&tx, None).len(), 1);
+    update_db(&mut tx, |spec| spec.container_mut().unwrap().mounts.push(bind("/srv/media")));
+
+    let request = BindVolumeRequest { name: name(), ..Default::default() };
+    let refusal = moves::create(&mut tx, "move", &request).unwrap_err().to_string();
+    assert!(refusal.contains("db mounts /srv/media"), "{refusal}");
+    assert_eq!(movable_paths(&tx, None), []);
+}
+
+#[test]
+fn folder_on_a_lost_node_makes_a_backup_partial() {
+    let tx = project_on("down");
+    let plan = catalog::plan(&tx, &project_paths::all(&tx));
+
+    assert_eq!(plan.omissions.len(), 1);
+    assert!(!plan.omissions[0].is_dispensable && !plan.has_failures());
+}
+
+#[test]
+fn service_follows_its_folder_from_a_lost_node() {
+    let tx = project_on("down");
+    let restore = GroupRestore::new(&tx, saved(&tx)).unwrap();
+    let change = restore.pin_change(&tx, "b").unwrap();
+
+    restore
+        .check_target(&tx, tx.node(&"b".into()).unwrap(), NOW, &mut StdRng::seed_from_u64(1))
+        .unwrap();
+    assert_eq!(restore.followers(&tx, &change), ["db".into()].into());
+}
+
+#[test]
+fn folder_that_has_moved_since_its_backup_is_restored_into_its_volume() {
+    let mut tx = project_on("a");
+    let saved = saved(&tx);
+    let moved = GroupMove { group: group(&tx), found_paths: project_paths::all(&tx) };
+    moved.relocate(&mut tx, "b", NOW, &mut StdRng::seed_from_u64(1)).unwrap();
+
+    assert_eq!(GroupRestore::new(&tx, saved).unwrap().paths(), []);
+}
+
+#[test]
+fn folder_can_move_after_a_restore_of_the_managers() {
+    let mut tx = project_on("a");
+    tx.put_state(&name(), &VolumeRecord { is_restored: true, ..Default::default() }).unwrap();
+
+    let request = BindVolumeRequest { name: name(), ..Default::default() };
+    assert_eq!(moves::create(&mut tx, "move", &request).unwrap().volumes, [name()]);
+}

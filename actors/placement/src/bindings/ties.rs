@@ -1,0 +1,115 @@
+//! Says what ties a service to the node that `swarmctl up` has chosen for it, and whether a move can take it elsewhere.
+
+use std::{path::Path, sync::Arc};
+
+use actors_state::store::View;
+use protocol::{
+    local_volume::is_system_path,
+    objects::Service,
+    swarm::{ProjectPath, StackPlaces},
+    wire::ServiceSpec,
+};
+use rollout::{
+    NAMESPACE_LABEL,
+    mounts::{
+        bind_mounts,
+        relocation::{change_home, pinned_node},
+    },
+};
+
+use super::project_paths;
+use crate::spec::satisfies_constraints;
+
+/// A service of a project that has a home.
+#[derive(Clone)]
+pub struct Tie {
+    pub service: Arc<Service>,
+    pub project: String,
+    pub node_id: String,
+    /// The paths of the project of which it sees any files.
+    pub paths: Vec<ProjectPath>,
+}
+
+/// Returns the tie of a service. A one-off run has the home of the service from which it was made.
+pub fn tie_of(view: &View, service: &Arc<Service>) -> Option<Tie> {
+    let node = pinned_node(&service.spec)?;
+    let source = service.runs().and_then(|runs| view.service(&runs.source_id.as_str().into()));
+    let deployed = source.unwrap_or(service);
+
+    let project = deployed.spec.label(NAMESPACE_LABEL)?;
+    let places: StackPlaces = view.state(project)?;
+    if places.services.get(deployed.name())? != node {
+        return None;
+    }
+
+    let of_project = project_paths::on_node(view, project, &places, node);
+    let mut sources = Vec::from_iter(bind_mounts(&service.spec).map(|mount| mount.source.as_str()));
+    sources.retain(|source| of_project.iter().any(|path| path.provides(source)));
+
+    let is_seen = |path: &ProjectPath| {
+        let is_inner_data = |source| path.is_written && Path::new(&path.path).starts_with(source);
+        sources.iter().any(|source| path.provides(source) || is_inner_data(source))
+    };
+    let paths = of_project.into_iter().filter(is_seen).collect();
+    Some(Tie {
+        service: service.clone(),
+        project: project.to_owned(),
+        node_id: node.to_owned(),
+        paths,
+    })
+}
+
+/// Returns the ties to a node.
+pub fn ties_to(view: &View, node: &str) -> Vec<Tie> {
+    let pinned = view.services().filter(|service| pinned_node(&service.spec) == Some(node));
+    pinned.filter_map(|service| tie_of(view, service)).collect()
+}
+
+impl Tie {
+    /// Whether the service sees the path with this name.
+    pub fn sees(&self, name: &str) -> bool {
+        self.paths.iter().any(|path| path.name() == name)
+    }
+
+    /// Whether one of two services runs in the network of the other.
+    pub fn is_beside(&self, other: &Self) -> bool {
+        self.network_owner() == Some(other.service.name())
+            || other.network_owner() == Some(self.service.name())
+    }
+
+    fn network_owner(&self) -> Option<&str> {
+        self.service.task_spec()?.instructions().network_owner()
+    }
+
+    /// Says why no move can take the service to another node.
+    pub fn anchor(&self, view: &View) -> Option<String> {
+        let name = self.service.name();
+
+        let is_copied = |source: &str| self.paths.iter().any(|path| path.provides(source));
+        let mut sources = bind_mounts(&self.service.spec).map(|mount| &mount.source);
+        if let Some(source) = sources.find(|source| !is_system_path(source) && !is_copied(source)) {
+            return Some(format!(
+                "{name} mounts {source}, which is outside its recorded project folder"
+            ));
+        }
+
+        let mut addresses =
+            self.service.task_spec()?.instructions().port_addresses().map(|port| port.address);
+        if let Some(address) =
+            addresses.find(|address| !address.starts_with("127.") && *address != "::1")
+        {
+            return Some(format!("{name} listens on {address}"));
+        }
+
+        (!self.allows_other_node(view))
+            .then(|| format!("the constraints of {name} allow no other node"))
+    }
+
+    fn allows_other_node(&self, view: &View) -> bool {
+        view.nodes().filter(|node| node.id.as_str() != self.node_id).any(|node| {
+            let mut spec = ServiceSpec::clone(&self.service.spec);
+            change_home(&mut spec, &self.node_id, node.id.as_str());
+            spec.task.is_some_and(|task| satisfies_constraints(&task, node))
+        })
+    }
+}

@@ -1,0 +1,165 @@
+//! Lists the folders and files of projects like volumes, and restores them in their place.
+
+use std::{
+    fs,
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use actors_agent::agent::traits::StorageError;
+use node_containers::create_folder;
+use protocol::{
+    local_volume::DOCKER,
+    project_path::FILE_NAME,
+    swarm::{ArchivePart, LocalVolume, ProjectPath},
+};
+use tokio::{sync::mpsc, task::spawn_blocking};
+
+use super::{
+    NodeVolumes, archive,
+    identity::fingerprint,
+    staging::{
+        StagingGuard, available_bytes, create_empty, failed, on_disk, rename, sync, take_turn,
+    },
+};
+
+/// The folder beside a path in which its archive is unpacked.
+const STAGING_FOLDER: &str = ".swarm-incoming";
+
+impl NodeVolumes {
+    /// Returns the paths that exist, with the containers that can write to them.
+    pub(super) async fn list_paths(
+        &self,
+        paths: Vec<ProjectPath>,
+    ) -> Result<Vec<LocalVolume>, StorageError> {
+        let Some(containers) = &self.containers else {
+            return Err(StorageError(format!("it has no executor {DOCKER}")));
+        };
+
+        let mut found = Vec::new();
+        for asked in paths {
+            for mounted in asked.inner_paths.iter().chain([&asked.path]) {
+                containers.check_disk(mounted.into()).await?;
+            }
+
+            let path = PathBuf::from(&asked.path);
+            match spawn_blocking(move || describe(asked))
+                .await
+                .unwrap_or_else(|panic| Err(panic.into()))
+            {
+                Ok(volume) => found.push(volume),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(failed(&path, &error)),
+            }
+        }
+        containers.with_users(found).await
+    }
+
+    /// Replaces a path by the content of an archive. Present files get the ending of `aside_name`, and are returned.
+    pub(super) async fn restore_path(
+        &self,
+        original: &ProjectPath,
+        aside_name: Option<&str>,
+        parts: mpsc::Receiver<ArchivePart>,
+    ) -> Result<Option<LocalVolume>, StorageError> {
+        let turn = take_turn(&self.receiving).await?;
+        let path = on_disk(original.path.as_ref(), prepare_parent).await?;
+        let staging = StagingGuard { path: path.with_file_name(STAGING_FOLDER), turn: Some(turn) };
+
+        on_disk(&staging.path, create_empty).await?;
+        archive::unpack(&staging.path, parts).await?;
+        on_disk(&staging.path, sync).await?;
+
+        let set_aside = self.make_room(original, aside_name).await?;
+        let content = if original.is_file { &staging.path.join(FILE_NAME) } else { &staging.path };
+        rename(content, &path)?;
+        on_disk(&path, sync).await?;
+
+        tracing::info!(path = original.path, "path of a project restored");
+        Ok(set_aside)
+    }
+
+    /// Renames what is at a path, unless nothing would be lost with it.
+    async fn make_room(
+        &self,
+        original: &ProjectPath,
+        aside_name: Option<&str>,
+    ) -> Result<Option<LocalVolume>, StorageError> {
+        let Some(present) = self.list_paths(vec![original.clone()]).await?.pop() else {
+            return Ok(None);
+        };
+        if present.is_open {
+            return Err(StorageError(format!(
+                "a running container can write to {}: stop it first",
+                present.path
+            )));
+        }
+        if present
+            .project_path
+            .is_some_and(|found| found.is_empty && found.is_file == original.is_file)
+        {
+            return Ok(None);
+        }
+
+        let Some((_, ending)) = aside_name.and_then(|name| name.rsplit_once('.')) else {
+            return Err(StorageError(format!(
+                "{} is not empty: --replace sets it aside",
+                present.path
+            )));
+        };
+        let aside = format!("{}.{ending}", present.path);
+        rename(present.path.as_ref(), aside.as_ref())?;
+        Ok(Some(LocalVolume { path: aside, ..Default::default() }))
+    }
+}
+
+fn describe(asked: ProjectPath) -> io::Result<LocalVolume> {
+    let path = fs::canonicalize(&asked.path)?;
+    let metadata = path.metadata()?;
+    if !metadata.is_file() && !metadata.is_dir() {
+        // A socket or a device has no data.
+        return Err(ErrorKind::NotFound.into());
+    }
+
+    let found = ProjectPath {
+        is_file: metadata.is_file(),
+        is_empty: if metadata.is_file() {
+            metadata.len() == 0
+        } else {
+            path.read_dir()?.next().is_none()
+        },
+        has_inner_folders: asked.inner_paths.iter().any(|inner| !Path::new(inner).is_file()),
+        identity: fingerprint(&path),
+        ..asked
+    };
+    Ok(LocalVolume {
+        name: found.name(),
+        executor: DOCKER.to_owned(),
+        driver: "local".to_owned(),
+        path: path.display().to_string(),
+        project_path: Some(found.into()),
+        ..Default::default()
+    })
+}
+
+/// Returns the space for a path that may not exist yet.
+pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
+    available_bytes(path.ancestors().find(|outer| outer.exists()).unwrap_or(path))
+}
+
+/// Creates the folder around a path, and returns the path without links. Fails if no rename could replace it.
+fn prepare_parent(path: &Path) -> io::Result<PathBuf> {
+    let path = path.canonicalize().unwrap_or_else(|_| PathBuf::from_iter(path));
+    let parent =
+        path.parent().filter(|parent| parent.is_absolute()).ok_or(ErrorKind::InvalidInput)?;
+    create_folder(parent)?;
+
+    let device = parent.metadata()?.dev();
+    if path.is_dir() && path.metadata()?.dev() != device {
+        return Err(io::Error::other(
+            "it is a mount point: unmount it, restore it, and copy the files to its disk",
+        ));
+    }
+    Ok(path)
+}

@@ -1,0 +1,74 @@
+//! Mounts a source that lies inside a sent writable folder as a *part* of that folder's volume. So a web server with
+//! `./media:ro` sees what an application with `.:/app` writes there.
+
+use std::{path::Path, slice};
+
+use protocol::{
+    project_path::volume_of,
+    swarm::MountPlace,
+    wire::{Mount, ServiceSpec},
+};
+
+use super::{FileKind, MountPlanner, home::can_run};
+
+impl MountPlanner<'_> {
+    /// Returns the key of the folder of whose volume a source without a place becomes a part.
+    pub(super) fn outer_volume(
+        &self,
+        mount: &Mount,
+        spec: &ServiceSpec,
+        home: Option<&str>,
+    ) -> Option<String> {
+        let is_file = self.kind_of(mount) == Some(FileKind::Other);
+        if is_file && !self.declared.data.contains(&mount.source) {
+            return None;
+        }
+
+        let outer = self.sent_folder_around(mount)?;
+        let key = self.sources.key(&outer);
+        let volume = volume_of(self.project.stack, key);
+
+        let deployed =
+            self.cluster.deployed.get(spec.name()).filter(|_| !self.cluster.resets_places);
+        let mut deployed_mounts = deployed.iter().flat_map(|service| &service.mounts);
+        if deployed_mounts.any(|old| old.source == volume && old.target == mount.target) {
+            return Some(key.to_owned());
+        }
+
+        // A deployed reader keeps its copy, because an unchanged deployment replaces no task.
+        let is_new = deployed.is_none() || self.sources.is_writable(mount);
+        let is_possible = !self.is_local(home)
+            && (is_file || self.all_nodes_mount_inner_folders(spec))
+            && self.can_run_beside(spec, slice::from_ref(&outer));
+        (is_new && is_possible).then(|| key.to_owned())
+    }
+
+    /// Returns a mount of the innermost writable folder around a source that has a volume of its own.
+    pub(super) fn sent_folder_around(&self, inner: &Mount) -> Option<Mount> {
+        let parent = Path::new(self.sources.key(inner))
+            .parent()
+            .filter(|_| !self.sources.is_of_node(inner))?;
+
+        let mut found = None;
+        for (source, _) in self.sources.keys.iter().filter(|(_, key)| parent.starts_with(key)) {
+            let outer = Mount { source: source.clone(), ..inner.clone() };
+            let has_own_volume = match self.recorded_place(&outer) {
+                Some(place) => *place == MountPlace::default(),
+                None => self.cluster.local_node.is_none() && found.is_none(),
+            };
+
+            let is_around = Path::new(&inner.source).starts_with(source);
+            if is_around && has_own_volume && self.sources.is_writable(&outer) {
+                found = Some(outer);
+            }
+        }
+        found
+    }
+
+    fn all_nodes_mount_inner_folders(&self, spec: &ServiceSpec) -> bool {
+        let suitable = self.cluster.nodes.iter().filter(|node| can_run(node, spec));
+        let nodes = Vec::from_iter(suitable.filter_map(|node| node.description.as_ref()));
+
+        !nodes.is_empty() && nodes.iter().all(|node| node.mounts_inner_folders())
+    }
+}

@@ -1,0 +1,115 @@
+//! The folders and files of a project, and the volumes that stand for them. A *key* is a path as in the compose file,
+//! such as `./pg`. A *part* is a file or folder within such a volume.
+
+use std::path::Path;
+
+use crate::{
+    container_option::volume_name,
+    features,
+    local_volume::is_name,
+    objects,
+    swarm::{MountPlace, ProjectPath},
+    wire::{Mount, NodeDescription, TaskSpec, mount::Type},
+};
+
+pub use crate::features::PROJECT_PATHS as FEATURE;
+
+/// The only entry in the volume or the archive of a single file.
+pub const FILE_NAME: &str = "swarm-file";
+
+/// The first release of Docker Engine that can mount a folder within a volume.
+pub const INNER_FOLDERS_SINCE: u32 = 26;
+
+/// Returns the name of the volume that stands for a key.
+pub fn volume_of(project: &str, key: &str) -> String {
+    volume_name(project, key.trim_start_matches("./"))
+}
+
+impl ProjectPath {
+    /// Returns its name in moves and backups, which is that of its volume after a move.
+    pub fn name(&self) -> String {
+        volume_of(&self.project, &self.key)
+    }
+
+    /// Whether its copy serves a bind mount with this source.
+    pub fn provides(&self, source: &str) -> bool {
+        let source = Path::new(source);
+        if self.is_written {
+            source.starts_with(&self.path)
+        } else {
+            source == Path::new(&self.path)
+        }
+    }
+}
+
+impl MountPlace {
+    /// Whether a volume stands for the path.
+    pub fn is_volume(&self) -> bool {
+        self.path.is_empty() && self.node_id.is_empty()
+    }
+}
+
+impl Mount {
+    /// Whether this is a volume as [`volume_of`] names it. Unlike an anonymous volume, it gets no files from the image.
+    pub fn stands_for_project_path(&self) -> bool {
+        let ending = self.source.rsplit('-').next().unwrap_or_default();
+        let has_checksum =
+            ending.len() == 8 && ending.bytes().all(|digit| digit.is_ascii_hexdigit());
+
+        let Some(options) = &self.volume_options else { return false };
+        let is_named_volume = self.r#type() == Type::Volume && is_name(&self.source);
+        is_named_volume && has_checksum && options.nocopy && options.driver_config.is_none()
+    }
+
+    /// Returns the path of the mounted part within its volume.
+    pub fn project_part(&self) -> Option<&str> {
+        let subpath = &self.volume_options.as_ref()?.subpath;
+        (!subpath.is_empty() && self.stands_for_project_path()).then_some(subpath)
+    }
+}
+
+impl TaskSpec {
+    /// Whether the task has a bind mount, and a home as `swarmctl up` sets it.
+    pub fn may_mount_project_paths(&self) -> bool {
+        let mut mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+        let mut constraints = self.placement.iter().flat_map(|placement| &placement.constraints);
+
+        mounts.any(|mount| mount.r#type() == Type::Bind)
+            && constraints.any(|rule| rule.starts_with("node.id=="))
+    }
+}
+
+impl objects::Node {
+    /// Whether the node has [`FEATURE`].
+    pub fn knows_project_paths(&self) -> bool {
+        self.description.as_ref().is_some_and(|node| features::contains(node.features(), FEATURE))
+    }
+}
+
+impl NodeDescription {
+    /// Whether the node can mount a part that is a folder.
+    pub fn mounts_inner_folders(&self) -> bool {
+        let version = self.engine.as_ref().map_or("", |engine| &engine.engine_version);
+        let release = version.split('.').next().and_then(|number| number.parse().ok());
+
+        features::contains(self.features(), FEATURE) && release >= Some(INNER_FOLDERS_SINCE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_engine_mounts_inner_folders() {
+        for (version, expected) in
+            [("26.1.5+dfsg1", true), ("20.10.24", false), ("dev", false), ("", false)]
+        {
+            let mut node = NodeDescription::default();
+            node.set_own_version();
+            node.engine.as_mut().unwrap().engine_version = version.into();
+
+            assert_eq!(node.mounts_inner_folders(), expected, "{version}");
+        }
+    }
+}
