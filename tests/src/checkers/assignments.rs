@@ -36,10 +36,25 @@ pub fn check(Transition { after, changes, .. }: &Transition, counts: &Counts) {
         let is_allowed = has_just_changed(after, node) || satisfies(Some(&task.spec), node);
         let lacks = lacking(after, node, task).or((!is_allowed).then_some("a label"));
         if let Some(lacks) = lacks {
-            panic!("assignments: {} is assigned to {}, which lacks {lacks}", task.id, node.id);
+            panic!(
+                "assignments: {} is assigned to {}, which lacks {lacks}; it has {}",
+                task.id,
+                node.id,
+                describe_tasks(after, node)
+            );
         }
         counts.count("check: assigned tasks fit");
     }
+}
+
+/// Lists the tasks that use a node, so that a failure can be understood without a replay.
+fn describe_tasks(view: &View, node: &Node) -> String {
+    let tasks = view.tasks_on_node(&node.id).filter(|task| uses_node(task));
+    let descriptions = tasks.map(|task| {
+        format!("{} (desired {:?}, reserves {:?})", task.name(), task.desired_state, reserved(task))
+    });
+
+    Vec::from_iter(descriptions).join(", ")
 }
 
 /// Whether a node can run a task that waits for its assignment. If the task has a node already,
