@@ -45,6 +45,12 @@ impl VolumeCatalog {
         self.groups.iter().map(|group| group.volumes.len()).sum()
     }
 
+    /// Whether a service would still lack its data after the restore of all groups.
+    pub fn lacks_data_of_services(&self) -> bool {
+        let mut paths = self.omissions.iter().filter(|omission| omission.is_project_path);
+        self.has_failures() || paths.any(|path| !path.is_dispensable)
+    }
+
     /// Whether a bound volume could not be saved.
     pub fn has_failures(&self) -> bool {
         self.omissions.iter().any(|omission| omission.is_failure)

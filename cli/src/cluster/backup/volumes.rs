@@ -75,7 +75,7 @@ fn leave_out(plan: &mut VolumeCatalog, saved_elsewhere: &[PathBuf]) {
                 message,
                 source,
                 is_dispensable: true,
-                is_failure: false,
+                ..Default::default()
             });
             false
         });

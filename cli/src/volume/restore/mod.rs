@@ -15,7 +15,7 @@ use protocol::{
 };
 use swarm_client::{Client, Error};
 use tokio::sync::mpsc;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use self::archives::Archives;
 use crate::{connection::Connection, text};
@@ -82,7 +82,7 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
     }
 
     let wants_all = flags.volumes.is_empty() && flags.from.is_none();
-    if wants_all && catalog.has_failures() {
+    if wants_all && catalog.lacks_data_of_services() {
         let advice = "the backup lacks some volumes of services: restore them from another backup";
         errors.push(Error::Failed(advice.to_owned()));
     } else if catalog.groups.is_empty() {
@@ -150,7 +150,7 @@ async fn without_intact_others(
 
     let listed = client.local_volumes(None).await?.volumes;
     for volume in group.volumes.iter().filter(|volume| !named.contains(&volume.name)) {
-        let is_intact = has_files(client, group, volume).await
+        let is_intact = has_files(client, group, volume).await?
             || listed.iter().any(|copy| {
                 let has_same_user = copy.users.iter().any(|user| volume.users.contains(user));
                 copy.name == volume.name
@@ -171,17 +171,22 @@ async fn without_intact_others(
 }
 
 /// Whether a saved path of a project may still have files, so that the leader would not restore it unasked.
-async fn has_files(client: &Client, group: &SavedGroup, volume: &SavedVolume) -> bool {
+async fn has_files(
+    client: &Client,
+    group: &SavedGroup,
+    volume: &SavedVolume,
+) -> Result<bool, Error> {
     if volume.project_path().is_none() {
-        return false;
+        return Ok(false);
     }
 
     let alone = SavedGroup { volumes: vec![volume.clone()], ..group.clone() };
     let request =
         RestoreGroupRequest { name: volume.name.clone(), group: Some(alone), ..Default::default() };
     match client.volume_backups().place_group(request).await {
-        Ok(placement) => placement.into_inner().is_present,
-        Err(_) => true,
+        Ok(placement) => Ok(placement.into_inner().is_present),
+        Err(refusal) if refusal.code() == Code::FailedPrecondition => Ok(true),
+        Err(status) => Err(call_error(status)),
     }
 }
 

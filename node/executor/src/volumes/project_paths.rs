@@ -158,7 +158,8 @@ fn prepare_parent(path: &Path) -> io::Result<PathBuf> {
     let device = parent.metadata()?.dev();
     if path.is_dir() && path.metadata()?.dev() != device {
         return Err(io::Error::other(
-            "it is a mount point: unmount it, restore it, and copy the files to its disk",
+            "it is a mount point: stop its services, unmount it, create a file in the empty \
+             folder, restore it with --replace, and copy the files to its disk",
         ));
     }
     Ok(path)

@@ -98,6 +98,7 @@ fn folder_on_a_lost_node_makes_a_backup_partial() {
 
     assert_eq!(plan.omissions.len(), 1);
     assert!(!plan.omissions[0].is_dispensable && !plan.has_failures());
+    assert!(plan.lacks_data_of_services());
 }
 
 #[test]

@@ -189,5 +189,5 @@ fn absent(view: &View, volume: &str, node: &str, cause: &str) -> BackupOmission 
 
 fn omission(view: &View, volume: &str, node: &str, cause: &str) -> BackupOmission {
     let message = format!("volume {volume} on {}: {cause}", view.node_name(node));
-    BackupOmission { message, is_failure: true, is_dispensable: false, source: volume.to_owned() }
+    BackupOmission { message, is_failure: true, source: volume.to_owned(), ..Default::default() }
 }

@@ -39,7 +39,12 @@ pub(crate) fn missing(view: &View, path: &ProjectPath) -> BackupOmission {
 
 fn omission(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
     let message = format!("{} on {}: {cause}", path.path, view.node_name(&path.node_id));
-    BackupOmission { message, source: path.path.clone(), ..Default::default() }
+    BackupOmission {
+        message,
+        source: path.path.clone(),
+        is_project_path: true,
+        ..Default::default()
+    }
 }
 
 /// Gives the paths of a saved group their present places. One that has become a volume is restored as that volume.

@@ -14,6 +14,7 @@ use protocol::{
 
 pub(super) fn of_service(view: &View, service: &Service) -> Vec<BackupOmission> {
     let omission = |place: String, source: &str, is_dispensable| BackupOmission {
+        is_project_path: false,
         message: format!("{place} of service {}", service.name()),
         is_failure: false,
         is_dispensable,
