@@ -65,8 +65,10 @@ fn broken_stream_of_the_cluster_leaves_no_snapshot() {
     write_settings(folder.path(), "");
     shell(&daemon, &format!("{program} init"));
 
-    write_settings(folder.path(), "swarmctl() { echo half; return 137; }");
-    assert_has(&shell(&daemon, &format!("! {program} run")), "nothing was saved");
+    write_settings(folder.path(), "swarmctl() { echo half; echo $* >&2; return 137; }");
+    let output = shell(&daemon, &format!("! {program} run"));
+    assert_has(&output, "nothing was saved");
+    assert_has(&output, "--plain-data");
     assert_has(&shell(&daemon, &format!("{program} restic snapshots --json")), "[]");
 }
 

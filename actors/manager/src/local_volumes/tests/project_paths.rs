@@ -131,3 +131,29 @@ fn folder_can_move_after_a_restore_of_the_managers() {
     let request = BindVolumeRequest { name: name(), ..Default::default() };
     assert_eq!(moves::create(&mut tx, "move", &request).unwrap().volumes, [name()]);
 }
+
+#[test]
+fn folder_that_has_become_a_part_of_a_volume_is_not_restored() {
+    let mut tx = project_on("a");
+    let saved = saved(&tx);
+    let mut places = StackPlaces::default();
+    places.paths.insert("./pg".into(), MountPlace { part_of: ".".into(), ..Default::default() });
+    tx.put_state("shop", &places).unwrap();
+
+    let refusal = GroupRestore::new(&tx, saved).err().expect("it is refused").to_string();
+
+    assert!(refusal.contains("./pg is now in the volume of ."), "{refusal}");
+}
+
+#[test]
+fn reader_of_an_inner_folder_follows_a_move() {
+    let mut tx = project_on("a");
+    let mut found_paths = project_paths::all(&tx);
+    found_paths[0].inner_paths.push("/shop/pg/log".into());
+
+    let moved = GroupMove { group: group(&tx), found_paths };
+    moved.relocate(&mut tx, "b", NOW, &mut StdRng::seed_from_u64(1)).unwrap();
+
+    let places: StackPlaces = tx.state("shop").unwrap();
+    assert_eq!(places.paths["./pg/log"].part_of, "./pg");
+}
