@@ -51,7 +51,13 @@ pub fn check(Transition { after, changes, .. }: &Transition, counts: &Counts) {
 fn describe_tasks(view: &View, node: &Node) -> String {
     let tasks = view.tasks_on_node(&node.id).filter(|task| uses_node(task));
     let descriptions = tasks.map(|task| {
-        format!("{} (desired {:?}, reserves {:?})", task.name(), task.desired_state, reserved(task))
+        let Task { created_index, desired_state, status, .. } = &**task;
+        let states = format!("{}, desired {desired_state}", status.state);
+        format!(
+            "{} (created at {created_index}, {states}, reserves {:?})",
+            task.name(),
+            reserved(task)
+        )
     });
 
     Vec::from_iter(descriptions).join(", ")
@@ -77,13 +83,17 @@ fn lacking(view: &View, node: &Node, task: &Task) -> Option<&'static str> {
     };
     let others = view.tasks_on_node(&node.id).filter(|other| !is_replaced(other));
     let others: Vec<_> = others.filter(|other| other.id != task.id && uses_node(other)).collect();
-    // The assignment may have been decided before the update has stopped the predecessor.
+    // The assignment may have been decided before the update has stopped the predecessor, or has given up
+    // a successor that only pulled.
     let predecessor = |new: &Task| {
+        let is_given_up = !is_wanted(new) && new.status.state < TaskState::STARTING;
         let is_old = |old: &&&Arc<Task>| {
-            new.desired_state < TaskState::RUNNING
+            let waits_for_old = new.desired_state < TaskState::RUNNING
                 && old.desired_state >= TaskState::RUNNING
-                && (old.desired_state <= TaskState::COMPLETE) == only_pulls(new)
-                && instance(view, old) == instance(view, new)
+                && is_wanted(old) == only_pulls(new);
+            let leaves_old =
+                is_given_up && is_started(old) && old.created_index < new.created_index;
+            (waits_for_old || leaves_old) && instance(view, old) == instance(view, new)
         };
         others.iter().find(is_old)
     };
