@@ -23,6 +23,12 @@ pub const SENT_FILE_LABEL: &str = "swarm.sent-file";
 /// The label with which a deployment lets a service create a deleted folder again. Each value counts once.
 pub const FRESH_START_LABEL: &str = "swarm.stack.fresh-start";
 
+/// The label with the group of a service, whose members form one clustered program.
+pub const GROUP_LABEL: &str = "swarm.stack.group";
+
+/// The label with the services that must be healthy before this one starts, separated by commas.
+pub const NEEDS_HEALTHY_LABEL: &str = "swarm.stack.needs-healthy";
+
 /// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
 /// its settings for updates.
 const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";
@@ -33,6 +39,24 @@ const FIRST_HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Whether the service with these annotations is from `swarmctl up`.
 pub fn is_of_project(service: &Annotations) -> bool {
     service.labels.contains_key(COMPOSE_LABEL)
+}
+
+/// Returns the alias that Compose gives to the first container of a service, such as `shop-web-1`.
+pub fn first_container_alias<'a>(service: &Annotations, aliases: &'a [String]) -> Option<&'a str> {
+    let is_first_of_key = |alias: &str, key: &str| {
+        let project = alias.strip_suffix(&format!("-{key}-1"));
+        project.is_some_and(|project| service.name.starts_with(project))
+    };
+    let first =
+        aliases.iter().find(|alias| aliases.iter().any(|key| is_first_of_key(alias, key)))?;
+
+    is_of_project(service).then_some(first)
+}
+
+/// Returns the name of the container in a slot, such as `shop-web-2`.
+pub fn slot_alias(service: &Annotations, aliases: &[String], slot: u64) -> Option<String> {
+    let stem = first_container_alias(service, aliases)?.strip_suffix('1')?;
+    (slot > 0).then(|| format!("{stem}{slot}"))
 }
 
 /// Returns how long a container of a service runs on although it has never passed its health check. Compose stops no

@@ -114,6 +114,10 @@ finding_codes! {
     ImageOfDeployer = "image-of-deployer", Warning;
     /// Another container has the `container_name` of a service.
     NameTaken = "name-taken", Warning;
+    /// Services look like the members of one clustered program, and have no group.
+    GroupSuggested = "group-suggested", Warning;
+    /// Members of a group have their data on one node.
+    MembersTogether = "members-together", Warning;
     /// A container may be unable to read a sent file.
     FileUnreadable = "file-unreadable", Warning;
     /// A sent file cannot be written.

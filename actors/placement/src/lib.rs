@@ -8,6 +8,7 @@ extern crate actors_runtime;
 pub mod allocator;
 pub mod bindings;
 pub mod canary;
+mod group;
 pub mod lost;
 pub mod pull;
 pub mod scheduler;

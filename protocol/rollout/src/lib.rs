@@ -5,6 +5,7 @@
 
 pub mod compare;
 pub mod convergence;
+pub mod group;
 pub mod health;
 pub mod mounts;
 pub mod object;

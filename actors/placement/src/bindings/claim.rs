@@ -22,7 +22,7 @@ use super::{
     ties::tie_of,
     users_on,
 };
-use crate::spec::satisfies_constraints;
+use crate::{group, spec::satisfies_constraints};
 
 /// What the volumes of a task mean for its placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,8 +210,8 @@ fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> C
 /// created on the same node, because a later service may mount several volumes of the project.
 fn home_of_project(view: &View, task: &Task) -> Option<VolumeHome> {
     let stack = task.spec.instructions().volume_sharing_stack()?;
-    // Replicas that only have volumes of their own share nothing, and may spread over the nodes.
-    if task.spec.binding_mounts().all(|mount| mount.is_per_slot()) {
+    // Members of a group, and replicas that only have volumes of their own, may spread over the nodes.
+    if group::is_member(task) || task.spec.binding_mounts().all(|mount| mount.is_per_slot()) {
         return None;
     }
 

@@ -1,6 +1,7 @@
 //! `x-swarm`: the settings that Docker does not have.
 
 use protocol::{
+    compose_project::GROUP_LABEL,
     settings::{self, SERVICE},
     swarm::HttpRoute,
     wire::ServiceSpec,
@@ -14,6 +15,9 @@ use crate::{
 };
 
 const KEY: &str = "x-swarm";
+
+/// The key of a service's group. It becomes a label, so that a change replaces no task.
+const GROUP_KEY: &str = "group";
 
 /// Adds the settings under `x-swarm` to a spec, and then the settings that its labels stand for.
 pub(super) fn add(
@@ -53,6 +57,10 @@ fn add_setting(
     spec: &mut ServiceSpec,
     scope: &mut StackScope<'_, '_>,
 ) -> Result<()> {
+    if key == GROUP_KEY {
+        return set_group(node, spec);
+    }
+
     let name = key.replace('_', "-");
     let Some(setting) = SERVICE.iter().find(|setting| setting.names().any(|own| own == name))
     else {
@@ -79,9 +87,22 @@ fn add_setting(
     setting.set(spec, node.text()?).map_err(|why| node.error(why))
 }
 
+fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
+    let name = node.text()?;
+    if name.is_empty() {
+        return Err(node.error("give the group a name, such as `etcd`"));
+    }
+    if spec.is_job() {
+        return Err(node.error("a job cannot be a member of a group: remove this key"));
+    }
+
+    spec.annotations.get_or_insert_default().labels.insert(GROUP_LABEL.to_owned(), name.to_owned());
+    Ok(())
+}
+
 /// Returns the error for a key that names no setting. It suggests the nearest key, or lists all.
 fn unknown_key(key: &str, node: &Node) -> Diagnostic {
-    let names = SERVICE.iter().flat_map(|setting| setting.names());
+    let names = SERVICE.iter().flat_map(|setting| setting.names()).chain([GROUP_KEY]);
     let known: Vec<_> = names.map(|name| name.replace('-', "_")).collect();
 
     let otherwise = format!("use one of {}", known.join(", "));

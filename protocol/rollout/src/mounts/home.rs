@@ -11,7 +11,7 @@ use protocol::{
 };
 
 use super::{MountPlanner, RESET_ADVICE, bind_mounts};
-use crate::object::node;
+use crate::{group::group_of, object::node};
 
 /// Whether a node could run the containers of a service, as far as the node describes itself.
 pub fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
@@ -109,7 +109,8 @@ impl MountPlanner<'_> {
         {
             // A service whose volumes are elsewhere gets its files as from another machine.
             let has_volumes_elsewhere = node_of_volumes.is_some_and(|node_id| node_id != local);
-            let is_free = !self.has_records(spec) && !has_volumes_elsewhere;
+            let is_free =
+                !self.has_records(spec) && !has_volumes_elsewhere && group_of(spec).is_none();
             if needs_node || is_free {
                 return Ok(Some(local.to_owned()));
             }

@@ -5,6 +5,7 @@ mod chores;
 mod claims;
 pub mod consequences;
 pub mod data;
+mod groups;
 mod mounted_files;
 mod replacements;
 mod snapshot;
@@ -91,6 +92,8 @@ impl Plan {
         )?;
 
         let wanted = Vec::from_iter(snapshot::wanted_specs(&request));
+        findings.extend(groups::suggestions(&wanted));
+        findings.extend(groups::shared_nodes(&wanted, |name| cluster.tasks_of(name)));
         let data_facts = facts.data.unwrap_or_default();
         let mut staying = request.inactive_services.clone();
         if !request.prune {

@@ -20,7 +20,7 @@ use self::handover::FreedClaims;
 pub(crate) use self::handover::conflicts_with_route;
 pub use self::{
     handover::ports_conflict,
-    order::{Operation, awaited_version, goal, revives},
+    order::{MemberState, Operation, awaited_version, goal, revives},
 };
 use crate::compare;
 

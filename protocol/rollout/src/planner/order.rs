@@ -3,14 +3,22 @@
 //! A *step* is what a rollout does to one service. A *holder* is a service that still has a port or route which another
 //! service needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::swarm::{
-    DependencyCondition, ReplaceCause, RolloutStep, rollout_options::Wait, rollout_step::Action,
+use protocol::{
+    swarm::{
+        DependencyCondition, ReplaceCause, RolloutStep, rollout_options::Wait, rollout_step::Action,
+    },
+    wire::update_status::UpdateState,
 };
 
 use super::Planner;
-use crate::convergence::Stage;
+use crate::{
+    convergence::{ServiceSnapshot, Stage},
+    group::group_of,
+    health::has_failed_update,
+    object::task::is_wanted,
+};
 
 /// A write for the step at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +39,38 @@ impl Operation {
     }
 }
 
+/// How a member of a group is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemberState {
+    /// It lacks a task that serves.
+    Unready,
+    /// It serves, but its update has not ended.
+    Updating,
+    /// It serves, and will go on.
+    Settled,
+}
+
+impl MemberState {
+    /// Judges a member. `is_written` says whether the rollout has changed it, so that only its new tasks count.
+    pub fn of(seen: &ServiceSnapshot, is_written: bool) -> Self {
+        let serving = Vec::from_iter(
+            seen.tasks.iter().filter(|task| is_wanted(task) && seen.condition(task).is_serving()),
+        );
+        if (serving.len() as u64) < seen.desired {
+            return Self::Unready;
+        }
+
+        let update = seen.service.update_status.as_ref().map(|status| status.state());
+        let is_monitored =
+            matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));
+        let has_old_task = serving.iter().any(|task| !seen.up_to_date.contains(&task.id));
+        let is_incomplete = has_old_task || has_failed_update(&seen.service);
+
+        if is_monitored || (is_written && is_incomplete) { Self::Updating } else { Self::Settled }
+    }
+}
+
 impl Planner {
     /// Returns the writes that need not wait any longer, in their order. `has_reached` says whether
     /// the tasks of a service have come as far as a stage.
@@ -40,13 +80,45 @@ impl Planner {
         wait: Wait,
         has_reached: impl Fn(&str, Stage) -> bool,
     ) -> Vec<Operation> {
+        // Unready members take no turns, so this ignores groups.
+        self.due_in_turns(steps, wait, has_reached, |_| MemberState::Unready)
+    }
+
+    /// The same, but a member of a group that serves is updated only while all other members are settled.
+    pub fn due_in_turns(
+        &self,
+        steps: &[RolloutStep],
+        wait: Wait,
+        has_reached: impl Fn(&str, Stage) -> bool,
+        state_of: impl Fn(&RolloutStep) -> MemberState,
+    ) -> Vec<Operation> {
         let mut progress = StepProgress::new(steps);
         let mut due = Vec::new();
         let mut first_holder = None;
 
         for (position, step) in steps.iter().enumerate().filter(|(_, step)| !step.is_done) {
+            let fellows = self.fellow_members(steps, step);
+            let is_serving_member = !fellows.is_empty() && state_of(step) != MemberState::Unready;
+            let is_settled = |fellow: &usize| {
+                !due.contains(&Operation::Apply(*fellow))
+                    && state_of(&steps[*fellow]) == MemberState::Settled
+            };
+            if is_serving_member && !fellows.iter().all(is_settled) {
+                continue;
+            }
+
+            let behind_fellows = if is_serving_member {
+                BTreeSet::new()
+            } else {
+                self.with_dependents(steps, &fellows)
+            };
             let are_dependencies_met = self.dependencies(step).all(|(name, condition)| {
                 let Some(dependency) = progress.awaited_position(name) else { return true };
+                // An unready member goes first, so it cannot wait for the others.
+                if behind_fellows.contains(name) {
+                    return true;
+                }
+
                 let is_ready = || wait == Wait::Nothing || has_reached(name, stage(condition));
                 progress.is_written[dependency] && is_ready()
             });
@@ -73,6 +145,40 @@ impl Planner {
             due.push(Operation::ReleasePorts(holder));
         }
         due
+    }
+
+    /// Returns the services at some positions, and all that wait for them, directly or not.
+    fn with_dependents<'s>(
+        &self,
+        steps: &'s [RolloutStep],
+        positions: &[usize],
+    ) -> BTreeSet<&'s str> {
+        let mut names =
+            BTreeSet::from_iter(positions.iter().map(|position| steps[*position].name.as_str()));
+        let Some(&first) = positions.first() else { return names };
+
+        // Each step comes after its dependencies.
+        for step in &steps[first..] {
+            if self.dependencies(step).any(|(name, _)| names.contains(name)) {
+                names.insert(&step.name);
+            }
+        }
+        names
+    }
+
+    /// Returns the positions of the other existing members in the group of a step, if that step is an update.
+    fn fellow_members(&self, steps: &[RolloutStep], step: &RolloutStep) -> Vec<usize> {
+        let group_of_step = |step: &RolloutStep| self.spec(&step.name).and_then(group_of);
+        let Some(group) = group_of_step(step).filter(|_| step.action() == Action::Update) else {
+            return Vec::new();
+        };
+
+        let is_fellow = |other: &RolloutStep| {
+            other.name != step.name
+                && other.action() != Action::Create
+                && group_of_step(other) == Some(group)
+        };
+        (0..steps.len()).filter(|position| is_fellow(&steps[*position])).collect()
     }
 }
 

@@ -18,7 +18,8 @@ use protocol::{
 };
 use rollout::{
     convergence::{ServiceWait, Stage, Step},
-    planner::{Planner, awaited_version, goal},
+    group::group_of,
+    planner::{MemberState, Planner, awaited_version, goal, is_change},
 };
 
 use super::{
@@ -119,6 +120,15 @@ impl Rollouts {
     }
 }
 
+fn member_state(view: &View, step: &RolloutStep) -> MemberState {
+    match observe::service(view, step) {
+        Some(service) => {
+            MemberState::of(&observe::snapshot(view, service), step.is_done && is_change(step))
+        }
+        None => MemberState::Unready,
+    }
+}
+
 fn sweep_and_finish(view: &View, stack: &Stack, end: RolloutEnd) -> StackWrite {
     let sweep = match end {
         RolloutEnd::Completed => PayloadSweep::after_success(view, stack),
@@ -209,7 +219,9 @@ impl FollowedRollout {
         }
 
         let has_reached = |name: &str, stage| self.has_reached(name, stage);
-        let due = self.planner.due(&stack.steps, options.wait(), has_reached);
+        let due = self.planner.due_in_turns(&stack.steps, options.wait(), has_reached, |step| {
+            member_state(view, step)
+        });
         if let Some(&first) = due.first()
             && !lacks_port(view, stack, &self.planner, first)
         {
@@ -294,7 +306,9 @@ impl FollowedRollout {
 
         for step in stack.steps.iter().filter(|step| step.is_done) {
             let name = &step.name;
-            let goal = goal(step, until);
+            // Other members wait for this one, so its failure must end the rollout.
+            let is_member = self.planner.spec(name).and_then(group_of).is_some();
+            let goal = goal(step, if is_member { Wait::All } else { until });
             let new_wait = || ServiceWait::new(awaited_version(step), goal);
             let wait = self.waits.entry(name.clone()).or_insert_with(new_wait);
             // The goal of an existing wait rises when the last service is written.

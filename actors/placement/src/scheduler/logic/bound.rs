@@ -4,7 +4,7 @@
 //! the class of all tasks with the same requirements, and `steps` is the work that the current pass
 //! of the scheduler may still do.
 
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use protocol::{
     constraint::Constraint,
@@ -28,7 +28,7 @@ use crate::{
         Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, has_image_volumes,
         shared_constraints,
     },
-    singleton, succession,
+    group, singleton, succession,
 };
 
 /// A node that can run a task, and the cluster volumes that the task gets there.
@@ -279,7 +279,8 @@ impl SchedulerState {
         let suits_sharers =
             |info: &NodeInfo| constraints.iter().all(|constraint| constraint.matches(&info.node));
         let best = self
-            .best_node(candidates, kind, suits_sharers)
+            .node_with_fewest_members(task, candidates, kind, suits_sharers)
+            .or_else(|| self.best_node(candidates, kind, suits_sharers))
             .or_else(|| self.best_node(candidates, kind, |_| true))?;
 
         let volumes = VolumeUser::of(&self.view, task).map(|user| user.volumes).unwrap_or_default();
@@ -299,6 +300,28 @@ impl SchedulerState {
         };
         self.best_node(candidates, kind, |info| suits_sharers(info) && is_unused(info))
             .or(Some(best))
+    }
+
+    /// Returns the best of the candidates with the fewest tasks of a task's group. `None` if it has no group.
+    fn node_with_fewest_members(
+        &self,
+        task: &Task,
+        candidates: &Candidates,
+        kind: &EquivalenceClass,
+        suits: impl Fn(&NodeInfo) -> bool,
+    ) -> Option<ChosenNode> {
+        let members = group::members(&self.view, task);
+        if members.is_empty() {
+            return None;
+        }
+
+        let count_on = |info: &NodeInfo| -> u64 {
+            members.iter().map(|member| info.staying(member).of_service).sum()
+        };
+        let counts = BTreeSet::from_iter(self.nodes.all().map(count_on));
+        counts.into_iter().find_map(|count| {
+            self.best_node(candidates, kind, |info| count_on(info) == count && suits(info))
+        })
     }
 
     /// Brings the candidate nodes of a class up to date, and returns the number of steps that this

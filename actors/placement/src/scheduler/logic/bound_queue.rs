@@ -12,11 +12,15 @@ use std::{
 
 use protocol::{id::TaskId, objects::Task};
 
+use crate::group;
+
 /// Whether a pending task belongs in the [`BoundQueue`], because its slot decides where or when it can run. A
-/// singleton waits for the slot's previous task. The others return to the slot's data, which is in local
+/// singleton waits for the slot's previous task, and a member of a group avoids the other members.
+/// The others return to the slot's data, which is in local
 /// volumes or in volumes that the image declares.
 pub(super) fn is_placed_alone(task: &Task) -> bool {
     task.spec.is_singleton()
+        || group::is_member(task)
         || task.spec.may_have_local_volumes()
         || task.spec.may_mount_project_paths()
 }

@@ -1,5 +1,6 @@
 //! Table tests of the planner, and the services that they share.
 
+mod groups;
 mod handover;
 mod order;
 mod steps;

@@ -1,0 +1,21 @@
+//! Groups: the services of a stack that are the members of one clustered program, such as etcd.
+
+use protocol::{compose_project::GROUP_LABEL, wire::ServiceSpec};
+
+use crate::NAMESPACE_LABEL;
+
+/// Identifies a group in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Group<'s> {
+    pub stack: &'s str,
+    pub name: &'s str,
+}
+
+/// Returns the group of which a service is a member.
+pub fn group_of(spec: &ServiceSpec) -> Option<Group<'_>> {
+    Some(Group {
+        name: spec.label(GROUP_LABEL)?,
+        stack: spec.label(NAMESPACE_LABEL).unwrap_or_default(),
+    })
+}
