@@ -49,6 +49,7 @@ const FILES: &[&str] = &[
     "swarm/v1/project_data.proto",
     "swarm/v1/project_facts.proto",
     "swarm/v1/replication.proto",
+    "swarm/v1/restarts.proto",
     "swarm/v1/sent_folders.proto",
     "swarm/v1/stacks.proto",
     "swarm/v1/summary.proto",
@@ -207,8 +208,10 @@ fn configure() -> tonic_prost_build::Builder {
     // Few services and tasks have these fields. Unboxed, the fields would make all of them larger.
     builder
         .boxed(".docker.swarmkit.v1.ContainerStatus.image_volumes")
+        .boxed(".docker.swarmkit.v1.ContainerStatus.restarts")
         .boxed(".docker.swarmkit.v1.Service.stable")
         .boxed(".docker.swarmkit.v1.Service.workload")
+        .boxed(".docker.swarmkit.v1.Task.restart_permit")
         .boxed(".swarm.v1.CompareFolderRequest.rules")
         .boxed(".swarm.v1.FolderComparison.merge")
         .boxed(".swarm.v1.GetStackResponse.data")

@@ -21,13 +21,17 @@ pub const METADATA_KEY: &str = "swarm-features";
 /// The feature of nodes that can hold, send and restore the paths of projects, and mount parts.
 pub const PROJECT_PATHS: &str = "project-paths";
 
+/// The feature of nodes that know restart permits and lasting addresses.
+pub const LASTING_CONTAINERS: &str = "lasting-containers";
+
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 10] = [
+const OTHERS: [&str; 11] = [
     cluster_image::FEATURE,
     exec::SETTINGS_FEATURE,
+    LASTING_CONTAINERS,
     NETWORK_OF,
     PLANS_FEATURE,
     PROJECT_PATHS,

@@ -35,6 +35,7 @@ pub mod overlay;
 pub mod project_path;
 pub mod raftpb;
 pub mod reason;
+pub mod restarts;
 pub mod restore;
 pub mod rpc;
 pub mod sent_folder;

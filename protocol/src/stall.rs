@@ -62,6 +62,11 @@ impl Task {
         self.status.state == TaskState::REJECTED && &*self.status.message == ABANDONED
     }
 
+    /// Whether the node reports that it makes no progress with a restart of the container.
+    pub fn has_stalled_restart(&self) -> bool {
+        self.is_restarting() && self.status.message.starts_with(STALLED)
+    }
+
     /// Returns the nodes that the successor of a released task avoids. Empty for all other tasks.
     pub fn tried_nodes(&self) -> Vec<NodeId> {
         let list = self.annotations.as_ref().and_then(|own| own.labels.get(TRIED_NODES_LABEL));

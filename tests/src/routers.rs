@@ -208,6 +208,7 @@ pub(crate) async fn follow(cluster: &Cluster, id: &NodeId, epoch: Epoch, of: &Di
     let channels = cluster.routers.change(id, |router| NetworkChannels {
         wanted: router.wanted.clone(),
         report: router.report.subscribe(),
+        has_leader: Default::default(),
     });
     follow_networks(listen, channels).await;
 }

@@ -6,9 +6,12 @@
 extern crate actors_runtime;
 
 pub mod allocator;
+pub mod attempts;
 pub mod bindings;
 pub mod canary;
 mod group;
+pub mod lasting;
+pub mod lasting_address;
 pub mod lost;
 pub mod pull;
 pub mod scheduler;

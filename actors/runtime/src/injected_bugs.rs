@@ -135,6 +135,14 @@ mod bugs {
         ObstaclesIgnored,
         /// The leader leaves it to the client to give a renamed service its routes.
         HandoverLeftToClient,
+        /// A node restarts a container although its task was told to stop.
+        StoppedTaskRestarted,
+        /// A node restarts a container while a process of its last run is left.
+        RestartsBesideSurvivor,
+        /// The leader publishes a lasting address for a task and for its successor.
+        AddressHeldTwice,
+        /// A node restarts a container after a reboot without asking a manager.
+        RestartUnconfirmed,
     }
 
     thread_local! {

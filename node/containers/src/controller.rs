@@ -7,7 +7,7 @@ use actors_agent::agent::traits::{
 };
 use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
 use protocol::{
-    swarm::{ExecStart, TerminalSize},
+    swarm::{ExecStart, TerminalSize, container_exit::Cause},
     wire,
 };
 use tokio::time::Instant;
@@ -18,8 +18,9 @@ use super::container::TaskContainer;
 pub(super) struct DockerController(pub(super) Rc<TaskContainer>);
 
 impl Controller for DockerController {
-    fn update(&self, _: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        // A task's spec never changes, and its other fields do not affect a container.
+    fn update(&self, task: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        // A task's spec never changes. Of its other fields, only the permit affects a container.
+        self.0.set_permit(task);
         Box::pin(async { Ok(()) })
     }
 
@@ -49,6 +50,24 @@ impl Controller for DockerController {
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
         Box::pin(async move { container.wait().await })
+    }
+
+    fn exit_cause(&self) -> Option<Cause> {
+        self.0.exit_cause()
+    }
+
+    fn hold(&self) {
+        self.0.keep_stopped();
+    }
+
+    fn await_last_process(&self) -> LocalBoxFuture<'static, ()> {
+        let container = self.0.clone();
+        Box::pin(async move { container.await_last_process().await })
+    }
+
+    fn restart(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.restart().await })
     }
 
     fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

@@ -3,6 +3,10 @@
 //! An engine that stops first closes its socket. The open stream still gets `kill` and `die` for
 //! each container, and then ends. The next engine only shows an exit code, which may be 0.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 /// How far the engine has come with stopping a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum StopProgress {
@@ -18,10 +22,13 @@ pub(super) struct EventHistory {
     stop: StopProgress,
     /// Whether the stream has ended since the container was last seen running.
     has_gap: bool,
+    last_signal_at: Option<Instant>,
 }
 
 impl EventHistory {
     pub(super) fn record_signal(&mut self) {
+        self.last_signal_at = Some(Instant::now());
+
         // A new stream repeats old events, and those may be signals that ended nothing.
         if self.stop == StopProgress::NotBegun && !self.has_gap {
             self.stop = StopProgress::Signalled;
@@ -45,9 +52,21 @@ impl EventHistory {
         }
     }
 
+    /// Forgets the stop of an earlier run, which a new stream repeats.
+    pub(super) fn record_restarted(&mut self) {
+        if self.is_stopped() {
+            self.stop = StopProgress::NotBegun;
+        }
+    }
+
     /// Whether the container has ended after a signal of the engine, and so not by itself.
     pub(super) fn is_stopped(self) -> bool {
         self.stop == StopProgress::Stopped
+    }
+
+    /// Whether the signal before the end is recent. An older one, such as that of a reload, has not stopped the container.
+    pub(super) fn is_stopped_within(self, time: Duration) -> bool {
+        self.is_stopped() && self.last_signal_at.is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Whether an exit with 0 is due to the end of the engine. A task that is expected to finish

@@ -183,9 +183,12 @@ impl EventSubscription {
     }
 
     /// Records that an inspection has found the container running.
-    pub(super) fn record_running(&self) {
+    pub(super) fn record_running(&self, is_restarted: bool) {
         if let Some(sender) = self.events.subscribed.borrow().get(&self.container) {
             record_quietly(sender, EventHistory::record_running);
+            if is_restarted {
+                record_quietly(sender, EventHistory::record_restarted);
+            }
         }
     }
 

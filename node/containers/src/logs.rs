@@ -28,7 +28,7 @@ const TIME_BYTES: usize = "2026-01-02T03:04:05.000000006Z ".len();
 /// How much of a line is read at once, with its time. The engine itself divides longer ones.
 const PART_BYTES_MAX: usize = TIME_BYTES + (16 << 10);
 
-type LogLines = LocalBoxStream<'static, Result<LogLine, ExecutorError>>;
+pub(super) type LogLines = LocalBoxStream<'static, Result<LogLine, ExecutorError>>;
 
 /// Streams the log of a task's container. If it is not followed, a container that has not started
 /// has no log; otherwise the log begins when `has_started` changes. If the engine ends the log of a

@@ -52,10 +52,14 @@ const CHECK_OUTPUT_CHARACTERS_MAX: usize = 500;
 pub(super) struct ObservedContainer {
     pub(super) phase: ContainerPhase,
     pub(super) created: Option<OffsetDateTime>,
+    /// When its present or last run began.
+    pub(super) started: Option<OffsetDateTime>,
+    /// Whether any of its runs has ended.
+    pub(super) has_ended_before: bool,
     /// When it started and ended, in seconds since 1970.
     pub(super) lifetime: Option<RangeInclusive<i64>>,
     pub(super) has_health_check: bool,
-    /// How long it had run at the end of its last health check, if that has failed in its first run.
+    /// How long it had run at the end of its last health check, if that has failed.
     pub(super) age_at_failed_check: Option<Duration>,
     /// Whether it was created in the ingress network.
     pub(super) has_ingress: bool,
@@ -78,7 +82,7 @@ pub(super) enum ContainerPhase {
     /// It runs, and its first health check has not succeeded yet.
     Starting,
     Running,
-    /// It runs, but its health checks fail or it was restarted. Contains the error.
+    /// It runs, but its health checks fail. Contains the error.
     Unhealthy(ExecutorError),
     /// It has ended, with this result.
     Ended(Result<(), ExecutorError>),
@@ -177,6 +181,8 @@ impl ObservedContainer {
 
         Self {
             created: OffsetDateTime::parse(text(&container["Created"]), &Rfc3339).ok(),
+            started: OffsetDateTime::parse(text(&state["StartedAt"]), &Rfc3339).ok(),
+            has_ended_before: has_ended_before(state),
             lifetime: lifetime(state),
             has_ingress: ingress.is_some(),
             phase: phase(state, failures),
@@ -188,6 +194,7 @@ impl ObservedContainer {
                 pid: number("Pid").unwrap_or_default(),
                 exit_code: number("ExitCode").unwrap_or_default(),
                 image_volumes: Some(Box::new(declared_volumes(container))),
+                restarts: None,
             },
             ports,
             settings: ChangeableSettings::new(container),
@@ -235,9 +242,6 @@ fn phase(state: &Value, failures: i64) -> ContainerPhase {
             ContainerPhase::Ended(unhealthy.map_or_else(|| exit(state), Err))
         }
         "removing" => ContainerPhase::Removing,
-        _ if has_ended_before(state) => ContainerPhase::Unhealthy(ExecutorError::Failed(
-            "the container was restarted outside of swarmd".to_owned(),
-        )),
         "running" => unhealthy.map_or_else(|| health(state), ContainerPhase::Unhealthy),
         _ => ContainerPhase::Running,
     }
@@ -287,7 +291,7 @@ fn unhealthy(state: &Value, failures: i64) -> Option<ExecutorError> {
 /// times are the engine's, so they survive a restart of this daemon.
 fn age_at_failed_check(state: &Value) -> Option<Duration> {
     let has_failed = state["Health"]["FailingStreak"].as_i64()? > 0;
-    if !has_failed || has_ended_before(state) {
+    if !has_failed {
         return None;
     }
 
@@ -414,7 +418,7 @@ mod tests {
             ),
             (
                 json!({ "Status": "restarting", "FinishedAt": "2026-01-02T03:04:05Z" }),
-                ContainerPhase::Unhealthy(failed("the container was restarted outside of swarmd")),
+                ContainerPhase::Running,
             ),
             (json!({ "Status": "removing" }), ContainerPhase::Removing),
         ] {

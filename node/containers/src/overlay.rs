@@ -72,11 +72,33 @@ impl TaskOverlays<'_> {
                 Ok(Routers::new())
             }
             Err(NotRouted::Unavailable(reason)) => Err(ExecutorError::Temporary(reason)),
+            Err(NotRouted::Pending) if container.is_none() && self.may_have_lasting_address() => {
+                Err(ExecutorError::InProgress(
+                    "waiting for the address of the previous task".to_owned(),
+                ))
+            }
             Err(NotRouted::Pending) => {
                 let text = "waiting for the leader to send the overlay networks";
                 Err(ExecutorError::Temporary(text.to_owned()))
             }
         }
+    }
+
+    /// The same for a task that only pulls. The routers learn of a task with a lasting address only after the end of its
+    /// predecessor, which waits for the pull. Such a task gets placeholders, with which its spec can be checked.
+    pub(super) async fn routers_for_pull(&self) -> Result<Routers, ExecutorError> {
+        if !self.may_have_lasting_address() {
+            return self.routers(None).await;
+        }
+        Ok(self
+            .setup(None)
+            .addresses()
+            .map(|address| (address.network_id.clone(), Default::default()))
+            .collect())
+    }
+
+    fn may_have_lasting_address(&self) -> bool {
+        self.task.endpoint.as_ref().is_some_and(|endpoint| !endpoint.lasting_addresses.is_empty())
     }
 
     /// Whether the container can run without routers after an error, which is then logged.
@@ -160,6 +182,13 @@ impl TaskOverlays<'_> {
             && !self.task.networks.is_empty()
         {
             network.stop_traffic(&self.task.id);
+        }
+    }
+
+    /// Reverts [`Self::stop_traffic`].
+    pub(super) fn resume_traffic(&self) {
+        if let Some(network) = &self.node.network {
+            network.resume_traffic(&self.task.id);
         }
     }
 

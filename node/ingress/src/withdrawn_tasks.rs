@@ -1,38 +1,29 @@
-//! Keeps the dead and unhealthy containers of this node out of its HTTP routes, without a leader.
+//! Keeps dead, unhealthy and unreachable containers out of the HTTP routes of this node, without a leader.
 
-use protocol::swarm::{HttpTable, NetworkReport};
+use protocol::swarm::HttpTable;
 use tokio::sync::watch;
 
-/// Removes the tasks that `report` lists as withdrawn from `table`. It follows both, because a
-/// leader sends such a task again until it has stored the task's end.
+/// Copies each `received` table to `served`, without the tasks that are withdrawn at the time.
 pub async fn exclude_withdrawn_tasks(
-    mut report: watch::Receiver<NetworkReport>,
-    table: watch::Sender<Option<HttpTable>>,
+    mut withdrawn: watch::Receiver<Vec<String>>,
+    received: watch::Sender<Option<HttpTable>>,
+    served: watch::Sender<Option<HttpTable>>,
 ) {
-    let mut table_changes = table.subscribe();
+    let mut tables = received.subscribe();
     loop {
-        let withdrawn = report.borrow_and_update().withdrawn_tasks.clone();
-        table.send_if_modified(|table| {
-            table.as_mut().is_some_and(|table| remove_tasks(table, &withdrawn))
-        });
+        let mut table = tables.borrow_and_update().clone();
+        let task_ids = withdrawn.borrow_and_update().clone();
+        for service in table.iter_mut().flat_map(|table| table.services.values_mut()) {
+            service.tasks.retain(|id, _| !task_ids.contains(id));
+        }
+        served.send_if_modified(|served| std::mem::replace(served, table) != *served);
 
         tokio::select! {
             biased;
-            Ok(()) = report.changed() => {}
-            _ = table_changes.changed() => {}
+            Ok(()) = withdrawn.changed() => {}
+            _ = tables.changed() => {}
         }
     }
-}
-
-/// Returns whether the table had any of the tasks.
-fn remove_tasks(table: &mut HttpTable, task_ids: &[String]) -> bool {
-    let mut is_changed = false;
-    for task_id in task_ids {
-        for service in table.services.values_mut() {
-            is_changed |= service.tasks.remove(task_id).is_some();
-        }
-    }
-    is_changed
 }
 
 #[cfg(test)]
@@ -51,16 +42,21 @@ mod tests {
     }
 
     #[test]
-    fn withdrawn_task_stays_out_of_the_routes_although_the_leader_repeats_it() {
-        let withdrawn_tasks = vec!["dead".to_owned()];
-        let report = watch::Sender::new(NetworkReport { withdrawn_tasks, ..Default::default() });
-        let table = watch::Sender::new(None);
-        let mut excluding = pin!(exclude_withdrawn_tasks(report.subscribe(), table.clone()));
+    fn task_stays_out_of_the_routes_until_its_withdrawal_ends() {
+        let withdrawn = watch::Sender::new(vec!["dead".to_owned()]);
+        let received = watch::Sender::new(None);
+        let served = watch::Sender::new(None);
+        let mut excluding =
+            pin!(exclude_withdrawn_tasks(withdrawn.subscribe(), received.clone(), served.clone()));
 
         for _ in 0..2 {
-            table.send_replace(Some(table_of(&["dead", "other"])));
+            received.send_replace(Some(table_of(&["dead", "other"])));
             assert_eq!(excluding.as_mut().now_or_never(), None);
-            assert_eq!(*table.borrow(), Some(table_of(&["other"])));
+            assert_eq!(*served.borrow(), Some(table_of(&["other"])));
         }
+
+        withdrawn.send_replace(Vec::new());
+        assert_eq!(excluding.now_or_never(), None);
+        assert_eq!(*served.borrow(), *received.borrow());
     }
 }

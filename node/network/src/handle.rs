@@ -5,7 +5,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    net::Ipv4Addr,
+    net::{Ipv4Addr, SocketAddr},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -13,6 +13,7 @@ use std::{
 use actors_agent::agent::traits::{NetworkChannels, WantedNetworks};
 use actors_runtime::supervision::{Address, Tree};
 use ipnet::Ipv4Net;
+use node_os::background::supervise;
 use protocol::{
     overlay::{DataPath, PRIVATE_ADDRESS_LABEL, SUBNETS_LABEL, key_label},
     stop,
@@ -30,10 +31,12 @@ use crate::{
         conntrack, container,
         host::is_local,
         namespace::within,
+        router,
         router::{boot_id, link_alias, link_name},
     },
     logic::{container::ContainerSetup, router::has_outage},
     machine::NameSources,
+    peer_watch::watch_peers,
     programmer::{Config, LeaveMachine, NetworkProgrammer, SharedNetwork, blocking},
     surroundings::described_subnets,
 };
@@ -49,7 +52,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The link of the host through which containers join a router.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouterLink {
     /// The name of the link.
     pub name: String,
@@ -105,6 +108,9 @@ impl NodeNetwork {
         let shared = Arc::new(SharedNetwork::new(config));
         let for_actor = shared.clone();
         let programmer = tree.child("network", move |_| NetworkProgrammer::new(for_actor.clone()));
+        let for_pings = shared.clone();
+        supervise(tree, "peer-watch", move || watch_peers(for_pings.clone()));
+
         let (data_path, polls) = (watch::Sender::default(), Arc::new(Semaphore::new(1)));
         Self { shared, programmer, data_path, first_subnets: Arc::default(), polls }
     }
@@ -114,7 +120,13 @@ impl NodeNetwork {
         NetworkChannels {
             wanted: self.shared.wanted.clone(),
             report: self.shared.report.subscribe(),
+            has_leader: self.shared.has_leader.clone(),
         }
+    }
+
+    /// Returns the IDs of the tasks that this node keeps out of its pools, whatever the leader says.
+    pub fn excluded_tasks(&self) -> watch::Receiver<Vec<String>> {
+        self.shared.excluded.subscribe()
     }
 
     /// Returns the labels from which the leader plans overlay networks: this node's address for
@@ -275,7 +287,36 @@ impl NodeNetwork {
 
     /// Adds the routes and rules of a container that has started. A repetition changes nothing.
     pub async fn complete(&self, pid: i32, setup: ContainerSetup) -> io::Result<()> {
-        blocking(move || container::complete(pid, &setup)).await
+        let state = self.shared.applied.borrow().state.clone();
+        let node = self.shared.node.clone();
+
+        blocking(move || {
+            // An earlier container, or an earlier run, may have had the address with another MAC address.
+            for task in setup.addresses() {
+                let settings = state
+                    .networks
+                    .networks
+                    .get(&task.network_id)
+                    .and_then(|network| network.settings.as_ref());
+                if let Some(namespace) =
+                    settings.and_then(|settings| node.open_namespace(settings.vxlan_id))
+                {
+                    router::forget_container(&namespace, task.address)?;
+                }
+            }
+            container::complete(pid, &setup)
+        })
+        .await
+    }
+
+    /// Leads the clients of a TCP port from the ingress network to a server that listens only on another address.
+    pub async fn translate_port(
+        &self,
+        pid: i32,
+        setup: ContainerSetup,
+        listener: SocketAddr,
+    ) -> io::Result<()> {
+        blocking(move || container::translate_port(pid, &setup, listener)).await
     }
 
     /// Removes the rules for name resolution that [`Self::complete`] has added, from a container
@@ -315,7 +356,7 @@ impl NodeNetwork {
         }
     }
 
-    /// Takes a dead or unhealthy task out of the pools and names of this machine within a second, which
+    /// Takes a dead or unhealthy task out of the pools and names of this machine at once, which
     /// needs no leader, and asks the leader to do the same on the other machines.
     pub fn stop_traffic(&self, task_id: &str) {
         // A daemon that has just started may not have read the networks of its machine yet.
@@ -324,7 +365,8 @@ impl NodeNetwork {
         self.shared.report.send_if_modified(|report| {
             let applied = self.shared.applied.borrow();
             let may_get_traffic = is_starting
-                || endpoints(&applied, task_id).any(|endpoint| endpoint.state() != State::Drained);
+                || endpoints(&applied, task_id)
+                    .any(|endpoint| endpoint.state() != State::Drained || endpoint.is_fallback);
             let withdrawn = &mut report.withdrawn_tasks;
             if !may_get_traffic || withdrawn.iter().any(|id| id == task_id) {
                 return false;
@@ -334,6 +376,13 @@ impl NodeNetwork {
             withdrawn.push(task_id.to_owned());
             true
         });
+        self.shared.update_exclusions();
+    }
+
+    /// Reverts [`Self::stop_traffic`] for a task whose container is ready again.
+    pub fn resume_traffic(&self, task_id: &str) {
+        self.shared.report.send_modify(|report| report.withdrawn_tasks.retain(|id| id != task_id));
+        self.shared.update_exclusions();
     }
 
     /// Takes a task out of its pools although the task should run, and waits for the other machines.
@@ -353,7 +402,12 @@ impl NodeNetwork {
         timeout(stop::WITHDRAWAL_TIMEOUT, applied.wait_for(is_drained)).await.ok();
 
         let is_service_down = |applied: &AppliedNetworks| {
-            applied.state.networks.networks.values().any(|network| has_outage(network, task_id))
+            applied
+                .state
+                .without_withdrawn()
+                .networks
+                .values()
+                .any(|network| has_outage(network, task_id))
         };
         let mut connections = 0;
         let ended = async {

@@ -13,6 +13,7 @@ mod handle;
 mod kernel;
 mod logic;
 mod machine;
+mod peer_watch;
 mod ports;
 mod programmer;
 pub mod resolver;

@@ -3,6 +3,7 @@
 //! the machine's WireGuard key and the DNS settings of its containers.
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     fs::{self, DirBuilder, File, TryLockError},
     io::{self, Write},
@@ -20,7 +21,10 @@ use protocol::{
 };
 use rand::{Rng, rngs::OsRng};
 
-use crate::kernel::{Describe, ignore_absent, namespace, router::RouterRecord};
+use crate::{
+    kernel::{Describe, ignore_absent, namespace, router::RouterRecord},
+    logic::withdrawal::withdraw,
+};
 
 const FOLDERS: &str = "/run/swarmd-network";
 const NAMESPACES: &str = "/run/netns";
@@ -66,12 +70,29 @@ pub(crate) struct MachineState {
     /// The published ports that answer on IPv6 too.
     #[prost(message, repeated, tag = "11")]
     pub(crate) ipv6_ports: Vec<OverlayPort>,
-    /// The dead and unhealthy tasks of the machine, each with the ID of the node that has found it so.
+    /// The dead, unhealthy and unreachable tasks, each with the ID of the node that has found it so.
     #[prost(btree_map = "string, string", tag = "16")]
     pub(crate) withdrawn_tasks: BTreeMap<String, String>,
 }
 
 impl MachineState {
+    /// Returns the networks as pools and names must show them. `networks` stays as the leader has sent it, so that a
+    /// withdrawal can end without a leader.
+    pub(crate) fn without_withdrawn(&self) -> Cow<'_, NetworkUpdate> {
+        let mut networks = Cow::Borrowed(&self.networks);
+        for task_id in self.withdrawn_tasks.keys() {
+            if self
+                .networks
+                .networks
+                .values()
+                .any(|overlay| overlay.endpoints.contains_key(task_id))
+            {
+                withdraw(networks.to_mut(), task_id);
+            }
+        }
+        networks
+    }
+
     /// Clones everything but the networks, which are large and usually replaced.
     pub(crate) fn clone_without_networks(&self) -> Self {
         Self {

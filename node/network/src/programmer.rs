@@ -3,7 +3,7 @@
 //! for WireGuard.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::Ipv4Addr,
     panic::resume_unwind,
@@ -33,7 +33,7 @@ use crate::{
     apply::{AppliedNetworks, ApplyDepth, MachineNode, problem},
     data_path::AddressSources,
     kernel::{namespace::within, ping::failed_peers, probe::probe, wireguard::probe_encryption},
-    logic::{TCP, withdrawal::is_serving},
+    logic::TCP,
     machine::Machine,
     surroundings::firewall_obstacle,
 };
@@ -72,6 +72,13 @@ pub(crate) struct SharedNetwork {
     pub(crate) wanted: watch::Sender<WantedNetworks>,
     pub(crate) applied: watch::Sender<AppliedNetworks>,
     pub(crate) report: watch::Sender<NetworkReport>,
+    pub(crate) has_leader: watch::Sender<bool>,
+    /// The tasks of other machines that do not answer pings.
+    pub(crate) unreachable: watch::Sender<BTreeSet<String>>,
+    /// Those tasks, and the withdrawn ones of the report.
+    pub(crate) excluded: watch::Sender<Vec<String>>,
+    /// The value of `excluded` at the last attempt to apply it.
+    applied_exclusions: watch::Sender<Vec<String>>,
     /// The version of `wanted` at the last attempt to apply it.
     version: AtomicU64,
     /// Whether the kernel and `nft` have everything that routers need.
@@ -118,12 +125,25 @@ impl SharedNetwork {
             wanted: watch::Sender::default(),
             applied: watch::Sender::default(),
             report: watch::Sender::default(),
+            has_leader: watch::Sender::default(),
+            unreachable: watch::Sender::default(),
+            excluded: watch::Sender::default(),
+            applied_exclusions: watch::Sender::default(),
             version: AtomicU64::new(0),
             is_capable: Mutex::default(),
             can_encrypt: OnceCell::new(),
             firewall: watch::Sender::default(),
             has_left: Arc::default(),
         }
+    }
+
+    /// Follows a change of the withdrawn or the unreachable tasks.
+    pub(crate) fn update_exclusions(&self) {
+        self.excluded.send_if_modified(|excluded| {
+            let mut tasks = self.report.borrow().withdrawn_tasks.clone();
+            tasks.extend(self.unreachable.borrow().iter().cloned());
+            std::mem::replace(excluded, tasks) != *excluded
+        });
     }
 
     /// Fails if the machine lacks something that routers need. Only a success is remembered.
@@ -189,11 +209,10 @@ impl SharedNetwork {
 
     /// Applies the last networks of the leader, and publishes the result.
     async fn apply(&self, depth: ApplyDepth) {
-        let withdrawn = self.report.borrow().withdrawn_tasks.clone();
-        let serves_withdrawn_task = withdrawn
-            .iter()
-            .any(|task_id| is_serving(&self.applied.borrow().state.networks, task_id));
-        if depth == ApplyDepth::Change && !serves_withdrawn_task && self.is_settled().await {
+        let withdrawn = self.excluded.borrow().clone();
+        let has_same_exclusions =
+            self.applied_exclusions.send_replace(withdrawn.clone()) == withdrawn;
+        if depth == ApplyDepth::Change && has_same_exclusions && self.is_settled().await {
             return self.report_applied();
         }
 
@@ -317,11 +336,13 @@ impl NetworkProgrammer {
         let (shared, mut wanted) = (self.shared.clone(), self.shared.wanted.subscribe());
         let mut closed_ports = shared.config.closed_ports.clone();
         closed_ports.mark_unchanged();
+        let mut excluded = shared.excluded.subscribe();
         let applied = async move { shared.apply(depth).await };
         let changed = async move {
             tokio::select! {
                 biased;
                 _ = wanted.changed() => {}
+                _ = excluded.changed() => {}
                 Ok(()) = closed_ports.changed() => {}
                 () = sleep(WATCH_INTERVAL) => {}
             }

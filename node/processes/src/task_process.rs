@@ -274,6 +274,7 @@ impl TaskProcess {
             pid: started.and_then(|started| started.main).map_or(0, |main| main.pid),
             exit_code,
             image_volumes: None,
+            restarts: None,
         }
     }
 

@@ -102,8 +102,13 @@ fn endpoint() -> impl Strategy<Value = wire::Endpoint> {
 
 fn status() -> impl Strategy<Value = wire::TaskStatus> {
     let container = (text(), any::<i32>(), any::<i32>()).prop_map(|(id, pid, exit_code)| {
-        let container =
-            wire::ContainerStatus { container_id: id, pid, exit_code, image_volumes: None };
+        let container = wire::ContainerStatus {
+            container_id: id,
+            pid,
+            exit_code,
+            image_volumes: None,
+            restarts: None,
+        };
         wire::task_status::RuntimeStatus::Container(container)
     });
     (
@@ -200,6 +205,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             first_attempt: own.3,
             created_index: own.4,
             must_move: own.5,
+            restart_permit: None,
             copy_checks: Vec::new(),
         })
 }

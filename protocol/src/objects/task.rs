@@ -302,6 +302,7 @@ impl From<&Task> for wire::Task {
             deleted_attempts: task.deleted_attempts.as_deref().cloned().unwrap_or_default(),
             running_since: timestamp(task.running_since),
             copy_checks: Vec::new(),
+            restart_permit: None,
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
             created_index: task.created_index,

@@ -53,7 +53,10 @@ fn overlay(services: u32) -> Overlay {
             };
             overlay.endpoints.insert(format!("{task}{id}"), endpoint);
         }
-        overlay.services.insert(id.clone(), OverlayService { names: vec![id], virtual_ip });
+        overlay.services.insert(
+            id.clone(),
+            OverlayService { names: vec![id], virtual_ip, ..Default::default() },
+        );
     }
     overlay
 }

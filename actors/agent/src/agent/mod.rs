@@ -9,6 +9,7 @@ mod abort_on_drop;
 mod attached_run;
 mod backoff;
 mod copy_check;
+mod database;
 mod exec;
 mod heartbeats;
 mod logic;

@@ -34,15 +34,34 @@ pub struct NetworkChannels {
     pub wanted: watch::Sender<WantedNetworks>,
     /// Has what the leader must know.
     pub report: watch::Receiver<NetworkReport>,
+    /// Whether a leader keeps `wanted` up to date.
+    pub has_leader: watch::Sender<bool>,
+}
+
+/// Reports the loss of the leader when its session ends, as after a failed heartbeat.
+struct LeaderContact(watch::Sender<bool>);
+
+impl LeaderContact {
+    fn set(&self, has_leader: bool) {
+        self.0.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
+    }
+}
+
+impl Drop for LeaderContact {
+    fn drop(&mut self) {
+        self.set(false);
+    }
 }
 
 /// Exchanges networks and reports with a manager. Returns if that one has no networks.
 pub async fn follow_networks(
     listen: impl Fn(BoxStream<'static, NetworkReport>) -> ManagerStream<NetworkUpdate>,
-    NetworkChannels { wanted, report }: NetworkChannels,
+    NetworkChannels { wanted, report, has_leader }: NetworkChannels,
 ) {
+    let contact = LeaderContact(has_leader);
     let mut updates = listen(reports(report.clone()));
     while let Some(update) = updates.next().await {
+        contact.set(update.is_ok());
         match update {
             Ok(update) => wanted.send_modify(|wanted| match wanted {
                 WantedNetworks::Known(state) => apply_update(state, update),

@@ -1,5 +1,5 @@
 //! Lets a task wait until the earlier tasks of its slot, and the earlier writers of its data, have
-//! stopped on this node.
+//! stopped on this node. After a reboot, it also waits for its dependencies.
 
 use std::time::Duration;
 
@@ -19,6 +19,8 @@ enum StartObstacle {
     SlotTaken,
     /// Another task may still write to its data (DATA-6). The text is for the status of the task.
     DataInUse(String),
+    /// A service that it depends on is not ready yet.
+    Dependency(String),
 }
 
 /// Asks what keeps a task from starting.
@@ -37,6 +39,11 @@ impl Handler<FindStartObstacle> for Agent {
     ) -> Self::Result {
         if self.task_table.is_slot_taken(&task) {
             return Some(StartObstacle::SlotTaken);
+        }
+        if let Some(name) =
+            self.task_table.awaited_dependency(&task, &self.shared.environment.clock.now())
+        {
+            return Some(StartObstacle::Dependency(format!("waiting for {name}")));
         }
         self.describe_earlier_writer(&task).map(StartObstacle::DataInUse)
     }
@@ -76,7 +83,7 @@ pub(super) async fn await_turn(agent: Address<Agent>, task: TaskId) -> Result<()
         };
         sleep(POLL_INTERVAL).await;
 
-        if let StartObstacle::DataInUse(reason) = obstacle {
+        if let StartObstacle::DataInUse(reason) | StartObstacle::Dependency(reason) = obstacle {
             return Err(ExecutorError::InProgress(reason));
         }
         if !has_logged {

@@ -14,7 +14,7 @@ use protocol::{
     id::TaskId,
     swarm::{
         ExecInput, ExecOffer, ExecOutput, ExecStart, HttpTable, NetworkReport, NetworkUpdate,
-        ProxyStatus, RouteUpdate, TerminalSize,
+        ProxyStatus, RouteUpdate, TerminalSize, container_exit::Cause,
     },
     wire::{self, LogStream},
 };
@@ -26,6 +26,7 @@ use tokio::{
 use crate::published_ports::{callers::RelayCallers, table::RouteTable};
 
 pub use super::{
+    database::{DatabaseChange, DatabaseError, StoredTask, TaskDatabase},
     networks::{NetworkChannels, WantedNetworks},
     payloads::Payloads,
     usage::{MeteredTask, UsageReading},
@@ -279,6 +280,25 @@ pub trait Controller: 'static {
     /// non-zero exit code.
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
+    /// After `start` or `wait` has reported an end: its cause, if the container could run again. The controller then
+    /// keeps what the container needs until `shutdown`.
+    fn exit_cause(&self) -> Option<Cause> {
+        None
+    }
+
+    /// Keeps a container that waits for its restart stopped and out of the traffic, also if an earlier daemon saw its end.
+    fn hold(&self) {}
+
+    /// Waits until no process of the container's last run is left.
+    fn await_last_process(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Starts a container that has ended. `start` follows, and waits until it is ready.
+    fn restart(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        Box::pin(ready(Err(ExecutorError::Failed("this task cannot be restarted".to_owned()))))
+    }
+
     /// Asks the task to stop, and kills it after its grace period. Succeeds if nothing runs.
     fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
@@ -297,7 +317,8 @@ pub trait Controller: 'static {
     fn port_status(&self) -> Option<wire::PortStatus>;
 
     /// Streams the kept output of the task, in the order of its lines. Reads it only while the
-    /// stream is polled. Unlike other methods, it can be called during any operation.
+    /// stream is polled. Unlike other methods, it can be called during any operation. A followed log
+    /// ends with `InProgress` if the container runs again.
     fn logs(&self, _: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
         Box::pin(stream::empty())
     }
@@ -436,49 +457,3 @@ impl ExecutorError {
 fn after_colon(reason: Option<&str>) -> String {
     reason.map(|reason| format!(": {reason}")).unwrap_or_default()
 }
-
-/// Stores the tasks of this node and their statuses across restarts of the daemon. A machine may
-/// lose the database: managers send the tasks again.
-pub trait TaskDatabase: 'static {
-    /// Returns all stored tasks, in the order of their IDs.
-    fn load(&self) -> LocalBoxFuture<'static, Result<Vec<StoredTask>, DatabaseError>>;
-
-    /// Writes the changes in order and atomically. When it returns, they survive the end of the
-    /// daemon, even if it is killed. Fails while the disk is full, also without changes.
-    fn write(
-        &self,
-        changes: Vec<DatabaseChange>,
-    ) -> LocalBoxFuture<'static, Result<(), DatabaseError>>;
-}
-
-/// A task in the database.
-#[derive(Clone, Debug, PartialEq)]
-pub struct StoredTask {
-    /// The ID of the task.
-    pub id: TaskId,
-    /// The task without its status. `None` if only a status was ever written.
-    pub task: Option<Arc<wire::Task>>,
-    /// The last observed status on this node.
-    pub status: Option<wire::TaskStatus>,
-    /// Whether the task is assigned to this node.
-    pub assigned: bool,
-}
-
-/// One change to the database.
-#[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "most changes are statuses")]
-pub enum DatabaseChange {
-    /// Stores a task without its status.
-    PutTask(Arc<wire::Task>),
-    /// Stores the status of a task.
-    PutStatus(TaskId, wire::TaskStatus),
-    /// Stores whether a task is assigned to this node.
-    PutAssigned(TaskId, bool),
-    /// Deletes everything about a task.
-    Remove(TaskId),
-}
-
-/// The database could not be read or written.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("{0}")]
-pub struct DatabaseError(pub String);

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use actors_placement::attempts::{created, in_place, restart_count};
 use protocol::{
     id::TaskId,
     objects::Task,
@@ -17,6 +18,8 @@ use protocol::{
 };
 
 use super::{task::creation_order, time};
+
+pub use actors_placement::attempts::restarts;
 
 /// If a task records more deleted attempts than this, those within the same hundredth of the window are
 /// counted together.
@@ -30,31 +33,6 @@ pub(super) fn limited(spec: &TaskSpec) -> Option<&RestartPolicy> {
 /// Returns the restart window; `None` if all attempts count.
 pub(super) fn window(restart: &RestartPolicy) -> Option<Duration> {
     time::duration(restart.window.as_ref()).filter(|window| !window.is_zero())
-}
-
-/// Returns the creation times of the instance's tasks that have the spec version of `task`, with the
-/// number of restarts at each.
-pub fn restarts<'t>(
-    task: &Task,
-    instance: impl IntoIterator<Item = &'t Arc<Task>>,
-) -> Vec<(i128, u64)> {
-    let mut attempts = Vec::new();
-    for other in instance.into_iter().filter(|other| other.spec_version == task.spec_version) {
-        let deleted = other.deleted_attempts.iter().flat_map(|deleted| deleted.iter());
-        attempts.extend(deleted.map(|(created, count)| (i128::from(*created), *count)));
-        attempts.push((created(other), restart_count(other)));
-    }
-    let has_first = attempts.iter().any(|(_, count)| *count == 0);
-    // An earlier release marks no first attempt. There, it is the oldest task.
-    if let Some((_, count)) = attempts.iter_mut().min().filter(|_| !has_first) {
-        *count = count.saturating_sub(1);
-    }
-    attempts
-}
-
-/// What a task adds to the restarts of its instance: 0 if it is a first attempt.
-fn restart_count(task: &Task) -> u64 {
-    u64::from(!task.first_attempt)
 }
 
 /// Returns the task that records the `deleted` ones of an instance; `None` if nothing has to be recorded.
@@ -76,7 +54,9 @@ pub(super) fn counting(task: &Task, deleted: &[Arc<Task>]) -> Task {
     for other in deleted.iter().filter(|other| other.spec_version == task.spec_version) {
         let before = other.deleted_attempts.iter().flat_map(|before| before.iter());
         let before = before.map(|(created, count)| (*created, *count));
-        for (created, count) in before.chain([(clamped(created(other)), restart_count(other))]) {
+        for (created, count) in
+            before.chain([(created(other), restart_count(other))]).chain(in_place(other))
+        {
             let counted = attempts.entry(created).or_default();
             *counted = counted.saturating_add(count);
         }
@@ -122,14 +102,6 @@ fn merge(attempts: BTreeMap<i64, u64>, window: Option<Duration>) -> BTreeMap<i64
         }
     }
     compacted
-}
-
-fn created(task: &Task) -> i128 {
-    task.meta.created_at.as_ref().map_or(i128::MIN, time::nanos)
-}
-
-fn clamped(nanos: i128) -> i64 {
-    i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX })
 }
 
 #[cfg(test)]

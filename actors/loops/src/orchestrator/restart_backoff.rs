@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
+use actors_runtime::supervision::ExponentialBackoff;
 use protocol::{
     compose_project::is_of_project,
     objects::{Task, TaskState},
@@ -38,8 +39,8 @@ pub(super) fn delay_after<'t>(
         |task: &Task| task.spec_version == ended.spec_version && has_failed_quickly(task);
     let failures = newest_first.iter().take_while(|task| is_repeated(task)).count();
 
-    let doublings = u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-    first_delay.saturating_mul(2_u32.saturating_pow(doublings)).min(DELAY_MAX)
+    let backoff = ExponentialBackoff { first: first_delay, max: DELAY_MAX };
+    backoff.delay(failures.max(1).try_into().unwrap_or(u32::MAX))
 }
 
 fn has_failed_quickly(task: &Task) -> bool {

@@ -39,6 +39,11 @@ pub(super) fn is_other_node(change: &ObjectChange<Node>) -> bool {
             .may_have_changed(|node| (&node.spec, &node.description, node.role, &node.status.addr))
 }
 
+/// Whether a node that was DOWN may get tasks again.
+pub(super) fn has_returned(change: &ObjectChange<Node>) -> bool {
+    change.after.as_ref().is_some_and(|node| !is_down(node)) && change.may_have_changed(is_down)
+}
+
 /// Whether a node cannot keep its tasks because it is deleted, DOWN or drained. False for a task without a
 /// node.
 pub(super) fn is_node_invalid(view: &View, id: &NodeId) -> bool {
@@ -100,7 +105,27 @@ pub fn awaits_its_node(view: &View, task: &Task) -> bool {
         && view.node(&task.node_id).is_some_and(|node| is_down(node) && !is_drained(node));
     let requires_volumes = || VolumeUser::of(view, task).is_some_and(|user| user.is_required);
 
-    is_on_down_node && (requires_volumes() || has_only_its_node(view, task))
+    let keeps_container = || task.restarts().is_some() && !has_other_node(view, task);
+
+    is_on_down_node && (requires_volumes() || has_only_its_node(view, task) || keeps_container())
+}
+
+/// Whether the successor of a task could run on another node now.
+pub(super) fn has_other_node(view: &View, task: &Task) -> bool {
+    if !task.has_slot() || VolumeUser::of(view, task).is_some_and(|user| user.is_required) {
+        return false;
+    }
+
+    let spec = view
+        .service(&task.service_id)
+        .and_then(|service| service.task_spec())
+        .unwrap_or(&task.spec);
+    let mut others = view
+        .nodes()
+        .filter(|node| node.id != task.node_id && !is_down(node) && !node.is_engine_down());
+    others.any(|node| {
+        node.spec.availability() == Availability::Active && satisfies_constraints(spec, node)
+    })
 }
 
 /// Whether the constraints of a replicated service allow no other node than that of its task. A replacement could
@@ -197,7 +222,7 @@ pub fn is_serving(task: &Task) -> bool {
 
 /// Whether a task gets connections, by the last report of its node. Its other ports do even if a route does not work.
 pub fn takes_connections(task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING && TaskCondition::of_stored(task).is_alive()
+    task.is_running() && TaskCondition::of_stored(task).is_alive()
 }
 
 #[cfg(test)]

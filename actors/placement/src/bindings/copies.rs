@@ -8,6 +8,7 @@ use protocol::{
 };
 
 use super::{UsedVolume, VolumeUser, key, of_volume, record, users_on};
+use crate::lasting::is_project_server;
 
 /// Returns the record of the copy on a node. Without one, as for the bindings of 0.3, the copy only has to exist.
 pub fn stored(view: &View, volume: &str, node: &str) -> CopyRecord {
@@ -104,7 +105,8 @@ pub fn fault(view: &View, user: &VolumeUser, volume: &UsedVolume, node: &str) ->
 
 /// Returns what the node of a task checks before it mounts the task's volumes.
 pub fn checks(view: &View, task: &Task) -> Vec<CopyCheck> {
-    if task.status.state >= TaskState::RUNNING {
+    let may_restart = task.status.state == TaskState::RUNNING && is_project_server(view, task);
+    if task.status.state >= TaskState::RUNNING && !may_restart {
         return Vec::new();
     }
     let Some(user) = VolumeUser::of(view, task) else { return Vec::new() };

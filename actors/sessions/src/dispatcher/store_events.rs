@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use actix::Handler;
-use actors_placement::scheduler::is_engine;
+use actors_placement::{lasting, scheduler::is_engine};
 use actors_state::store::{Changes, StoreEvent, View};
 use protocol::id::NodeId;
 
@@ -52,6 +52,7 @@ impl Dispatcher {
                 self.request_network_keys();
             }
         }
+        touched.extend(self.mark_changed_permits(changes, view));
         if !changes.clusters.is_empty() {
             self.set_heartbeat_period(view);
             // Session messages carry the root certificate.
@@ -61,6 +62,30 @@ impl Dispatcher {
             }
         }
         touched
+    }
+
+    /// Marks the connections whose restart permits may have changed although their tasks have not. Returns their nodes.
+    fn mark_changed_permits(&mut self, changes: &Changes, view: &View) -> BTreeSet<NodeId> {
+        let mut nodes = BTreeSet::new();
+        if lasting::enables_permits(view, changes) {
+            nodes.extend(self.connections.keys().cloned());
+        }
+        for (id, change) in &changes.services {
+            if change
+                .may_have_changed(|service| service.task_spec().map(|spec| spec.is_singleton()))
+            {
+                let servers =
+                    view.tasks_of_service(id).filter(|task| lasting::is_project_server(view, task));
+                nodes.extend(servers.map(|task| task.node_id.clone()));
+            }
+        }
+
+        for node in &nodes {
+            if let Some(connection) = self.connections.get_mut(node) {
+                connection.mark_all_changed(view);
+            }
+        }
+        nodes
     }
 
     /// Applies the heartbeat period of the cluster. One that is far shorter than before applies at once.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use protocol::{
     compose_container::is_container_name,
-    compose_project::{keep_image_volumes, label_progress_deadline},
+    compose_project::{NEEDS_HEALTHY_LABEL, keep_image_volumes, label_progress_deadline},
     container_option::Instruction,
     image::is_host,
     swarm::Sticky,
@@ -41,6 +41,7 @@ pub(super) fn complete(
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
     set_default_restart(service, &mut spec);
     label_progress_deadline(&mut spec);
+    label_dependencies(service, &mut spec, scope);
 
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
     let task = spec.task.get_or_insert_default();
@@ -81,6 +82,21 @@ pub(super) fn complete(
     add_labels(key, service, container, scope)?;
     keep_image_volumes(&mut spec);
     Ok(spec)
+}
+
+/// Tells the node of a server for which services it waits after a reboot.
+fn label_dependencies(service: &Node, spec: &mut ServiceSpec, scope: &StackScope<'_, '_>) {
+    let dependencies = service.get("depends_on").and_then(Node::as_map).into_iter().flatten();
+    let healthy =
+        dependencies.filter(|(_, dependency)| dependency.text_of("condition") == "service_healthy");
+    let names = Vec::from_iter(healthy.map(|(key, _)| scope.service_name(key)));
+
+    if !names.is_empty() && !spec.is_job() {
+        spec.annotations
+            .get_or_insert_default()
+            .labels
+            .insert(NEEDS_HEALTHY_LABEL.to_owned(), names.join(","));
+    }
 }
 
 /// Adds the labels that give a container the labels, the name and the exposed ports that it has under Compose.

@@ -39,9 +39,10 @@ pub(crate) async fn examine_tasks(
 
     let mut failures = Vec::new();
     for service in &services {
-        let own = tasks
-            .iter()
-            .filter(|task| task.service_id == service.id && is_created_since(task, since));
+        let own = tasks.iter().filter(|task| {
+            task.service_id == service.id
+                && (is_created_since(task, since) || has_crashed_since(task, since))
+        });
         let earlier = before.iter().find(|earlier| earlier.id == service.id);
         failures.extend(failure_of(service, earlier, &Vec::from_iter(own)));
     }
@@ -85,14 +86,15 @@ fn taken_name(task: &Task) -> Option<Finding> {
     Some(FindingCode::NameTaken.of_service(service_name(task), remark))
 }
 
-/// Returns the task that best shows what has gone wrong with a service. `tasks` are its new ones, the newest first.
+/// Returns the task that best shows what has gone wrong with a service. `tasks` are its new or restarted ones, the newest first.
 fn failure_of<'t>(
     service: &Service,
     earlier: Option<&Service>,
     tasks: &[&'t Task],
 ) -> Option<(&'t Task, Finding)> {
     // The first failure is the cause of later ones.
-    let first_failed = tasks.iter().rfind(|task| state(task) == TaskState::Failed);
+    let first_failed =
+        tasks.iter().rfind(|task| state(task) == TaskState::Failed || task.first_crash().is_some());
     let is_held_up = |task: &Task| {
         let condition = TaskCondition::of(task);
         let has_obstacle = matches!(condition, TaskCondition::Unready(_))
@@ -107,16 +109,23 @@ fn failure_of<'t>(
     if first_failed.is_none()
         || !serving.is_some_and(|serving| has_new_data(service, earlier, serving))
     {
-        return Some((task, FindingCode::TaskFailed.of_service(name, failure(task))));
+        return Some((task, FindingCode::TaskFailed.of_service(name, first_failure(task))));
     }
 
     let statement = format!(
         "its first start has failed ({}) and it runs now, so a new volume may be half initialised",
-        failure(task)
+        first_failure(task)
     );
     let remedy = "check its data; if a volume was empty before, correct the cause, and deploy with \
                   another name for that volume";
     Some((task, FindingCode::HalfInitialised.of_service(name, statement).with_remedy(remedy)))
+}
+
+fn first_failure(task: &Task) -> String {
+    match task.first_crash() {
+        Some(crash) => crash.describe().to_owned(),
+        None => failure(task),
+    }
 }
 
 /// Whether a service writes to data that it did not have before the deployment.
@@ -137,4 +146,12 @@ fn has_new_data(service: &Service, earlier: Option<&Service>, task: &Task) -> bo
 fn is_created_since(task: &Task, since: i64) -> bool {
     let created_at = task.meta.and_then(|meta| meta.created_at);
     created_at.is_some_and(|created_at| unix_nanos(&created_at) >= since)
+}
+
+fn has_crashed_since(task: &Task, since: i64) -> bool {
+    let last_crash = task
+        .restarts()
+        .filter(|restarts| restarts.quick_crashes > 0)
+        .and_then(|restarts| restarts.last_exit.as_ref());
+    last_crash.and_then(|exit| exit.at).is_some_and(|at| unix_nanos(&at) >= since)
 }

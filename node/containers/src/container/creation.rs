@@ -6,7 +6,7 @@ use bollard::{
 };
 use tokio::time::Instant;
 
-use super::TaskContainer;
+use super::{TaskContainer, start_failure};
 use crate::{
     NodeEngine, answers::accepted, engine::EngineError, networks::NetworkGuard,
     observed_container::ObservedContainer, plan::ContainerPlan, unfinished_request::CHANGE_TIMEOUT,
@@ -59,6 +59,26 @@ impl TaskContainer {
         self.unfinished.send(&self.node.engine, create).await
     }
 
+    pub(super) async fn send_start(
+        &self,
+        id: String,
+        networks: Option<NetworkGuard>,
+    ) -> Result<(), ExecutorError> {
+        self.runs.begin();
+        let start = move |docker: Docker| async move {
+            let started = docker.start_container(&id, None).await;
+            drop(networks);
+            started
+        };
+
+        if let Err(error) = self.unfinished.send(&self.node.engine, start).await {
+            // The task's status contains the exit code.
+            self.look().await?;
+            return Err(start_error(error));
+        }
+        Ok(())
+    }
+
     /// Decides what it means that a container has the name already.
     pub(super) async fn explain_conflict(
         &self,
@@ -75,4 +95,12 @@ impl TaskContainer {
             None => Err(ExecutorError::Temporary(conflict.to_string())),
         }
     }
+}
+
+fn start_error(error: EngineError) -> ExecutorError {
+    let error = ExecutorError::from(error);
+    if let ExecutorError::Failed(text) = &error {
+        return ExecutorError::Failed(start_failure::describe(text));
+    }
+    error
 }

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use actors_agent::agent::traits::ExecutorError;
 use node_task_inputs::values::INTERRUPTED;
-use protocol::{compose_project::first_health_timeout, reason::NOT_HEALTHY_YET};
+use protocol::{
+    compose_project::first_health_timeout, reason::NOT_HEALTHY_YET, swarm::container_exit::Cause,
+};
 use tokio::time::timeout;
 
-use super::{TaskContainer, destroyed};
+use super::{TaskContainer, destroyed, restart::RunOrigin};
 use crate::{
     manual_changes::PAUSED,
     observed_container::{ContainerPhase, ObservedContainer},
@@ -25,8 +27,16 @@ impl TaskContainer {
         let mut events = None;
         loop {
             let container = self.look().await?.ok_or_else(destroyed)?;
+            if Box::pin(self.observe_run(&container)).await? == RunOrigin::Outside {
+                let error = ExecutorError::Failed(
+                    "the container was restarted outside of swarmd".to_owned(),
+                );
+                return self.fail(&container, error).await;
+            }
+
             match container.phase {
                 ContainerPhase::Running | ContainerPhase::Starting => {
+                    self.search_hidden_listeners();
                     Box::pin(self.check_manual_changes(&container, until_running)).await?;
                     if until_running && container.phase == ContainerPhase::Running {
                         return Box::pin(self.await_route_target(&container)).await;
@@ -39,6 +49,7 @@ impl TaskContainer {
                     return Err(ExecutorError::Temporary(format!("{NOT_HEALTHY_YET}: {error}")));
                 }
                 ContainerPhase::Unhealthy(ref error) => {
+                    self.runs.set_exit_cause(Cause::Crash);
                     return self.fail(&container, error.clone()).await;
                 }
                 // With nothing to wait for, it has been running.
@@ -52,7 +63,10 @@ impl TaskContainer {
             }
 
             let subscribe = || self.node.events.subscribe(&container.status.container_id);
-            self.history.borrow_mut().get_or_insert_with(subscribe).record_running();
+            self.history
+                .borrow_mut()
+                .get_or_insert_with(subscribe)
+                .record_running(container.has_ended_before);
             let changed = timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed());
             let loss = tokio::select! {
                 biased;
@@ -79,9 +93,9 @@ impl TaskContainer {
         }
     }
 
-    /// Whether a started container has yet to pass a health check, or to listen for its routes.
+    /// Whether a started container has yet to pass a health check, to listen for its routes, or to survive a restart.
     fn must_get_ready(&self, container: &ObservedContainer) -> bool {
-        container.has_health_check || !self.route_targets().is_empty()
+        container.has_health_check || self.runs.has_restarted() || !self.route_targets().is_empty()
     }
 
     /// Whether a container that has never been healthy may run on although its checks fail.

@@ -6,7 +6,7 @@
 use std::{cell::Cell, fs, future::pending, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
-use protocol::wire::restart_policy::RestartCondition;
+use protocol::{swarm::container_exit::Cause, wire::restart_policy::RestartCondition};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::TaskContainer;
@@ -56,6 +56,9 @@ impl TaskContainer {
     /// Stops the container after its connections have ended. A dead one needs no engine.
     pub(crate) async fn shutdown(&self) -> Result<(), ExecutorError> {
         let stopped = self.unless_dead(ExitCodeUse::Shown, || self.shutdown_on_engine()).await;
+        if stopped.is_none() {
+            self.end();
+        }
         stopped.unwrap_or(Ok(()))
     }
 
@@ -94,11 +97,28 @@ impl TaskContainer {
         self.process.send_replace(found);
     }
 
+    /// Waits until the container has no process. One that runs again has had none.
+    pub(crate) async fn await_last_process(&self) {
+        let Some(process) = self.process.borrow().clone() else { return };
+
+        while !process.identity.is_running()
+            && !process.is_container_empty(&self.node.process_searches).await
+        {
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Forgets the process of the last run, whose end says nothing about the next one.
+    pub(super) fn forget_process(&self) {
+        fs::remove_file(self.node.records.process_path(&self.task.id)).ok();
+        self.process.send_replace(None);
+    }
+
     fn exit_code_use(&self) -> ExitCodeUse {
         if self.is_expected_to_finish() { ExitCodeUse::Decisive } else { ExitCodeUse::Shown }
     }
 
-    /// Runs a step that needs the engine. Returns `None` and ends the task if the container is dead
+    /// Runs a step that needs the engine. Returns `None` and ends the run if the container is dead
     /// and the engine does not say how it has ended. Before a long wait for that, it returns a
     /// temporary error for the task's status.
     async fn unless_dead<F>(
@@ -132,7 +152,8 @@ impl TaskContainer {
         if let Some(container) = self.observed.borrow_mut().as_mut() {
             container.status.pid = 0;
         }
-        self.end();
+        self.runs.set_exit_cause(Cause::Interruption);
+        self.end_run();
         None
     }
 

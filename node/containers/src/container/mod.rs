@@ -4,12 +4,15 @@
 mod container_name;
 mod creation;
 mod follow;
+mod hidden_listeners;
 mod image_volumes;
 mod liveness;
 mod mount_sources;
 mod name_files;
 mod project_volumes;
+mod restart;
 mod route_target;
+mod runs;
 mod sent_files;
 mod shared_network;
 mod start_failure;
@@ -29,7 +32,7 @@ use futures_util::stream::LocalBoxStream;
 use network::GATEWAY;
 use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
 use protocol::{cluster_image, wire};
-use tokio::{sync::watch, time::Instant};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 use super::{
     NodeEngine,
@@ -84,6 +87,9 @@ pub(super) struct TaskContainer {
     /// Until when a dead container that may have completed waits for its exit code.
     completion_deadline: Cell<Option<Instant>>,
     target_wait: route_target::TargetWait,
+    runs: runs::ContainerRuns,
+    /// Looks for the listeners of the process with this ID.
+    listener_search: RefCell<Option<(i32, JoinSet<()>)>>,
     /// The sources of writable bind mounts that did not exist before this container.
     new_folders: RefCell<Vec<File>>,
 }
@@ -99,6 +105,8 @@ impl TaskContainer {
             folder_remarks: RefCell::default(),
             completion_deadline: Cell::default(),
             target_wait: route_target::TargetWait::default(),
+            runs: runs::ContainerRuns::new(&task),
+            listener_search: RefCell::default(),
             new_folders: RefCell::default(),
             api_socket: SocketMount::new(&node.config, &task),
             node,
@@ -121,7 +129,7 @@ impl TaskContainer {
 
     /// Gets the image. A spec that this node cannot run fails here already.
     pub(super) async fn pull(&self) -> Result<(), ExecutorError> {
-        let plan = self.plan(&self.overlays().routers(None).await?).await?;
+        let plan = self.plan(&self.overlays().routers_for_pull().await?).await?;
         self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
         self.is_pulled.set(true);
         Ok(())
@@ -223,22 +231,16 @@ impl TaskContainer {
             self.overlays().set_name_sources(None).await;
 
             let networks = self.join_networks(&id, &plan).await?;
-            let start = move |docker: Docker| async move {
-                let started = docker.start_container(&id, None).await;
-                drop(networks);
-                started
-            };
-            if let Err(error) = self.unfinished.send(&self.node.engine, start).await {
-                // The task's status contains the exit code.
-                self.look().await?;
-                return Err(start_error(error));
-            }
+            self.send_start(id, networks).await?;
         }
 
         if !self.task.networks.is_empty() {
             self.overlays().complete(&self.look().await?.ok_or_else(destroyed)?).await?;
         }
-        self.follow(true).await
+        self.follow(true).await?;
+
+        self.resume_traffic();
+        Ok(())
     }
 
     /// Waits for the end of the container, or for a manual change that the task's status must show.
@@ -253,7 +255,7 @@ impl TaskContainer {
                     return Err(changes.map_or(progress, ExecutorError::Temporary));
                 }
                 result => {
-                    self.end();
+                    self.end_run();
                     return result;
                 }
             }
@@ -270,7 +272,10 @@ impl TaskContainer {
             self.overlays().drain(&container).await;
             self.is_drained.set(true);
         }
-        self.stop().await
+        self.stop().await?;
+
+        self.end();
+        Ok(())
     }
 
     /// Stops the container. No failure is final, because the container would run on.
@@ -282,9 +287,7 @@ impl TaskContainer {
             self.look().await.map(drop)
         };
         let stopped = self.node.persist(stop).await;
-        stopped.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
-        self.end();
-        Ok(())
+        stopped.map_err(|error| ExecutorError::Temporary(error.to_string()))
     }
 
     /// Keeps a new container stopped until its task starts, which may be long after this result.
@@ -298,13 +301,13 @@ impl TaskContainer {
         self.end_on_failure(result)
     }
 
-    /// Calls `end` if the result of a step ends the task.
+    /// Calls `end_run` if the result of a step is the end of the container.
     pub(super) fn end_on_failure(
         &self,
         result: Result<(), ExecutorError>,
     ) -> Result<(), ExecutorError> {
         if matches!(result, Err(ExecutorError::Failed(_) | ExecutorError::Exit { .. })) {
-            self.end();
+            self.end_run();
         }
         result
     }
@@ -347,7 +350,13 @@ impl TaskContainer {
         &self,
         options: LogOptions,
     ) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
-        read_logs(self.node.clone(), self.task.id.clone(), options, self.has_started.subscribe())
+        let lines = read_logs(
+            self.node.clone(),
+            self.task.id.clone(),
+            options,
+            self.has_started.subscribe(),
+        );
+        if options.follow { self.runs.with_next_run(lines) } else { lines }
     }
 
     /// Returns how to create the container. Only creation and start need it, because an earlier
@@ -393,17 +402,25 @@ impl TaskContainer {
     fn end(&self) {
         let task_id = &self.task.id;
         self.node.images.pulled.end_user(task_id);
-        self.overlays().stop_traffic();
-        self.history.take();
-
-        let recorded_id = self.process.borrow().as_ref().map(|known| known.container_id.clone());
-        let id = self.container_status().map(|status| status.container_id).or(recorded_id);
-        self.guard
-            .replace(id.map(|id| StopGuard::new(self.node.clone(), task_id.clone(), Some(id))));
+        self.keep_stopped();
+        self.forbid_starts();
         self.api_socket.remove();
         if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
             tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
         }
+    }
+
+    /// Takes a container that has ended out of the traffic, and kills it if anything else starts it.
+    pub(super) fn keep_stopped(&self) {
+        self.overlays().stop_traffic();
+        self.listener_search.take();
+        self.history.take();
+
+        let recorded_id = self.process.borrow().as_ref().map(|known| known.container_id.clone());
+        let id = self.container_status().map(|status| status.container_id).or(recorded_id);
+        self.guard.replace(
+            id.map(|id| StopGuard::new(self.node.clone(), self.task.id.clone(), Some(id))),
+        );
     }
 
     /// Looks at the container. Finds it by its labels the first time, since its name may be that of
@@ -427,14 +444,6 @@ impl TaskContainer {
         }
         Ok(container)
     }
-}
-
-fn start_error(error: EngineError) -> ExecutorError {
-    let error = ExecutorError::from(error);
-    if let ExecutorError::Failed(text) = &error {
-        return ExecutorError::Failed(start_failure::describe(text));
-    }
-    error
 }
 
 fn destroyed() -> ExecutorError {

@@ -43,16 +43,9 @@ impl TaskContainer {
                 VolumeFiller::new(&self.node, fill).run(mount).await?;
             }
 
-            if self.creates_local_folder(mount) && !is_system_path(&source) {
-                self.await_restore(&source)?;
-                self.await_disk(Path::new(&source)).await?;
-            }
-            let holds_data = self.is_data_of_project(mount);
-            if holds_data {
-                self.check_not_vanished(&source).await?;
-            }
+            self.await_source(mount).await?;
 
-            if holds_data && self.is_new_folder(&source).await {
+            if self.is_data_of_project(mount) && self.is_new_folder(&source).await {
                 let path = PathBuf::from(&source);
                 let created = spawn_blocking(move || create_and_open(&path)).await;
                 self.new_folders.borrow_mut().extend(created.ok().and_then(Result::ok));
@@ -65,6 +58,20 @@ impl TaskContainer {
                 // missing path.
                 spawn_blocking(move || create_folder(Path::new(&source))).await.ok();
             }
+        }
+        Ok(())
+    }
+
+    /// Returns a temporary error while the source of a mount lacks its data.
+    pub(super) async fn await_source(&self, mount: &Mount) -> Result<(), ExecutorError> {
+        let source = mount.source.as_deref().unwrap_or_default();
+        if self.creates_local_folder(mount) && !is_system_path(source) {
+            self.await_restore(source)?;
+            self.await_disk(Path::new(source)).await?;
+        }
+
+        if self.is_data_of_project(mount) {
+            self.check_not_vanished(source).await?;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use std::{
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{ContainerCreateBody, Mount, MountType};
 use network::{ContainerSetup, resolv_conf};
-use protocol::wire::container_spec::DnsConfig;
+use protocol::{compose_project::first_container_alias, wire::container_spec::DnsConfig};
 
 use super::TaskContainer;
 use crate::{answers, engine_settings::EngineSettings, gateway, plan::ContainerPlan, read};
@@ -121,8 +121,19 @@ impl TaskContainer {
         }
         // The spec can ask that the names of the service resolve to the container itself.
         if self.task.instructions().has_own_names() {
-            let aliases = self.task.networks.iter().flat_map(|network| &network.aliases);
-            names.extend(aliases.map(String::as_str));
+            for network in &self.task.networks {
+                // The name of the first replica must lead there from the other replicas too.
+                let service = self.task.service_annotations.as_ref().filter(|_| self.task.slot > 1);
+                let of_first =
+                    service.and_then(|service| first_container_alias(service, &network.aliases));
+                names.extend(
+                    network
+                        .aliases
+                        .iter()
+                        .map(String::as_str)
+                        .filter(|alias| Some(*alias) != of_first),
+                );
+            }
         }
         names.join(" ")
     }

@@ -4,7 +4,7 @@
 //! request. Afterwards, its status has an obstacle for as long as a route does not reach it.
 
 use std::{
-    cell::{Cell, OnceCell, RefCell},
+    cell::{Cell, RefCell},
     future::pending,
     net::{Ipv4Addr, SocketAddr},
     time::Duration,
@@ -54,7 +54,7 @@ struct Probe {
 #[derive(Debug, Default)]
 pub(super) struct TargetWait {
     /// When the container was first seen running and healthy.
-    since: OnceCell<Instant>,
+    since: Cell<Option<Instant>>,
     /// Since when the container has had an open port that its routes do not reach, but that other clients may use.
     has_other_port_since: Cell<Option<Instant>>,
     /// When the running task was last tried. `None` before that, and in a daemon that has only adopted it.
@@ -65,6 +65,13 @@ pub(super) struct TargetWait {
 }
 
 impl TargetWait {
+    /// Begins the wait again, for the next run of the container.
+    pub(super) fn reset(&self) {
+        self.since.take();
+        self.has_other_port_since.take();
+        self.probed_at.take();
+    }
+
     /// Records why the container is not ready. Obstacles describe only TCP, so a published port of another protocol is
     /// taken to be open.
     fn record(&self, obstacle: &str, published: &[PortConfig], now: Instant) {
@@ -108,7 +115,8 @@ impl TaskContainer {
         &self,
         container: &ObservedContainer,
     ) -> Result<(), ExecutorError> {
-        let since = *self.target_wait.since.get_or_init(Instant::now);
+        let since = self.target_wait.since.get().unwrap_or_else(Instant::now);
+        self.target_wait.since.set(Some(since));
 
         loop {
             let probe = self.probe(container).await;
@@ -204,7 +212,7 @@ impl TaskContainer {
         Some(sockets.iter().map(|socket| socket.local_address).collect())
     }
 
-    fn endpoint_ports(&self) -> &[PortConfig] {
+    pub(super) fn endpoint_ports(&self) -> &[PortConfig] {
         self.task.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
     }
 

@@ -7,6 +7,7 @@ use std::future::pending;
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::query_parameters::ListContainersOptions;
+use protocol::swarm::container_exit::Cause;
 use tokio::time::timeout;
 
 use super::{TaskContainer, follow::LOOK_INTERVAL};
@@ -54,16 +55,19 @@ impl TaskContainer {
     ) -> ExecutorError {
         let Some(id) = &container.network_owner else { return pending().await };
 
+        let has_restarted =
+            |owner: &ObservedContainer| owner.has_ended_before && owner.started > container.started;
         let mut events = self.node.events.subscribe(id);
         loop {
             timeout(LOOK_INTERVAL, events.changed()).await.ok();
             match ObservedContainer::look(&self.node.engine, id).await {
-                Ok(Some(owner)) if owner.is_running() => {}
+                Ok(Some(owner)) if owner.is_running() && !has_restarted(&owner) => {}
                 Ok(_) => break,
                 Err(_) => self.node.await_engine().await,
             }
         }
 
+        self.runs.set_exit_cause(Cause::Interruption);
         let service = self.task.instructions().network_owner().unwrap_or_default();
         ExecutorError::Failed(format!(
             "the container has lost its network with the task of {service}"

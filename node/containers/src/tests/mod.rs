@@ -14,6 +14,7 @@ mod logs;
 mod manual_changes;
 mod payloads;
 mod pulls;
+mod restarts;
 mod route_targets;
 mod stray_writers;
 mod volumes;

@@ -236,8 +236,9 @@ async fn start_ingress(
     let http = ingress::HttpProxyConfig {
         folder: worker.clone(),
         access_log: state.path().join("http-access.log"),
-        channels: sources.proxy.clone(),
+        channels: ProxyChannels { table: Default::default(), ..sources.proxy.clone() },
     };
+    let received_table = sources.proxy.table.clone();
 
     let network_metrics = sources.network.clone();
     let started = ActorThread::start("ingress", async move || {
@@ -259,9 +260,13 @@ async fn start_ingress(
         let network = NodeNetwork::start(&tree, config);
         network_metrics.store(Some(network.channels().report.into()));
 
-        let report = network.channels().report;
+        let excluded = network.excluded_tasks();
         supervise(&tree, "withdrawn-tasks", move || {
-            ingress::exclude_withdrawn_tasks(report.clone(), http_table.clone())
+            ingress::exclude_withdrawn_tasks(
+                excluded.clone(),
+                received_table.clone(),
+                http_table.clone(),
+            )
         });
         (tree, (ingress, network))
     });

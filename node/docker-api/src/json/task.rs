@@ -53,7 +53,8 @@ impl JsonObject for wire::Task {
 impl JsonObject for wire::TaskStatus {
     fn fields(&mut self, f: &mut Fields<'_>) {
         f.field("Timestamp", &mut self.timestamp);
-        f.shown("State", state_name(self.state()));
+        let state = if self.is_restarting() { TaskState::Starting } else { self.state() };
+        f.shown("State", state_name(state));
         f.field("Message", &mut self.message);
         self.err = self.err.replace("Error response from daemon: ", "");
         f.field("Err", &mut self.err);

@@ -47,7 +47,7 @@ impl AppliedNetworks {
 }
 
 pub(super) fn router_plans(state: &MachineState) -> RouterPlans {
-    let NetworkUpdate { host, networks, .. } = &state.networks;
+    let NetworkUpdate { host, networks, .. } = &*state.without_withdrawn();
     let plan = |(id, network): (&String, _)| {
         Some((id.clone(), RouterPlan::new(network, *host, &state.peer_numbers)?))
     };

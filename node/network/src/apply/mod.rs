@@ -21,7 +21,7 @@ pub(crate) use self::applied::AppliedNetworks;
 use self::applied::router_plans;
 use crate::{
     kernel::{host, ignore_absent, namespace, nft, router},
-    logic::{encryption::WIREGUARD_ID, withdrawal::withdraw},
+    logic::encryption::WIREGUARD_ID,
     machine::{FileVersion, Machine, MachineState},
     resolver::control,
 };
@@ -152,10 +152,6 @@ impl MachineNode {
         let withdrawn = &mut state.withdrawn_tasks;
         withdrawn.retain(|_, node_id| *node_id != self.node_id && self.machine.has_node(node_id));
         withdrawn.extend(own_tasks.iter().map(|task_id| (task_id.clone(), self.node_id.clone())));
-
-        for task_id in withdrawn.keys() {
-            withdraw(&mut state.networks, task_id);
-        }
     }
 
     /// Remembers in a file that the cluster encrypts all networks, and refuses an update that lacks

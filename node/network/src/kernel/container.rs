@@ -4,6 +4,7 @@
 use std::{
     fs::{self, File},
     io,
+    net::SocketAddr,
     os::unix::fs::MetadataExt,
     path::Path,
 };
@@ -24,15 +25,15 @@ use super::{
     sysctl,
 };
 use crate::logic::{
-    container::{ContainerSetup, OUTGOING_MARK, TaskAddress},
+    container::{ContainerSetup, OUTGOING_MARK, TRANSLATED_MARK, TaskAddress},
     router::MAIN_TABLE,
 };
 
 /// The routing table that leads to the ingress router.
 const INGRESS_TABLE: u32 = 100;
 
-/// The priority of the rule for [`OUTGOING_MARK`]. It precedes the rules for replies.
-const OUTGOING_PRIORITY: u32 = 99;
+/// The priority of the rules for marked packets. They precede the rules for replies.
+const MARKS_PRIORITY: u32 = 99;
 
 /// The value of `rp_filter` that accepts a packet on any link.
 const LOOSE_FILTER: &str = "2";
@@ -99,7 +100,7 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
 
         if let Some(rules) = setup.udp_rules() {
             let is_outgoing = vec![RuleAttribute::FwMark(OUTGOING_MARK)];
-            requests.push(NewRule(rule(OUTGOING_PRIORITY, MAIN_TABLE, is_outgoing)));
+            requests.push(NewRule(rule(MARKS_PRIORITY, MAIN_TABLE, is_outgoing)));
             // These flows leave by the main table, so their answers do not arrive on the ingress
             // link. A strict filter of reverse paths would drop those answers.
             sysctl("ipv4/conf/all/rp_filter", LOOSE_FILTER)?;
@@ -115,6 +116,37 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
         }
 
         redirect_queries(setup)
+    })
+}
+
+/// Passes the connections for a port of the ingress address to a listener. Clients keep their addresses.
+pub(crate) fn translate_port(
+    pid: i32,
+    setup: &ContainerSetup,
+    listener: SocketAddr,
+) -> io::Result<()> {
+    let Some((namespace, rules)) = open(pid).zip(setup.translation_rules(listener)) else {
+        return Ok(());
+    };
+
+    within(&namespace, || {
+        let netlink = Netlink::route()?;
+        if !has_addresses(&netlink, setup)? {
+            return Ok(());
+        }
+
+        // Accepted sockets, resets and the filter of reverse paths then use the mark of the request.
+        for name in
+            ["ipv4/tcp_fwmark_accept", "ipv4/fwmark_reflect", "ipv4/conf/all/src_valid_mark"]
+        {
+            sysctl(name, "1")?;
+        }
+        netlink.add(NewRule(rule(
+            MARKS_PRIORITY,
+            INGRESS_TABLE,
+            vec![RuleAttribute::FwMark(TRANSLATED_MARK)],
+        )))?;
+        nft::run(&rules)
     })
 }
 

@@ -1,7 +1,7 @@
 //! Sends echo requests through the tunnel of a router, and finds the largest size that each peer answers.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Read},
     net::{Ipv4Addr, SocketAddr},
     thread::sleep,
@@ -27,6 +27,9 @@ const READ_INTERVAL: Duration = Duration::from_millis(20);
 /// The rounds with full-size packets. Peers may still be creating their routers.
 const FULL_ROUNDS: u32 = 20;
 
+/// How long a [`PingRound`] waits for a reply, in steps of `READ_INTERVAL`.
+const READS_PER_PING: u32 = 45;
+
 /// What is known about the path to a peer.
 struct PathSizes {
     peer: Ipv4Addr,
@@ -37,9 +40,7 @@ struct PathSizes {
 
 /// Returns the peers that do not answer packets of `mtu` bytes, each with the largest size that it does.
 pub(crate) fn failed_peers(peers: &[Ipv4Addr], mtu: u32) -> io::Result<BTreeMap<u32, u32>> {
-    let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4));
-    let socket = socket.describe("cannot open an ICMP socket")?;
-    socket.set_nonblocking(true)?;
+    let socket = open_socket()?;
     let path = |peer: &Ipv4Addr| {
         (tunnel_address(*peer), PathSizes { peer: *peer, answered: 0, lost: mtu })
     };
@@ -72,6 +73,51 @@ pub(crate) fn failed_peers(peers: &[Ipv4Addr], mtu: u32) -> io::Result<BTreeMap<
     }
     let failed = paths.values().filter(|path| path.answered < mtu);
     Ok(failed.map(|path| (path.peer.into(), path.answered)).collect())
+}
+
+/// One small packet to each of some peers, through any number of routers.
+#[derive(Default)]
+pub(crate) struct PingRound {
+    sockets: Vec<Socket>,
+    unanswered: BTreeMap<Ipv4Addr, PathSizes>,
+}
+
+impl PingRound {
+    /// Pings peers of the router in the current namespace.
+    pub(crate) fn send(&mut self, peers: &[u32]) -> io::Result<()> {
+        let socket = open_socket()?;
+        for peer in peers.iter().copied().map(Ipv4Addr::from) {
+            let address = tunnel_address(peer);
+            self.unanswered.insert(address, PathSizes { peer, answered: 0, lost: SIZE_MIN });
+            socket.send_to(&echo_request(SIZE_MIN), &SocketAddr::from((address, 0)).into()).ok();
+            read_replies(&socket, &mut self.unanswered);
+        }
+
+        self.sockets.push(socket);
+        Ok(())
+    }
+
+    /// Waits for the replies, and returns the peers that have sent none.
+    pub(crate) fn silent_peers(mut self) -> BTreeSet<u32> {
+        for _ in 0..READS_PER_PING {
+            for socket in &self.sockets {
+                read_replies(socket, &mut self.unanswered);
+            }
+            self.unanswered.retain(|_, path| path.answered == 0);
+            if self.unanswered.is_empty() {
+                break;
+            }
+            sleep(READ_INTERVAL);
+        }
+        self.unanswered.values().map(|path| path.peer.into()).collect()
+    }
+}
+
+fn open_socket() -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4));
+    let socket = socket.describe("cannot open an ICMP socket")?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
 }
 
 /// Returns the content of an IP packet of `size` bytes. It is zero but for its type, and so is the sum.

@@ -1,7 +1,7 @@
 //! Builds, changes and removes one router. A change also ends the tracked flows to tasks that no
 //! longer serve.
 
-use std::{collections::BTreeSet, fs::File, io, os::fd::AsRawFd, path::Path};
+use std::{collections::BTreeSet, fs::File, io, net::Ipv4Addr, os::fd::AsRawFd, path::Path};
 
 use ipnet::Ipv4Net;
 use netlink_packet_route::{
@@ -139,6 +139,14 @@ pub(crate) fn apply(
             end_flows(before, plan)?;
         }
         Ok(RouterRecord { link, generation, has_alias })
+    })
+}
+
+/// Makes a router ask again for the MAC address of a container.
+pub(crate) fn forget_container(namespace: &File, address: Ipv4Addr) -> io::Result<()> {
+    within(namespace, || {
+        let router = Netlink::route()?;
+        router.forget_neighbour(router.existing_link(LAN)?.index(), address)
     })
 }
 

@@ -1,6 +1,9 @@
 //! What a container needs beside its interfaces: a resolver, routes and rules.
 
-use std::{collections::BTreeSet, net::Ipv4Addr};
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddr},
+};
 
 use ipnet::Ipv4Net;
 use protocol::{
@@ -20,6 +23,9 @@ pub(crate) const ENGINE_MARK: u32 = 0x5357_0000;
 
 /// The mark of datagrams that answer no client of a published port.
 pub(crate) const OUTGOING_MARK: u32 = 0x5358_0000;
+
+/// The mark of connections whose ingress address is translated. It leads their replies to the ingress router.
+pub(crate) const TRANSLATED_MARK: u32 = 0x5359_0000;
 
 /// The place of a task in one overlay network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +88,39 @@ impl ContainerSetup {
     /// All networks, the ingress network last.
     pub fn addresses(&self) -> impl Iterator<Item = &TaskAddress> {
         self.overlays.iter().chain(&self.ingress)
+    }
+
+    /// Returns the listener for a port if it has an address in an overlay network, and none has the ingress address.
+    pub fn hidden_listener(&self, port: u32, listeners: &[SocketAddr]) -> Option<SocketAddr> {
+        let ingress = self.ingress.as_ref()?.address;
+        let on_port = listeners.iter().filter(|listener| u32::from(listener.port()) == port);
+        let mut on_port =
+            on_port.map(|listener| SocketAddr::new(listener.ip().to_canonical(), listener.port()));
+
+        if on_port
+            .clone()
+            .any(|listener| listener.ip().is_unspecified() || listener.ip() == ingress)
+        {
+            return None;
+        }
+        on_port
+            .find(|listener| self.overlays.iter().any(|overlay| overlay.address == listener.ip()))
+    }
+
+    /// Returns the nftables rules that pass connections for the ingress address to a [`Self::hidden_listener`].
+    pub(crate) fn translation_rules(&self, listener: SocketAddr) -> Option<String> {
+        let port = listener.port();
+        let packets = format!("ip daddr {} tcp dport {port}", self.ingress.as_ref()?.address);
+
+        Some(format!(
+            "table ip swarm_tcp_{port}
+delete table ip swarm_tcp_{port}
+table ip swarm_tcp_{port} {{
+  chain arrive {{ type filter hook prerouting priority -150; {packets} meta mark set {TRANSLATED_MARK}; }}
+  chain translate {{ type nat hook prerouting priority -100; {packets} dnat to {listener}; }}
+}}
+"
+    ))
     }
 
     /// Returns the UDP ports as ranges. Routing rules know neither port 0 nor port 65535.

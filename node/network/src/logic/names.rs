@@ -11,7 +11,10 @@ use protocol::{
     swarm::{NetworkUpdate, Overlay, OverlayEndpoint, OverlayService, overlay_endpoint::State},
 };
 
-use super::{container::ENGINE_RESOLVER, router::gateways};
+use super::{
+    container::ENGINE_RESOLVER,
+    router::{gateways, reachable_tasks},
+};
 
 /// What a task asks for.
 #[derive(Clone, Copy, Debug)]
@@ -102,9 +105,6 @@ impl LocalTask {
 /// The addresses of names in lower case.
 type NameTable = BTreeMap<String, Vec<Ipv4Addr>>;
 
-/// The addresses of the tasks that serve, by the ID of their service.
-type ServingTasks<'a> = BTreeMap<&'a str, Vec<Ipv4Addr>>;
-
 #[derive(Debug, Default)]
 struct NetworkNames {
     name: String,
@@ -150,11 +150,12 @@ fn add_name(table: &mut NameTable, name: &str, addresses: &[Ipv4Addr]) {
     table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
 }
 
-/// Adds the names of a service. `NAME` leads to its virtual IP if it has one, and `tasks.NAME`
+/// Adds the names of a service. `NAME` leads to its lasting address or virtual IP if it has one, and `tasks.NAME`
 /// always leads to its tasks.
 fn add_service(table: &mut NameTable, service: &OverlayService, tasks: &[Ipv4Addr]) {
-    let virtual_ip = [Ipv4Addr::from(service.virtual_ip)];
-    let addresses = if service.virtual_ip == 0 { tasks } else { &virtual_ip };
+    let address =
+        if service.names_lasting_address { service.lasting_address } else { service.virtual_ip };
+    let addresses = if address == 0 { tasks } else { &[Ipv4Addr::from(address)] };
 
     for name in &service.names {
         add_name(table, name, addresses);
@@ -173,20 +174,19 @@ impl NetworkNames {
             ..Self::default()
         };
 
-        let serving = names.add_tasks(network);
-        names.add_services(network, serving);
+        names.add_tasks(network);
+        names.add_services(network);
         Some(names)
     }
 
-    /// Adds the names of the tasks, and returns the addresses of the serving tasks by service. A
-    /// name that several tasks share leads to the serving tasks, or else the starting, or else the
+    /// Adds the names of the tasks. A name that several tasks share leads to the serving tasks, or else the starting, or else the
     /// stopping ones.
-    fn add_tasks<'a>(&mut self, network: &'a Overlay) -> ServingTasks<'a> {
+    fn add_tasks(&mut self, network: &Overlay) {
         let mut endpoints = Vec::from_iter(network.endpoints.values());
         endpoints.sort_by_key(|endpoint| TaskRank::of(endpoint));
 
         let mut best_ranks = BTreeMap::new();
-        let mut serving = ServingTasks::new();
+
         for endpoint in endpoints {
             let address = Ipv4Addr::from(endpoint.address);
             // `self.names` answers reverse lookups, which return only one name.
@@ -201,21 +201,17 @@ impl NetworkNames {
                     add_name(&mut self.addresses, name, &[address]);
                 }
             }
-
-            if endpoint.state() == State::Serving {
-                serving.entry(&endpoint.service_id).or_default().push(address);
-            }
         }
-        serving
     }
 
     /// Adds the names of the services to the network's table, and again to a table for each stack.
     /// Stacks that share a network may use the same alias, such as `db`, and a task must find the
     /// service of its own stack.
-    fn add_services(&mut self, network: &Overlay, mut serving: ServingTasks<'_>) {
+    fn add_services(&mut self, network: &Overlay) {
+        let mut reachable = reachable_tasks(network);
         let mut of_services = NameTable::new();
         for (id, service) in &network.services {
-            let tasks = serving.remove(id.as_str()).unwrap_or_default();
+            let tasks = reachable.remove(id.as_str()).unwrap_or_default();
             add_service(&mut of_services, service, &tasks);
             if let Some(stack) = stack_of(service) {
                 add_service(self.of_stacks.entry(stack).or_default(), service, &tasks);

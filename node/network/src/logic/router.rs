@@ -9,7 +9,7 @@ use std::{
 use ipnet::Ipv4Net;
 use protocol::{
     http::proxy_address,
-    swarm::{Overlay, OverlayPort, OverlaySettings, overlay_endpoint::State},
+    swarm::{Overlay, OverlayEndpoint, OverlayPort, OverlaySettings, overlay_endpoint::State},
 };
 
 /// The ends of the link between the host and its ingress router.
@@ -165,18 +165,6 @@ impl RouterPlan {
             proxied: BTreeMap::new(),
         };
 
-        let virtual_ip = |service: &str| {
-            let address = network.services.get(service)?.virtual_ip;
-            (address != 0).then(|| Frontend::VirtualIp(address.into()))
-        };
-        let addresses = network
-            .services
-            .values()
-            .map(|service| service.virtual_ip)
-            .filter(|address| *address != 0);
-        plan.pools =
-            addresses.map(|address| (Frontend::VirtualIp(address.into()), Vec::new())).collect();
-
         for endpoint in network.endpoints.values() {
             let (address, is_local) = (Ipv4Addr::from(endpoint.address), endpoint.host == host);
             if is_local {
@@ -191,11 +179,11 @@ impl RouterPlan {
                 plan.running.insert(address);
             }
 
-            plan.add_http_targets(address, &endpoint.ports);
+            plan.add_http_targets(endpoint);
             let ports = endpoint.ports.iter().filter_map(|port| {
                 Some((Frontend::Port(PublishedPort::of(port)?), port.target.try_into().ok()?))
             });
-            for (frontend, target) in ports.chain(virtual_ip(&endpoint.service_id).zip(Some(0))) {
+            for (frontend, target) in ports {
                 let pool = plan.pools.entry(frontend).or_default();
                 pool.extend((endpoint.state() == State::Serving).then_some((address, target)));
                 if let (Frontend::Port(port), true) = (frontend, is_local) {
@@ -203,21 +191,51 @@ impl RouterPlan {
                 }
             }
         }
+
+        plan.add_virtual_ips(network);
         Some(plan)
+    }
+
+    /// Adds the pools of the services. A lasting address has one too, unless its holder takes connections itself.
+    fn add_virtual_ips(&mut self, network: &Overlay) {
+        let mut reachable = reachable_tasks(network);
+        let started = network.endpoints.values().filter(|endpoint| endpoint.is_fallback);
+        let started = BTreeSet::from_iter(started.map(|endpoint| Ipv4Addr::from(endpoint.address)));
+
+        for (id, service) in &network.services {
+            let tasks = reachable.remove(id.as_str()).unwrap_or_default();
+            let pool = Vec::from_iter(tasks.iter().map(|address| (*address, 0)));
+
+            let lasting = Ipv4Addr::from(service.lasting_address);
+            if !lasting.is_unspecified() && !started.contains(&lasting) && !tasks.contains(&lasting)
+            {
+                self.pools.insert(Frontend::VirtualIp(lasting), pool.clone());
+            }
+            if service.virtual_ip != 0 {
+                self.pools.insert(Frontend::VirtualIp(service.virtual_ip.into()), pool);
+            }
+        }
+    }
+
+    /// Whether a task has an address on its interface.
+    pub(crate) fn is_of_task(&self, address: Ipv4Addr) -> bool {
+        self.local.contains(&address) || self.remote.contains_key(&address)
     }
 
     /// Opens the ports of a task that only HTTP routes use, which have no published number. If the
     /// task is local, other machines may reach these ports. Unless the task drains, this machine's
     /// HTTP proxy may reach them, wherever the task runs.
-    fn add_http_targets(&mut self, address: Ipv4Addr, ports: &[OverlayPort]) {
-        for port in ports.iter().filter(|port| port.published == 0) {
+    fn add_http_targets(&mut self, endpoint: &OverlayEndpoint) {
+        let address = Ipv4Addr::from(endpoint.address);
+        for port in endpoint.ports.iter().filter(|port| port.published == 0) {
             let Ok(target) = port.target.try_into() else { continue };
             let Ok(protocol) = port.protocol.try_into() else { continue };
 
             if self.local.contains(&address) {
                 self.targets.insert(((address, target), protocol));
             }
-            if !self.draining.contains(&address) {
+            // A restarted container is probed on this path before it serves again.
+            if !self.draining.contains(&address) || endpoint.is_fallback {
                 self.proxied.insert((proxy_address(address), target), address);
             }
         }
@@ -260,6 +278,25 @@ impl RouterPlan {
         let departed = departed.filter(|address| !serves.contains(address));
         departed.map(|address| (*address, self.draining.contains(address))).collect()
     }
+}
+
+/// Returns the tasks to which the names of each service lead: those that serve, or else those that have started. The
+/// members of a clustered program become healthy only once they reach each other.
+pub(crate) fn reachable_tasks(network: &Overlay) -> BTreeMap<&str, Vec<Ipv4Addr>> {
+    let mut serving = BTreeMap::<&str, Vec<Ipv4Addr>>::new();
+    let mut fallbacks = BTreeMap::<&str, Vec<Ipv4Addr>>::new();
+    for endpoint in network.endpoints.values() {
+        if endpoint.state() == State::Serving {
+            serving.entry(&endpoint.service_id).or_default().push(endpoint.address.into());
+        } else if endpoint.is_fallback {
+            fallbacks.entry(&endpoint.service_id).or_default().push(endpoint.address.into());
+        }
+    }
+
+    for (service, tasks) in fallbacks {
+        serving.entry(service).or_insert(tasks);
+    }
+    serving
 }
 
 /// Whether the service of a task exists, and has no task for new clients. A stopping task then does

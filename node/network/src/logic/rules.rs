@@ -146,6 +146,12 @@ fn chain(frontend: Frontend) -> String {
     }
 }
 
+/// Whether packets for an address are refused unless a pool takes them. The holder of a lasting address must still get
+/// those of its open connections.
+fn is_only_virtual(plan: &RouterPlan, address: Ipv4Addr) -> bool {
+    plan.pools.contains_key(&Frontend::VirtualIp(address)) && !plan.is_of_task(address)
+}
+
 /// Returns the elements of a plan, for a comparison with those of `other`. Pools that are equal in
 /// both plans are skipped, because they add nothing to the difference.
 fn elements(plan: &RouterPlan, other: Option<&RouterPlan>) -> BTreeSet<Element> {
@@ -162,14 +168,18 @@ fn elements(plan: &RouterPlan, other: Option<&RouterPlan>) -> BTreeSet<Element> 
     }
 
     for (frontend, pool) in &plan.pools {
+        if let Frontend::VirtualIp(address) = *frontend
+            && is_only_virtual(plan, address)
+            && !other.is_some_and(|other| is_only_virtual(other, address))
+        {
+            elements.push(Element::VirtualIp(address));
+        }
+
         let is_unchanged = other.is_some_and(|other| other.pools.get(frontend) == Some(pool));
         if is_unchanged {
             continue;
         }
 
-        if let Frontend::VirtualIp(address) = frontend {
-            elements.push(Element::VirtualIp(*address));
-        }
         elements.extend((!pool.is_empty()).then_some(Element::Pool(*frontend)));
         let backends = pool.iter().enumerate();
         elements.extend(backends.map(|(index, task)| Element::Backend(*frontend, index, *task)));

@@ -39,6 +39,7 @@ fn ip(network: u8, last: u8) -> Ipv4Addr {
 fn network(number: u8, tasks: &[(u8, u32, State)]) -> Overlay {
     let ingress = number == 0;
     let endpoint = |(last, host, state): &(u8, u32, State)| OverlayEndpoint {
+        is_fallback: false,
         service_id: "s".into(),
         names: vec![format!("web.{last}"), "Web".into()],
         host: *host,
@@ -59,7 +60,11 @@ fn network(number: u8, tasks: &[(u8, u32, State)]) -> Overlay {
         ingress,
         ..OverlaySettings::default()
     };
-    let service = OverlayService { names: vec!["web".into()], virtual_ip: ip(number, 2).into() };
+    let service = OverlayService {
+        names: vec!["web".into()],
+        virtual_ip: ip(number, 2).into(),
+        ..Default::default()
+    };
     Overlay {
         settings: Some(settings),
         services: (!ingress).then(|| ("s".into(), service)).into_iter().collect(),
@@ -97,7 +102,9 @@ fn change_of_one_endpoint_touches_only_its_pool() {
                 let endpoint =
                     OverlayEndpoint { service_id: id.clone(), address: virtual_ip + 1, ..template };
                 network.endpoints.insert(id.clone(), endpoint);
-                network.services.insert(id, OverlayService { names: vec![], virtual_ip });
+                network
+                    .services
+                    .insert(id, OverlayService { names: vec![], virtual_ip, ..Default::default() });
             }
             plan(&network)
         });
@@ -150,7 +157,10 @@ fn task_gets_the_names_of_its_networks_only() {
     let tasks = [(3, HERE, State::Serving), (4, THERE, State::Serving), (5, HERE, State::Routed)];
     let (front, mut back) = (network(1, &tasks), network(2, &[tasks[0], (6, HERE, State::Routed)]));
     back.settings.as_mut().unwrap().internal = true;
-    back.services.insert("s".into(), OverlayService { names: vec!["db".into()], virtual_ip: 0 });
+    back.services.insert(
+        "s".into(),
+        OverlayService { names: vec!["db".into()], virtual_ip: 0, ..Default::default() },
+    );
     let networks = [("front".into(), front), ("back".into(), back)].into();
     let names = Names::new(&NetworkUpdate { host: HERE, networks, ..Default::default() });
     let found = |addresses: &[Ipv4Addr]| Answer::Addresses(addresses.to_vec());
@@ -219,6 +229,7 @@ fn add_stack_service(network: &mut Overlay, id: &str, name: &str, virtual_ip: Op
     let service = OverlayService {
         names: vec![name.to_owned(), key.to_owned()],
         virtual_ip: virtual_ip.map_or(0, u32::from),
+        ..Default::default()
     };
     network.services.insert(id.to_owned(), service);
 }
@@ -353,4 +364,29 @@ proptest! {
         // Only the rules that guard tunnels use the set `@peers`.
         prop_assert_eq!(rules.contains("@peers"), is_encrypted.contains(&false));
     }
+}
+
+#[test]
+fn lasting_address_of_a_stopping_task_reaches_its_successor_and_cuts_no_connection() {
+    let rules_for = |tasks: &[(u8, u32, State)]| {
+        let mut network = network(1, tasks);
+        network.services.get_mut("s").unwrap().lasting_address = ip(1, 3).into();
+        router_rules(None, &RouterPlan::new(&network, HERE, &PeerNumbers::new()).unwrap())
+    };
+    let successor = (4, THERE, State::Serving);
+    let leads_to_successor = "10.0.1.3 . 0 : 10.0.1.4";
+
+    let held = rules_for(&[(3, HERE, State::Serving), successor]);
+    let stopping = rules_for(&[(3, HERE, State::Draining), successor]);
+    let free = rules_for(&[successor]);
+
+    assert!(!held.contains("vip_10.0.1.3"), "{held}");
+    assert!(
+        stopping.contains(leads_to_successor) && stopping.contains("vips { 10.0.1.2 }"),
+        "{stopping}"
+    );
+    assert!(
+        free.contains(leads_to_successor) && free.contains("vips { 10.0.1.2, 10.0.1.3 }"),
+        "{free}"
+    );
 }

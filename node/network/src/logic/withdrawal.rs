@@ -1,12 +1,64 @@
-//! Takes the dead and unhealthy tasks of this machine out of its pools and names, without a leader.
+//! Which tasks this machine keeps out of its pools and names, without a leader: its own dead and unhealthy tasks, and
+//! those of machines that do not answer.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::swarm::{NetworkUpdate, overlay_endpoint::State};
 
-/// Whether a task gets new connections in any network.
-pub(crate) fn is_serving(networks: &NetworkUpdate, task_id: &str) -> bool {
-    let overlays = networks.networks.values();
-    let mut endpoints = overlays.filter_map(|overlay| overlay.endpoints.get(task_id));
-    endpoints.any(|endpoint| endpoint.state() == State::Serving)
+/// After how many missed pings in a row a machine is unreachable, and after how many answers it is back.
+const MISSES_MAX: u32 = 5;
+const ANSWERS_MIN: u32 = 2;
+
+/// What the pings have shown of another machine.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Reachability {
+    pub(crate) is_lost: bool,
+    /// How many results in a row have said the opposite.
+    contradictions: u32,
+}
+
+impl Reachability {
+    pub(crate) fn record(&mut self, has_answered: bool) {
+        self.contradictions =
+            if has_answered == self.is_lost { self.contradictions + 1 } else { 0 };
+
+        let limit = if self.is_lost { ANSWERS_MIN } else { MISSES_MAX };
+        if self.contradictions >= limit {
+            *self = Self { is_lost: !self.is_lost, contradictions: 0 };
+        }
+    }
+}
+
+/// Returns the other machines that have tasks, each with the VXLAN ID of a router that leads there.
+pub(crate) fn peers_with_tasks(networks: &NetworkUpdate) -> BTreeMap<u32, u32> {
+    let mut peers = BTreeMap::new();
+    for overlay in networks.networks.values() {
+        let Some(settings) = &overlay.settings else { continue };
+        let serving =
+            overlay.endpoints.values().filter(|endpoint| endpoint.state() == State::Serving);
+        peers.extend(serving.map(|endpoint| (endpoint.host, settings.vxlan_id)));
+    }
+
+    peers.remove(&networks.host);
+    peers
+}
+
+/// Returns the tasks on lost machines whose service has another task. The pings may be wrong, so they empty no pool.
+pub(crate) fn unreachable_tasks(
+    networks: &NetworkUpdate,
+    withdrawn: &[String],
+    is_lost: impl Fn(u32) -> bool,
+) -> BTreeSet<String> {
+    let endpoints = networks.networks.values().flat_map(|overlay| &overlay.endpoints);
+    let serving = endpoints
+        .filter(|(id, endpoint)| endpoint.state() == State::Serving && !withdrawn.contains(id));
+    let (lost, reachable): (Vec<_>, Vec<_>) =
+        serving.partition(|(_, endpoint)| is_lost(endpoint.host));
+
+    let served = BTreeSet::from_iter(reachable.iter().map(|(_, endpoint)| &endpoint.service_id));
+    let dispensable =
+        lost.into_iter().filter(|(_, endpoint)| served.contains(&endpoint.service_id));
+    dispensable.map(|(id, _)| id.clone()).collect()
 }
 
 /// Gives a task no new connections. It does not become `Drained`, because only the leader knows
@@ -43,5 +95,38 @@ mod tests {
 
         let states = update.networks["n"].endpoints.values().map(OverlayEndpoint::state);
         assert_eq!(Vec::from_iter(states), [State::Draining, State::Drained, State::Serving]);
+    }
+
+    #[test]
+    fn five_misses_lose_a_machine_and_two_answers_bring_it_back() {
+        let mut peer = Reachability::default();
+
+        let verdicts = "----+-----+-++".chars().map(|ping| {
+            peer.record(ping == '+');
+            if peer.is_lost { 'L' } else { '.' }
+        });
+
+        assert_eq!(String::from_iter(verdicts), ".........LLLL.");
+    }
+
+    #[test]
+    fn lost_machine_keeps_the_last_task_of_a_service() {
+        let endpoints = [("web.1", "web", 1), ("web.2", "web", 2), ("db.1", "db", 2)].map(
+            |(id, service, host)| {
+                let endpoint = OverlayEndpoint {
+                    service_id: service.into(),
+                    host,
+                    state: State::Serving.into(),
+                    ..Default::default()
+                };
+                (id.to_owned(), endpoint)
+            },
+        );
+        let overlay = Overlay { endpoints: endpoints.into(), ..Default::default() };
+        let update =
+            NetworkUpdate { networks: [("n".to_owned(), overlay)].into(), ..Default::default() };
+
+        assert_eq!(unreachable_tasks(&update, &[], |host| host == 2), ["web.2".into()].into());
+        assert_eq!(unreachable_tasks(&update, &["web.1".into()], |host| host == 2), [].into());
     }
 }

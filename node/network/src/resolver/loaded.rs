@@ -55,7 +55,7 @@ impl LoadedState {
     pub(super) fn names(&self) -> &Names {
         self.names.get_or_init(|| {
             let state = MachineState::decode(&*self.bytes).unwrap_or_default();
-            Names::new(&state.networks)
+            Names::new(&state.without_withdrawn())
         })
     }
 }

@@ -32,6 +32,9 @@ const LOST_TIMEOUT: Duration = Duration::from_secs(20);
 /// The number of tasks of one instance that end during a wait until the wait fails.
 pub(super) const ENDS_MAX: usize = 3;
 
+/// How long a container that its node restarts may keep crashing. Many programs exit until their database answers.
+const CRASH_LOOP_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// A condition that is an error if it lasts. Contains the ID of the task, because each task has its
 /// own time: the many short stops of a rolling update are no error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +103,12 @@ pub(super) fn evaluate(seen: &ServiceSnapshot, ends: &TaskExits) -> Verdict {
     if let Some(why) = instances.iter().find_map(failing) {
         return Verdict::Failed(why);
     }
+    if let Some(why) =
+        newest(&instances).find_map(|(instance, task)| restart_loop(seen, instance, task))
+    {
+        return Verdict::Failed(why);
+    }
+
     let desired = desired(seen, &instances, ends);
     let tasks: Vec<_> = instances.values().flatten().copied().collect();
     let done: BTreeSet<_> =
@@ -160,6 +169,17 @@ fn crash_loop(instance: &Instance, InstanceExits { count, why }: &InstanceExits)
     (*count >= ENDS_MAX).then(|| format!("tasks {instance} keep ending: {why}"))
 }
 
+/// Returns an error if the container of a current task has kept crashing for too long.
+fn restart_loop(seen: &ServiceSnapshot, instance: &Instance, task: &Task) -> Option<String> {
+    let restarts = task.restarts().filter(|restarts| restarts.is_in_progress())?;
+    let why = restarts.last_exit.as_ref()?.describe();
+
+    let is_current = is_wanted(task) && seen.up_to_date.contains(&task.id);
+    let keeps_crashing = restarts.quick_crashes as usize >= ENDS_MAX
+        && restarts.crash_loop_duration() >= CRASH_LOOP_TIMEOUT;
+    (is_current && keeps_crashing).then(|| format!("tasks {instance} keep ending: {why}"))
+}
+
 /// Returns the newest task of each instance.
 fn newest<'i, 's>(instances: &'i Instances<'s>) -> impl Iterator<Item = (&'i Instance, &'s Task)> {
     instances.iter().filter_map(|(instance, tasks)| Some((instance, *tasks.first()?)))
@@ -178,7 +198,9 @@ fn progress(
     let is_other = |(_, task): &(&Instance, &Task)| is_wanted(task) && !ends.is_done(seen, task);
     if let Some((instance, task)) = newest(instances).find(is_other) {
         let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
-        if seen.condition(task).is_held_by(ObstacleKind::Preparation) {
+        let explained =
+            [ObstacleKind::Preparation, ObstacleKind::BetweenStarts, ObstacleKind::Restarted];
+        if explained.into_iter().any(|kind| seen.condition(task).is_held_by(kind)) {
             let _ = write!(text, " ({})", error(task));
         }
         if is_running(task) && !seen.up_to_date.contains(&task.id) {

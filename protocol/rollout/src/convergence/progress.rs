@@ -41,6 +41,8 @@ pub struct ProgressTracker {
     silent: Option<Duration>,
     /// The running tasks, and since when exactly these have been running.
     up: Option<(BTreeSet<String>, Duration)>,
+    /// The restarts of all containers at the last poll. A quick restart shows only in this number.
+    restarts: u64,
 }
 
 impl ProgressTracker {
@@ -83,9 +85,16 @@ impl ProgressTracker {
         }
 
         let verdict = evaluate(seen, &self.ends);
-        if !matches!(verdict, Verdict::Running(_)) {
+        let restarts = seen
+            .tasks
+            .iter()
+            .filter_map(|task| Some(task.restarts()?.count))
+            .fold(0, u64::saturating_add);
+        if !matches!(verdict, Verdict::Running(_)) || restarts > self.restarts {
             self.up = None;
         }
+        self.restarts = restarts;
+
         match verdict {
             Verdict::Failed(why) => Step::Failed(why),
             Verdict::Completed => Step::Done,

@@ -39,7 +39,7 @@ impl ServiceSnapshot {
         running.filter(move |task| task.spec.as_ref().is_some_and(mounts_volume))
     }
 
-    /// Returns the running tasks that local volumes or constraints may bind to their nodes. If its node goes down, such a
+    /// Returns the running tasks that volumes, constraints or lasting containers may bind to their nodes. If its node goes down, such a
     /// task can stay there instead of being replaced, and still shows its last state, RUNNING.
     pub fn bound_to_nodes(&self) -> impl Iterator<Item = &Task> {
         // A change of constraints need not replace a task, so both specs count.
@@ -53,7 +53,9 @@ impl ServiceSnapshot {
         };
 
         let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
-        running.filter(move |task| task.spec.as_ref().is_some_and(may_be_bound))
+        running.filter(move |task| {
+            task.restarts().is_some() || task.spec.as_ref().is_some_and(may_be_bound)
+        })
     }
 
     /// Returns the tasks that should stop and have not stopped on their nodes.
@@ -107,7 +109,11 @@ impl ServiceSnapshot {
     pub(super) fn instances(&self) -> Instances<'_> {
         let is_global = is_global(&self.service);
         let mut instances = Instances::new();
-        for task in &self.tasks {
+        // The task of a project waits for its lost node, but a global service does not need that node.
+        let is_set_aside = |task: &Task| {
+            is_global && task.restarts().is_some() && self.condition(task) == TaskCondition::Lost
+        };
+        for task in self.tasks.iter().filter(|task| !is_set_aside(task)) {
             instances.entry(Instance::of(task, is_global)).or_default().push(task);
         }
         instances.values_mut().for_each(|tasks| tasks.sort_by_key(|task| created(task)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::wire::{Service, Task, TaskState};
 
-use super::task::TaskCondition;
+use super::{ObstacleKind, task::TaskCondition};
 use crate::object::{
     mode::{is_global, is_job},
     task::{Instance, created, is_wanted},
@@ -18,7 +18,7 @@ pub enum ReplicaCondition<'t> {
     Serving,
     /// A task should run, and does not serve yet.
     Starting,
-    /// A task has ended by itself, and its successor waits for the restart delay.
+    /// A task or its container has ended by itself, and the next start waits for the restart delay.
     Restarting,
     /// The task with this ID has ended by itself, and has no successor.
     Ended(&'t str),
@@ -35,6 +35,9 @@ impl<'t> ReplicaCondition<'t> {
             released.iter().filter(|task| is_wanted(task)).map(|task| TaskCondition::of(task));
         if wanted.clone().any(TaskCondition::is_serving) {
             return Self::Serving;
+        }
+        if wanted.clone().any(|condition| condition.is_held_by(ObstacleKind::BetweenStarts)) {
+            return Self::Restarting;
         }
         if wanted.any(|condition| !condition.has_ended()) {
             return Self::Starting;

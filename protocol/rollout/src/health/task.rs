@@ -5,6 +5,8 @@ use protocol::{
     http::readiness::{self, WRONG_TARGET},
     objects,
     reason::{EXIT_CODE_AWAITED, NOT_HEALTHY_YET},
+    restarts,
+    swarm::container_restarts::Phase,
     wire::{Task, TaskState},
 };
 
@@ -55,6 +57,10 @@ pub enum ObstacleKind {
     Route,
     /// Its container is dead, and its engine has yet to tell the exit code.
     DeadContainer,
+    /// Its container has ended, and its node will start it again.
+    BetweenStarts,
+    /// Its container runs again, and has yet to pass the checks of a start.
+    Restarted,
 }
 
 impl<'t> TaskCondition<'t> {
@@ -81,12 +87,15 @@ impl<'t> TaskCondition<'t> {
     pub fn of_status(state: TaskState, message: &'t str) -> Self {
         let waiting = |kind| Self::Waiting(Obstacle { kind, message });
         let unready = |kind| Self::Unready(Obstacle { kind, message });
+        let (restart_phase, _) = restarts::split_error(message);
 
         match state {
             TaskState::Complete => Self::Completed,
             TaskState::Failed | TaskState::Rejected => Self::Failed,
             TaskState::Shutdown | TaskState::Remove | TaskState::Orphaned => Self::Stopped,
 
+            _ if restart_phase == Phase::Waiting => waiting(ObstacleKind::BetweenStarts),
+            _ if restart_phase == Phase::Started => unready(ObstacleKind::Restarted),
             _ if message == EXIT_CODE_AWAITED => unready(ObstacleKind::DeadContainer),
             TaskState::Running if readiness::is_obstacle(message) => unready(ObstacleKind::Route),
             // Any other error of a running task is only a remark.
@@ -167,5 +176,19 @@ mod tests {
     fn lost_node_leaves_only_an_end_valid() {
         assert_eq!(TaskCondition::Serving.on_lost_node(), TaskCondition::Lost);
         assert_eq!(TaskCondition::Failed.on_lost_node(), TaskCondition::Failed);
+    }
+
+    #[test]
+    fn restarting_task_does_not_serve_and_is_alive_only_after_its_start() {
+        for (phase, is_alive) in [(Phase::Waiting, false), (Phase::Started, true)] {
+            let restarts =
+                protocol::swarm::ContainerRestarts { phase: phase.into(), ..Default::default() };
+            let error = restarts.error_with("a detail");
+
+            let condition = TaskCondition::of_status(TaskState::Running, &error);
+
+            assert!(!condition.is_serving());
+            assert_eq!(condition.is_alive(), is_alive);
+        }
     }
 }

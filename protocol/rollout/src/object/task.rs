@@ -18,8 +18,11 @@ pub fn is_wanted(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete as i32
 }
 
+/// Whether a task is RUNNING, and not in the middle of a restart.
 pub fn is_running(task: &Task) -> bool {
-    state(task) == TaskState::Running
+    task.status
+        .as_ref()
+        .is_some_and(|status| status.state() == TaskState::Running && !status.is_restarting())
 }
 
 /// The observed state of a task.

@@ -1,6 +1,7 @@
 //! The task table: the tasks of this node, their unsaved changes, and the commands that follow a
 //! database write.
 
+mod dependencies;
 mod slots;
 mod writers;
 

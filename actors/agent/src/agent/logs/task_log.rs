@@ -115,6 +115,7 @@ impl TaskLog {
                     self.sent.set(sent.after(line.time));
                     return Some(Ok(message(&self.source.context, line)));
                 }
+                Err(ExecutorError::InProgress(_)) => self.open(),
                 Err(ExecutorError::Temporary(error)) if self.wanted.options.follow => {
                     tracing::debug!(task_id, error, "task log interrupted, retrying");
                     let warning = format!("log of task {task_id} interrupted, retrying: {error}");

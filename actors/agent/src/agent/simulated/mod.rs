@@ -1,6 +1,7 @@
 //! A simulated machine and a task database in memory, for tests of everything that runs tasks.
 
 mod engine;
+mod restarts;
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,13 +14,13 @@ use futures_util::{
     future::{LocalBoxFuture, join_all},
     stream::{self, LocalBoxStream},
 };
-use protocol::{id::TaskId, wire};
+use protocol::{id::TaskId, swarm::container_exit::Cause, wire};
 use tokio::{
     sync::{Notify, watch},
-    time::sleep,
+    time::{Instant, sleep},
 };
 
-pub use self::engine::EngineFault;
+pub use self::{engine::EngineFault, restarts::RestartRecord};
 use super::traits::{
     Controller, DatabaseChange, DatabaseError, Executor, ExecutorError, LogLine, LogOptions,
     Payloads, StoredTask, TaskDatabase,
@@ -65,6 +66,9 @@ struct State {
     overlapped: Cell<bool>,
     /// How many lines of output were read.
     lines_read: Cell<usize>,
+    restarts: RefCell<Vec<RestartRecord>>,
+    /// The tasks that have a restart permit.
+    permits: RefCell<BTreeSet<TaskId>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -76,6 +80,12 @@ struct Process {
     is_unobserved: bool,
     /// The exit code, if the process has ended.
     exit_code: Option<i32>,
+    /// Until when a child of the ended process lives on.
+    survivor_until: Option<Instant>,
+    /// Whether it had ended before the present daemon got its controller.
+    has_ended_unobserved: bool,
+    /// Whether its controller has been told that the task must stop.
+    should_stop: bool,
     output: Vec<LogLine>,
 }
 
@@ -261,8 +271,10 @@ impl Executor for SimulatedExecutor {
         payloads: &Payloads,
     ) -> Result<Rc<dyn Controller>, ExecutorError> {
         *self.0.payloads.borrow_mut() = payloads.clone();
+        self.0.record_assignment(task);
         let task = TaskId::from(task.id.as_str());
         self.0.journal.borrow_mut().push((task.clone(), "resolve"));
+        self.0.adopt(&task);
         Ok(Rc::new(SimulatedController { state: self.0.clone(), task }))
     }
 
@@ -302,7 +314,8 @@ impl SimulatedController {
 }
 
 impl Controller for SimulatedController {
-    fn update(&self, _: &wire::Task) -> OperationFuture {
+    fn update(&self, task: &wire::Task) -> OperationFuture {
+        self.state.record_assignment(task);
         self.operate("update", |_, _| Ok(()))
     }
 
@@ -345,6 +358,21 @@ impl Controller for SimulatedController {
         })
     }
 
+    fn exit_cause(&self) -> Option<Cause> {
+        self.state.exit_cause(&self.task)
+    }
+
+    fn await_last_process(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(sleep(self.state.process(&self.task).survivor_time()))
+    }
+
+    fn restart(&self) -> OperationFuture {
+        self.operate("restart", |state, task| {
+            state.restart(task);
+            Ok(())
+        })
+    }
+
     fn shutdown(&self) -> OperationFuture {
         self.operate("shutdown", |state, task| {
             if state.process(task).is_running() {
@@ -365,6 +393,7 @@ impl Controller for SimulatedController {
         let process = self.state.process(&self.task);
         (process.starts > 0 && !process.is_unobserved).then(|| wire::ContainerStatus {
             image_volumes: None,
+            restarts: None,
             container_id: self.task.to_string(),
             pid: if process.is_running() { 1 } else { 0 },
             exit_code: process.exit_code.unwrap_or_default(),

@@ -16,7 +16,7 @@ use actors_runtime::{
     supervision::{Address, RestartBudget},
 };
 use futures_util::{FutureExt, TryFutureExt, future::LocalBoxFuture};
-use protocol::{id::TaskId, wire::ContainerSpec};
+use protocol::{id::TaskId, wire, wire::ContainerSpec};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -41,6 +41,8 @@ pub(super) const BUDGET: RestartBudget =
     RestartBudget { restarts: 3, window: Duration::from_secs(10) };
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+type RunningOperation = LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
 /// The actor of one task. It holds no state of its own: each incarnation first requests the
 /// assignment from the agent.
@@ -199,17 +201,15 @@ impl TaskRunner {
             ports: controller.port_status(),
             obstacle: controller.obstacle(),
             is_stalled: false,
+            exit_cause: controller.exit_cause(),
         };
         runtime.is_stalled = self.stall.is_stalled(result, &runtime, Instant::now().into_std());
         runtime
     }
 
-    fn operate(
-        &mut self,
-        operation: Operation,
-        ctx: &mut Context<Self>,
-    ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        let task = self.lifecycle.as_ref().expect("operations follow the assignment").task();
+    fn operate(&mut self, operation: Operation, ctx: &mut Context<Self>) -> RunningOperation {
+        let lifecycle = self.lifecycle.as_ref().expect("operations follow the assignment");
+        let task = lifecycle.task();
         self.stall.begin(task, operation, Instant::now().into_std());
 
         if operation == Operation::Resolve {
@@ -237,16 +237,38 @@ impl TaskRunner {
                 let prepare = self.copies.guard(task, move || controller.prepare());
                 self.volumes.when_published(task, prepare)
             }
-            Operation::Start => {
-                // A volume can be deleted while a prepared task waits.
-                let checked_start = self.copies.guard(task, move || controller.start());
-                let turn = await_turn(self.agent.clone(), self.id.clone());
-                let start = move || turn.and_then(move |()| checked_start()).boxed_local();
-                self.volumes.when_published(task, start)
+            // `Restart` has made the checks.
+            Operation::Start if lifecycle.is_restarting() => controller.start(),
+            Operation::Start => self.checked_start(task, move || controller.start()),
+            Operation::Pause(delay) => {
+                controller.hold();
+                sleep(delay).map(Ok).boxed_local()
             }
+            Operation::Restart => self.checked_start(task, move || Box::pin(restart(controller))),
             Operation::Wait => controller.wait(),
-            Operation::Shutdown | Operation::End => controller.shutdown(),
+            Operation::Shutdown | Operation::GiveUp | Operation::End => controller.shutdown(),
             Operation::Remove => controller.remove(),
         }
     }
+
+    /// Runs `start` when the task has its volumes and its turn. A volume can be deleted while a prepared task waits.
+    fn checked_start(
+        &self,
+        task: &wire::Task,
+        start: impl FnOnce() -> RunningOperation + 'static,
+    ) -> RunningOperation {
+        let with_copies = self.copies.guard(task, start);
+        let turn = await_turn(self.agent.clone(), self.id.clone());
+
+        let in_turn = move || turn.and_then(move |()| with_copies()).boxed_local();
+        self.volumes.when_published(task, in_turn)
+    }
+}
+
+/// Starts a container again, once nothing of its last run can write any more (LAST-2).
+async fn restart(controller: Rc<dyn Controller>) -> Result<(), ExecutorError> {
+    if !injected_bug!(RestartsBesideSurvivor) {
+        controller.await_last_process().await;
+    }
+    controller.restart().await
 }

@@ -236,8 +236,9 @@ fn exit_code_is_part_of_the_error() {
 
 fn runtime(pid: i32, exit_code: i32) -> RuntimeStatus {
     let container =
-        ContainerStatus { container_id: "c".to_owned(), pid, exit_code, image_volumes: None };
+        ContainerStatus { container_id: "c".to_owned(), pid, exit_code, ..Default::default() };
     RuntimeStatus {
+        exit_cause: None,
         container: Some(container),
         ports: Some(wire::PortStatus::default()),
         obstacle: None,

@@ -34,7 +34,7 @@ impl Agent {
 
 fn metered(Assignment { task, status, .. }: &Assignment) -> Option<MeteredTask> {
     let RuntimeStatus::Container(container) = status.runtime_status.as_ref()?;
-    (status.state() == TaskState::Running).then(|| MeteredTask {
+    (status.state() == TaskState::Running && !status.is_restarting()).then(|| MeteredTask {
         id: task.id.clone(),
         service_id: task.service_id.clone(),
         container: container.clone(),

@@ -26,6 +26,7 @@ use super::super::{
         with_desired_state,
     },
 };
+use crate::orchestrator::task::awaits_its_node;
 
 /// The key of the work queue. Planned changes come first, so that they are written before more are
 /// planned.
@@ -161,7 +162,10 @@ fn decide_on(
         let is_completed = completed.is_some_and(|completed| completed.id == task.id);
         if is_superfluous(service, completed, task) {
             with_desired_state(task, TaskState::REMOVE)
-        } else if may_run || is_completed {
+        } else if may_run
+            || is_completed
+            || (task.restarts().is_some() && awaits_its_node(view, task))
+        {
             None
         } else {
             with_desired_state(task, TaskState::SHUTDOWN)

@@ -22,19 +22,23 @@ use protocol::{
 };
 use rand::RngCore;
 
-use super::super::{
-    instance::{Instance, tasks_beside},
-    restart_backoff,
-    restart_policy::{restart_delay, should_restart, stop_grace_period},
-    task::{
-        accepts_global_tasks, awaits_its_node, creation_order, is_current, is_down, is_drained,
-        is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_other_node,
-        is_rejected_by_unfit_node, is_stopping, is_wanted, last_updated, started_state,
-        starts_first, stops_in_turns, with_desired_state,
+use super::{
+    super::{
+        instance::{Instance, tasks_beside},
+        restart_backoff,
+        restart_policy::{restart_delay, should_restart, stop_grace_period},
+        task::{
+            accepts_global_tasks, awaits_its_node, creation_order, is_current, is_down, is_drained,
+            is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_other_node,
+            is_rejected_by_unfit_node, is_stopping, is_wanted, last_updated, started_state,
+            starts_first, stops_in_turns, with_desired_state,
+        },
+        template::TaskTemplate,
+        time,
     },
-    template::TaskTemplate,
-    time,
+    release,
 };
+use crate::orchestrator::task::has_returned;
 
 /// The wait for a task that still stops. No time ends it, only a change in the store: the task ends or is
 /// deleted, or its node is down or deleted. Any limit would let two copies run at once.
@@ -88,8 +92,9 @@ pub(crate) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> Resta
         return RestartDecision::Ignore(IgnoreReason::NotStarted);
     }
 
-    let can_go_on =
-        task.status.state <= TaskState::RUNNING && !is_node_invalid(view, &task.node_id);
+    let can_go_on = task.status.state <= TaskState::RUNNING
+        && !is_node_invalid(view, &task.node_id)
+        && !release::must_end(view, task);
     if can_go_on || awaits_its_node(view, task) {
         return RestartDecision::Ignore(IgnoreReason::Alive);
     }
@@ -232,6 +237,7 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
             is_node_invalid(view, id)
                 || change.is_creation_or_removal()
                 || change.may_have_changed(|node| is_down(node) || is_drained(node))
+                || change.after.as_ref().is_some_and(|node| node.is_engine_down())
         })
     };
     let on_nodes = changes
@@ -243,7 +249,10 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
 
     // After a change of settings or of other nodes, tasks may have to leave drained or lost nodes at once.
     let nodes = affects_leaving(changes).then(|| view.nodes());
-    let invalid = nodes.into_iter().flatten().filter(|node| is_drained(node) || is_down(node));
+    let invalid = nodes
+        .into_iter()
+        .flatten()
+        .filter(|node| is_drained(node) || is_down(node) || node.is_engine_down());
     let staying = invalid
         .flat_map(|node| view.tasks_on_node(&node.id))
         .filter(|task| is_wanted(task) || is_live(task));
@@ -274,6 +283,7 @@ fn is_alive(view: &View, task: &Task) -> bool {
     should_run(task)
         && task.status.state <= TaskState::RUNNING
         && !is_node_invalid(view, &task.node_id)
+        && !release::must_end(view, task)
 }
 
 /// Whether the tasks on drained or lost nodes must be examined again, although neither they nor their nodes have changed:
@@ -284,7 +294,7 @@ fn affects_leaving(changes: &Changes) -> bool {
 
     services.any(|change| change.may_have_changed(LeavingSettings::of))
         || clusters.any(|change| change.may_have_changed(|cluster| cluster.spec.require_volumes))
-        || changes.nodes.values().any(is_other_node)
+        || changes.nodes.values().any(|node| is_other_node(node) || has_returned(node))
 }
 
 /// The settings of a service that decide when its tasks leave drained or lost nodes.
@@ -338,9 +348,7 @@ pub(super) fn apply(
     let service = tx.service(&task.service_id);
     let ended = match verdict {
         RestartDecision::Ignore(_) => None,
-        RestartDecision::Replace | RestartDecision::Finish => {
-            with_desired_state(task, TaskState::SHUTDOWN)
-        }
+        RestartDecision::Replace | RestartDecision::Finish => stopped(tx, task),
     };
     let next = service.filter(|_| verdict == RestartDecision::Replace).map(|service| {
         let template = TaskTemplate::new(tx, service, Some(task));
@@ -360,6 +368,15 @@ pub(super) fn apply(
     ended.into_iter().try_for_each(|task| tx.update(task))?;
     next.into_iter().try_for_each(|task| tx.create(task))?;
     Ok(true)
+}
+
+/// Returns a task with the desired state SHUTDOWN. A released one tells its successor which node to avoid.
+fn stopped(view: &View, task: &Task) -> Option<Arc<Task>> {
+    let mut stopped = with_desired_state(task, TaskState::SHUTDOWN)?;
+    if release::needs_other_node(view, task) {
+        Arc::make_mut(&mut stopped).release(std::slice::from_ref(&task.node_id));
+    }
+    Some(stopped)
 }
 
 /// Starts a task whose delay has also elapsed in the speculative state. One that has failed to pull its image

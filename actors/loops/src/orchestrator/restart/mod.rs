@@ -5,6 +5,7 @@
 //! however long the commit takes.
 
 mod logic;
+mod release;
 #[cfg(test)]
 mod tests;
 

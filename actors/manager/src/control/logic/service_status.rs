@@ -23,7 +23,7 @@ pub fn count(view: &View, id: &str) -> ServiceStatus {
         status.reachable_tasks += u64::from(lost::condition(view, task).is_serving());
 
         // A task that waits for its node keeps its last reported state.
-        let is_running = task.status.state == TaskState::RUNNING && !awaits_its_node(view, task);
+        let is_running = task.is_running() && !awaits_its_node(view, task);
         status.running_tasks += u64::from(is_running);
         status.completed_tasks += u64::from(task.status.state == TaskState::COMPLETE);
     }
@@ -34,7 +34,9 @@ pub fn count(view: &View, id: &str) -> ServiceStatus {
         Some(Mode::ReplicatedJob(mode)) => mode.max_concurrent,
         Some(Mode::Global(_) | Mode::GlobalJob(_)) => {
             // A node also counts while its task waits for a restart, and if it gets none.
-            let needed = tasks().filter(|task| is_wanted(task)).chain(given_up(view, service));
+            let needed = tasks()
+                .filter(|task| is_wanted(task) && !awaits_its_node(view, task))
+                .chain(given_up(view, service));
             let open =
                 needed.filter(|task| !is_job(service) || task.status.state != TaskState::COMPLETE);
             open.map(|task| &task.node_id).collect::<BTreeSet<_>>().len() as u64

@@ -9,7 +9,6 @@ use actors_sessions::{
 use futures_util::TryStreamExt;
 use protocol::{
     id::NodeId,
-    objects::TaskState,
     swarm::{
         BackupOmission, ListGroupsRequest, LocalVolume, ProjectPath, SaveGroupRequest,
         VolumeCatalog, VolumePart, volume_part::Content,
@@ -94,7 +93,7 @@ impl VolumeCalls {
 
     fn running_count(&self, group: &VolumeGroup) -> usize {
         let tasks = group.live_tasks(&self.store.view());
-        tasks.iter().filter(|task| task.status.state == TaskState::RUNNING).count()
+        tasks.iter().filter(|task| task.is_running()).count()
     }
 
     /// Asks the node for the volumes of a request, and tells the client which of them are left out.

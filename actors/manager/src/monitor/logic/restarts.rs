@@ -1,4 +1,5 @@
-//! Counts restarts: new tasks in the place of one that has ended by itself or was lost. Only managers can, because
+//! Counts restarts: those that nodes report of containers, and new tasks in the place of one that has ended by itself
+//! or was lost. Only managers can, because
 //! the new task often runs on another node. Also tells from the times of the restarts whether a service keeps
 //! restarting.
 
@@ -34,15 +35,16 @@ struct ServiceRestarts {
 }
 
 impl ServiceRestarts {
-    /// Counts a restart of an instance: a slot, or a node of a global service. `at` is its time in seconds since 1970.
-    fn count(&mut self, instance: Instance, at: i64) {
+    /// Counts restarts of an instance: a slot, or a node of a global service. `at` is their time in seconds since 1970.
+    fn count(&mut self, instance: Instance, restarts: u64, at: i64) {
         // The time of the restart before this one is kept: while that time is recent, the instance has had two recent
         // restarts.
         let previous_at = self.last_at.insert(instance.clone(), at);
         self.repeated_after = self.repeated_after.max(previous_at);
 
-        self.total += 1;
-        *self.instances.entry(instance).or_default() += 1;
+        self.total = self.total.saturating_add(restarts);
+        let of_instance = self.instances.entry(instance).or_default();
+        *of_instance = of_instance.saturating_add(restarts);
     }
 }
 
@@ -77,6 +79,27 @@ impl RestartCounts {
 
         self.record_services(changes);
         self.record_tasks(view, changes, since);
+        self.record_containers(view, changes, since);
+    }
+
+    /// Counts the restarts of containers that were stored at `since` or later.
+    fn record_containers(&mut self, view: &View, changes: &Changes, since: Timestamp) {
+        for change in changes.tasks.values() {
+            let (Some(before), Some(task)) = (&change.before, &change.after) else { continue };
+            let added = task.restart_count().saturating_sub(before.restart_count());
+            let stored_at = task.status.applied_at.unwrap_or(since).seconds;
+
+            if added > 0
+                && stored_at >= since.seconds
+                && let Some(service) = view.service(&task.service_id)
+            {
+                self.0.entry(service.id.clone()).or_default().count(
+                    Instance::of(service, task),
+                    added,
+                    stored_at,
+                );
+            }
+        }
     }
 
     /// Forgets removed services. A service with a new task spec keeps its counts but loses the
@@ -117,7 +140,7 @@ impl RestartCounts {
                 .filter(|other| creation_order(other) < creation_order(task))
                 .max_by_key(|other| creation_order(other));
             if is_new && previous.is_some_and(|previous| needs_restart(view, service, previous)) {
-                self.0.entry(service.id.clone()).or_default().count(instance, created_at);
+                self.0.entry(service.id.clone()).or_default().count(instance, 1, created_at);
             }
         }
     }

@@ -52,7 +52,9 @@ impl<'v> TaskTally<'v> {
             self.finished += u64::from(runs_once(&service.spec) && is_last_of_replica(view, task));
         } else if condition == TaskCondition::Lost {
             self.lost = self.lost.or_else(|| (!has_recovered(view, task)).then_some(task));
-        } else if is_active(task) && task.status.state < TaskState::RUNNING {
+        } else if is_active(task)
+            && (task.status.state < TaskState::RUNNING || task.is_restarting())
+        {
             self.waiting += 1;
             self.unplaced += u64::from(task.node_id.is_empty());
             self.unreached += u64::from(condition.is_held_by(ObstacleKind::Route));

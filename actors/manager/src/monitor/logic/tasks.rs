@@ -62,7 +62,7 @@ fn listing_order<'t>(task: &'t Task, request: &ListTaskSummariesRequest) -> impl
     // In the listing of one service, all tasks have the same service name, so the key omits it to sort faster.
     let has_all_services = request.service_id.is_empty();
     ListingOrder::Active {
-        is_running: task.status.state == TaskState::RUNNING,
+        is_running: task.is_running(),
         service: has_all_services.then_some(&task.service_annotations.name),
         slot: task.slot,
         id: &task.id,

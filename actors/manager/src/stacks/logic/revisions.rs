@@ -86,7 +86,7 @@ fn is_proven(view: &View, step: &RolloutStep, period_nanos: i64, now: Timestamp)
     let is_good = ServiceHealth::of(&summarize_service(view, service)).severity >= Severity::Good;
     let mut serving = view.tasks_of_service(&service.id).filter(|task| is_serving(task));
     is_good
-        && serving.all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= period_nanos)
+        && serving.all(|task| unix_nanos(&now).saturating_sub(task.ready_since()) >= period_nanos)
 }
 
 /// Adds a revision with the next number, which supersedes the one in progress. A full history loses a revision.

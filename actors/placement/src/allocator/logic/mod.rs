@@ -4,6 +4,7 @@ mod blocked;
 pub(super) mod decide;
 pub(super) mod decision;
 pub(super) mod error;
+mod lasting;
 mod load;
 pub(super) mod network;
 pub(super) mod networks;

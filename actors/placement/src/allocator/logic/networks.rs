@@ -14,7 +14,7 @@ use super::{error::AllocationError, network::is_allocated};
 /// The networks of a view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Networks<'v> {
-    view: &'v View,
+    pub(super) view: &'v View,
     ingress: Option<&'v NetworkId>,
 }
 

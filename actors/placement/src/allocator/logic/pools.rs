@@ -188,6 +188,14 @@ impl<'p> Reservation<'p> {
         is_free
     }
 
+    /// Becomes a further user of a resource.
+    pub(crate) fn share(&mut self, holding: AllocatedResource) {
+        if !self.has(&holding) {
+            self.pools.take(&holding);
+            self.taken.insert(holding);
+        }
+    }
+
     /// Whether this decision has taken a resource.
     pub(crate) fn has(&self, holding: &AllocatedResource) -> bool {
         self.taken.contains(holding)

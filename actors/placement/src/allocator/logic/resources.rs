@@ -62,17 +62,18 @@ pub(crate) fn of_network(network: &Network) -> AllocatedResources {
     holdings
 }
 
-/// Ports and virtual addresses.
+/// Ports, and virtual and lasting addresses.
 pub(super) fn of_service(service: &Service) -> AllocatedResources {
     let Some(endpoint) = &service.endpoint else { return AllocatedResources::new() };
     let published = endpoint.ports.iter().filter(|port| is_ingress(port));
     let ports = published.map(|port| AllocatedResource::Port(port.protocol, port.published_port));
-    let addresses = endpoint.virtual_ips.iter().filter_map(|address| {
-        Some(AllocatedResource::Address(
-            address.network_id.as_str().into(),
-            parse_address(&address.addr)?,
-        ))
-    });
+    let addresses =
+        endpoint.virtual_ips.iter().chain(&endpoint.lasting_addresses).filter_map(|address| {
+            Some(AllocatedResource::Address(
+                address.network_id.as_str().into(),
+                parse_address(&address.addr)?,
+            ))
+        });
     ports.filter(|port| !matches!(port, AllocatedResource::Port(_, 0))).chain(addresses).collect()
 }
 

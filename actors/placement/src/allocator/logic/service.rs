@@ -10,6 +10,7 @@ use protocol::{
 
 use super::{
     error::AllocationError,
+    lasting,
     network::{is_local, next_address},
     networks::{Networks, of_service},
     pools::Reservation,
@@ -68,6 +69,10 @@ fn is_overlay_address(address: &VirtualIp, networks: Networks<'_>) -> bool {
 
 /// Whether a service has exactly what its spec requests.
 pub(crate) fn is_allocated(service: &Service, networks: Networks<'_>) -> bool {
+    if !lasting::is_allocated(service, networks) {
+        return false;
+    }
+
     let Ok(wished) = requested_networks(service, networks) else { return false };
     let ports = requested_ports(service);
     let Some(endpoint) = &service.endpoint else { return wished.is_empty() && ports.is_empty() };
@@ -95,10 +100,14 @@ pub(crate) fn allocated(
     let ports = publish(requested_ports(service), ports, draft)?;
     let had = current.map_or(&[][..], |endpoint| &endpoint.virtual_ips);
     let virtual_ips = addresses(&wished, had, networks, draft)?;
+    let lasting_addresses = lasting::addresses(service, networks, draft)?;
     let spec = service.spec.endpoint.clone();
-    let is_nothing =
-        ports.is_empty() && virtual_ips.is_empty() && (current.is_none() || spec.is_none());
-    let endpoint = (!is_nothing).then(|| Arc::new(Endpoint { spec, ports, virtual_ips }));
+    let is_nothing = ports.is_empty()
+        && virtual_ips.is_empty()
+        && lasting_addresses.is_empty()
+        && (current.is_none() || spec.is_none());
+    let endpoint =
+        (!is_nothing).then(|| Arc::new(Endpoint { spec, ports, virtual_ips, lasting_addresses }));
     Ok(Service { endpoint, allocation_error: "".into(), ..service.clone() })
 }
 
@@ -133,5 +142,7 @@ fn addresses(
 /// The networks that a decision on a service depends on.
 pub(crate) fn referenced_networks(service: &Service) -> impl Iterator<Item = NetworkId> + '_ {
     let endpoint = service.endpoint.iter();
-    endpoint.flat_map(|endpoint| &endpoint.virtual_ips).map(|address| (&*address.network_id).into())
+    endpoint
+        .flat_map(|endpoint| endpoint.virtual_ips.iter().chain(&endpoint.lasting_addresses))
+        .map(|address| (&*address.network_id).into())
 }

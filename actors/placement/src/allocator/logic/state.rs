@@ -24,6 +24,7 @@ use super::{
     service,
     task::is_new,
 };
+use crate::{lasting::is_too_old, lasting_address};
 
 /// The key of an object that may need an allocation. Keys are processed in this order. The ingress network
 /// comes first, so that no other network takes its subnet.
@@ -125,6 +126,7 @@ impl AllocatorState {
         }
         let before = std::mem::replace(&mut self.view, view);
         self.follow_networks(&before, changes);
+        self.follow_upgrades(&before, changes);
         for (id, touched) in &changes.services {
             if self.load_cursor.has_visited(Kind::Service, id.as_id()) {
                 let held = |service: Option<&Arc<_>>| service.map(|one| of_service(one));
@@ -176,6 +178,25 @@ impl AllocatorState {
         self.wake(&WakeCondition::Networks);
         let is_one_gone = changes.networks.values().any(|touched| touched.after.is_none());
         self.start_dependents_scan(is_one_gone);
+    }
+
+    /// Examines all services when lasting addresses become possible, or impossible.
+    fn follow_upgrades(&mut self, before: &View, changes: &Changes) {
+        let is_old_in =
+            |view: &View, id: &NodeId| view.node(id).is_some_and(|node| is_too_old(node));
+        let has_other_release =
+            changes.nodes.keys().any(|id| is_old_in(before, id) != is_old_in(&self.view, id));
+        if !has_other_release
+            || lasting_address::is_supported(before) == lasting_address::is_supported(&self.view)
+        {
+            return;
+        }
+
+        let view = self.view.clone();
+        for service in view.services().filter(|service| lasting_address::qualifies(service)) {
+            self.pending.insert(AllocationKey::Service(service.id.clone()));
+            self.wake(&WakeCondition::Service(service.id.clone()));
+        }
     }
 
     fn follow_task(&mut self, before: Option<&Task>, after: Option<&Task>) {

@@ -5,7 +5,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::NetworkId,
     objects::{List, Network, Service, Task, TaskState, TaskStatus},
-    wire::{NetworkAttachment, NetworkAttachmentConfig, TaskSpec},
+    wire::{NetworkAttachment, NetworkAttachmentConfig, TaskSpec, endpoint::VirtualIp},
 };
 
 use super::{
@@ -15,6 +15,7 @@ use super::{
     pools::Reservation,
     service,
 };
+use crate::lasting_address;
 
 const PENDING: &str = "pending task scheduling";
 
@@ -74,13 +75,15 @@ fn requested_attachments(
     let mut places = Vec::new();
     if service.is_some_and(service::needs_ingress) {
         let ingress = networks.ready(networks.ingress()?)?;
-        places.push(attachment(ingress, &NetworkAttachmentConfig::default(), draft)?);
+        places.push(attachment(ingress, &NetworkAttachmentConfig::default(), &[], draft)?);
     }
+    let lasting =
+        service.map_or(&[][..], |service| lasting_address::for_task(networks.view, service, task));
     for wish in of_task(task, service) {
         // Networks that do not exist are skipped.
         let id = NetworkId::from(&*wish.target);
         if networks.get(&id).is_some() {
-            places.push(attachment(networks.ready(&id)?, wish, draft)?);
+            places.push(attachment(networks.ready(&id)?, wish, lasting, draft)?);
         }
     }
     Ok(places.into())
@@ -90,11 +93,17 @@ fn requested_attachments(
 fn attachment(
     network: &Network,
     wish: &NetworkAttachmentConfig,
+    lasting: &[VirtualIp],
     draft: &mut Reservation<'_>,
 ) -> Result<NetworkAttachment, AllocationError> {
+    let addresses = match lasting.iter().find(|address| address.network_id == network.id.as_str()) {
+        Some(address) if wish.addresses.is_empty() => vec![address.addr.clone()],
+        Some(_) | None => addresses(network, &wish.addresses, draft)?,
+    };
+
     Ok(NetworkAttachment {
         network: Some(network.into()),
-        addresses: addresses(network, &wish.addresses, draft)?,
+        addresses,
         aliases: wish.aliases.clone(),
         driver_attachment_opts: wish.driver_attachment_opts.clone(),
     })

@@ -23,10 +23,10 @@ pub(super) struct AbandonedTasks(BTreeSet<(ServiceId, TaskId)>);
 impl AbandonedTasks {
     /// Applies the creation, change or deletion of a task.
     pub(super) fn follow(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        if let Some(task) = before.filter(|task| task.is_abandoned()) {
+        if let Some(task) = before.filter(|task| has_given_up_its_node(task)) {
             self.0.remove(&(task.service_id.clone(), task.id.clone()));
         }
-        if let Some(task) = after.filter(|task| task.is_abandoned()) {
+        if let Some(task) = after.filter(|task| has_given_up_its_node(task)) {
             self.0.insert((task.service_id.clone(), task.id.clone()));
         }
     }
@@ -39,6 +39,11 @@ impl AbandonedTasks {
     }
 }
 
+/// Whether a task was abandoned, or was released because its container did not come back.
+fn has_given_up_its_node(task: &Task) -> bool {
+    task.is_abandoned() || (task.restarts().is_some() && !task.tried_nodes().is_empty())
+}
+
 /// Returns the nodes on which the tasks right before this one in its slot have stalled.
 pub fn avoided_nodes(view: &View, task: &Task) -> Vec<NodeId> {
     let previous = view
@@ -47,7 +52,7 @@ pub fn avoided_nodes(view: &View, task: &Task) -> Vec<NodeId> {
         .max_by_key(|other| other.created_index);
 
     match previous {
-        Some(previous) if previous.is_abandoned() => previous.tried_nodes(),
+        Some(previous) if has_given_up_its_node(previous) => previous.tried_nodes(),
         Some(_) | None => Vec::new(),
     }
 }

@@ -6,12 +6,13 @@ use std::{
     sync::Arc,
 };
 
-use actors_placement::bindings::copies;
+use actors_placement::{bindings::copies, lasting};
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{Task, TaskState},
     reason::StatusReason,
+    swarm::RestartPermit,
     wire::{
         self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     },
@@ -34,6 +35,8 @@ pub(crate) struct AssignmentSet {
     /// The tasks that the node has received, each as it was sent or in a later version that need not be
     /// sent.
     sent_tasks: BTreeMap<TaskId, Arc<Task>>,
+    /// The restart permits that were sent with these tasks.
+    sent_permits: BTreeMap<TaskId, RestartPermit>,
     /// The secrets and configs that these tasks need.
     payload_users: PayloadUsers,
     /// The tasks that may have changed since the last message.
@@ -49,6 +52,7 @@ impl AssignmentSet {
         Self {
             node,
             sent_tasks: BTreeMap::new(),
+            sent_permits: BTreeMap::new(),
             payload_users: PayloadUsers::default(),
             changed: BTreeSet::new(),
             volumes: VolumeSet::default(),
@@ -120,6 +124,15 @@ impl AssignmentSet {
         })
     }
 
+    /// Records the permit that a task has now. Returns whether the node has another one.
+    fn replace_permit(&mut self, id: &TaskId, permit: Option<RestartPermit>) -> bool {
+        let sent = match &permit {
+            Some(permit) => self.sent_permits.insert(id.clone(), permit.clone()),
+            None => self.sent_permits.remove(id),
+        };
+        sent != permit
+    }
+
     /// Returns the changes of at most `tasks_max` tasks, after those of their secrets and configs.
     /// No task follows the one with which these reach `bytes_max`. The node has every stored task
     /// that has reached ASSIGNED, also ended ones.
@@ -142,8 +155,11 @@ impl AssignmentSet {
             };
             let after: Option<&Task> = task.map(AsRef::as_ref);
             bytes += self.payload_users.replace(known.as_deref(), after, &mut payloads, view);
+            let has_new_permit =
+                self.replace_permit(&id, after.and_then(|task| lasting::permit(view, task)));
             match (known, task) {
-                (Some(known), Some(task)) if is_unchanged_for_node(&known, task) => {}
+                (Some(known), Some(task))
+                    if !has_new_permit && is_unchanged_for_node(&known, task) => {}
                 (_, Some(task)) => tasks.push((id, Some(task))),
                 (Some(_), None) => tasks.push((id, None)),
                 (None, None) => {}
@@ -156,9 +172,9 @@ impl AssignmentSet {
             item(view, &payload, action).map(|item| change(action, item))
         });
         // Changes are large, so they are created in their final list.
-        let tasks = tasks
-            .into_iter()
-            .map(|(id, task)| task.map_or_else(|| removal(&id), |task| update(view, task)));
+        let tasks = tasks.into_iter().map(|(id, task)| {
+            task.map_or_else(|| removal(&id), |task| update(view, task, self.sent_permits.get(&id)))
+        });
         payloads.chain(volumes).chain(tasks).collect()
     }
 }
@@ -174,7 +190,10 @@ fn is_unchanged_for_node(known: &Task, task: &Task) -> bool {
     let is_known = has_same_spec(known, task) || stops && injected_bug!(StopsUntold);
     let awaits_data =
         !task.status.err.is_empty() && task.reason() == Some(StatusReason::DataAwaited);
-    task.status.state > TaskState::ASSIGNED && is_known && !awaits_data
+    let awaits_confirmation =
+        lasting::confirmation_request(known) != lasting::confirmation_request(task);
+
+    task.status.state > TaskState::ASSIGNED && is_known && !awaits_data && !awaits_confirmation
 }
 
 /// Whether two versions of a task are equal in all fields but status and bookkeeping.
@@ -222,8 +241,12 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
 }
 
 /// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
-fn update(view: &View, task: &Task) -> wire::AssignmentChange {
-    let assigned = wire::Task { copy_checks: copies::checks(view, task), ..task.into() };
+fn update(view: &View, task: &Task, permit: Option<&RestartPermit>) -> wire::AssignmentChange {
+    let assigned = wire::Task {
+        copy_checks: copies::checks(view, task),
+        restart_permit: permit.cloned().map(Box::new),
+        ..task.into()
+    };
     change(AssignmentAction::Update, Item::Task(assigned))
 }
 

@@ -12,7 +12,7 @@ use protocol::{
 /// Whether a task should get new connections. The state RUNNING is not enough: the task may be about to stop,
 /// a canary update may withhold its traffic, and a task on a node that is down keeps its last reported state.
 pub(super) fn is_serving(view: &View, task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING
+    task.is_running()
         && task.desired_state < TaskState::SHUTDOWN
         && gets_traffic(view, task)
         && view.node(&task.node_id).is_some_and(|node| node.status.state() != State::Down)

@@ -7,14 +7,14 @@ use std::{
     time::Instant,
 };
 
-use actors_placement::canary::gets_traffic;
+use actors_placement::{canary::gets_traffic, lasting_address};
 use actors_state::store::{Changes, View};
 use protocol::{
     id::{NodeId, ServiceId, TaskId},
     objects::{Task, TaskState},
     swarm::{
         MachineSettings, NetworkReport, Overlay, OverlayEndpoint, OverlaySettings,
-        overlay_endpoint::State,
+        container_restarts::Phase, overlay_endpoint::State,
     },
 };
 
@@ -135,12 +135,12 @@ impl ClusterNetworks {
                     (&service.endpoint, service.canary_status(), &service.spec.canary)
                 });
             if affects_tasks && !self.of_task.is_empty() {
-                self.mark_tasks(view.tasks_of_service(id).map(|task| &**task));
+                self.mark_tasks(view, view.tasks_of_service(id).map(|task| &**task));
             }
         }
 
         let changed_tasks = changes.tasks.values().filter_map(|change| change.latest());
-        self.mark_tasks(changed_tasks.map(|task| &**task));
+        self.mark_tasks(view, changed_tasks.map(|task| &**task));
     }
 
     /// Marks everything.
@@ -153,13 +153,19 @@ impl ClusterNetworks {
         self.outdated.tasks.extend(self.of_task.keys().cloned());
     }
 
-    fn mark_tasks<'t>(&mut self, tasks: impl Iterator<Item = &'t Task>) {
+    fn mark_tasks<'t>(&mut self, view: &View, tasks: impl Iterator<Item = &'t Task>) {
         let is_concerned = |task: &&Task| {
             !task.networks.is_empty()
                 && (self.nodes.contains_key(&task.node_id) && is_live(task)
                     || self.of_task.contains_key(&task.id))
         };
-        self.outdated.tasks.extend(tasks.filter(is_concerned).map(|task| task.id.clone()));
+        for task in tasks.filter(is_concerned) {
+            self.outdated.tasks.insert(task.id.clone());
+
+            // The address of the task may pass to another one.
+            let claimants = lasting_address::claimants(view, task);
+            self.outdated.tasks.extend(claimants.iter().map(|claimant| claimant.id.clone()));
+        }
     }
 
     /// Records what a node has applied, and which of its tasks it stops on its own.
@@ -169,7 +175,7 @@ impl ClusterNetworks {
         let tasks = report.withdrawn_tasks.iter().map(|task| TaskId::from(task.as_str()));
         let tasks = BTreeSet::from_iter(tasks.filter(|task| self.of_task.contains_key(task)));
         let known = self.withdrawn.remove(id).unwrap_or_default();
-        self.outdated.tasks.extend(tasks.difference(&known).cloned());
+        self.outdated.tasks.extend(tasks.symmetric_difference(&known).cloned());
         if !tasks.is_empty() {
             self.withdrawn.insert(id.clone(), tasks);
         }
@@ -201,7 +207,7 @@ impl ClusterNetworks {
                 None => drop((self.nodes.remove(&id), self.withdrawn.remove(&id))),
             }
             if was_routing || self.nodes.contains_key(&id) {
-                self.mark_tasks(view.tasks_on_node(&id).map(|task| &**task));
+                self.mark_tasks(view, view.tasks_on_node(&id).map(|task| &**task));
             }
             self.outdated.settings = true;
         }
@@ -307,14 +313,20 @@ impl ClusterNetworks {
     /// Derives the endpoints of a task again, and adds the differences to `changes`. Returns
     /// whether the drain of the task begins.
     fn refresh_task(&mut self, view: &View, id: &TaskId, changes: &mut OverlayChanges) -> bool {
-        let task = view.task(id).filter(|task| is_live(task));
+        let task = view
+            .task(id)
+            .filter(|task| is_live(task) && !lasting_address::is_held_by_other(view, task));
         let mut endpoints = BTreeMap::new();
         let mut is_draining = false;
         if let Some(task) = task
             && let Some(&node) = self.nodes.get(&task.node_id)
         {
-            let state = self.state_of(task, node);
-            is_draining = state == State::Draining;
+            if task.restarts().is_some() && !self.is_stopping(task) {
+                self.drains.cancel(id);
+            }
+            let restart_state = state_in_restart(task, node);
+            let state = restart_state.unwrap_or_else(|| self.state_of(task, node));
+            is_draining = state == State::Draining && restart_state.is_none();
 
             // A canary update can withhold traffic from a running task. Nodes are told that the task drains, so it
             // keeps its connections and gets no new ones. The leader begins no real drain, because the task may have to
@@ -345,10 +357,14 @@ impl ClusterNetworks {
         is_draining && self.drains.is_drained(id).is_none()
     }
 
-    fn state_of(&self, task: &Task, node: RoutingNode) -> State {
+    fn is_stopping(&self, task: &Task) -> bool {
         let withdrawn = self.withdrawn.get(&task.node_id);
-        let is_stopping = task.desired_state >= TaskState::SHUTDOWN
-            || withdrawn.is_some_and(|tasks| tasks.contains(&task.id));
+        task.desired_state >= TaskState::SHUTDOWN
+            || withdrawn.is_some_and(|tasks| tasks.contains(&task.id))
+    }
+
+    fn state_of(&self, task: &Task, node: RoutingNode) -> State {
+        let is_stopping = self.is_stopping(task);
         let is_running = task.status.state == TaskState::RUNNING;
         match self.drains.is_drained(&task.id) {
             // It has never been in a pool.
@@ -367,5 +383,19 @@ impl ClusterNetworks {
         let networks: Vec<_> = ids.into_iter().filter_map(|id| self.networks.get(id)).collect();
         let hosts = self.nodes.values().filter(|node| !node.is_down).map(|node| node.host);
         hosts.filter(|host| networks.iter().any(|network| network.is_on(*host))).collect()
+    }
+}
+
+/// Returns the state of a task that its node restarts. The change to `Routed` ends the connections of the last run, and
+/// `Draining` keeps those that peers open before the next run is ready.
+fn state_in_restart(task: &Task, node: RoutingNode) -> Option<State> {
+    if node.is_down || task.desired_state >= TaskState::SHUTDOWN {
+        return None;
+    }
+
+    match task.restarts()?.phase() {
+        Phase::Ready => None,
+        Phase::Waiting => Some(State::Routed),
+        Phase::Started => Some(State::Draining),
     }
 }

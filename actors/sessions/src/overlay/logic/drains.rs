@@ -51,6 +51,15 @@ impl TaskDrains {
         self.tasks.remove(task);
     }
 
+    /// Ends the drain of a task that serves again. A later drain must wait for the machines once more.
+    pub(super) fn cancel(&mut self, task: &TaskId) {
+        if self.tasks.remove(task).is_some() {
+            for drain in self.pending.values_mut() {
+                drain.tasks.retain(|other| other != task);
+            }
+        }
+    }
+
     /// Records that a machine has applied a version. Returns whether that was the last one for a drain.
     pub(super) fn record_applied(&mut self, host: u32, version: u64) -> bool {
         let mut is_last = false;

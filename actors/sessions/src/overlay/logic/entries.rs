@@ -7,10 +7,16 @@ use std::{
     net::Ipv4Addr,
 };
 
-use actors_placement::allocator::{networks_of_service, vxlan_ids};
+use actors_placement::{
+    allocator::{networks_of_service, vxlan_ids},
+    canary::gets_traffic,
+    lasting::is_project_server,
+    lasting_address,
+};
 use actors_state::store::View;
 use ipnet::Ipv4Net;
 use protocol::{
+    compose_project::{first_container_alias, slot_alias},
     defaults,
     docker_api::{CONTAINER_PREFIX, NAME_SERVERS_OPTION},
     image::is_host,
@@ -222,13 +228,40 @@ pub(super) fn services(service: &Service) -> BTreeMap<String, OverlayService> {
     for attachment in networks_of_service(&service.spec) {
         let mut addresses = service.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
         let address = addresses.find(|address| address.network_id == attachment.target);
+        let lasting = lasting_address_in(service, attachment);
         let entry = entries.entry(attachment.target.clone()).or_insert_with(|| OverlayService {
             names: vec![service.name().to_owned()],
             virtual_ip: address.and_then(|address| ipv4(&address.addr)).map_or(0, u32::from),
+            lasting_address: lasting.map_or(0, u32::from),
+            names_lasting_address: lasting.is_some() && lasting_address::qualifies(service),
         });
-        entry.names.extend(attachment.aliases.iter().cloned());
+
+        // Among several replicas, `shop-web-1` is the name of the first task.
+        let replicated =
+            service.spec.annotations.as_ref().filter(|_| service.spec.replicas() > Some(1));
+        let of_first =
+            replicated.and_then(|service| first_container_alias(service, &attachment.aliases));
+        entry.names.extend(
+            attachment.aliases.iter().filter(|alias| Some(alias.as_str()) != of_first).cloned(),
+        );
     }
     entries
+}
+
+/// Returns the address that each task of a service has in a network.
+fn lasting_address_in(
+    service: &Service,
+    attachment: &wire::NetworkAttachmentConfig,
+) -> Option<Ipv4Addr> {
+    let mut reserved = lasting_address::reserved(service).iter();
+    ipv4(&reserved.find(|address| address.network_id == attachment.target)?.addr)
+}
+
+/// Whether a task of a project has started and should go on, so that other tasks may reach it before it is ready.
+fn is_fallback(view: &View, task: &Task) -> bool {
+    let has_started =
+        task.status.state >= TaskState::STARTING && task.desired_state < TaskState::SHUTDOWN;
+    has_started && is_project_server(view, task) && gets_traffic(view, task)
 }
 
 /// Returns the spec of a task that is a container.
@@ -267,6 +300,7 @@ pub(super) fn endpoints(
             host: node.host,
             address: attachment.addresses.iter().find_map(|text| ipv4(text))?.into(),
             state: state.into(),
+            is_fallback: !node.is_down && is_fallback(view, task),
             ..OverlayEndpoint::default()
         };
 
@@ -276,6 +310,10 @@ pub(super) fn endpoints(
             endpoint.ports = has_ports.then(|| ports(view, task)).or_else(without_ports)?;
         } else if let Some(container) = container {
             endpoint.names = names(view, task, container);
+            endpoint.names.extend(
+                slot_alias(&task.service_annotations, &attachment.aliases, task.slot)
+                    .filter(|_| task.job_iteration.is_none()),
+            );
             if is_running_canary(view, task) {
                 endpoint.names.extend(canary_names(task, attachment));
             }
@@ -301,7 +339,7 @@ pub(super) fn endpoints(
 /// Whether a task is a canary that runs and is not about to stop, so that the name `canary.SERVICE` may lead
 /// to it.
 fn is_running_canary(view: &View, task: &Task) -> bool {
-    task.status.state == TaskState::RUNNING
+    task.is_running()
         && task.desired_state < TaskState::SHUTDOWN
         && view
             .service(&task.service_id)

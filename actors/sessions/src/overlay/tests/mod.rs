@@ -79,7 +79,7 @@ fn service(id: &str) -> Service {
         endpoint: Some(wire::EndpointSpec { ports: ports(), ..Default::default() }),
         ..Default::default()
     };
-    let endpoint = Some(wire::Endpoint { ports: ports(), virtual_ips, spec: None });
+    let endpoint = Some(wire::Endpoint { ports: ports(), virtual_ips, ..Default::default() });
     wire::Service { id: id.into(), spec: Some(spec), endpoint, ..Default::default() }.into()
 }
 

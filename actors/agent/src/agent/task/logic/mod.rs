@@ -2,6 +2,8 @@
 //! changes interrupt them. Runs nothing itself; every event returns commands.
 
 pub(super) mod operations;
+mod restart_policy;
+mod restarts;
 pub(super) mod stall;
 
 use prost_types::Timestamp;
@@ -9,9 +11,7 @@ use protocol::wire;
 
 use crate::agent::{Assignment, traits::ExecutorError};
 
-use operations::{
-    Operation, RetryDecision, RuntimeStatus, apply_result, has_ended, next_operation,
-};
+use operations::{Operation, RetryDecision, RuntimeStatus, has_ended, next_operation};
 
 /// An event of a task.
 #[derive(Debug)]
@@ -78,6 +78,8 @@ pub(super) struct TaskLifecycle {
     /// Whether the task had already ended when this lifecycle began, or was abandoned, and may have
     /// left running processes.
     needs_cleanup: bool,
+    /// Whether the delay before the next restart is over.
+    has_paused: bool,
     phase: TaskPhase,
 }
 
@@ -90,6 +92,7 @@ impl TaskLifecycle {
             controller: ControllerState::Unresolved,
             stale: false,
             needs_cleanup,
+            has_paused: false,
             phase: TaskPhase::Idle,
         };
         let commands = lifecycle.proceed();
@@ -99,6 +102,10 @@ impl TaskLifecycle {
     /// The task as last assigned, for the controller.
     pub(super) fn task(&self) -> &wire::Task {
         &self.assignment.task
+    }
+
+    pub(super) fn is_restarting(&self) -> bool {
+        self.assignment.status.is_restarting()
     }
 
     /// Handles an event and returns the resulting commands.
@@ -161,7 +168,7 @@ impl TaskLifecycle {
         };
         let succeeded = result.is_ok();
         let before = self.assignment.status.clone();
-        let decision = apply_result(&mut self.assignment.status, operation, result, runtime, now);
+        let decision = self.update_status(operation, result, runtime, now);
         let mut commands = Vec::new();
         commands.extend(failure.map(|text| Command::LogFailure(operation, text)));
         let removed = match (operation, decision) {
@@ -195,6 +202,9 @@ impl TaskLifecycle {
                 | Operation::Prepare
                 | Operation::Start
                 | Operation::Wait
+                | Operation::Pause(_)
+                | Operation::Restart
+                | Operation::GiveUp
                 | Operation::Shutdown,
                 RetryDecision::Proceed,
             ) => false,
@@ -209,6 +219,30 @@ impl TaskLifecycle {
             commands.extend(self.continue_with(decision));
         }
         commands
+    }
+
+    /// Applies a result to the status. A container that was kept for a restart needs a cleanup if the task ends instead.
+    fn update_status(
+        &mut self,
+        operation: Operation,
+        result: Result<(), ExecutorError>,
+        runtime: RuntimeStatus,
+        now: Timestamp,
+    ) -> RetryDecision {
+        let Assignment { task, status, .. } = &mut self.assignment;
+        let is_container_kept =
+            status.is_restarting() || (runtime.exit_cause.is_some() && !has_ended(status.state()));
+
+        let decision = restarts::apply_result(task, status, operation, result, runtime, now);
+
+        self.needs_cleanup |=
+            is_container_kept && has_ended(status.state()) && operation != Operation::Shutdown;
+        if matches!(operation, Operation::Pause(_)) {
+            self.has_paused = true;
+        } else if operation == Operation::Start {
+            self.has_paused = false;
+        }
+        decision
     }
 
     fn continue_with(&mut self, decision: RetryDecision) -> Vec<Command> {
@@ -246,6 +280,9 @@ impl TaskLifecycle {
                 Some(Operation::Abandon)
             }
             ControllerState::Resolved if self.stale => Some(Operation::Update),
+            ControllerState::Resolved if restarts::is_in_progress(task, status) => {
+                restarts::next_operation(task, status.restarts()?, self.has_paused)
+            }
             ControllerState::Resolved => next_operation(status, task.desired_state()),
         }
     }

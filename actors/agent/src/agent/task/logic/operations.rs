@@ -1,8 +1,13 @@
 //! Selects the next operation of a task, and derives the task's status from the result
 //! (`docs/internals/compatibility/executor.md`). Runs nothing.
 
+use std::time::Duration;
+
 use prost_types::Timestamp;
-use protocol::wire::{self, TaskState};
+use protocol::{
+    swarm::container_exit::Cause,
+    wire::{self, TaskState},
+};
 
 use crate::agent::traits::ExecutorError;
 use protocol::{image::PULLED, stall::ABANDONED};
@@ -24,6 +29,12 @@ pub(crate) enum Operation {
     Start,
     /// Waits for the end of the task.
     Wait,
+    /// Waits for the delay before a restart.
+    Pause(Duration),
+    /// Starts the container again.
+    Restart,
+    /// Stops and fails a task that is between two starts, and has lost its permit.
+    GiveUp,
     /// Stops the task.
     Shutdown,
     /// Only sets the state: rejects a stalled task, so that another node tries it.
@@ -89,6 +100,8 @@ pub(crate) struct RuntimeStatus {
     pub(crate) obstacle: Option<String>,
     /// Whether the operation has made no progress for too long.
     pub(crate) is_stalled: bool,
+    /// Why the container has ended, if it could run again.
+    pub(crate) exit_cause: Option<Cause>,
 }
 
 /// What follows an operation.
@@ -188,7 +201,12 @@ fn next_state(operation: Operation, before: TaskState) -> Option<TaskState> {
         Operation::Wait => Some(TaskState::Complete),
         Operation::Shutdown => Some(TaskState::Shutdown),
         Operation::Abandon => Some(TaskState::Rejected),
-        Operation::Update | Operation::Remove | Operation::End => None,
+        Operation::Update
+        | Operation::Pause(_)
+        | Operation::Restart
+        | Operation::GiveUp
+        | Operation::Remove
+        | Operation::End => None,
     }
 }
 

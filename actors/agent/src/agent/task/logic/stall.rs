@@ -38,9 +38,9 @@ impl StallClock {
             return;
         }
 
-        let can_stall =
-            matches!(operation, Operation::Pull | Operation::Prepare | Operation::Start);
-        let may_have_started = self.is_adopted || operation == Operation::Start;
+        let is_start = matches!(operation, Operation::Start | Operation::Restart);
+        let can_stall = is_start || matches!(operation, Operation::Pull | Operation::Prepare);
+        let may_have_started = self.is_adopted || is_start;
         let is_watched = can_stall && can_leave(task, may_have_started);
         self.watched = is_watched.then_some(WatchedOperation { operation, advanced_at: now });
     }
@@ -63,7 +63,9 @@ impl StallClock {
         let is_held_up = match result {
             Err(ExecutorError::Temporary(_) | ExecutorError::TimedOut(_)) => true,
             // A start that is in progress waits on purpose.
-            Err(ExecutorError::InProgress(_)) => watched.operation != Operation::Start,
+            Err(ExecutorError::InProgress(_)) => {
+                !matches!(watched.operation, Operation::Start | Operation::Restart)
+            }
             Ok(()) | Err(_) => false,
         };
         let is_running = runtime.container.as_ref().is_some_and(|container| container.pid != 0);

@@ -166,7 +166,7 @@ impl<'v> ServiceUsage<'v> {
         for task in serving {
             if task.status.state <= TaskState::PENDING || is_lost(view, task) {
                 usage.has_task_without_node = true;
-            } else if task.status.state == TaskState::RUNNING {
+            } else if task.is_running() {
                 usage.add_running(task, rules, measured);
             }
         }

@@ -19,7 +19,7 @@ use rand::RngCore;
 use super::{
     InstanceState, OutdatedState, PhaseTimes, UpdatePhase,
     apply::{newest, write_tasks},
-    created_at, ended_at, has_ended_itself, is_unplaced,
+    created_at, failed_at, has_failed, is_unplaced,
     moves::MOVED,
     policy::UpdatePolicy,
 };
@@ -85,11 +85,11 @@ fn phase_after(policy: &UpdatePolicy, tasks: &[&Arc<Task>]) -> Option<PhaseTimes
     let attempts = tasks.iter().filter(|task| creation_order(task) >= creation_order(moved));
     let is_starting = attempts.clone().any(|task| is_wanted(task) && !is_unplaced(task));
     let has_started =
-        |task: &Task| task.running_since != 0 || takes_connections(task) || has_ended_itself(task);
+        |task: &Task| task.running_since != 0 || takes_connections(task) || has_failed(task);
     let started = attempts.filter(|task| has_started(task)).min_by_key(|task| creation_order(task));
     let (since, holds) = match started {
         Some(task) if task.running_since != 0 => (Some(task.running_since), policy.delay),
-        Some(task) => (Some(ended_at(task)), policy.delay),
+        Some(task) => (Some(failed_at(task)), policy.delay),
         None if is_starting => {
             (created_at(moved), policy.progress_deadline.unwrap_or(START_MAX).max(policy.delay))
         }

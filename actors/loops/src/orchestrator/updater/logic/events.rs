@@ -9,7 +9,7 @@ use actors_state::{
 };
 use protocol::{
     id::{Id, ServiceId},
-    objects::{Node, Service, Task, TaskState},
+    objects::{Service, Task, TaskState},
     wire::{TaskSpec, restart_policy::RestartCondition},
 };
 
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::orchestrator::{
     instance::Instance,
-    task::{is_down, is_other_node, is_wanted},
+    task::{has_returned, is_other_node, is_wanted},
 };
 
 /// The tasks that an update may have to treat differently after a change.
@@ -37,18 +37,20 @@ pub(crate) fn affected_tasks<'c>(
     tasks.chain(nodes.flat_map(move |(id, _)| view.tasks_on_node(id)))
 }
 
-/// Whether a node that was DOWN may get tasks of global services again.
-fn has_returned(change: &ObjectChange<Node>) -> bool {
-    change.after.as_ref().is_some_and(|node| !is_down(node)) && change.may_have_changed(is_down)
-}
-
 /// Whether a change of a task may affect its instance. Most status reports do not.
 fn affects_update(ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
     let relevant = |task: &Task| {
         let status = &task.status;
         let state = status.state.cmp(&TaskState::RUNNING);
-        (task.desired_state, state, status.err.is_empty(), task.must_move, has_image(task))
+        (
+            task.desired_state,
+            state,
+            status.err.is_empty(),
+            task.must_move,
+            has_image(task),
+            task.restart_count(),
+        )
     };
     relevant(before) != relevant(after)
 }

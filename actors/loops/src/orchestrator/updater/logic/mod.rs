@@ -138,7 +138,7 @@ fn replaced_phase(
     let has_served = |task: &Task| {
         has_run(task) && !TaskCondition::of_stored(task).is_held_by(ObstacleKind::Route)
     };
-    let started = since.filter(|task| has_served(task) || has_ended_itself(task));
+    let started = since.filter(|task| has_served(task) || has_failed(task));
     let Some(started) = started.min_by_key(|task| creation_order(task)) else {
         return Some(if new.iter().any(|task| is_wanted(task)) {
             let phase = UpdatePhase::Starting { lacks_room: false };
@@ -148,7 +148,7 @@ fn replaced_phase(
         });
     };
     let moved_at = match started.running_since {
-        0 => ended_at(started),
+        0 => failed_at(started),
         running_since => running_since,
     };
     // A task that still stops has the resources that the next new task may need.
@@ -185,7 +185,7 @@ fn outdated_phase(
         return Some((phase, None, Duration::ZERO));
     };
     // A new task has ended beside the old one. Without another attempt the old one stays.
-    let is_tried_again = !has_ended_itself(last) || should_restart(last, tasks.iter().copied());
+    let is_tried_again = !has_failed(last) || should_restart(last, tasks.iter().copied());
     let phase = if is_tried_again { phase } else { UpdatePhase::Replaced };
     Some((phase, Some(ended_at(last)), policy.delay))
 }
@@ -198,7 +198,7 @@ fn overlapping_phase(
     old: &[&Arc<Task>],
     new: &[&Arc<Task>],
 ) -> PhaseTimes {
-    let runs = new.iter().any(|task| takes_connections(task));
+    let runs = new.iter().any(|task| takes_connections(task) && task.first_crash().is_none());
     let unplaced = new.iter().find(|task| is_unplaced(task));
     let fits_instead =
         |task: &Task| old.iter().any(|old| Filter::all_pass_without(view, task, old));
@@ -334,6 +334,11 @@ fn has_ended_itself(task: &Task) -> bool {
     TaskCondition::of_stored(task).has_ended_by_itself() && !is_rejected_for_node(task)
 }
 
+/// Whether a task has ended by itself, or its container has, and was restarted.
+fn has_failed(task: &Task) -> bool {
+    has_ended_itself(task) || task.first_crash().is_some()
+}
+
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
 /// whose disk is full or that makes no progress. Tasks that a node rejects for their own sake have other messages.
 fn is_rejected_for_node(task: &Task) -> bool {
@@ -345,6 +350,10 @@ fn is_rejected_for_node(task: &Task) -> bool {
 /// leaders. If another one with a clock that is behind has stored the end, it can be the earlier
 /// time. It is unknown then how long the task ran, and a large difference is no failure.
 fn ended_while_monitored(task: &Task, monitor: Duration) -> bool {
+    if let Some(crash) = task.first_crash() {
+        return crash.ready_time() <= monitor;
+    }
+
     let ran = Duration::from_nanos(ended_at(task).abs_diff(task.running_since));
     has_ended_itself(task) && (task.running_since == 0 || ran <= monitor)
 }
@@ -352,6 +361,13 @@ fn ended_while_monitored(task: &Task, monitor: Duration) -> bool {
 /// When the status of a task was last written, in nanoseconds since 1970.
 fn ended_at(task: &Task) -> i64 {
     i64::try_from(last_updated(task)).unwrap_or(i64::MIN)
+}
+
+/// When a task first failed. The status of one that its node restarts goes on changing.
+fn failed_at(task: &Task) -> i64 {
+    task.first_crash()
+        .and_then(|crash| crash.at.as_ref())
+        .map_or_else(|| ended_at(task), unix_nanos)
 }
 
 fn created_at(task: &Task) -> Option<i64> {

@@ -100,7 +100,11 @@ fn is_proven(view: &View, service: &Service, now: Timestamp) -> bool {
     let monitor = nanoseconds(UpdatePolicy::of(service).monitor);
     let has_lasted = |task: &Task| {
         let uptime_until = |end: i64| end.saturating_sub(task.running_since);
-        if is_serving(task) {
+        if let Some(crash) = task.first_crash() {
+            let has_recovered =
+                is_serving(task) && unix_nanos(&now).saturating_sub(task.ready_since()) > monitor;
+            has_recovered || nanoseconds(crash.ready_time()) > monitor
+        } else if is_serving(task) {
             // The update has already watched its own tasks for the monitor period.
             is_of_update(service, task) || uptime_until(unix_nanos(&now)) > monitor
         } else {

@@ -136,7 +136,10 @@ fn reason(view: &View, task: &Task) -> String {
     let status = &task.status;
     let own = if status.err.is_empty() { &status.message } else { &status.err };
     let awaited = volumes::awaited(view, task).or_else(|| restarts::awaited(view, task));
-    awaited_disk(view, task).or(awaited).unwrap_or_else(|| own.to_string())
+    awaited_disk(view, task)
+        .or(awaited)
+        .or_else(|| restarts::crash_loop(task))
+        .unwrap_or_else(|| own.to_string())
 }
 
 /// Why the node of a task that has not started cannot write to its disk.

@@ -11,7 +11,7 @@ use protocol::{
     workload::{RolloutPhase, TaskRole, TrialStage},
 };
 
-use super::super::{has_ended_itself, is_outdated};
+use super::super::{has_failed, is_outdated};
 use crate::orchestrator::{
     instance::updatable,
     task::{is_node_invalid, is_serving, is_wanted},
@@ -123,7 +123,7 @@ impl<'v> CanarySurvey<'v> {
 
             survey.surplus.extend(slot.standing.iter().filter(|task| slot.is_surplus(task)));
             if survey.failed.is_none() {
-                survey.failed = slot.find_canary(has_ended_itself);
+                survey.failed = slot.find_canary(has_failed);
             }
 
             if let Some(canary) = slot.find_canary(is_wanted) {

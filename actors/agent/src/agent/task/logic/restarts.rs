@@ -1,0 +1,207 @@
+//! Continues a task whose container has ended (`docs/internals/design/lasting-containers.md`).
+//!
+//! The status has the whole state of a restart, so that the next daemon can go on with it.
+
+use prost_types::Timestamp;
+use protocol::{
+    reason::DATA_AWAITED,
+    restarts::{split_error, time_between},
+    swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},
+    wire::{self, TaskState, task_status},
+};
+
+use super::{
+    operations::{self, Operation, RetryDecision, RuntimeStatus, has_ended},
+    restart_policy,
+};
+use crate::agent::traits::ExecutorError;
+
+/// Whether the next operation of a task belongs to a restart. An order to stop comes first (LAST-1).
+pub(super) fn is_in_progress(task: &wire::Task, status: &wire::TaskStatus) -> bool {
+    let should_run =
+        task.desired_state() < TaskState::Shutdown || injected_bug!(StoppedTaskRestarted);
+    should_run && status.is_restarting()
+}
+
+/// Returns the next operation of a restart, or `None` while it waits for a manager (LAST-4).
+pub(super) fn next_operation(
+    task: &wire::Task,
+    restarts: &ContainerRestarts,
+    has_paused: bool,
+) -> Option<Operation> {
+    if restarts.phase() == Phase::Started {
+        return Some(Operation::Start);
+    }
+    let Some(permit) = &task.restart_permit else { return Some(Operation::GiveUp) };
+    if !has_paused {
+        return Some(Operation::Pause(restart_policy::delay(task, restarts)));
+    }
+
+    let is_confirmed = permit.confirmed_request >= restarts.confirmation_request
+        || injected_bug!(RestartUnconfirmed);
+    is_confirmed.then_some(Operation::Restart)
+}
+
+/// Applies a result as for any task, and then turns an end into a restart if that is allowed.
+pub(super) fn apply_result(
+    task: &wire::Task,
+    status: &mut wire::TaskStatus,
+    operation: Operation,
+    result: Result<(), ExecutorError>,
+    runtime: RuntimeStatus,
+    now: Timestamp,
+) -> RetryDecision {
+    if task.restart_permit.is_none() && status.restarts().is_none() {
+        return operations::apply_result(status, operation, result, runtime, now);
+    }
+
+    let mut restart = Restart { task, record: detach(status), state_before: status.state(), now };
+    let has_succeeded = matches!(result, Ok(()) | Err(ExecutorError::AlreadyStarted));
+    let exit_cause =
+        runtime.exit_cause.filter(|_| matches!(operation, Operation::Start | Operation::Wait));
+
+    let result = result.map_err(|error| restart.without_wait_for_data(error));
+    let decision = operations::apply_result(status, operation, result, runtime, now);
+
+    if let Some(cause) = exit_cause
+        && has_ended(status.state())
+    {
+        restart.record_exit(status, cause);
+    } else if has_succeeded && !has_ended(restart.state_before) {
+        restart.record_success(status, operation);
+    }
+
+    attach(status, restart.record);
+    decision
+}
+
+/// The record of a task's restarts while the result of one operation is applied.
+struct Restart<'t> {
+    task: &'t wire::Task,
+    record: ContainerRestarts,
+    state_before: TaskState,
+    now: Timestamp,
+}
+
+impl Restart<'_> {
+    /// Makes a faulty copy of a volume end the task, because only a new task can follow the data to another node.
+    fn without_wait_for_data(&self, error: ExecutorError) -> ExecutorError {
+        if let ExecutorError::Temporary(reason) = &error
+            && reason.starts_with(DATA_AWAITED)
+            && self.record.is_in_progress()
+        {
+            return ExecutorError::Failed(format!("the container cannot start again: {reason}"));
+        }
+        error
+    }
+
+    /// Takes back the end that a status shows, if the container may start again.
+    fn record_exit(&mut self, status: &mut wire::TaskStatus, cause: Cause) {
+        let ready_since = self.record.ready_since.filter(|_| !self.record.is_in_progress());
+        let exit = ContainerExit {
+            cause: cause.into(),
+            at: Some(self.now),
+            code: container_of(status).exit_code,
+            error: status.err.clone(),
+            ready_for: ready_since
+                .and_then(|since| time_between(&since, &self.now).try_into().ok()),
+        };
+        if !restart_policy::allows(self.task, &self.record, &exit) {
+            return;
+        }
+
+        status.set_state(self.state_before);
+        "restarting".clone_into(&mut status.message);
+        let repeats_code =
+            ExecutorError::Exit { code: exit.code, reason: None }.to_string() == status.err;
+        if repeats_code {
+            status.err.clear();
+        }
+
+        restart_policy::count(self.task, &mut self.record, exit);
+        self.record.set_phase(Phase::Waiting);
+        if cause == Cause::Unobserved {
+            self.request_confirmation();
+        }
+    }
+
+    fn record_success(&mut self, status: &mut wire::TaskStatus, operation: Operation) {
+        let is_waiting = self.record.phase() == Phase::Waiting;
+        let needs_confirmations =
+            self.task.restart_permit.as_ref().is_some_and(|permit| permit.needs_confirmations);
+
+        match operation {
+            // A daemon that has just started cannot know for how long its machine was away.
+            Operation::Resolve if is_waiting => self.request_confirmation(),
+            Operation::Pause(_) if needs_confirmations => self.request_confirmation(),
+            Operation::Restart => {
+                self.record.set_phase(Phase::Started);
+                status.err.clear();
+            }
+            Operation::Start => {
+                self.record.set_phase(Phase::Ready);
+                self.record.ready_since = Some(self.now);
+            }
+            Operation::GiveUp | Operation::Shutdown if is_waiting => self.fail(status),
+            Operation::Resolve
+            | Operation::Update
+            | Operation::Advance(_)
+            | Operation::Pull
+            | Operation::Prepare
+            | Operation::Wait
+            | Operation::Pause(_)
+            | Operation::GiveUp
+            | Operation::Shutdown
+            | Operation::Abandon
+            | Operation::End
+            | Operation::Remove => {}
+        }
+    }
+
+    fn request_confirmation(&mut self) {
+        let confirmed =
+            self.task.restart_permit.as_ref().map_or(0, |permit| permit.confirmed_request);
+        self.record.confirmation_request = self.record.confirmation_request.max(confirmed) + 1;
+    }
+
+    /// Makes the last exit the end of the task.
+    fn fail(&self, status: &mut wire::TaskStatus) {
+        status.set_state(TaskState::Failed);
+        status.timestamp = Some(self.now);
+        self.record
+            .last_exit
+            .as_ref()
+            .map_or("", ContainerExit::describe)
+            .clone_into(&mut status.err);
+    }
+}
+
+/// Takes the record of restarts, and its part of the error, out of a status.
+fn detach(status: &mut wire::TaskStatus) -> ContainerRestarts {
+    if status.restarts().is_none() {
+        // A task that already runs gets its first permit in an upgrade.
+        let ready_since = status.timestamp.filter(|_| status.state() == TaskState::Running);
+        return ContainerRestarts { ready_since, ..Default::default() };
+    }
+
+    let (_, detail) = split_error(&status.err);
+    status.err = detail.to_owned();
+    *container_of(status).restarts.take().unwrap_or_default()
+}
+
+/// Reverts [`detach`].
+fn attach(status: &mut wire::TaskStatus, record: ContainerRestarts) {
+    if !has_ended(status.state()) {
+        status.err = record.error_with(&status.err);
+    }
+    if record != ContainerRestarts::default() {
+        container_of(status).restarts = Some(Box::new(record));
+    }
+}
+
+fn container_of(status: &mut wire::TaskStatus) -> &mut wire::ContainerStatus {
+    let task_status::RuntimeStatus::Container(container) = status
+        .runtime_status
+        .get_or_insert_with(|| task_status::RuntimeStatus::Container(Default::default()));
+    container
+}

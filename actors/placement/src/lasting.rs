@@ -1,0 +1,88 @@
+//! Which tasks last across the restarts of their containers (`docs/internals/design/lasting-containers.md`).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use actors_state::store::{Changes, View};
+use protocol::{
+    compose_project::is_of_project,
+    features::{self, LASTING_CONTAINERS},
+    objects::{Node, Task, TaskState},
+    swarm::RestartPermit,
+    wire::{Mount, NodeRole, mount::Type},
+};
+
+use crate::{attempts, pull::needs_image, singleton::is_singleton};
+
+/// Whether a node is known to be too old for restart permits and lasting addresses.
+pub fn is_too_old(node: &Node) -> bool {
+    node.description
+        .as_ref()
+        .is_some_and(|node| !features::contains(node.features(), LASTING_CONTAINERS))
+}
+
+fn is_old_manager(node: &Node) -> bool {
+    node.role == i32::from(NodeRole::Manager) && is_too_old(node)
+}
+
+/// Whether the last manager that was too old for permits has been upgraded or demoted.
+pub fn enables_permits(view: &View, changes: &Changes) -> bool {
+    let mut earlier = changes.nodes.values().filter_map(|change| change.before.as_deref());
+    earlier.any(is_old_manager) && !view.nodes().any(|node| is_old_manager(node))
+}
+
+/// Whether a task is a container of a Compose project, and no part of a job.
+pub fn is_project_server(view: &View, task: &Task) -> bool {
+    is_of_project(&task.service_annotations)
+        && task.job_iteration.is_none()
+        && view.service(&task.service_id).is_some_and(|service| needs_image(service))
+}
+
+/// Returns the permit for the assignment of a task, if its node may restart it.
+pub fn permit(view: &View, task: &Task) -> Option<RestartPermit> {
+    if task.status.state > TaskState::RUNNING || !is_project_server(view, task) {
+        return None;
+    }
+    if is_too_old(view.node(&task.node_id)?) || view.nodes().any(|node| is_old_manager(node)) {
+        return None;
+    }
+
+    let mut mounts = task.spec.container()?.mounts.iter();
+    Some(RestartPermit {
+        other_attempts: other_attempts(view, task),
+        needs_confirmations: is_singleton(view, task) || mounts.any(writes_shared_storage),
+        confirmed_request: confirmation_request(task),
+    })
+}
+
+/// Returns the last request of a task's node for a confirmation.
+pub fn confirmation_request(task: &Task) -> u64 {
+    task.restarts().map_or(0, |restarts| restarts.confirmation_request)
+}
+
+/// Whether a successor on another node could write to the same files.
+fn writes_shared_storage(mount: &Mount) -> bool {
+    let has_driver =
+        mount.volume_options.as_ref().is_some_and(|options| options.driver_config.is_some());
+    let is_remote_volume = has_driver && !mount.binds();
+
+    !mount.readonly && (is_remote_volume || mount.r#type() == Type::Cluster)
+}
+
+/// Returns the attempts of a task's slot that its node does not know.
+fn other_attempts(view: &View, task: &Task) -> BTreeMap<i64, u64> {
+    let mut by_time = BTreeMap::<i64, u64>::new();
+    if task.spec.restart.is_none_or(|policy| policy.max_attempts == 0) {
+        return by_time;
+    }
+
+    let without_restarts = Arc::new(Task { status: Default::default(), ..task.clone() });
+    let others = view
+        .tasks_in_slot(&task.service_id, task.slot)
+        .filter(|other| other.id != task.id && (task.has_slot() || other.node_id == task.node_id));
+
+    for (at, count) in attempts::restarts(task, others.chain([&without_restarts])) {
+        let sum = by_time.entry(at.try_into().unwrap_or_default()).or_default();
+        *sum = sum.saturating_add(count);
+    }
+    by_time
+}

@@ -1,0 +1,140 @@
+//! Reads what a node reports about the restarts of a container (`docs/internals/design/lasting-containers.md`).
+
+use std::time::Duration;
+
+use prost_types::Timestamp;
+
+use crate::{
+    objects::{Task, TaskState, unix_nanos},
+    swarm::{ContainerExit, ContainerRestarts, container_restarts::Phase},
+    wire::{self, task_status::RuntimeStatus},
+};
+
+/// How the error of a task begins in the phases `Waiting` and `Started`. Summaries and older clients have only the text.
+const RESTARTING: &str = "Restarting (";
+const RESTARTED: &str = "Restarted (";
+
+const DETAIL_SEPARATOR: &str = "; ";
+
+/// Returns the phase that the error of a task shows, and the rest of the error.
+pub fn split_error(error: &str) -> (Phase, &str) {
+    let detail = || error.split_once(DETAIL_SEPARATOR).map_or("", |(_, detail)| detail);
+
+    if error.starts_with(RESTARTING) {
+        (Phase::Waiting, detail())
+    } else if error.starts_with(RESTARTED) {
+        (Phase::Started, detail())
+    } else {
+        (Phase::Ready, error)
+    }
+}
+
+/// Returns the time between two readings of a clock, or zero if the clock was set back.
+pub fn time_between(earlier: &Timestamp, later: &Timestamp) -> Duration {
+    let nanos = unix_nanos(later).saturating_sub(unix_nanos(earlier));
+    Duration::from_nanos(nanos.try_into().unwrap_or_default())
+}
+
+impl ContainerRestarts {
+    /// Returns the error of the task, such as `Restarting (3), exit 1`. [`split_error`] reads it.
+    pub fn error_with(&self, detail: &str) -> String {
+        let count = self.count;
+        let code = self.last_exit.as_ref().map_or(0, |exit| exit.code);
+        let summary = match self.phase() {
+            Phase::Ready => return detail.to_owned(),
+            Phase::Waiting => format!("{RESTARTING}{count}), exit {code}"),
+            Phase::Started => format!("{RESTARTED}{count}), not ready yet"),
+        };
+
+        if detail.is_empty() { summary } else { format!("{summary}{DETAIL_SEPARATOR}{detail}") }
+    }
+
+    /// Whether the container has ended, and is not ready again.
+    pub fn is_in_progress(&self) -> bool {
+        self.phase() != Phase::Ready
+    }
+
+    /// Returns the time from the first to the last exit of the present series of crashes.
+    pub fn crash_loop_duration(&self) -> Duration {
+        let last = self.last_exit.as_ref().and_then(|exit| exit.at);
+        match self.crashing_since.zip(last) {
+            Some((first, last)) => time_between(&first, &last),
+            None => Duration::ZERO,
+        }
+    }
+}
+
+impl ContainerExit {
+    /// Returns the error, or says that there was none.
+    pub fn describe(&self) -> &str {
+        if self.error.is_empty() { "the container has exited with 0" } else { &self.error }
+    }
+
+    /// Returns for how long the container had been ready.
+    pub fn ready_time(&self) -> Duration {
+        self.ready_for.and_then(|time| time.try_into().ok()).unwrap_or_default()
+    }
+}
+
+impl wire::TaskStatus {
+    /// Returns the record of a task whose node may restart it.
+    pub fn restarts(&self) -> Option<&ContainerRestarts> {
+        let RuntimeStatus::Container(container) = self.runtime_status.as_ref()?;
+        container.restarts.as_deref()
+    }
+
+    /// Whether the task goes on although its container has ended, and is not ready again.
+    pub fn is_restarting(&self) -> bool {
+        self.state() <= wire::TaskState::Running
+            && self.restarts().is_some_and(ContainerRestarts::is_in_progress)
+    }
+}
+
+impl wire::Task {
+    /// Returns the record of a task whose node may restart it.
+    pub fn restarts(&self) -> Option<&ContainerRestarts> {
+        self.status.as_ref()?.restarts()
+    }
+
+    /// Returns the first end of the container that was its own fault, and led to a restart.
+    pub fn first_crash(&self) -> Option<&ContainerExit> {
+        self.restarts()?.first_crash.as_ref()
+    }
+}
+
+impl Task {
+    /// Returns the record of a task whose node may restart it.
+    pub fn restarts(&self) -> Option<&ContainerRestarts> {
+        self.status.container.as_ref()?.restarts.as_deref()
+    }
+
+    /// Returns how often the node has restarted the container.
+    pub fn restart_count(&self) -> u64 {
+        self.restarts().map_or(0, |restarts| restarts.count)
+    }
+
+    /// Returns the first end of the container that was its own fault, and led to a restart.
+    pub fn first_crash(&self) -> Option<&ContainerExit> {
+        self.restarts()?.first_crash.as_ref()
+    }
+
+    /// Whether the task goes on although its container has ended, and is not ready again.
+    pub fn is_restarting(&self) -> bool {
+        self.status.state <= TaskState::RUNNING
+            && self.restarts().is_some_and(ContainerRestarts::is_in_progress)
+    }
+
+    /// Returns when the task last became ready, in nanoseconds since 1970; 0 if it never has.
+    pub fn ready_since(&self) -> i64 {
+        let after_restart = self
+            .restarts()
+            .filter(|restarts| restarts.count > 0)
+            .and_then(|restarts| restarts.ready_since);
+        after_restart.as_ref().map_or(self.running_since, unix_nanos)
+    }
+
+    /// Whether the task is RUNNING, and not in the middle of a restart.
+    pub fn is_running(&self) -> bool {
+        self.status.state == TaskState::RUNNING && !self.is_restarting()
+    }
+}
