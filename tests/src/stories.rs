@@ -24,6 +24,8 @@ pub enum Story {
     Engines,
     /// Deployments whose client is gone, and routes that reach no task.
     Deployments,
+    /// Containers of a Compose project that crash, with and without managers.
+    Restarts,
 }
 
 impl Story {
@@ -37,6 +39,7 @@ impl Story {
             Self::Copies => data::copies::run(seed),
             Self::Engines => data::engines::run(seed),
             Self::Deployments => deployments::run(seed),
+            Self::Restarts => data::lasting::run(seed),
         });
 
         // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it

@@ -173,6 +173,10 @@ fn every_injected_bug_of_a_story_is_found() {
         (Bug::LostImageNotFetched, Story::Images, "IMAGE-2"),
         (Bug::ObstaclesIgnored, Story::Deployments, "WAIT-1"),
         (Bug::HandoverLeftToClient, Story::Deployments, "PLAN-1"),
+        (Bug::StoppedTaskRestarted, Story::Restarts, "LAST-1"),
+        (Bug::RestartsBesideSurvivor, Story::Restarts, "LAST-2"),
+        (Bug::AddressHeldTwice, Story::Restarts, "LAST-3"),
+        (Bug::RestartUnconfirmed, Story::Restarts, "LAST-4"),
     ] {
         let violates_invariant =
             |seed| story.failure(seed).is_some_and(|text| text.starts_with(invariant));

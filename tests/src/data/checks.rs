@@ -55,6 +55,8 @@ impl DataWorld {
 
         self.check_writers();
         self.check_slots();
+        self.check_restarts(&view);
+        self.check_addresses();
         self.list_users();
         self.write_row();
 

@@ -7,15 +7,21 @@ pub(crate) mod copies;
 mod disk;
 pub(crate) mod engines;
 mod faults;
+pub(crate) mod lasting;
 mod moves;
 pub(crate) mod writers;
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use actors::{
     agent::{
         simulated::{MemoryDatabase, SimulatedExecutor},
-        traits::{NodeFacilities, ProxyChannels},
+        traits::{NetworkChannels, NodeFacilities, ProxyChannels},
     },
     control::{
         Error,
@@ -30,10 +36,14 @@ use protocol::{
     id::{ServiceId, TaskId},
     objects::Node,
     settings::own_level,
+    swarm::NetworkReport,
     wire::{self, node_spec::Availability},
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use self::checks::Process;
 use crate::{
@@ -64,6 +74,8 @@ pub(crate) struct DataNode {
     database: Rc<MemoryDatabase>,
     disk: VolumeDisk,
     agent: Option<Worker>,
+    /// Gets the overlay networks, if the worker has any.
+    networks: Option<NetworkChannels>,
 }
 
 /// A cluster whose volumes have content. Its methods are the steps of scenarios about data.
@@ -80,6 +92,10 @@ pub struct DataWorld {
     move_target: Option<&'static str>,
     /// The last index whose bindings were checked.
     checked_index: u64,
+    /// The tasks that were told to stop while their worker had no daemon.
+    replaced_while_off: BTreeSet<TaskId>,
+    /// What all workers report of their networks.
+    network_reports: watch::Sender<NetworkReport>,
     pub(crate) random: StdRng,
 }
 
@@ -98,6 +114,8 @@ impl DataWorld {
             exclusive_volumes: Vec::new(),
             move_target: None,
             checked_index: 0,
+            replaced_while_off: BTreeSet::new(),
+            network_reports: watch::Sender::default(),
             random: StdRng::seed_from_u64(seed),
         };
         // The managers need a leader before they can admit workers.
@@ -126,6 +144,7 @@ impl DataWorld {
             database: Rc::default(),
             disk: VolumeDisk::default(),
             agent: None,
+            networks: None,
             proxy: ProxyChannels::default(),
         };
         self.nodes.insert(id, node);
@@ -144,7 +163,7 @@ impl DataWorld {
             storage: Some(Rc::new(node.disk.clone())),
             proxy: node.proxy.clone(),
             ingress: Some(Default::default()),
-            networks: None,
+            networks: node.networks.clone(),
         };
         node.agent = Some(Worker::with_parts(
             &self.cluster,
@@ -280,14 +299,17 @@ impl Drop for DataWorld {
 }
 
 /// Updates the service that a spec names, or creates the service with `new_id`. The spec's networks
-/// are dropped, because the simulated workers do not support networks.
+/// are dropped unless they exist, because few scenarios need them.
 fn create_or_update(
     tx: &mut Transaction,
     new_id: ServiceId,
     mut spec: wire::ServiceSpec,
     now: Timestamp,
 ) -> Result<(), Error> {
-    spec.task.get_or_insert_default().networks.clear();
+    spec.task
+        .get_or_insert_default()
+        .networks
+        .retain(|network| tx.network(&network.target.as_str().into()).is_some());
     let valid = ValidService::try_from(Some(spec))?;
     let stored = tx.service_named(valid.name()).cloned();
     let id = stored.as_ref().map_or(&new_id, |service| &service.id);

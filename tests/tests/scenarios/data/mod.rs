@@ -7,6 +7,7 @@ mod adoption;
 mod engine_restarts;
 mod engines;
 mod identity;
+mod lasting;
 mod lost_nodes;
 mod moves;
 mod one_writer;
