@@ -297,6 +297,29 @@ impl Engine {
         });
     }
 
+    /// Kills the main process of a container. Unlike `docker kill`, that does not count as a stop by an operator.
+    pub(crate) fn crash(&self, container: &str) {
+        let pid = self.inspect(container)["State"]["Pid"].as_i64().filter(|pid| *pid > 0);
+        if let Some(pid) = pid.and_then(|pid| i32::try_from(pid).ok()) {
+            kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
+        }
+    }
+
+    /// Kills all containers, ends the engine, and removes the routers of its machine. The page cache survives.
+    pub(crate) fn cut_power(&mut self) {
+        for container in self.docker("ps --quiet").lines() {
+            self.crash(container);
+        }
+        self.end(Signal::SIGTERM);
+
+        let (network, machine) = self.network.as_ref().expect("it is isolated");
+        network.remove_routers(*machine);
+        eventually("the end of the routers", || match network.run(*machine, "ip link") {
+            links if links.contains(": sw4") => Err(links),
+            _ => Ok(()),
+        });
+    }
+
     /// Sends a signal to the engine, if it runs.
     pub(crate) fn signal(&self, signal: Signal) {
         let Some(child) = &self.child else { return };

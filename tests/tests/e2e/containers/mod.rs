@@ -18,6 +18,7 @@ mod project_data;
 mod project_folders;
 pub(crate) mod project_machine;
 mod project_paths;
+mod project_restarts;
 mod project_routes;
 mod proxy;
 mod redis;

@@ -96,7 +96,7 @@ fn unhealthy_container_has_logs_and_runs_commands(machine: &Machine) {
 }
 
 fn unreachable_route_fails_up_until_it_works(machine: &Machine) {
-    let command = "sh -c 'httpd -h / -p $$HOSTNAME:81; exec httpd -f -h /'";
+    let command = "sh -c 'httpd -h / -p 127.0.0.1:81; exec httpd -f -h /'";
     let routes = "x-swarm: {http: ['host=a.test,tls=off', 'host=b.test,tls=off,target=81']}";
     machine.write_services(&format!("site: {{<<: *quick, command: {command}, {routes}}}"));
     machine.run("up --detach --remove-orphans");
@@ -105,7 +105,7 @@ fn unreachable_route_fails_up_until_it_works(machine: &Machine) {
     let error = machine.try_run("up --wait-timeout 8s").expect_err("b.test does not work");
     assert_has(&error, "the route does not reach the container");
 
-    let command = command.replace("$$HOSTNAME:", "");
+    let command = command.replace("127.0.0.1:", "");
     machine.write_services(&format!("site: {{<<: *quick, command: {command}, {routes}}}"));
     machine.run("up");
 }

@@ -7,10 +7,18 @@ use nix::{
     unistd::Pid,
 };
 
-use super::{cluster::TIMED_OUT, finding::Finding, round::Round, steps::Machine};
+use super::{
+    cluster::{MANAGER, TIMED_OUT},
+    finding::Finding,
+    round::Round,
+    steps::Machine,
+};
 
 /// Shorter than a transfer of the database, so that a kill falls into it.
 const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Long enough for the longest default delay before a restart.
+const MANAGER_OFF_TIME: Duration = Duration::from_secs(35);
 
 /// Waits for the client of a disturbed move, which may fail or succeed.
 fn await_end(mut command: Child) {
@@ -22,6 +30,28 @@ impl Round {
     pub(super) fn kill_database(&self) {
         let engine = &self.cluster.hosts.engines[self.server.host];
         engine.docker(&format!("kill {}", self.server.container));
+    }
+
+    pub(super) fn crash_database(&self) {
+        self.cluster.hosts.engines[self.server.host].crash(&self.server.container);
+    }
+
+    /// A worker must restart the database by itself. On the manager's machine, the next daemon does.
+    pub(super) fn crash_without_manager(&mut self) -> Result<(), Finding> {
+        self.cluster.hosts.nodes[MANAGER].kill();
+        self.crash_database();
+        thread::sleep(MANAGER_OFF_TIME);
+
+        let is_back =
+            self.cluster.servers().iter().any(|server| server.container == self.server.container);
+        self.cluster.start_daemon(MANAGER);
+
+        if !is_back && self.server.host != MANAGER {
+            return Err(Finding::NoService {
+                reason: "the database stays down without a manager".to_owned(),
+            });
+        }
+        Ok(())
     }
 
     pub(super) fn kill_daemon(&mut self, host: usize) {

@@ -98,6 +98,8 @@ impl Round {
             Step::LoseManagerInPartition => self.lose_manager_in_partition()?,
             Step::LoseAll => self.lose_all()?,
             Step::KillDatabase => self.kill_database(),
+            Step::CrashDatabase => self.crash_database(),
+            Step::CrashWithoutManager => self.crash_without_manager()?,
             Step::KillDaemon(machine) => self.kill_daemon(self.host(machine)),
             Step::KillEngine(machine) => self.restart_engine(self.host(machine), Signal::SIGKILL),
             Step::RestartEngine(machine) => {

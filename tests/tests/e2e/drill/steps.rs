@@ -80,6 +80,8 @@ pub(super) enum Step {
     /// Loses all machines, and restores the last backup on new ones.
     LoseAll,
     KillDatabase,
+    CrashDatabase,
+    CrashWithoutManager,
     KillDaemon(Machine),
     KillEngine(Machine),
     RestartEngine(Machine),
@@ -122,6 +124,8 @@ pub(super) const WEIGHTED_STEPS: &[(Step, u32)] = &[
     (Step::LoseManagerInPartition, 3),
     (Step::LoseAll, 6),
     (Step::KillDatabase, 2),
+    (Step::CrashDatabase, 3),
+    (Step::CrashWithoutManager, 6),
     (Step::KillDaemon(Machine::Manager), 1),
     (Step::KillDaemon(Machine::Database), 1),
     (Step::KillEngine(Machine::Database), 1),

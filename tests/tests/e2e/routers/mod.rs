@@ -6,6 +6,7 @@ mod features;
 mod https;
 mod one_machine;
 mod project;
+mod without_manager;
 
 use std::{path::PathBuf, sync::Arc};
 

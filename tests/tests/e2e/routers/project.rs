@@ -28,7 +28,7 @@ fn write(folder: &Path, name: &str, text: &str) {
 impl Hosts {
     /// Runs `swarmctl` in `folder` on the client machine, with the first engine for builds. Returns
     /// both outputs of the command.
-    fn run_in(&self, folder: &Path, line: &str) -> Result<String, String> {
+    pub(super) fn run_in(&self, folder: &Path, line: &str) -> Result<String, String> {
         let mut command = Command::new(binary("swarmctl"));
         command
             .args(line.split(' '))
