@@ -158,6 +158,11 @@ drill minutes seed='':
 drill-folders minutes seed='':
     SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e drill::folders -- --nocapture
 
+# Real applications under Compose and on three nodes: `just apps patroni`. Needs root, mmdebstrap and SWARM_TEST_COMPOSE.
+apps names='patroni redis rabbitmq wordpress':
+    test -x "$SWARM_TEST_COMPOSE"
+    SWARM_APPS={{quote(names)}} cargo test -p tests --features engine --test e2e apps:: -- --nocapture
+
 # The models of sent folders and of a project's data, with many sequences.
 data-models sequences='100000':
     SWARM_MODEL_SEQUENCES={{quote(sequences)}} cargo test --profile soak -p actors-manager -p node-containers --lib no_sequence_

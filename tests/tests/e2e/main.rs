@@ -2,6 +2,7 @@
 //! networks.
 
 mod anonymous_clients;
+mod apps;
 mod audit;
 mod autolock;
 mod backup;
