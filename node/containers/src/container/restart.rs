@@ -56,8 +56,11 @@ impl TaskContainer {
                 KnownRun::Seen(started) if started != container.started => {
                     return Ok(RunOrigin::Outside);
                 }
-                // If an operator has begun this run, it lacks its routes.
-                KnownRun::Nothing => self.overlays().complete(container).await?,
+                // If an operator has begun this run, it lacks its routes, and the end of the last run has withdrawn it.
+                KnownRun::Nothing => {
+                    self.overlays().complete(container).await?;
+                    self.overlays().resume_traffic();
+                }
                 KnownRun::Requested | KnownRun::Seen(_) => {}
             }
         }

@@ -31,6 +31,11 @@ fn container_lasts_until_its_task_ends() {
     machine.manager.launch();
     await_runs(&machine, 4);
 
+    machine.manager.kill();
+    machine.engine.docker(&format!("restart {container}"));
+    machine.manager.launch();
+    await_runs(&machine, 5);
+
     stopped_container_hands_on_its_address_and_cannot_be_started(&machine, &container);
     crashing_release_is_rolled_back(&machine);
 }
@@ -102,7 +107,8 @@ fn peers_find_each_other_before_they_are_healthy() {
 fn group_is_suggested_and_replaces_no_task() {
     let machine = Machine::start();
     let write_members = |keys: &str| {
-        machine.write_services(&format!("m1: &member {{<<: *quick, volumes: [/d], environment: [PEER=m1:80], {keys}}}, m2: *member"));
+        let member = format!("<<: *quick, volumes: [/d], environment: [PEER=m1:80], {keys}");
+        machine.write_services(&format!("m1: &member {{{member}}}, m2: *member"));
     };
     write_members("");
     assert_has(&machine.run("up"), "shop_m1, shop_m2 look like one clustered program");
