@@ -11,7 +11,9 @@ case $1 in
 write) printf 'sadd numbers %s\nwait 1 2000\n' "$2" | timeout 4 redis-cli -h "$primary" | xargs | grep -x '1 [12]' ;;
 read)
     # A server that Sentinel knows by two addresses counts twice.
-    redis-cli -h "$sentinel" -p 26379 sentinel master main | grep -A1 num-slaves | grep -qx 2
+    for sentinel in sentinel1 sentinel2 sentinel3; do
+        redis-cli -h $sentinel -p 26379 info sentinel | grep -q 'slaves=2,sentinels=3'
+    done
     redis-cli -h "$primary" info replication | grep -c state=online | grep -qx 2
     redis-cli -h "$primary" smembers numbers
     ;;
