@@ -86,7 +86,8 @@ fn taken_name(task: &Task) -> Option<Finding> {
     Some(FindingCode::NameTaken.of_service(service_name(task), remark))
 }
 
-/// Returns the task that best shows what has gone wrong with a service. `tasks` are its new or restarted ones, the newest first.
+/// Returns the task that best shows what has gone wrong with a service. `tasks` are its new or restarted ones,
+/// the newest first.
 fn failure_of<'t>(
     service: &Service,
     earlier: Option<&Service>,

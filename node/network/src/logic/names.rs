@@ -179,8 +179,8 @@ impl NetworkNames {
         Some(names)
     }
 
-    /// Adds the names of the tasks. A name that several tasks share leads to the serving tasks, or else the starting, or else the
-    /// stopping ones.
+    /// Adds the names of the tasks. A name that several tasks share leads to the serving tasks, or else the
+    /// starting, or else the stopping ones.
     fn add_tasks(&mut self, network: &Overlay) {
         let mut endpoints = Vec::from_iter(network.endpoints.values());
         endpoints.sort_by_key(|endpoint| TaskRank::of(endpoint));

@@ -39,8 +39,8 @@ impl ServiceSnapshot {
         running.filter(move |task| task.spec.as_ref().is_some_and(mounts_volume))
     }
 
-    /// Returns the running tasks that volumes, constraints or lasting containers may bind to their nodes. If its node goes down, such a
-    /// task can stay there instead of being replaced, and still shows its last state, RUNNING.
+    /// Returns the running tasks that volumes, constraints or lasting containers may bind to their nodes. If its node
+    /// goes down, such a task can stay there instead of being replaced, and still shows its last state, RUNNING.
     pub fn bound_to_nodes(&self) -> impl Iterator<Item = &Task> {
         // A change of constraints need not replace a task, so both specs count.
         let is_constrained =

@@ -1,7 +1,6 @@
 //! Counts restarts: those that nodes report of containers, and new tasks in the place of one that has ended by itself
-//! or was lost. Only managers can, because
-//! the new task often runs on another node. Also tells from the times of the restarts whether a service keeps
-//! restarting.
+//! or was lost. Only managers can, because the new task often runs on another node. Also tells from the times of the
+//! restarts whether a service keeps restarting.
 
 use actors_loops::orchestrator::{
     instance::Instance,
