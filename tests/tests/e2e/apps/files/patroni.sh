@@ -3,7 +3,7 @@
 set -eu
 
 sql() {
-    PGPASSWORD=test psql -At -c "$1" "host=pg1,pg2,pg3 user=postgres target_session_attrs=read-write connect_timeout=2"
+    PGPASSWORD='test' psql -At -c "$1" "host=pg1,pg2,pg3 user=postgres target_session_attrs=read-write connect_timeout=2"
 }
 
 case $1 in
