@@ -121,8 +121,7 @@ impl TaskContainer {
         for mount in plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten()) {
             self.await_source(mount).await?;
         }
-        // This waits until the owner runs. If that is a new container, the engine refuses the start.
-        self.share_network(&mut plan).await?;
+        self.await_same_owner(container, &mut plan).await?;
 
         let networks = self
             .node

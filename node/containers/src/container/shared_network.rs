@@ -68,6 +68,23 @@ impl TaskContainer {
         }
 
         self.runs.set_exit_cause(Cause::Interruption);
+        self.lost_network()
+    }
+
+    /// Waits until the owner runs again. Fails if it has a new container, whose network this one cannot join.
+    pub(super) async fn await_same_owner(
+        &self,
+        container: &ObservedContainer,
+        plan: &mut ContainerPlan,
+    ) -> Result<(), ExecutorError> {
+        let Some(id) = &container.network_owner else { return Ok(()) };
+        self.share_network(plan).await?;
+
+        let mode = plan.body.host_config.as_ref().and_then(|host| host.network_mode.as_ref());
+        if mode == Some(&format!("container:{id}")) { Ok(()) } else { Err(self.lost_network()) }
+    }
+
+    fn lost_network(&self) -> ExecutorError {
         let service = self.task.instructions().network_owner().unwrap_or_default();
         ExecutorError::Failed(format!(
             "the container has lost its network with the task of {service}"
