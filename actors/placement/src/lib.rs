@@ -9,6 +9,7 @@ pub mod allocator;
 pub mod attempts;
 pub mod bindings;
 pub mod canary;
+pub mod former_addresses;
 mod group;
 pub mod lasting;
 pub mod lasting_address;

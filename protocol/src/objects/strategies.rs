@@ -150,6 +150,7 @@ pub(super) fn network() -> impl Strategy<Value = wire::Network> {
             ipam: None,
             pending_delete,
             extra,
+            former_addresses: Vec::new(),
         })
 }
 

@@ -89,6 +89,9 @@ fn add_setting(
 
 fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
     let name = node.text()?;
+    if name == settings::DEFAULT {
+        return Ok(());
+    }
     if name.is_empty() {
         return Err(node.error("give the group a name, such as `etcd`"));
     }

@@ -8,10 +8,7 @@ use protocol::{
     compose_project::RERUNS_FEATURE,
     features,
     objects::{Node, unix_nanos},
-    swarm::{
-        CompareFolderRequest, DeployStackRequest, DeploymentPlan, GetStackRequest, ImagePaths,
-        rollout_step::Action,
-    },
+    swarm::{CompareFolderRequest, DeployStackRequest, DeploymentPlan, ImagePaths},
     wire::{self, ListNodesRequest},
 };
 use rollout::plan::{ClusterFacts, Executor, Plan, force_new_tasks, is_forced};
@@ -95,12 +92,6 @@ async fn stack_snapshot<'c>(
             }
             cluster.tasks.entry(service_name(&task).to_owned()).or_default().push(task);
         }
-
-        let read = GetStackRequest { name: request.name.clone(), ..Default::default() };
-        let stack = client.stacks.get(read).await.ok().and_then(|answer| answer.into_inner().stack);
-        let steps = stack.unwrap_or_default().steps.into_iter();
-        cluster.earlier_services =
-            steps.filter(|step| step.action() != Action::Remove).map(|step| step.name).collect();
     }
 
     cluster.running =

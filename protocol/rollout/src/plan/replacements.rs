@@ -33,9 +33,6 @@ pub fn describe_cause(cause: ReplaceCause) -> &'static str {
         ReplaceCause::EditedFile => "a file that it mounts was edited",
         ReplaceCause::ReplacedFolder => "a folder that it mounts was replaced",
         ReplaceCause::ChangedLink => "a link in the path of its files has changed",
-        ReplaceCause::RecreatedDependency => {
-            "a service that it depends on is created again, with a new address"
-        }
         ReplaceCause::ReplacedNetworkOwner => "the service whose network it shares gets new tasks",
     }
 }
@@ -65,19 +62,18 @@ pub(super) fn plan(
     let mut search = CauseSearch {
         cluster,
         with_edited_files: edited.map(|file| file.service.as_str()).collect(),
-        recreated: BTreeSet::new(),
         with_new_tasks: BTreeSet::new(),
     };
 
     // Each service comes after those on which its cause depends.
     let mut causes = BTreeMap::new();
-    for StackService { spec, depends_on } in services {
+    for StackService { spec, .. } in services {
         let Some(spec) = spec else { continue };
         let name = spec.name().to_owned();
         let Some(own_facts) = facts.services.get(&name) else { continue };
 
         if let Some(deployed) = cluster.deployed_spec(&name)
-            && let Some(cause) = search.cause(spec, depends_on, own_facts)
+            && let Some(cause) = search.cause(spec, own_facts)
         {
             if let Some(obstacle) = obstacle(spec, cause, cluster)? {
                 findings.push(obstacle);
@@ -131,19 +127,12 @@ fn obstacle(
 struct CauseSearch<'s> {
     cluster: &'s ClusterFacts<'s>,
     with_edited_files: BTreeSet<&'s str>,
-    /// Servers that were removed, and are created again. Programs such as nginx would keep their old addresses.
-    recreated: BTreeSet<String>,
     with_new_tasks: BTreeSet<String>,
 }
 
 impl CauseSearch<'_> {
     /// Returns why a deployed service needs new tasks. The causes that replace all tasks come first.
-    fn cause(
-        &self,
-        spec: &ServiceSpec,
-        dependencies: &BTreeMap<String, i32>,
-        facts: &ServiceFacts,
-    ) -> Option<ReplaceCause> {
+    fn cause(&self, spec: &ServiceSpec, facts: &ServiceFacts) -> Option<ReplaceCause> {
         let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
 
         if spec.has_schedule() {
@@ -156,8 +145,6 @@ impl CauseSearch<'_> {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {
             Some(facts.requested())
-        } else if dependencies.keys().any(|name| self.recreated.contains(name)) {
-            Some(ReplaceCause::RecreatedDependency)
         } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
             Some(ReplaceCause::ReplacedNetworkOwner)
         } else {
@@ -207,12 +194,6 @@ impl CauseSearch<'_> {
         let name = spec.name();
         if !self.keeps_tasks(spec) {
             self.with_new_tasks.insert(name.to_owned());
-        }
-
-        let was_removed = self.cluster.earlier_services.contains(name)
-            && !self.cluster.running.contains_key(name);
-        if was_removed && !spec.is_job() {
-            self.recreated.insert(name.to_owned());
         }
     }
 }

@@ -24,8 +24,6 @@ pub struct ClusterFacts<'c> {
     /// The specs of all services of the cluster.
     pub specs: Vec<&'c ServiceSpec>,
     pub nodes: Vec<&'c Node>,
-    /// The names of the services in the last revision of the stack.
-    pub earlier_services: BTreeSet<String>,
     /// The names of the deployed services that the author of the request may not change.
     pub protected_services: BTreeSet<String>,
     /// What earlier deployments have recorded.

@@ -13,7 +13,7 @@ fn project_follows_the_changes_of_its_user() {
     port_passes_to_another_profile(&machine);
     other_profile_outlasts_down(&machine);
     down_ignores_a_profile_only_without_files(&machine);
-    edited_file_and_new_dependency_replace_a_task(&machine);
+    edited_file_replaces_a_task_and_a_new_dependency_does_not(&machine);
     failed_migration_runs_once(&machine);
     replaced_folder_and_namesake_are_noticed(&machine);
     undone_scaling_is_reported(&machine);
@@ -65,7 +65,7 @@ fn down_ignores_a_profile_only_without_files(machine: &Machine) {
     assert_eq!(machine.run("service ls -q"), "");
 }
 
-fn edited_file_and_new_dependency_replace_a_task(machine: &Machine) {
+fn edited_file_replaces_a_task_and_a_new_dependency_does_not(machine: &Machine) {
     machine.write_services(
         "web: {<<: *quick, volumes: [./web.conf:/web.conf], depends_on: [api]}, api: {<<: *quick}",
     );
@@ -79,7 +79,7 @@ fn edited_file_and_new_dependency_replace_a_task(machine: &Machine) {
     assert_has(&deploy("two"), "shop_web: gets new tasks (a file that it mounts was edited)");
 
     machine.run("down api");
-    assert_has(&deploy("two"), "shop_web: gets new tasks (a service that it depends on");
+    assert_has(&deploy("two"), "Keeping service shop_web");
 }
 
 fn replaced_folder_and_namesake_are_noticed(machine: &Machine) {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use actors::agent::simulated::EngineFault;
+use actors::{agent::simulated::EngineFault, control::logic::service};
 use protocol::{
     compose_project::NEEDS_HEALTHY_LABEL,
     objects::{Kind, Node, Task, TaskState},
@@ -171,6 +171,41 @@ fn server_keeps_its_address_through_an_update_and_a_stop() {
         let last = newest_task(world);
         assert_ne!(last.id, first.id);
         assert_eq!(address(&last), address(&first));
+    });
+}
+
+#[test]
+fn removed_server_gets_its_address_back() {
+    with_world(1, async |world| {
+        world.add_network().await;
+        deploy(world, "x-swarm: {group: g}", "").await;
+        let first = newest_task(world);
+
+        let id = first.service_id.clone();
+        world.write(move |tx| service::remove(tx, id.as_str())).await.unwrap();
+        world.watch(30).await;
+        deploy(world, "x-swarm: {group: g}", "").await;
+
+        let second = newest_task(world);
+        assert_ne!(second.service_id, first.service_id);
+        assert_eq!(address(&second), address(&first));
+    });
+}
+
+#[test]
+fn restart_of_a_canary_fails_its_trial() {
+    with_world(1, async |world| {
+        deploy(world, "x-swarm: {canary: 1}, command: [old]", "").await;
+        deploy(world, "x-swarm: {canary: 1}, command: [new]", "").await;
+        let view = world.view();
+        let canary = view.tasks().max_by_key(|task| task.created_index).unwrap();
+        assert!(canary.is_running());
+
+        crash(world, canary).await;
+        world.watch(30).await;
+
+        let status = world.view().service_named("a_web").unwrap().update_status.clone().unwrap();
+        assert_eq!(status.message, "rollback completed");
     });
 }
 

@@ -10,7 +10,7 @@ use actors_loops::orchestrator::{
         rollback_target, with_proven_spec,
     },
 };
-use actors_placement::{spec::history_up_to, succession::is_required_by_default};
+use actors_placement::{former_addresses, spec::history_up_to, succession::is_required_by_default};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -262,7 +262,8 @@ fn roll_back(service: &mut Service, now: Timestamp) -> Result<(), Error> {
 
 /// Removes a service at once. The orchestrator stops its tasks afterwards.
 pub fn remove(transaction: &mut Transaction, id: &str) -> Result<(), Error> {
-    get(transaction, id)?;
+    let service = Service::clone(get(transaction, id)?);
+    former_addresses::remember(transaction, &service)?;
     Ok(transaction.remove(Kind::Service, ServiceId::from(id).as_id())?)
 }
 

@@ -8,12 +8,15 @@ use protocol::{
 
 use super::{
     error::AllocationError,
-    network::{is_local, next_address},
+    network::{is_local, preferred_or_next_address},
     networks::{Networks, of_service},
     pools::Reservation,
     resources::{AllocatedResource, parse_address},
 };
-use crate::lasting_address::{address_in, is_supported, qualifies, reserved};
+use crate::{
+    former_addresses,
+    lasting_address::{address_in, is_supported, qualifies, reserved},
+};
 
 /// Returns the networks in which a service needs a lasting address. One from its spec lasts by itself.
 fn requested_networks<'s>(service: &'s Service, networks: Networks<'_>) -> Vec<&'s str> {
@@ -56,7 +59,7 @@ pub(super) fn addresses(
     Ok(addresses)
 }
 
-/// Reserves the address of the service's present task, or else a free one.
+/// Reserves the address of the service's present task, that of a removed namesake, or else a free one.
 fn reserve(
     service: &Service,
     id: &NetworkId,
@@ -74,5 +77,9 @@ fn reserve(
         draft.share(AllocatedResource::Address(id.clone(), number));
         return Ok(address.clone());
     }
-    next_address(networks.ready(id)?, draft)
+
+    let network = networks.ready(id)?;
+    let former =
+        former_addresses::of(network, service).and_then(|former| former.lasting_address.as_deref());
+    preferred_or_next_address(network, former, draft)
 }

@@ -15,6 +15,7 @@ use super::{
     resources::{AllocatedResource, parse_address},
     subnets::{SubnetSources, address, hosts, number, span},
 };
+use crate::former_addresses;
 
 const OVERLAY: &str = "overlay";
 const DEFAULT_IPAM: &str = "default";
@@ -69,16 +70,40 @@ fn subnets(network: &wire::Network) -> impl Iterator<Item = Subnet> + '_ {
     })
 }
 
-/// Takes the next free address of a network and returns it with the prefix length.
+/// Takes the next free address of a network and returns it with the prefix length. Those of removed services come last.
 pub(crate) fn next_address(
     network: &Network,
     draft: &mut Reservation<'_>,
 ) -> Result<String, AllocationError> {
-    let found = subnets(&network.body).find_map(|subnet| {
-        let found = draft.next_address(&network.id, &subnet.range)?;
-        Some(format!("{}/{}", address(found), subnet.net.prefix_len()))
-    });
-    found.ok_or_else(|| full(network))
+    let former =
+        Vec::from_iter(former_addresses::all(network).filter_map(|text| parse_address(text)));
+
+    let mut next_except = |avoided: &[u128]| {
+        subnets(&network.body).find_map(|subnet| {
+            let found = draft.next_address(&network.id, &subnet.range, avoided)?;
+            Some(format!("{}/{}", address(found), subnet.net.prefix_len()))
+        })
+    };
+    next_except(&former).or_else(|| next_except(&[])).ok_or_else(|| full(network))
+}
+
+/// Takes the `preferred` address if it is free, and otherwise the next one.
+pub(super) fn preferred_or_next_address(
+    network: &Network,
+    preferred: Option<&str>,
+    draft: &mut Reservation<'_>,
+) -> Result<String, AllocationError> {
+    if let Some(preferred) = preferred
+        && let Ok(taken) = exact_address(network, preferred, draft)
+    {
+        return Ok(taken);
+    }
+    next_address(network, draft)
+}
+
+/// Returns the copy of a network that its tasks and nodes carry.
+pub(super) fn attached_copy(network: &Network) -> wire::Network {
+    wire::Network { former_addresses: Vec::new(), ..network.into() }
 }
 
 /// The error for a network without a free address.
@@ -199,10 +224,11 @@ fn complete(
         }
     }
     if config.gateway.is_empty() {
-        let gateway = draft.next_address(id, &hosts).ok_or_else(|| AllocationError::Address {
-            network: id.clone(),
-            usage: format!("subnet {subnet} has no address for a gateway"),
-        })?;
+        let gateway =
+            draft.next_address(id, &hosts, &[]).ok_or_else(|| AllocationError::Address {
+                network: id.clone(),
+                usage: format!("subnet {subnet} has no address for a gateway"),
+            })?;
         config.gateway = address(gateway).to_string();
     } else {
         let gateway: Option<IpAddr> = config.gateway.parse().ok();

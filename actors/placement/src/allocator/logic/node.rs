@@ -11,7 +11,7 @@ use protocol::{
 
 use super::{
     error::AllocationError,
-    network::{is_local, next_address},
+    network::{attached_copy, is_local, next_address},
     networks::Networks,
     pools::Reservation,
 };
@@ -62,7 +62,7 @@ pub(crate) fn allocated(
         let place = networks.ready(&id).and_then(|network| {
             let addresses = vec![next_address(network, draft)?];
             Ok(NetworkAttachment {
-                network: Some((&**network).into()),
+                network: Some(attached_copy(network)),
                 addresses,
                 ..Default::default()
             })

@@ -103,6 +103,22 @@ impl NumberPool {
         Some(number)
     }
 
+    /// Like `take_next`, but passes over some numbers.
+    pub(crate) fn take_next_except(
+        &mut self,
+        range: &RangeInclusive<u128>,
+        avoided: &[u128],
+    ) -> Option<u128> {
+        for number in avoided {
+            self.take(*number);
+        }
+        let found = self.take_next(range);
+        for number in avoided {
+            self.release(*number);
+        }
+        found
+    }
+
     /// Records the last number allocated from the range that begins with `first`.
     pub(crate) fn set_last_allocated(&mut self, first: u128, number: u128) {
         self.last.insert(first, number);

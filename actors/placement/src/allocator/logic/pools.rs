@@ -217,14 +217,15 @@ impl<'p> Reservation<'p> {
         Some(id)
     }
 
-    /// Takes the next free address of a range in a network.
+    /// Takes the next free address of a range in a network, apart from the `avoided` ones.
     pub(crate) fn next_address(
         &mut self,
         network: &NetworkId,
         range: &RangeInclusive<u128>,
+        avoided: &[u128],
     ) -> Option<u128> {
         let addresses = self.pools.addresses.entry(network.clone()).or_default();
-        let address = addresses.take_next(range)?;
+        let address = addresses.take_next_except(range, avoided)?;
         self.record_choice(AllocatedResource::Address(network.clone(), address), *range.start());
         Some(address)
     }

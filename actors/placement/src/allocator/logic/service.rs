@@ -11,12 +11,13 @@ use protocol::{
 use super::{
     error::AllocationError,
     lasting,
-    network::{is_local, next_address},
+    network::{is_local, preferred_or_next_address},
     networks::{Networks, of_service},
     pools::Reservation,
     ports::{are_published, publish},
     resources::{is_ingress, parse_address},
 };
+use crate::former_addresses;
 
 fn requested_ports(service: &Service) -> &[PortConfig] {
     service.spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
@@ -99,7 +100,7 @@ pub(crate) fn allocated(
     let ports = current.map_or(&[][..], |endpoint| &endpoint.ports);
     let ports = publish(requested_ports(service), ports, draft)?;
     let had = current.map_or(&[][..], |endpoint| &endpoint.virtual_ips);
-    let virtual_ips = addresses(&wished, had, networks, draft)?;
+    let virtual_ips = addresses(service, &wished, had, networks, draft)?;
     let lasting_addresses = lasting::addresses(service, networks, draft)?;
     let spec = service.spec.endpoint.clone();
     let is_nothing = ports.is_empty()
@@ -113,6 +114,7 @@ pub(crate) fn allocated(
 
 /// The virtual addresses: the existing ones in their order, then new ones.
 fn addresses(
+    service: &Service,
     wished: &[NetworkId],
     had: &[VirtualIp],
     networks: Networks<'_>,
@@ -130,9 +132,11 @@ fn addresses(
             continue;
         }
         let network = networks.ready(id)?;
+        let former =
+            former_addresses::of(network, service).and_then(|former| former.virtual_ip.as_deref());
         let addr = match is_local(&network.body) {
             true => String::new(),
-            false => next_address(network, draft)?,
+            false => preferred_or_next_address(network, former, draft)?,
         };
         all.push(VirtualIp { network_id: id.into(), addr });
     }

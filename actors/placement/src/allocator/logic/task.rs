@@ -10,7 +10,7 @@ use protocol::{
 
 use super::{
     error::AllocationError,
-    network::{exact_address, is_allocated, is_local, next_address},
+    network::{attached_copy, exact_address, is_allocated, is_local, next_address},
     networks::{Networks, of_task},
     pools::Reservation,
     service,
@@ -102,7 +102,7 @@ fn attachment(
     };
 
     Ok(NetworkAttachment {
-        network: Some(network.into()),
+        network: Some(attached_copy(network)),
         addresses,
         aliases: wish.aliases.clone(),
         driver_attachment_opts: wish.driver_attachment_opts.clone(),
@@ -139,7 +139,7 @@ fn complete_attachments(
                 is_allocated(network) && (is_local(network) || has_address(&place.addresses));
             if !is_complete {
                 let known = networks.ready(&(&*network.id).into())?;
-                *network = (&**known).into();
+                *network = attached_copy(known);
                 if !has_address(&place.addresses) {
                     place.addresses = addresses(known, &[], draft)?;
                 }

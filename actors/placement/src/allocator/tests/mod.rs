@@ -3,6 +3,7 @@
 mod actor;
 mod addresses;
 mod following;
+mod former_addresses;
 mod large_stores;
 mod networks;
 mod nodes;

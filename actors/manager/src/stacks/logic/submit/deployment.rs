@@ -73,7 +73,7 @@ impl Submission {
         let payload_ids = existing_payloads(view, mem::take(&mut request.payload_ids));
 
         resolve_settings(&mut request.services, &cluster.running, level)?;
-        admit_facts(view, &stack, &submission.author(), &mut request, &mut cluster)?;
+        admit_facts(view, &submission.author(), &mut request, &mut cluster)?;
         submission.plan =
             Plan::of_deployment(request, &cluster).map_err(Error::FailedPrecondition)?;
         check_stored_facts(&submission.plan)?;
@@ -185,7 +185,6 @@ impl Submission {
 /// plan needs to judge those services.
 fn admit_facts(
     view: &View,
-    stack: &Stack,
     author: &RevisionAuthor,
     request: &mut DeployStackRequest,
     cluster: &mut ClusterFacts<'_>,
@@ -212,9 +211,6 @@ fn admit_facts(
         }
     }
 
-    // The last revision has a step for each of its services.
-    let earlier = stack.steps.iter().filter(|step| step.action() != Action::Remove);
-    cluster.earlier_services = earlier.map(|step| step.name.clone()).collect();
     Ok(())
 }
 
