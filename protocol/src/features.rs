@@ -24,12 +24,16 @@ pub const PROJECT_PATHS: &str = "project-paths";
 /// The feature of nodes that know restart permits and lasting addresses.
 pub const LASTING_CONTAINERS: &str = "lasting-containers";
 
+/// The feature of nodes that know hooks, operations on containers, runs with options, and stops of any service.
+pub const COMPOSE_COMMANDS: &str = "compose-commands";
+
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 11] = [
+const OTHERS: [&str; 12] = [
     cluster_image::FEATURE,
+    COMPOSE_COMMANDS,
     exec::SETTINGS_FEATURE,
     LASTING_CONTAINERS,
     NETWORK_OF,
@@ -95,6 +99,13 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
 }
 
 impl Node {
+    /// Whether this node is known to lack a feature. A node that has only just started has no description yet.
+    pub fn lacks_feature(&self, feature: &str) -> bool {
+        self.description
+            .as_ref()
+            .is_some_and(|description| !contains(description.features(), feature))
+    }
+
     /// Whether this node can connect a run to its client, as the leader or as the node of the task.
     pub fn can_attach_runs(&self) -> bool {
         let Some(description) = &self.description else { return false };

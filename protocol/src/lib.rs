@@ -45,6 +45,7 @@ mod spec;
 pub mod stall;
 pub mod state;
 pub mod stop;
+mod stopped;
 pub mod swarm;
 pub mod template;
 pub mod token;

@@ -90,8 +90,12 @@ impl ServiceSpec {
         !self.autoscale.is_empty()
     }
 
-    /// Decodes the settings for autoscaling; `None` if the service is not autoscaled.
+    /// Decodes the settings for autoscaling; `None` if the service is not autoscaled, or is stopped.
     pub fn autoscale_rules(&self) -> Option<Autoscale> {
+        if self.is_stopped() {
+            return None;
+        }
+
         let replicas = read(&self.autoscale, "replicas", parse_range)?;
         Some(Autoscale {
             min: *replicas.start(),
@@ -123,7 +127,7 @@ impl ServiceSpec {
 
     /// Whether the service is autoscaled to zero, and gets a task when a request arrives.
     pub fn is_asleep(&self) -> bool {
-        self.is_autoscaled() && self.replicas() == Some(0)
+        self.is_autoscaled() && self.replicas() == Some(0) && !self.is_stopped()
     }
 }
 

@@ -58,7 +58,9 @@ pub(crate) fn updatable<'t>(tasks: &[&'t Arc<Task>]) -> Vec<&'t Arc<Task>> {
     if !wanted.is_empty() {
         return wanted;
     }
-    let ended = tasks.iter().filter(|task| task.desired_state < TaskState::REMOVE);
+    let ended = tasks
+        .iter()
+        .filter(|task| task.desired_state < TaskState::REMOVE && !task.is_stopped_with_service());
     let last = ended.max_by_key(|task| creation_order(task));
     last.filter(|task| !should_restart(task, tasks.iter().copied())).into_iter().copied().collect()
 }

@@ -28,7 +28,10 @@ pub(super) fn accepts_global_tasks(service: &Service, node: &Node) -> bool {
     let is_active =
         node.spec.availability() == Availability::Active || injected_bug!(GlobalTaskOnDrainedNode);
     let spec = service.spec_for(TaskRole::Regular).spec.task.as_ref();
-    is_active && !is_down(node) && spec.is_none_or(|spec| satisfies_constraints(spec, node))
+    is_active
+        && !is_down(node)
+        && !service.spec.is_stopped()
+        && spec.is_none_or(|spec| satisfies_constraints(spec, node))
 }
 
 /// Whether a node may have other resources than before, or satisfy other constraints. These can

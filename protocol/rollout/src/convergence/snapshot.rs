@@ -136,9 +136,9 @@ impl From<ServiceObservation> for ServiceSnapshot {
     }
 }
 
-/// Whether the task should be deleted from the store.
+/// Whether the task has given up its instance: it should be deleted, or is only kept for its logs.
 pub(super) fn is_to_go(task: &Task) -> bool {
-    task.desired_state >= TaskState::Remove as i32
+    task.desired_state >= TaskState::Remove as i32 || task.is_stopped_with_service()
 }
 
 /// Whether a node has the task and has not reported its end.

@@ -70,7 +70,10 @@ pub fn replica_conditions<'t>(service: &Service, tasks: &'t [Task]) -> Vec<Repli
         let has_counter = task.spec.as_ref().map(|spec| spec.force_update) == counter;
         let is_superseded = !has_counter && TaskCondition::of(task).has_ended();
 
-        if !is_superseded && task.desired_state() < TaskState::Remove {
+        if !is_superseded
+            && !task.is_stopped_with_service()
+            && task.desired_state() < TaskState::Remove
+        {
             replicas.entry(Instance::of(task, is_global(service))).or_default().push(task);
         }
     }

@@ -13,6 +13,7 @@ mod moves;
 mod one_writer;
 mod placement;
 mod sharing;
+mod stopped;
 
 use std::{env, ops::RangeInclusive};
 

@@ -162,6 +162,8 @@ fn decide_on(
         let is_completed = completed.is_some_and(|completed| completed.id == task.id);
         if is_superfluous(service, completed, task) {
             with_desired_state(task, TaskState::REMOVE)
+        } else if service.spec.is_stopped() {
+            task.stopped_with_service().map(Arc::new)
         } else if may_run
             || is_completed
             || (task.restarts().is_some() && awaits_its_node(view, task))

@@ -27,6 +27,8 @@ pub const REPLICAS_MAX: u64 = 1_000_000;
 pub enum SlotChange {
     /// Marks a task for deletion.
     Remove(TaskId),
+    /// Stops a task of a stopped service, and keeps it for its logs.
+    Stop(TaskId),
     /// Stops an up-to-date task because its slot has another one.
     Shutdown { slot: u64, task: TaskId },
     /// Creates a task in a free slot.

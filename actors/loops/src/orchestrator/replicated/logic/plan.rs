@@ -207,7 +207,7 @@ fn is_still_valid(
         SlotChange::Shutdown { slot, .. } => view
             .service(id)
             .is_some_and(|service| updated(view, service, *slot, &in_slot(*slot)).contains(change)),
-        SlotChange::Remove(id) => {
+        SlotChange::Remove(id) | SlotChange::Stop(id) => {
             view.task(id).is_some_and(|task| task.desired_state < TaskState::REMOVE)
         }
     }
@@ -224,7 +224,7 @@ fn new_task(view: &View, step: &PlannedChange) -> Option<(u64, TaskState)> {
             let waits = view.tasks_in_slot(&step.service, *slot).any(is_waited_for);
             Some((*slot, if waits { TaskState::READY } else { TaskState::RUNNING }))
         }
-        SlotChange::Remove(_) | SlotChange::Shutdown { .. } => None,
+        SlotChange::Remove(_) | SlotChange::Stop(_) | SlotChange::Shutdown { .. } => None,
     }
 }
 
@@ -232,6 +232,7 @@ fn new_task(view: &View, step: &PlannedChange) -> Option<(u64, TaskState)> {
 fn stopped(view: &View, change: &SlotChange) -> Option<Arc<Task>> {
     let (id, to) = match change {
         SlotChange::Create(_) => return None,
+        SlotChange::Stop(task) => return view.task(task)?.stopped_with_service().map(Arc::new),
         SlotChange::Shutdown { task, .. } => (task, TaskState::SHUTDOWN),
         SlotChange::Remove(task) => (task, TaskState::REMOVE),
     };

@@ -284,6 +284,10 @@ impl ServiceScan {
             Some(DesiredService { service, .. }) if place.is_some_and(|place| place.is_kept) => {
                 changes.extend(updated(&self.view, service, slot, &updatable(&tasks)));
             }
+            Some(DesiredService { service, .. }) if service.spec.is_stopped() => {
+                let unstopped = tasks.iter().filter(|task| task.stopped_with_service().is_some());
+                changes.extend(unstopped.map(|task| SlotChange::Stop(task.id.clone())));
+            }
             // The old tasks of a slot that is filled again stay as its history.
             Some(_) if place.is_none() && self.is_free(slot) => {}
             Some(_) | None => changes.extend(tasks.into_iter().filter_map(removed)),

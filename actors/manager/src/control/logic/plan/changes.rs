@@ -43,7 +43,7 @@ pub(super) fn changes(view: &View, service: &Service) -> BTreeMap<Instance, Acti
 fn of_slot(view: &View, step: &PlannedChange) -> Option<(Instance, Action)> {
     match step.change() {
         Planned::Create(slot) => Some((Instance::Slot(*slot), Action::Create)),
-        Planned::Remove(id) => {
+        Planned::Remove(id) | Planned::Stop(id) => {
             let task = view.task(id).filter(|task| is_wanted(task))?;
             Some((Instance::Slot(task.slot), Action::Stop))
         }

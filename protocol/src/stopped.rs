@@ -1,0 +1,140 @@
+//! A stopped service of a project keeps its spec and its ended tasks, but runs none.
+//!
+//! It has no replicas, and a label with the number that it had. Its last tasks get the same label, which says that they
+//! are only kept for their logs, and no longer fill their slots.
+
+use std::sync::Arc;
+
+use crate::{
+    container_option::PORT_ADDRESS,
+    objects::{self, TaskState},
+    wire::{self, ServiceSpec, service_spec::Mode},
+};
+
+const STOPPED_LABEL: &str = "swarm.stack.stopped-replicas";
+
+/// The value of that label for a global service.
+const ON_EACH_NODE: &str = "global";
+
+/// The value of that label for a service that only `run` has deployed.
+const PLACEHOLDER: &str = "0";
+
+impl ServiceSpec {
+    /// Returns the replicas, or the completions of a job. A global service has neither.
+    fn task_count(&self) -> Option<u64> {
+        match self.mode? {
+            Mode::Replicated(mode) => Some(mode.replicas),
+            Mode::ReplicatedJob(job) => Some(job.total_completions),
+            Mode::Global(_) | Mode::GlobalJob(_) => None,
+        }
+    }
+
+    fn set_task_count(&mut self, count: u64) {
+        match &mut self.mode {
+            Some(Mode::Replicated(mode)) => mode.replicas = count,
+            Some(Mode::ReplicatedJob(job)) => job.total_completions = count,
+            Some(Mode::Global(_) | Mode::GlobalJob(_)) | None => {}
+        }
+    }
+
+    /// Whether the service was stopped, and has not been scaled up since.
+    pub fn is_stopped(&self) -> bool {
+        self.label(STOPPED_LABEL).is_some() && self.task_count().is_none_or(|count| count == 0)
+    }
+
+    /// Whether the service exists only as the owner of its runs and their data. Only a deployment can start it.
+    pub fn is_placeholder(&self) -> bool {
+        self.is_stopped() && self.label(STOPPED_LABEL) == Some(PLACEHOLDER)
+    }
+
+    /// Stops the service.
+    pub fn stop(&mut self) {
+        if self.is_stopped() {
+            return;
+        }
+
+        match self.task_count() {
+            None => self.stop_with(ON_EACH_NODE),
+            // A request could wake it.
+            Some(0) if self.is_autoscaled() => self.stop_with("1"),
+            Some(0) => {}
+            Some(count) => self.stop_with(&count.to_string()),
+        }
+    }
+
+    fn stop_with(&mut self, value: &str) {
+        self.annotations
+            .get_or_insert_default()
+            .labels
+            .insert(STOPPED_LABEL.to_owned(), value.to_owned());
+        self.set_task_count(0);
+    }
+
+    /// Gives a stopped service its replicas back. One that was scaled since its stop keeps that number.
+    pub fn start(&mut self) {
+        if self.is_placeholder() {
+            return;
+        }
+
+        let was_stopped = self.is_stopped();
+        let value = self.annotations.get_or_insert_default().labels.remove(STOPPED_LABEL);
+        if was_stopped && let Some(count) = value.and_then(|text| text.parse().ok()) {
+            self.set_task_count(count);
+        }
+    }
+
+    /// Turns the service into a placeholder, which claims no port or route, and which nothing starts.
+    pub fn make_placeholder(&mut self) {
+        self.set_http(Vec::new());
+        self.schedule.clear();
+        self.autoscale.clear();
+        self.canary.clear();
+
+        self.endpoint.get_or_insert_default().ports.clear();
+        if let Some(container) = self.container_mut() {
+            container.remove_option(PORT_ADDRESS);
+        }
+
+        // Labels can stand for the settings above.
+        let labels = &mut self.annotations.get_or_insert_default().labels;
+        labels
+            .retain(|key, _| !matches!(key.strip_prefix("swarm."), Some(name) if is_trigger(name)));
+
+        self.stop_with(PLACEHOLDER);
+    }
+}
+
+/// Whether a setting lets requests, the time or a trial start tasks.
+fn is_trigger(setting: &str) -> bool {
+    ["http", "schedule", "autoscale", "canary"].iter().any(|group| setting.starts_with(group))
+}
+
+impl objects::Task {
+    /// Whether the task was shut down together with its whole service.
+    pub fn is_stopped_with_service(&self) -> bool {
+        self.service_annotations.labels.get(STOPPED_LABEL).is_some_and(String::is_empty)
+    }
+
+    /// Returns the task as the stop of its service leaves it; `None` if that changes nothing.
+    pub fn stopped_with_service(&self) -> Option<Self> {
+        if self.is_stopped_with_service() || self.desired_state > TaskState::SHUTDOWN {
+            return None;
+        }
+
+        // The value is empty, because a task of a service that was scaled after its stop inherits the number.
+        let mut stopped = Self { desired_state: TaskState::SHUTDOWN, ..self.clone() };
+        Arc::make_mut(&mut stopped.service_annotations)
+            .labels
+            .insert(STOPPED_LABEL.to_owned(), String::new());
+        Some(stopped)
+    }
+}
+
+impl wire::Task {
+    /// Whether the task was shut down together with its whole service.
+    pub fn is_stopped_with_service(&self) -> bool {
+        let label =
+            self.service_annotations.as_ref().and_then(|service| service.labels.get(STOPPED_LABEL));
+        label.is_some_and(String::is_empty)
+    }
+}
