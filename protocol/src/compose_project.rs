@@ -29,6 +29,9 @@ pub const GROUP_LABEL: &str = "swarm.stack.group";
 /// The label with the services that must be healthy before this one starts, separated by commas.
 pub const NEEDS_HEALTHY_LABEL: &str = "swarm.stack.needs-healthy";
 
+/// The label of a job that stands for a `pre_start` hook, with the name of the hook's service.
+pub const PRE_START_LABEL: &str = "swarm.stack.pre-start-of";
+
 /// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
 /// its settings for updates.
 const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";

@@ -8,7 +8,7 @@ use std::{cell::LazyCell, collections::BTreeSet};
 use crate::{
     cluster_image,
     compose_project::{PLANS_FEATURE, RERUNS_FEATURE},
-    container_option::NETWORK_OF,
+    container_option::{HookPhase, NETWORK_OF},
     exec, sent_folder,
     settings::{CLUSTER, RELEASED_LEVEL, SERVICE, SERVICE_PARTS, Setting},
     swarm::RunStreams,
@@ -90,6 +90,12 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
     }
     if task.binding_mounts().any(|mount| mount.project_part().is_some()) {
         features.push(PROJECT_PATHS);
+    }
+    if task
+        .container()
+        .is_some_and(|container| HookPhase::ALL.iter().any(|phase| container.has_hooks(*phase)))
+    {
+        features.push(COMPOSE_COMMANDS);
     }
     let run_streams = task.container().and_then(ContainerSpec::run_streams);
     if run_streams.is_some_and(RunStreams::needs_feature) {

@@ -11,6 +11,7 @@ use compose::{
     plan::{Orphans, PayloadVersion, PayloadWrite, PlannedService, StackPlan},
 };
 use protocol::{
+    container_option::HookPhase,
     finding::FindingCode,
     swarm::{
         CompareFolderRequest, DeployStackRequest, DeploymentPlan, RolloutOptions,
@@ -391,9 +392,13 @@ fn rollout_view(stack: &Stack, flags: &DeployOptions) -> RolloutView {
     }
 
     let mut view = RolloutView::new(&stack.name, flags.manner.waiting(), on_failure);
-    // Compose waits for dependencies even with --detach.
+
+    let mut containers = stack.services.iter().filter_map(|service| service.spec.container());
+    let has_hooks = containers.any(|container| container.has_hooks(HookPhase::PostStart));
+
+    // Compose waits for dependencies and hooks even with --detach.
     let is_detached = flags.manner.wait_unless_detached().is_none();
-    if is_detached && on_failure == OnFailure::Stop {
+    if is_detached && !has_hooks && on_failure == OnFailure::Stop {
         view.wait = Wait::Dependencies;
     }
     view

@@ -164,7 +164,7 @@ fn config(start: ExecStart) -> ExecConfig {
     }
 }
 
-async fn await_state(
+pub(super) async fn await_state(
     engine: &Engine,
     id: &str,
     is_reached: impl Fn(&ExecInspectResponse) -> bool,

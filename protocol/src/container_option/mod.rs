@@ -8,6 +8,7 @@
 mod check;
 mod encoding;
 mod engine_flags;
+mod hooks;
 mod instructions;
 mod table;
 #[cfg(test)]
@@ -18,6 +19,7 @@ pub use self::{
     check::{number, read},
     encoding::{admin_option_in, without_confidential_values},
     engine_flags::{EngineFlags, GpuRequest, HostConfigField, HostConfigValue, RequestedDevice},
+    hooks::{Hook, HookPhase},
     instructions::{
         Instruction, Instructions, PortAddress, UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES,
         VolumeFill, volume_name,

@@ -28,8 +28,13 @@ pub const KEEP_IMAGE_VOLUMES: &str = "keep-image-volumes";
 /// name of a stack, beside whose volumes new ones begin.
 pub const SHARE_VOLUMES: &str = "share-volumes";
 
-/// The options whose `KEY=VALUE` goes to a runtime or a driver, and can contain a password.
-pub(super) const CONFIDENTIAL: [&str; 2] = ["annotation", "storage-opt"];
+/// A command that the node runs in the container: `PHASE.POSITION=COMMAND`.
+pub(super) const HOOK: &str = "hook";
+/// The same with all capabilities.
+pub(super) const PRIVILEGED_HOOK: &str = "privileged-hook";
+
+/// The options whose `KEY=VALUE` can contain a password.
+pub(super) const CONFIDENTIAL: [&str; 4] = ["annotation", HOOK, PRIVILEGED_HOOK, "storage-opt"];
 
 /// The value of a switch that is on. A switch that is off is not stored.
 pub(super) const ON: &str = "true";
@@ -130,6 +135,7 @@ pub const OPTIONS: &[ContainerOption] = &[
     option(DOMAIN_NAME, Text).in_compose("domainname"),
     option(FILL_VOLUME, Pairs),
     option(GPUS, Text).for_admins(),
+    option(HOOK, Pairs),
     option("ipc", Word(&["host", "none", "private", "shareable"]))
         .in_compose("ipc")
         .in_engine("IpcMode")
@@ -145,6 +151,7 @@ pub const OPTIONS: &[ContainerOption] = &[
     option("pid", Word(&["host"])).in_compose("pid").in_engine("PidMode").for_admins(),
     option(PORT_ADDRESS, Pairs),
     option("privileged", Switch).in_compose("privileged").in_engine("Privileged").for_admins(),
+    option(PRIVILEGED_HOOK, Pairs).for_admins(),
     option("runtime", Text).in_compose("runtime").in_engine("Runtime").for_admins(),
     option("security-opt", List).in_engine("SecurityOpt").for_admins(),
     option(SHARE_VOLUMES, Text),

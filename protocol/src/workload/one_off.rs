@@ -134,6 +134,7 @@ fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>) {
 /// Removes the settings that belong to the program of the service, and not to another command.
 fn remove_service_settings(container: &mut ContainerSpec) {
     container.remove_option(KEEP_IMAGE_VOLUMES);
+    container.remove_hooks();
     container.remove_option(PORT_ADDRESS);
     container.hostname.clear();
     container.keep_only_mount_labels();

@@ -54,6 +54,11 @@ pub struct Build {
     pub platform: String,
 }
 
+/// Returns the name that Compose gives the image of a service without the key `image`.
+pub(super) fn default_image(project: &str, key: &str) -> String {
+    format!("{project}-{key}").to_lowercase()
+}
+
 /// Converts the key `build` of a service whose image has the name `image`.
 pub(super) fn convert(
     node: &Node,

@@ -91,7 +91,7 @@ fn command(
     })
 }
 
-fn environment(variables: Field<'_>) -> Result<Vec<String>> {
+pub(super) fn environment(variables: Field<'_>) -> Result<Vec<String>> {
     let line = |(name, value): (&String, &Node)| match value.unless_null().read(Node::text)? {
         _ if name.is_empty() => Err(value.error("a variable has no name: write NAME=value")),
         Some(value) => Ok(format!("{name}={value}")),

@@ -57,18 +57,19 @@ const IGNORED: &[(&[&str], &str)] = &[
 ];
 
 /// The keys that `swarmctl up` applies although no container option stands for them.
-const APPLIED_BY_UP: [&str; 5] = ["container_name", "expose", "gpus", "links", "volumes_from"];
-
-/// The keys that `swarmctl up` refuses, because a project would not work without their effect.
-const REFUSED_BY_UP: [&str; 7] = [
-    "external_links",
-    "models",
+const APPLIED_BY_UP: [&str; 8] = [
+    "container_name",
+    "expose",
+    "gpus",
+    "links",
     "post_start",
     "pre_start",
     "pre_stop",
-    "provider",
-    "use_api_socket",
+    "volumes_from",
 ];
+
+/// The keys that `swarmctl up` refuses, because a project would not work without their effect.
+const REFUSED_BY_UP: [&str; 4] = ["external_links", "models", "provider", "use_api_socket"];
 
 /// The values of `pull_policy` that `swarmctl up` accepts without a warning.
 const PULL_POLICIES: [&str; 4] = ["always", "build", "if_not_present", "missing"];

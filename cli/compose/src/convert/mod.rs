@@ -5,6 +5,7 @@ mod container;
 pub(crate) mod data_settings;
 mod deploy;
 mod fixed_addresses;
+mod hooks;
 mod ignored;
 mod mounts;
 mod networks;
@@ -12,6 +13,7 @@ mod options;
 mod order;
 mod payloads;
 mod ports;
+mod pre_start;
 mod project;
 mod resources;
 mod rewrite;
@@ -31,7 +33,7 @@ use self::scope::StackScope;
 use crate::{
     diagnostic::{Diagnostic, Place},
     load::Project,
-    tree::Field,
+    tree::{Field, Mapping},
 };
 
 pub use self::{
@@ -99,6 +101,8 @@ pub struct StackService {
     pub spec: ServiceSpec,
     /// The full names of the services that it waits for.
     pub depends_on: BTreeMap<String, Condition>,
+    /// Those of them that it restarts with.
+    pub restarts_with: Vec<String>,
 }
 
 impl StackService {
@@ -121,6 +125,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let project_folder = context.is_compose.then_some(folder);
     if context.is_compose {
         rewrite::resolve_references(&mut root, name, &mut context)?;
+        pre_start::add_jobs(&mut root, name, &mut context)?;
     }
 
     let section = |key| Field(root.get(key));
@@ -157,7 +162,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         secrets,
         configs,
         services,
-        inactive_services: inactive.keys().map(|key| scope.service_name(key)).collect(),
+        inactive_services: names_with_hooks(&inactive, &scope),
         unselected: Vec::new(),
         external_volumes: scope.external_volumes,
         data: data_settings::read(&root, project_folder.as_deref())?,
@@ -168,4 +173,10 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         warnings: scope.context.warnings.into_iter().collect(),
         refusals: scope.refusals.into_iter().collect(),
     })
+}
+
+/// Returns the full names of some services, and of the jobs for their hooks.
+fn names_with_hooks(services: &Mapping, scope: &StackScope<'_, '_>) -> BTreeSet<String> {
+    let of_hooks = services.iter().flat_map(|(key, service)| pre_start::job_keys(key, service));
+    services.keys().cloned().chain(of_hooks).map(|key| scope.service_name(&key)).collect()
 }

@@ -48,8 +48,8 @@ fn dependencies<'n>(
                 node.unless_null().fields(["condition", "required", "restart"])?;
             let condition = condition.choice(&CONDITIONS)?;
             let is_required = required.read(Node::flag)?.unwrap_or(true);
-            if restart.flag()? {
-                scope.ignore(restart, "an update of a service does not restart others");
+            if restart.flag()? && !scope.context.is_compose {
+                scope.ignore_in_stack(restart, "an update of a service does not restart others");
             }
 
             if all.contains_key(key) {
@@ -102,7 +102,14 @@ pub(super) fn sorted(
             let Some((next, (condition, node))) = open.pop_first() else {
                 let place = services.map()?[key].place.clone();
                 let spec = specs.remove(key).expect("every service was converted");
-                sorted.push(StackService { key: key.to_owned(), place, spec, depends_on });
+                let restarts_with = restarts_with(&services.map()?[key], scope);
+                sorted.push(StackService {
+                    key: key.to_owned(),
+                    place,
+                    spec,
+                    depends_on,
+                    restarts_with,
+                });
                 written.insert(key);
                 continue;
             };
@@ -121,4 +128,11 @@ pub(super) fn sorted(
         }
     }
     Ok(sorted)
+}
+
+/// Returns the full names of the dependencies with `restart: true`.
+fn restarts_with(service: &Node, scope: &StackScope<'_, '_>) -> Vec<String> {
+    let dependencies = service.get("depends_on").and_then(Node::as_map).into_iter().flatten();
+    let followed = dependencies.filter(|(_, node)| Field(node.get("restart")).flag() == Ok(true));
+    followed.map(|(key, _)| scope.service_name(key)).collect()
 }

@@ -15,7 +15,7 @@ use protocol::{
     },
 };
 
-use super::{options, scope::StackScope, shared_network};
+use super::{hooks, options, scope::StackScope, shared_network};
 use crate::{
     diagnostic::Result,
     notation::port,
@@ -58,6 +58,7 @@ pub(super) fn complete(
 
     let container = task.container_mut().expect("every service has a container");
     options::add(service, container)?;
+    hooks::add(service, container)?;
     escape_templates(&mut container.env);
     // `image: host` runs a plain process, and the rest applies only to containers.
     if is_host(&container.image) {

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::container_option::volume_name;
-use protocol::local_volume::SLOT_SUFFIX;
+use protocol::{container_option::volume_name, local_volume::SLOT_SUFFIX};
 
 use super::shared_network::owner_key;
 use crate::{
@@ -97,6 +96,12 @@ fn declare(parent: &mut Node, section: &str, key: &str) {
     if let Some(section) = parent.get_mut(section) {
         default_to_mapping(section, key);
     }
+}
+
+/// Returns a section of a mapping, and creates it if it is missing.
+pub(super) fn section_mut<'n>(mapping: &'n mut Node, key: &str) -> &'n mut Node {
+    default_to_mapping(mapping, key);
+    mapping.get_mut(key).expect("a mapping has just got this key")
 }
 
 /// Sets a key to an empty mapping, unless it has a value.

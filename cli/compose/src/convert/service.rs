@@ -96,7 +96,7 @@ fn image_name(
     scope: &StackScope<'_, '_>,
 ) -> Result<String> {
     let name = match (image.0, build.0) {
-        (None, Some(_)) => format!("{}-{key}", scope.name).to_lowercase(),
+        (None, Some(_)) => super::build::default_image(scope.name, key),
         _ => image.required(service, "image")?.text()?.to_owned(),
     };
     if name.is_empty() {

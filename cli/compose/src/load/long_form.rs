@@ -61,6 +61,9 @@ impl LongForm<'_, '_> {
             "devices" if self.context.is_compose => {
                 expand_items(node, |item| Ok(vec![device_as_text(item)?]))?
             }
+            "pre_start" | "post_start" | "pre_stop" if self.context.is_compose => {
+                expand_items(node, |item| Ok(vec![self.hook(item)?]))?
+            }
             "labels" | "sysctls" => self.pairs(node)?,
             "environment" => {
                 self.pairs(node)?;
@@ -123,6 +126,14 @@ impl LongForm<'_, '_> {
             build.insert(DEFAULT_CONTEXT_KEY, build.with_text(self.joined(build, ".")?));
         }
         Ok(())
+    }
+
+    fn hook(&mut self, item: &Node) -> Result<Node> {
+        let mut hook = item.clone();
+        if let Some(variables) = hook.get_mut("environment") {
+            self.service_key("environment", variables)?;
+        }
+        Ok(hook)
     }
 
     /// Makes the context of a build absolute, unless it is a URL or a reference such as `service:NAME`.

@@ -155,7 +155,7 @@ impl TaskContainer {
     }
 
     /// Stops a container that runs and does not work, and returns the error.
-    async fn fail(
+    pub(super) async fn fail(
         &self,
         container: &ObservedContainer,
         error: ExecutorError,

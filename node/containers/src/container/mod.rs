@@ -5,6 +5,7 @@ mod container_name;
 mod creation;
 mod follow;
 mod hidden_listeners;
+mod hooks;
 mod image_volumes;
 mod liveness;
 mod mount_sources;
@@ -15,6 +16,7 @@ mod route_target;
 mod runs;
 mod sent_files;
 mod shared_network;
+mod shutdown;
 mod start_failure;
 mod stray_writers;
 mod streams;
@@ -88,6 +90,7 @@ pub(super) struct TaskContainer {
     completion_deadline: Cell<Option<Instant>>,
     target_wait: route_target::TargetWait,
     runs: runs::ContainerRuns,
+    last_hooks: hooks::LastHooks,
     /// Looks for the listeners of the process with this ID.
     listener_search: RefCell<Option<(i32, JoinSet<()>)>>,
     /// The sources of writable bind mounts that did not exist before this container.
@@ -106,6 +109,7 @@ impl TaskContainer {
             completion_deadline: Cell::default(),
             target_wait: route_target::TargetWait::default(),
             runs: runs::ContainerRuns::new(&task),
+            last_hooks: hooks::LastHooks::default(),
             listener_search: RefCell::default(),
             new_folders: RefCell::default(),
             api_socket: SocketMount::new(&node.config, &task),
@@ -237,6 +241,7 @@ impl TaskContainer {
         if !self.task.networks.is_empty() {
             self.overlays().complete(&self.look().await?.ok_or_else(destroyed)?).await?;
         }
+        Box::pin(self.run_post_start()).await?;
         self.follow(true).await?;
 
         self.resume_traffic();
@@ -260,34 +265,6 @@ impl TaskContainer {
                 }
             }
         }
-    }
-
-    /// Stops the container after its connections have ended.
-    async fn shutdown_on_engine(&self) -> Result<(), ExecutorError> {
-        self.unfinished.finish().await;
-        if !self.task.networks.is_empty()
-            && let Ok(Some(container)) = self.look().await
-            && !self.is_drained.get()
-        {
-            self.overlays().drain(&container).await;
-            self.is_drained.set(true);
-        }
-        self.stop().await?;
-
-        self.end();
-        Ok(())
-    }
-
-    /// Stops the container. No failure is final, because the container would run on.
-    async fn stop(&self) -> Result<(), ExecutorError> {
-        let stop = async || {
-            let Some(container) = self.look().await? else { return Ok(()) };
-            container.stop(&self.node.engine).await?;
-            // The task's status contains the exit code.
-            self.look().await.map(drop)
-        };
-        let stopped = self.node.persist(stop).await;
-        stopped.map_err(|error| ExecutorError::Temporary(error.to_string()))
     }
 
     /// Keeps a new container stopped until its task starts, which may be long after this result.

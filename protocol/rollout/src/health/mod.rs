@@ -5,7 +5,7 @@ mod service;
 mod task;
 
 pub use self::{
-    replicas::{ReplicaCondition, has_ended, replica_conditions},
+    replicas::{ReplicaCondition, has_ended, is_active, replica_conditions},
     service::{
         PAUSED_BY_USER, ServiceHealth, Severity, has_failed_update, runs_once, service_condition,
     },

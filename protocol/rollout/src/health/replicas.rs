@@ -81,6 +81,11 @@ pub fn replica_conditions<'t>(service: &Service, tasks: &'t [Task]) -> Vec<Repli
     replicas.into_values().map(ReplicaCondition::of).collect()
 }
 
+/// Whether a task of a service runs, or is on its way there. `tasks` can include those of other services.
+pub fn is_active(service: &Service, tasks: &[Task]) -> bool {
+    replica_conditions(service, tasks).iter().any(|replica| replica.is_active())
+}
+
 /// Whether a service has ended, in whole or in part, so that it needs new tasks. That includes a service whose tasks
 /// all wait for a restart after a failure. `tasks` can include those of other services.
 ///

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
+    compose_project::PRE_START_LABEL,
     finding::{Finding, FindingCode},
     swarm::{MountedFiles, ProjectFacts, ReplaceCause, ServiceFacts, StackService},
     wire::{Service, ServiceSpec},
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::{
     compare,
-    health::{ReplicaCondition, has_ended, has_failed_update, replica_conditions},
+    health::{ReplicaCondition, has_ended, has_failed_update, is_active, replica_conditions},
 };
 
 /// Says why a service gets new tasks.
@@ -33,6 +34,8 @@ pub fn describe_cause(cause: ReplaceCause) -> &'static str {
         ReplaceCause::EditedFile => "a file that it mounts was edited",
         ReplaceCause::ReplacedFolder => "a folder that it mounts was replaced",
         ReplaceCause::ChangedLink => "a link in the path of its files has changed",
+        ReplaceCause::RestartedDependency => "a dependency with `restart: true` gets new tasks",
+        ReplaceCause::DueHook => "its service is about to start",
         ReplaceCause::ReplacedNetworkOwner => "the service whose network it shares gets new tasks",
     }
 }
@@ -63,12 +66,15 @@ pub(super) fn plan(
         cluster,
         with_edited_files: edited.map(|file| file.service.as_str()).collect(),
         with_new_tasks: BTreeSet::new(),
+        starting: BTreeSet::new(),
     };
 
-    // Each service comes after those on which its cause depends.
+    // Each service comes after those on which its cause depends. Only a hook precedes its service.
+    let mut specs = Vec::from_iter(services.iter_mut().filter_map(|service| service.spec.as_mut()));
+    specs.sort_by_key(|spec| spec.label(PRE_START_LABEL).is_some());
+
     let mut causes = BTreeMap::new();
-    for StackService { spec, .. } in services {
-        let Some(spec) = spec else { continue };
+    for spec in specs {
         let name = spec.name().to_owned();
         let Some(own_facts) = facts.services.get(&name) else { continue };
 
@@ -128,6 +134,8 @@ struct CauseSearch<'s> {
     cluster: &'s ClusterFacts<'s>,
     with_edited_files: BTreeSet<&'s str>,
     with_new_tasks: BTreeSet<String>,
+    /// The services that will run, and keep none of their tasks.
+    starting: BTreeSet<String>,
 }
 
 impl CauseSearch<'_> {
@@ -135,7 +143,9 @@ impl CauseSearch<'_> {
     fn cause(&self, spec: &ServiceSpec, facts: &ServiceFacts) -> Option<ReplaceCause> {
         let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
 
-        if spec.has_schedule() {
+        if let Some(owner) = spec.label(PRE_START_LABEL) {
+            self.starting.contains(owner).then_some(ReplaceCause::DueHook)
+        } else if spec.has_schedule() {
             Some(facts.requested()).filter(|cause| *cause == ReplaceCause::Forced)
         } else if !facts.renewed_volumes.is_empty() {
             Some(ReplaceCause::RenewedVolumes)
@@ -145,6 +155,8 @@ impl CauseSearch<'_> {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {
             Some(facts.requested())
+        } else if facts.restarts_with.iter().any(|name| self.with_new_tasks.contains(name)) {
+            Some(ReplaceCause::RestartedDependency)
         } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
             Some(ReplaceCause::ReplacedNetworkOwner)
         } else {
@@ -194,6 +206,16 @@ impl CauseSearch<'_> {
         let name = spec.name();
         if !self.keeps_tasks(spec) {
             self.with_new_tasks.insert(name.to_owned());
+        }
+
+        let runs = self
+            .cluster
+            .running
+            .get(name)
+            .is_some_and(|service| is_active(service, self.cluster.tasks_of(name)));
+        let will_run = !spec.is_stopped() && spec.replicas() != Some(0);
+        if will_run && (!runs || self.with_new_tasks.contains(name)) {
+            self.starting.insert(name.to_owned());
         }
     }
 }
