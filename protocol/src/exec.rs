@@ -1,6 +1,8 @@
 //! What clients, the leader and agents agree on in an exec session.
 
-use crate::swarm::{ExecInput, ExecOutput, ExecStart, exec_input::Input, exec_output::Output};
+use crate::swarm::{
+    ExecInput, ExecOutput, ExecStart, exec_input::Input, exec_output::Output, exec_start::Operation,
+};
 
 /// The feature of nodes that apply the user, the directory and the variables of a command.
 pub const SETTINGS_FEATURE: &str = "exec-settings";
@@ -22,6 +24,14 @@ impl ExecStart {
 
     /// The program, for logs. Users also pass a whole command line as the program, or `PASSWORD=…`.
     pub fn program(&self) -> &str {
+        match self.operation {
+            Some(Operation::Signal(_)) => return "(signal)",
+            Some(Operation::StopManner(_)) => return "(stop)",
+            Some(Operation::ExaminePath(_) | Operation::ReadPath(_)) => return "(read files)",
+            Some(Operation::WritePath(_)) => return "(write files)",
+            None => {}
+        }
+
         let first = self.command.first().and_then(|it| it.split_whitespace().next());
         first.and_then(|it| it.split('=').next()).unwrap_or_default()
     }

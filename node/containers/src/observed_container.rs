@@ -124,10 +124,22 @@ impl ObservedContainer {
 
     /// Stops the container without a grace period.
     pub(super) async fn kill(&self, engine: &Engine) -> Result<(), EngineError> {
+        self.stop_within(engine, 0).await
+    }
+
+    /// Stops the container with another grace period than its own.
+    pub(super) async fn stop_within(
+        &self,
+        engine: &Engine,
+        seconds: u32,
+    ) -> Result<(), EngineError> {
         let id = &self.status.container_id;
-        let options = Some(StopContainerOptionsBuilder::new().t(0).build());
-        let stop = |docker: Docker| async move { docker.stop_container(id, options).await };
-        ignore_missing(engine.call_beginning(STOP_BEGINNING, KILL_TIMEOUT, stop).await)
+        let limit = Duration::from_secs(seconds.into()) + KILL_TIMEOUT;
+        let options =
+            StopContainerOptionsBuilder::new().t(seconds.try_into().unwrap_or(i32::MAX)).build();
+
+        let stop = |docker: Docker| async move { docker.stop_container(id, Some(options)).await };
+        ignore_missing(engine.call_beginning(STOP_BEGINNING, limit, stop).await)
     }
 
     /// Removes a restart policy that `docker update` has set: only the cluster restarts tasks. A

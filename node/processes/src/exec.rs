@@ -64,6 +64,10 @@ impl TaskExec {
         start: ExecStart,
         streams: ExecStreams,
     ) -> Result<i32, ExecutorError> {
+        if start.operation.is_some() {
+            let text = "this needs a container: use `swarmctl exec` with `tar` or `kill`";
+            return Err(ExecutorError::Failed(text.to_owned()));
+        }
         if start.has_settings() {
             let text =
                 "--user, --workdir and --env need a container: use `env` or `su` in the command";

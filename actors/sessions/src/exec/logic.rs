@@ -22,7 +22,8 @@ pub(super) const START_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the node that runs a command, if the command may run.
 pub(super) fn node_of(view: &View, start: &ExecStart) -> Result<NodeId, Error> {
-    let lacks_command = !start.attach && start.command.first().is_none_or(String::is_empty);
+    let needs_command = !start.attach && start.operation.is_none();
+    let lacks_command = needs_command && start.command.first().is_none_or(String::is_empty);
     if start.task_id.is_empty() || lacks_command {
         return Err(Error::NoCommand);
     }

@@ -10,6 +10,7 @@ mod image_volumes;
 mod liveness;
 mod mount_sources;
 mod name_files;
+mod operations;
 mod project_volumes;
 mod restart;
 mod route_target;
@@ -91,6 +92,7 @@ pub(super) struct TaskContainer {
     target_wait: route_target::TargetWait,
     runs: runs::ContainerRuns,
     last_hooks: hooks::LastHooks,
+    requested_stop: shutdown::RequestedStop,
     /// Looks for the listeners of the process with this ID.
     listener_search: RefCell<Option<(i32, JoinSet<()>)>>,
     /// The sources of writable bind mounts that did not exist before this container.
@@ -110,6 +112,7 @@ impl TaskContainer {
             target_wait: route_target::TargetWait::default(),
             runs: runs::ContainerRuns::new(&task),
             last_hooks: hooks::LastHooks::default(),
+            requested_stop: shutdown::RequestedStop::default(),
             listener_search: RefCell::default(),
             new_folders: RefCell::default(),
             api_socket: SocketMount::new(&node.config, &task),

@@ -1,8 +1,30 @@
 //! Stops the container of a task.
 
+use std::{cell::Cell, time::Duration};
+
 use actors_agent::agent::traits::ExecutorError;
+use protocol::swarm::StopManner;
+use tokio::time::Instant;
 
 use super::TaskContainer;
+
+/// How long a requested manner lasts, because its client may die before it has stopped the service.
+const REQUEST_LIFETIME: Duration = Duration::from_secs(600);
+
+/// How a client wants the container to be stopped, and since when.
+#[derive(Default)]
+pub(super) struct RequestedStop(Cell<Option<(StopManner, Instant)>>);
+
+impl RequestedStop {
+    pub(super) fn set(&self, manner: StopManner) {
+        self.0.set(Some((manner, Instant::now())));
+    }
+
+    fn manner(&self) -> StopManner {
+        let recent = self.0.get().filter(|(_, since)| since.elapsed() < REQUEST_LIFETIME);
+        recent.map(|(manner, _)| manner).unwrap_or_default()
+    }
+}
 
 impl TaskContainer {
     /// Stops the container after its connections have ended. A failed hook fails the task, but prevents no stop.
@@ -21,6 +43,12 @@ impl TaskContainer {
 
     /// Lets the container finish its connections, and runs its hooks.
     async fn prepare_stop(&self) -> Result<(), ExecutorError> {
+        if self.requested_stop.manner().is_kill {
+            // This fails if the container has ended. The stop that follows deals with any other failure.
+            self.send_signal("KILL".to_owned()).await.ok();
+            return Ok(());
+        }
+
         if !self.task.networks.is_empty()
             && let Ok(Some(container)) = self.look().await
             && !self.is_drained.get()
@@ -36,7 +64,12 @@ impl TaskContainer {
     pub(super) async fn stop(&self) -> Result<(), ExecutorError> {
         let stop = async || {
             let Some(container) = self.look().await? else { return Ok(()) };
-            container.stop(&self.node.engine).await?;
+            match self.requested_stop.manner().grace_seconds {
+                Some(seconds) if container.is_running() => {
+                    container.stop_within(&self.node.engine, seconds).await?
+                }
+                Some(_) | None => container.stop(&self.node.engine).await?,
+            }
             // The task's status contains the exit code.
             self.look().await.map(drop)
         };

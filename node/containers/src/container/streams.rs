@@ -31,7 +31,10 @@ impl TaskContainer {
         start: ExecStart,
         streams: ExecStreams,
     ) -> Result<i32, ExecutorError> {
-        run_command(&self.node, &self.task.id, start, streams).await
+        match start.operation {
+            Some(operation) => Box::pin(self.operate(operation, streams)).await.map(|()| 0),
+            None => run_command(&self.node, &self.task.id, start, streams).await,
+        }
     }
 
     /// Gives the container of a run the input, the terminal and the log that a client needs.
