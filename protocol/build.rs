@@ -212,6 +212,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.Service.stable")
         .boxed(".docker.swarmkit.v1.Service.workload")
         .boxed(".docker.swarmkit.v1.Task.restart_permit")
+        .boxed(".swarm.v1.StartRunRequest.options")
         .boxed(".swarm.v1.CompareFolderRequest.rules")
         .boxed(".swarm.v1.FolderComparison.merge")
         .boxed(".swarm.v1.GetStackResponse.data")

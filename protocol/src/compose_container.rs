@@ -91,6 +91,17 @@ impl ContainerSpec {
     }
 }
 
+/// Returns the labels of the container of a run. Traefik would otherwise take it for a replica of its service.
+pub fn labels_of_run(project: &str, service: &str) -> BTreeMap<String, String> {
+    let labels = [
+        (PROJECT_LABEL, project),
+        (SERVICE_KEY_LABEL, service),
+        (ONE_OFF_LABEL, "True"),
+        ("traefik.enable", "false"),
+    ];
+    labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+}
+
 /// Whether an engine accepts a name for a container, and nodes do not need it for those that fill volumes.
 pub fn is_container_name(name: &str) -> bool {
     name.len() > 1

@@ -32,6 +32,9 @@ pub const NEEDS_HEALTHY_LABEL: &str = "swarm.stack.needs-healthy";
 /// The label of a job that stands for a `pre_start` hook, with the name of the hook's service.
 pub const PRE_START_LABEL: &str = "swarm.stack.pre-start-of";
 
+/// The label of a one-off job whose task is removed as soon as it has ended.
+pub const REMOVED_RUN_LABEL: &str = "swarm.stack.removed-run";
+
 /// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
 /// its settings for updates.
 const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";

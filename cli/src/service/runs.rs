@@ -14,8 +14,11 @@ use clap::Args;
 use protocol::{
     finding::{Finding, FindingCode},
     id::Id,
-    swarm::{JobRun, RunStreams, StartRunRequest, StopRunRequest, job_run::Outcome},
-    wire::{Task, TaskState, list_tasks_request::Filters, task_status::RuntimeStatus},
+    swarm::{JobRun, RunOptions, RunStreams, StartRunRequest, StopRunRequest, job_run::Outcome},
+    wire::{
+        RemoveServiceRequest, Task, TaskState, list_tasks_request::Filters,
+        task_status::RuntimeStatus,
+    },
 };
 use swarm_client::{
     Client, Error,
@@ -65,12 +68,23 @@ pub(crate) struct RunFlags {
     /// Command and its arguments
     #[arg(trailing_var_arg = true)]
     pub(crate) command: Vec<String>,
+    /// Only `swarmctl run` has these.
+    #[arg(skip)]
+    pub(crate) options: Option<Box<RunOptions>>,
+    /// Whether this process removes the one-off job once it has read the result.
+    #[arg(skip)]
+    pub(crate) removes_job: bool,
 }
 
 impl RunFlags {
+    /// Whether the run gets a job of its own, as opposed to a run of a scheduled job.
+    pub(crate) fn is_one_off(&self) -> bool {
+        !self.command.is_empty() || self.options.is_some()
+    }
+
     /// The streams that this process will attach to. The tasks of a scheduled job expect no client.
     fn run_streams(&self) -> Option<RunStreams> {
-        let attaches = !self.detach && !self.command.is_empty();
+        let attaches = !self.detach && self.is_one_off();
         attaches
             .then_some(RunStreams { input: self.streams.interactive, terminal: self.streams.tty })
     }
@@ -112,7 +126,7 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
         return text::print_line(run.job_id);
     }
 
-    if flags.command.is_empty() && !io::stdout().is_terminal() {
+    if !flags.is_one_off() && !io::stdout().is_terminal() {
         let finding = run_output::inexact_output("name a command after `--` for exact output");
         text::findings::print(&[finding]);
     }
@@ -122,6 +136,15 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
         error = Box::pin(handle_signals(client.clone(), &mut signals, &run)) => Err(error),
         exit_code = Box::pin(follow(client, &run, flags)) => exit_code,
     };
+    if outcome.is_ok() && flags.removes_job && flags.is_one_off() {
+        // After a failure, the leader removes the job later.
+        client
+            .control
+            .remove_service(RemoveServiceRequest { service_id: run.job_id.clone() })
+            .await
+            .ok();
+    }
+
     let exit_code = outcome.unwrap_or_else(|error| {
         text::report_line(format!("Error: {error}; see `swarmctl service inspect {}`", run.job_id));
         UNKNOWN_EXIT_CODE
@@ -133,7 +156,7 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
 async fn start(client: &mut Client, flags: &RunFlags) -> Result<StartedRun, Error> {
     flags.streams.check()?;
     if flags.streams.interactive || flags.streams.tty {
-        if flags.command.is_empty() {
+        if !flags.is_one_off() {
             return Err(Error::usage("-i and -t need a command: name it after `--`"));
         }
         client.until_answered(run_output::check_leader).await?;
@@ -164,6 +187,7 @@ async fn request_run(
         entrypoint: flags.entrypoint.clone().unwrap_or_default(),
         env: flags.variables(),
         streams: flags.run_streams(),
+        options: flags.options.clone(),
     };
 
     let answer =
@@ -206,10 +230,10 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
 
         let new_tasks = newly_started(&tasks, &mut followed_tasks);
         if let Some(task) = new_tasks.first() {
-            let shown = if flags.command.is_empty() {
-                run_output::show_logs(client, &new_tasks).await
-            } else {
+            let shown = if flags.is_one_off() {
                 run_output::show_command(client, task, flags.streams).await?
+            } else {
+                run_output::show_logs(client, &new_tasks).await
             };
             if let ShownOutput::Unreliable(defect) = shown {
                 output_defect = Some(defect);

@@ -2,11 +2,12 @@
 
 use super::{RolloutPhase, TaskRole};
 use crate::{
+    compose_project::REMOVED_RUN_LABEL,
     container_option::{KEEP_IMAGE_VOLUMES, PORT_ADDRESS},
     docker_api::ROLE_LABEL,
     image::is_host,
     objects::Service,
-    swarm::{StartRunRequest, Sticky},
+    swarm::{RunOptions, StartRunRequest, Sticky},
     template::{Context, expand},
     wire::{
         Annotations, ContainerSpec, EndpointSpec, HealthConfig, ReplicatedJob, RestartPolicy,
@@ -20,17 +21,29 @@ const STACK_LABEL: &str = "com.docker.stack.namespace";
 const TASK_PLACEHOLDERS: [&str; 3] = [".Node", ".Task.ID", ".Task.Name"];
 
 impl StartRunRequest {
-    /// Returns the job that runs the command with the data of `service`. The job has nothing by
+    /// Whether the request needs a job of its own, as opposed to a run of a scheduled job.
+    pub fn is_one_off(&self) -> bool {
+        !self.command.is_empty() || self.options.is_some()
+    }
+
+    /// Whether the job runs the same program as the tasks of its service.
+    pub fn has_default_command(&self) -> bool {
+        self.command.is_empty() && self.entrypoint.is_empty()
+    }
+
+    /// Returns the job that runs the command with the data of `service`. By default, it has nothing by
     /// which traffic for the service could reach it, not even the labels that other proxies read.
     pub fn job_spec(&self, service: &Service) -> ServiceSpec {
-        let source = source_spec(service);
+        let options = self.options.clone().unwrap_or_default();
+        let source = options.spec.as_ref().unwrap_or_else(|| source_spec(service));
+        let ports = options.spec.as_ref().map_or(Vec::new(), |spec| spec.ports().to_vec());
         // For example `web-run-1a2b3c4d`, in at most 63 characters.
         let name = format!("{:.50}-run-{:.8}", service.name(), self.request_id);
 
         let mut task = source.task.clone().unwrap_or_default();
         // An empty policy has the condition NONE, so the command runs once.
         task.restart = Some(RestartPolicy::default());
-        isolate_from_traffic(&mut task, alias_in_stack(source, &name));
+        isolate_from_traffic(&mut task, alias_in_stack(source, &name), &options);
         self.adapt_placement(&mut task);
 
         if let Some(container) = task.container_mut() {
@@ -38,6 +51,12 @@ impl StartRunRequest {
             self.override_image(container);
             self.override_command(container);
             remove_service_settings(container);
+            container.labels.extend(options.labels.clone());
+            if ports.is_empty() {
+                container.remove_option(PORT_ADDRESS);
+            }
+            // As under Compose, a shell that is detached waits for input.
+            container.open_stdin = self.options.is_some() && self.streams.is_none();
             if let Some(streams) = self.streams {
                 container.set_run_streams(streams);
             }
@@ -46,14 +65,17 @@ impl StartRunRequest {
         let mut labels = source.annotations.clone().unwrap_or_default().labels;
         // Only the label with the tasks' role at the Docker API stays.
         labels.retain(|key, _| key == ROLE_LABEL);
+        if options.is_removed {
+            labels.insert(REMOVED_RUN_LABEL.to_owned(), true.to_string());
+        }
 
         let single_task = ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         ServiceSpec {
             annotations: Some(Annotations { name, labels, ..Default::default() }),
             task: Some(task),
             mode: Some(Mode::ReplicatedJob(single_task)),
-            // With DNS round robin and no ports, the job gets no virtual IP.
-            endpoint: Some(EndpointSpec { mode: ResolutionMode::Dnsrr.into(), ports: Vec::new() }),
+            // With DNS round robin, the job gets no virtual IP.
+            endpoint: Some(EndpointSpec { mode: ResolutionMode::Dnsrr.into(), ports }),
             ..Default::default()
         }
     }
@@ -91,11 +113,13 @@ impl StartRunRequest {
     fn override_command(&self, container: &mut ContainerSpec) {
         if !self.entrypoint.is_empty() {
             container.command = vec![self.entrypoint.clone()];
-        } else if is_host(&container.image) {
+        } else if is_host(&container.image) && !self.command.is_empty() {
             // For a process on the host, the requested command names the program itself.
             container.command.clear();
         }
-        container.args.clone_from(&self.command);
+        if !self.has_default_command() {
+            container.args.clone_from(&self.command);
+        }
 
         let is_overridden = |old: &str| self.env.iter().any(|new| key(new) == key(old));
         container.env.retain(|variable| !is_overridden(variable));
@@ -122,11 +146,14 @@ fn alias_in_stack<'n>(source: &ServiceSpec, job_name: &'n str) -> Option<&'n str
 }
 
 /// Removes the HTTP targets, aliases and fixed addresses by which clients reach the service. The job
-/// keeps the networks, under `own_alias` only.
-fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>) {
+/// keeps the networks, under `own_alias`.
+fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>, options: &RunOptions) {
     task.http_targets.clear();
     for network in &mut task.networks {
-        network.aliases = Vec::from_iter(own_alias.map(str::to_owned));
+        if !options.keeps_aliases {
+            network.aliases.clear();
+        }
+        network.aliases.extend(own_alias.map(str::to_owned));
         network.addresses.clear();
     }
 }
@@ -135,11 +162,9 @@ fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>) {
 fn remove_service_settings(container: &mut ContainerSpec) {
     container.remove_option(KEEP_IMAGE_VOLUMES);
     container.remove_hooks();
-    container.remove_option(PORT_ADDRESS);
     container.hostname.clear();
     container.keep_only_mount_labels();
     container.tty = false;
-    container.open_stdin = false;
 
     // `NONE` also turns off the health check of the image.
     let disabled = HealthConfig { test: vec!["NONE".to_owned()], ..Default::default() };

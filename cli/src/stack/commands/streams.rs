@@ -237,6 +237,8 @@ pub(super) async fn run(
         env: flags.env,
         image,
         command,
+        options: None,
+        removes_job: false,
     };
     Box::pin(runs::run(&mut project.client, &run)).await
 }

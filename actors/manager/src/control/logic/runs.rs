@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use actors_loops::orchestrator::runs;
-use actors_placement::bindings::image_volumes;
+use actors_placement::{bindings::image_volumes, singleton::is_live};
 use actors_runtime::injected_bug;
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
@@ -15,6 +15,7 @@ use protocol::{
     swarm::{JobRun, StartRunRequest, Sticky, StopRunRequest},
     wire::{Mount, ServiceSpec, mount},
     workload::SCHEDULE,
+    writers::Writer,
 };
 
 use super::{features::manager_without, service, task_payloads, workloads::check_not_one_off};
@@ -33,10 +34,10 @@ const REQUEST_ID_BYTES: RangeInclusive<usize> = 8..=32;
 /// the request. Returns `None` for a new request, which is how a repeated request is recognized.
 pub fn job_of<'v>(view: &'v View, request: &StartRunRequest) -> Option<&'v Service> {
     let source = view.service(&request.service_id.as_str().into())?;
-    let job = if request.command.is_empty() {
-        source
-    } else {
+    let job = if request.is_one_off() {
         view.service_named(request.job_spec(source).name())?
+    } else {
+        source
     };
 
     let has_accepted = job.runs()?.request_ids.contains(&request.request_id);
@@ -64,11 +65,11 @@ pub fn start(
         return Err(store::Error::OutOfSequence.into());
     }
 
-    let mut job = if request.command.is_empty() {
+    let mut job = if request.is_one_off() {
+        create_one_off(tx, id, &source, request, now)?
+    } else {
         check_can_run_without_command(&source, request)?;
         source
-    } else {
-        create_one_off(tx, id, &source, request, now)?
     };
 
     if let Err(why) = runs::request(&mut job, &request.request_id, now.seconds) {
@@ -119,6 +120,9 @@ fn create_one_off(
 
     let mut spec = request.job_spec(source);
     mount_image_volumes(tx, source, &mut spec);
+    if request.has_default_command() {
+        check_no_second_server(tx, source, &spec)?;
+    }
 
     let valid = ValidService::try_from(Some(spec))?;
     task_payloads::check(tx, id.as_str(), &valid)?;
@@ -127,6 +131,35 @@ fn create_one_off(
     let mut job = Service::clone(service::get(tx, id.as_str())?);
     job.workload_mut().runs.get_or_insert_default().source_id = source.id.to_string();
     Ok(job)
+}
+
+/// Refuses to start the program of a server beside its tasks, on the data that they write to.
+fn check_no_second_server(view: &View, source: &Service, job: &ServiceSpec) -> Result<(), Error> {
+    let is_running = view.tasks_of_service(&source.id).any(|task| is_live(task));
+    if source.spec.is_job() || !is_running {
+        return Ok(());
+    }
+
+    let mut server = ServiceSpec::clone(&source.spec);
+    mount_image_volumes(view, source, &mut server);
+
+    // The labels of the service say whether mounted folders count as data.
+    let job = &ServiceSpec { annotations: server.annotations.clone(), ..job.clone() };
+
+    let first_slot = 1;
+    let written_by =
+        |spec| Writer::of_service(spec).map(|writer| writer.data(first_slot)).unwrap_or_default();
+    let of_server = written_by(&server);
+    let Some(shared) = written_by(job).into_iter().find(|data| data.overlaps_any(&of_server))
+    else {
+        return Ok(());
+    };
+
+    Err(Error::FailedPrecondition(format!(
+        "{} is running, and a second copy of its program could corrupt {shared}: name a command, \
+         or stop the service first",
+        source.name()
+    )))
 }
 
 /// Gives a job the volumes of the image to which the first replica of `source` is bound. The engine would create
@@ -144,7 +177,9 @@ pub(crate) fn mount_image_volumes(view: &View, source: &Service, job: &mut Servi
             target: volume.path,
             ..Default::default()
         };
-        if let Some(container) = task.container_mut() {
+        if let Some(container) = task.container_mut()
+            && container.mounts.iter().all(|own| own.target != mount.target)
+        {
             container.mounts.push(mount);
         }
         task.placement.get_or_insert_default().set_sticky(Sticky::Require);

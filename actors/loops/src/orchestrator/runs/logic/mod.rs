@@ -15,6 +15,7 @@ use actors_state::{
 };
 use prost::Message;
 use protocol::{
+    compose_project::REMOVED_RUN_LABEL,
     id::ServiceId,
     objects::{Kind, Service, Task, TaskState},
     swarm::{JobRun, JobRuns},
@@ -33,8 +34,8 @@ const RUN_CHECK_SECONDS: i64 = 5;
 pub(super) enum RunStep {
     /// Stores the job with the new state of its runs.
     Write(Box<Service>),
-    /// Stops the remaining tasks of a run that has its outcome.
-    StopTasks(Vec<Arc<Task>>),
+    /// Gives the remaining tasks of a run that has its outcome this desired state.
+    StopTasks(Vec<Arc<Task>>, TaskState),
     /// Removes a one-off job.
     Remove,
 }
@@ -91,10 +92,25 @@ pub(super) fn decide(view: &View, stored: &Service, now: i64) -> Option<RunStep>
 
     let is_stopping = stored.active_run().is_some_and(JobRun::has_outcome);
     if !is_stopping {
-        return None;
+        return removal_of_tasks(view, stored);
     }
     let tasks: Vec<_> = progress::open_tasks(view, stored).cloned().collect();
-    if tasks.is_empty() { None } else { Some(RunStep::StopTasks(tasks)) }
+    if tasks.is_empty() { None } else { Some(RunStep::StopTasks(tasks, TaskState::SHUTDOWN)) }
+}
+
+/// Removes the tasks of `run --rm` once it has ended. The job stays, so that a repeated request is recognized (RUN-1).
+fn removal_of_tasks(view: &View, job: &Service) -> Option<RunStep> {
+    let has_ended = removal_time(job.runs()?).is_some();
+    if !has_ended || job.spec.label(REMOVED_RUN_LABEL).is_none() {
+        return None;
+    }
+
+    let tasks = Vec::from_iter(
+        view.tasks_of_service(&job.id)
+            .filter(|task| task.desired_state < TaskState::REMOVE)
+            .cloned(),
+    );
+    (!tasks.is_empty()).then_some(RunStep::StopTasks(tasks, TaskState::REMOVE))
 }
 
 /// Returns the job after all that can happen to its runs now. If its schedule cannot be read, the
@@ -129,7 +145,7 @@ pub(super) fn apply(
     match decide(tx, job, now) {
         None => Ok(true),
         Some(RunStep::Write(job)) => write_service(tx, *job, capacity),
-        Some(RunStep::StopTasks(tasks)) => shut_down(tx, &tasks, capacity),
+        Some(RunStep::StopTasks(tasks, desired)) => shut_down(tx, &tasks, desired, capacity),
         Some(RunStep::Remove) => {
             let fits = capacity.reserve_bytes(wire::Service::from(&**job).encoded_len());
             if fits {
@@ -140,15 +156,16 @@ pub(super) fn apply(
     }
 }
 
-/// Stops tasks without removing them, so that their logs stay. Returns false if the transaction has
+/// Gives tasks a desired state in which they stop. Returns false if the transaction has
 /// no capacity for all of them.
 fn shut_down(
     tx: &mut Transaction,
     tasks: &[Arc<Task>],
+    desired: TaskState,
     capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
     for task in tasks {
-        let Some(stopped) = with_desired_state(task, TaskState::SHUTDOWN) else { continue };
+        let Some(stopped) = with_desired_state(task, desired) else { continue };
         if !capacity.reserve([&*stopped]) {
             return Ok(false);
         }
