@@ -45,6 +45,8 @@ pub(crate) struct Context<'r> {
     folder: PathBuf,
     /// Whether files mean what they mean to Compose, and not to `docker stack deploy`.
     pub(crate) is_compose: bool,
+    /// Whether the variables in compose files stay as they are written.
+    pub(crate) keeps_variables: bool,
     /// The texts that `peek` has read, until `text` takes them.
     peeked: BTreeMap<PathBuf, String>,
     reads: usize,
@@ -62,6 +64,7 @@ impl<'r> Context<'r> {
             reader,
             folder,
             is_compose: false,
+            keeps_variables: false,
             peeked: BTreeMap::new(),
             reads: 0,
             values: 0,

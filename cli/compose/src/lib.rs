@@ -13,6 +13,7 @@ mod diagnostic;
 mod encoding;
 mod load;
 pub mod notation;
+mod outline;
 pub mod plan;
 mod selection;
 #[cfg(test)]
@@ -29,6 +30,6 @@ pub use self::{
         overlay_subnets, project_service_name,
     },
     diagnostic::{Diagnostic, Place, folded},
-    load::{Options, Project, is_no_file_error, load, load_as_compose},
+    load::{Options, Project, is_no_file_error, load, load_as_compose, variables::VariableUse},
     selection::Dependencies,
 };

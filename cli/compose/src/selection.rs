@@ -2,8 +2,10 @@
 
 use std::{collections::BTreeSet, mem};
 
+use protocol::{compose_project::PRE_START_LABEL, wire::Annotations};
+
 use crate::{
-    Diagnostic, Project, Stack, StackService,
+    Diagnostic, PayloadSet, Project, Stack, StackService,
     diagnostic::{Place, suggestion},
     project_service_name,
     tree::{Field, Node},
@@ -29,7 +31,7 @@ impl Project<'_> {
         let advice = if self.inactive.contains_key(unknown) {
             "activate its profile with --profile".to_owned()
         } else {
-            let known = active.into_iter().flatten().map(|(key, _)| key.as_str());
+            let known = self.service_keys().map(String::as_str);
             suggestion(unknown, known, "name one of its `services`")
         };
         let file = Place::file(&self.root.place.file);
@@ -80,16 +82,52 @@ impl Stack {
             }
         }
 
-        for mut service in mem::take(&mut self.services) {
-            let name = service.spec.name().to_owned();
-            if selected.contains(&name) {
-                service.depends_on.retain(|dependency, _| selected.contains(dependency));
-                self.services.push(service);
-            } else {
-                self.builds.remove(&name);
-                self.inactive_services.insert(name);
-                self.unselected.push(service);
-            }
+        self.retain(|service| selected.contains(service.owner_name()));
+    }
+
+    /// Makes the other services inactive, and drops the objects that the remaining ones do not use.
+    pub fn retain(&mut self, is_kept: impl Fn(&StackService) -> bool) {
+        for service in self.services.extract_if(.., |service| !is_kept(service)) {
+            self.builds.remove(service.spec.name());
+            self.inactive_services.insert(service.spec.name().to_owned());
+            self.unselected.push(service);
         }
+        for service in &mut self.services {
+            service.depends_on.retain(|dependency, _| !self.inactive_services.contains(dependency));
+        }
+
+        let used = BTreeSet::from_iter(self.services.iter().flat_map(StackService::used_names));
+        let is_used = |object: &Option<Annotations>| {
+            object.as_ref().is_some_and(|object| used.contains(object.name.as_str()))
+        };
+
+        self.networks.retain(|network| is_used(&network.value.annotations));
+        self.external_networks.retain(|network| used.contains(network.value.as_str()));
+        self.external_volumes.retain(|name, _| used.contains(name.as_str()));
+        for PayloadSet { own, external } in [&mut self.secrets, &mut self.configs] {
+            own.retain(|payload| is_used(&payload.value.annotations));
+            external.retain(|payload| used.contains(payload.value.as_str()));
+        }
+    }
+}
+
+impl StackService {
+    /// Returns the full name of the service, or for the job of a hook that of its service.
+    pub fn owner_name(&self) -> &str {
+        self.spec.label(PRE_START_LABEL).unwrap_or(self.spec.name())
+    }
+
+    /// Returns the names of the networks, volumes, secrets and configs that the service refers to.
+    fn used_names(&self) -> Vec<&str> {
+        let networks = self.spec.task.iter().flat_map(|task| &task.networks);
+        let mut names = Vec::from_iter(networks.map(|network| network.target.as_str()));
+        names.extend(self.spec.http.iter().flat_map(|route| route.secrets()));
+
+        if let Some(container) = self.spec.container() {
+            names.extend(container.mounts.iter().map(|mount| mount.source.as_str()));
+            names.extend(container.secrets.iter().map(|secret| secret.secret_name.as_str()));
+            names.extend(container.configs.iter().map(|config| config.config_name.as_str()));
+        }
+        names
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, env, path::PathBuf};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
-use compose::{Options, Project, Stack};
+use compose::{Diagnostic, Options, Project, Stack};
 use protocol::finding::{Finding, FindingCode};
 use swarm_client::{Error, error};
 
@@ -43,6 +43,9 @@ pub(crate) struct ProjectFiles {
     /// Name of the project and its stack [default: `name` in the compose files, or else the name of their folder]
     #[arg(short, long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     project_name: Option<String>,
+    /// Folder to which the paths in the compose files are relative [default: that of the first file]
+    #[arg(long, value_name = "FOLDER")]
+    project_directory: Option<PathBuf>,
     #[command(flatten)]
     selection: FileSelection,
 }
@@ -52,6 +55,7 @@ impl ProjectFiles {
     pub(super) fn followed_by(mut self, later: Self) -> Self {
         self.file.extend(later.file);
         self.project_name = later.project_name.or(self.project_name);
+        self.project_directory = later.project_directory.or(self.project_directory);
         self.selection.env_file.extend(later.selection.env_file);
         self.selection.profile.extend(later.selection.profile);
         self
@@ -59,7 +63,53 @@ impl ProjectFiles {
 
     /// Finds, reads and merges the files, as `stack deploy --compose` does.
     pub(super) fn load(&self) -> Result<Project<'static>, Error> {
-        self.compose_files().load(self.project_name.as_deref())
+        self.load_with(&self.options()?)
+    }
+
+    pub(super) fn options(&self) -> Result<Options, Error> {
+        Ok(Options {
+            project_folder: self.project_directory.clone(),
+            ..self.compose_files().options()?
+        })
+    }
+
+    pub(super) fn load_with(&self, options: &Options) -> Result<Project<'static>, Error> {
+        Ok(compose::load_as_compose(options, self.project_name.as_deref(), &read_project_file)?)
+    }
+
+    /// Returns the stack for a command that names some services, or none. `edit` can change the files first.
+    ///
+    /// The other services show which data is shared, so they are converted too, unless they have a mistake.
+    pub(super) fn stack_for(
+        &self,
+        keys: &[String],
+        edit: impl Fn(&mut Project<'_>) -> Result<(), Diagnostic>,
+    ) -> Result<Stack, Error> {
+        let read = |has_only_named| {
+            let mut project = self.load_with(&Options {
+                named_services: keys.to_vec(),
+                has_only_named,
+                ..self.options()?
+            })?;
+            project.check_services(keys.iter().map(String::as_str))?;
+            edit(&mut project)?;
+
+            let name = project.name().expect("a project has a name").to_owned();
+            Ok(compose::convert(project, &name)?)
+        };
+
+        let whole: Result<Stack, Error> = read(false);
+        let is_valid = whole.as_ref().is_ok_and(|stack| stack.refusals.is_empty());
+        if is_valid || keys.is_empty() { whole } else { read(true) }
+    }
+
+    /// Whether a variable such as `COMPOSE_REMOVE_ORPHANS` is true, in the environment or in an env file.
+    pub(super) fn has_switch(&self, variable: &str) -> bool {
+        let Ok(Some(project)) = self.outline() else { return false };
+        project
+            .variables()
+            .get(variable)
+            .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
     }
 
     fn compose_files(&self) -> ComposeFiles {
@@ -75,7 +125,7 @@ impl ProjectFiles {
         if let Some(name) = &self.project_name {
             return Ok(name.clone());
         }
-        let Some(project) = self.load_if_found()? else {
+        let Some(project) = self.outline()? else {
             let text = "no compose file in this folder or above it: change to the folder of the \
                         project, or name the project before the command, as in `swarmctl -p NAME ps`";
             return Err(Error::Failed(text.to_owned()));
@@ -84,9 +134,9 @@ impl ProjectFiles {
         Ok(project.name().expect("a project has a name").to_owned())
     }
 
-    /// Like `load`, but returns `None` if there is no compose file.
-    fn load_if_found(&self) -> Result<Option<Project<'static>>, Error> {
-        let options = self.compose_files().options()?;
+    /// Reads the name of the project and the keys of its services, which are all inactive. `None` without a compose file.
+    pub(super) fn outline(&self) -> Result<Option<Project<'static>>, Error> {
+        let options = Options { has_only_named: true, ..self.options()? };
 
         match compose::load_as_compose(&options, self.project_name.as_deref(), &read_project_file) {
             Err(error) if compose::is_no_file_error(&error) => Ok(None),
@@ -122,7 +172,7 @@ impl ProjectFiles {
         &self,
     ) -> Result<Option<BTreeSet<String>>, Error> {
         let has_profiles = !self.selection.profile.is_empty();
-        if has_profiles && self.project_name.is_some() && self.load_if_found()?.is_none() {
+        if has_profiles && self.project_name.is_some() && self.outline()?.is_none() {
             return Ok(None);
         }
 
@@ -150,7 +200,7 @@ impl ComposeFiles {
 
         let FileSelection { env_file: env_files, profile: profiles } = self.selection;
         let files = self.compose_file.into_iter().flat_map(separated).collect();
-        Ok(Options { files, env_files, profiles, environment, folder })
+        Ok(Options { files, env_files, profiles, environment, folder, ..Options::default() })
     }
 
     /// Reads and merges the files. Only a Compose project uses `name`.
@@ -194,7 +244,11 @@ fn separated(path: PathBuf) -> Vec<PathBuf> {
 
 /// Converts a project to the stack with a name. Fails if a cluster would refuse it.
 pub(super) fn checked_stack(project: Project<'_>, name: &str) -> Result<Stack, Error> {
-    let stack = compose::convert(project, name)?;
+    without_refusals(compose::convert(project, name)?)
+}
+
+/// Fails if a cluster would refuse a stack.
+pub(super) fn without_refusals(stack: Stack) -> Result<Stack, Error> {
     if let Some(refusal) = stack.refusals.first() {
         return Err(refusal.clone().into());
     }

@@ -27,8 +27,8 @@ const MISSING: &[(&str, &[&str], &str)] = &[
 ];
 
 /// The flags with a value that can precede the commands of a Compose project.
-const PROJECT_FLAGS: [&str; 6] =
-    ["-f", "--file", "-p", "--project-name", "--profile", "--env-file"];
+const PROJECT_FLAGS: [&str; 7] =
+    ["-f", "--file", "--project-directory", "-p", "--project-name", "--profile", "--env-file"];
 
 /// Handles a command line that cannot be parsed. Help and the version are no errors, and a group of
 /// commands without a subcommand prints its help. Everything else is an error of one line.

@@ -6,18 +6,14 @@ use protocol::wire::container_spec::Ulimit;
 
 use super::{container, payloads, scope::StackScope};
 use crate::{
-    context::absolute,
+    context::{NESTING_MAX, absolute},
     diagnostic::Result,
     tree::{DEFAULT_CONTEXT_KEY, Field, Keys, Node},
 };
 
 /// The keys with a mapping, and the flags that take each entry as `NAME=VALUE`.
-const MAPPING_FLAGS: [(&str, &str); 4] = [
-    ("args", "build-arg"),
-    ("labels", "label"),
-    ("additional_contexts", "build-context"),
-    ("ssh", "ssh"),
-];
+const MAPPING_FLAGS: [(&str, &str); 3] =
+    [("args", "build-arg"), ("labels", "label"), ("ssh", "ssh")];
 
 /// The keys with one or more values, and their flags.
 const PLAIN_FLAGS: [(&str, &str); 9] = [
@@ -52,6 +48,8 @@ pub struct Build {
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// The platform to build for; empty for the platform of the nodes.
     pub platform: String,
+    /// The builds of the services whose images are contexts of this one. They come first.
+    pub bases: Vec<Build>,
 }
 
 /// Returns the name that Compose gives the image of a service without the key `image`.
@@ -66,6 +64,17 @@ pub(super) fn convert(
     image: &str,
     scope: &mut StackScope<'_, '_>,
 ) -> Result<Build> {
+    convert_at_depth(node, service, image, 0, scope)
+}
+
+/// `depth` counts the builds that have this one as a context, one within the other.
+fn convert_at_depth(
+    node: &Node,
+    service: &Node,
+    image: &str,
+    depth: usize,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<Build> {
     let mut keys = Keys::of(node)?;
     let mut build = Build {
         image: image.to_owned(),
@@ -77,6 +86,9 @@ pub(super) fn convert(
 
     build.add_dockerfile(keys.take("dockerfile"))?;
     build.add_mapping_flags(&mut keys)?;
+    for (name, context) in keys.take("additional_contexts").entries()? {
+        build.add_context(name, context, depth, scope)?;
+    }
     build.add_plain_flags(&mut keys)?;
     for secret in keys.take("secrets").list()? {
         build.add_secret(secret, scope)?;
@@ -112,14 +124,6 @@ impl Build {
     fn add_mapping_flags(&mut self, keys: &mut Keys<'_>) -> Result<()> {
         for (key, flag) in MAPPING_FLAGS {
             for (name, value) in keys.take(key).entries()? {
-                // `service:NAME` means the image of another service. Only Compose knows that form; builders do not.
-                if key == "additional_contexts" && value.text()?.starts_with("service:") {
-                    return Err(value.error(
-                        "name the image of that service with docker-image://, and add it to \
-                         `depends_on`",
-                    ));
-                }
-
                 self.flags.push(match value.unless_null().read(Node::text)? {
                     Some(text) => format!("--{flag}={name}={text}"),
                     None => format!("--{flag}={name}"),
@@ -127,6 +131,52 @@ impl Build {
             }
         }
         Ok(())
+    }
+
+    /// Adds a further context. `service:NAME` stands for the image of another service, a form that builders do not know.
+    fn add_context(
+        &mut self,
+        name: &str,
+        context: &Node,
+        depth: usize,
+        scope: &mut StackScope<'_, '_>,
+    ) -> Result<()> {
+        let Some(key) = context.text()?.strip_prefix("service:") else {
+            self.flags.push(format!("--build-context={name}={}", context.text()?));
+            return Ok(());
+        };
+
+        let active = scope.root.get("services").and_then(|services| services.get(key));
+        let service = active.or(scope.inactive.get(key));
+        let Some((service, build)) = service.zip(service.and_then(|service| service.get("build")))
+        else {
+            return Err(context
+                .error(format!("no service {key} has the key `build`: name another context")));
+        };
+        if depth >= NESTING_MAX {
+            return Err(context.error("builds are contexts of each other: remove one context"));
+        }
+        let extent = build.extent();
+        scope.context.count(&context.place, extent.values, extent.bytes)?;
+
+        let image = match service.text_of("image") {
+            "" => default_image(scope.name, key),
+            named => named.to_owned(),
+        };
+        self.flags.push(format!("--build-context={name}=docker-image://{image}"));
+        self.bases.push(convert_at_depth(build, service, &image, depth + 1, scope)?);
+        Ok(())
+    }
+
+    /// Adds flags of the command line to this build and to its bases.
+    pub fn add_flags(&mut self, flags: &[String]) {
+        // The builder would look for the images of the bases in a registry.
+        let applies = |flag: &&String| self.bases.is_empty() || *flag != "--pull";
+        self.flags.extend(flags.iter().filter(applies).cloned());
+
+        for base in &mut self.bases {
+            base.add_flags(flags);
+        }
     }
 
     /// Adds the builder flags for keys with a scalar or a list (`target: dev` gives `--target=dev`), for keys that

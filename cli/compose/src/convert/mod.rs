@@ -120,7 +120,7 @@ impl StackService {
 
 /// Converts a project to the stack with a name.
 pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
-    let Project { mut root, mut context, inactive, folder } = project;
+    let Project { mut root, mut context, inactive, folder, .. } = project;
     scope::check_stack_name(name, &root)?;
     let project_folder = context.is_compose.then_some(folder);
     if context.is_compose {
@@ -135,7 +135,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         context.warn(&own.place, format!("ignored: the command line calls the stack {name}"));
     }
 
-    let mut scope = StackScope::new(name, &root, context);
+    let mut scope = StackScope::new(name, &root, &inactive, context);
     let services = section("services").required(&root, "services")?;
     let jobs = order::awaited_jobs(services.map()?.values().chain(inactive.values()));
     let mut converted = BTreeMap::new();

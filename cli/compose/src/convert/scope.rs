@@ -13,7 +13,7 @@ pub use rollout::NAMESPACE_LABEL;
 use crate::{
     context::Context,
     diagnostic::{Diagnostic, Place, Result, suggestion},
-    tree::{Field, Node},
+    tree::{Field, Mapping, Node},
 };
 
 /// The maximum length of the name of a service or network.
@@ -44,6 +44,8 @@ pub(super) fn check_stack_name(name: &str, root: &Node) -> Result<()> {
 pub(super) struct StackScope<'s, 'r> {
     pub(super) name: &'s str,
     pub(super) root: &'s Node,
+    /// The services that are not in `root`.
+    pub(super) inactive: &'s Mapping,
     pub(super) context: Context<'r>,
     pub(super) refusals: BTreeSet<Diagnostic>,
     pub(super) builds: BTreeMap<String, super::Declared<super::Build>>,
@@ -80,10 +82,16 @@ pub fn project_service_name(project: &str, key: &str) -> String {
 }
 
 impl<'s, 'r> StackScope<'s, 'r> {
-    pub(super) fn new(name: &'s str, root: &'s Node, context: Context<'r>) -> Self {
+    pub(super) fn new(
+        name: &'s str,
+        root: &'s Node,
+        inactive: &'s Mapping,
+        context: Context<'r>,
+    ) -> Self {
         Self {
             name,
             root,
+            inactive,
             context,
             refusals: BTreeSet::new(),
             builds: BTreeMap::new(),

@@ -68,7 +68,11 @@ pub(super) fn convert(
 
     let image = image_name(key, node, image, build, scope)?;
     add_build(key, node, build, &image, scope)?;
-    container.image = tagged(&image);
+    container.image = if scope.context.is_compose && is_image_id(&image) {
+        format!("sha256:{image}")
+    } else {
+        tagged(&image)
+    };
     annotations.labels.insert(IMAGE_LABEL.to_owned(), image);
     if is_process {
         check_process(node, &container, scope);
@@ -124,6 +128,11 @@ fn add_build(
         scope.ignore_in_stack(build, &instead);
     }
     Ok(())
+}
+
+/// Whether a text is the ID of an image, whole or as `docker images` abbreviates it.
+fn is_image_id(text: &str) -> bool {
+    matches!(text.len(), 12 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns the short name of an image, with the tag `latest` unless it has a tag or a digest.

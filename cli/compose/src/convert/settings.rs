@@ -84,7 +84,7 @@ fn add_setting(
         return group.set_pairs(spec, text_pairs(options)?).map_err(|why| node.error(why));
     }
 
-    setting.set(spec, node.text()?).map_err(|why| node.error(why))
+    setting.set(spec, scalar(node)?).map_err(|why| node.error(why))
 }
 
 fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
@@ -113,9 +113,18 @@ fn unknown_key(key: &str, node: &Node) -> Diagnostic {
     node.error(format!("unknown key: {advice}"))
 }
 
+/// Returns the text of a value. Settings know only one spelling of the booleans of YAML.
+fn scalar(node: &Node) -> Result<&str> {
+    match node.canonical_text().as_deref() {
+        Some("true") => Ok("true"),
+        Some("false") => Ok("false"),
+        Some(_) | None => node.text(),
+    }
+}
+
 /// Returns the keys and values of a mapping whose values must all be scalars.
 fn text_pairs(mapping: &Mapping) -> Result<Vec<(String, String)>> {
-    mapping.iter().map(|(key, value)| Ok((key.clone(), value.text()?.to_owned()))).collect()
+    mapping.iter().map(|(key, value)| Ok((key.clone(), scalar(value)?.to_owned()))).collect()
 }
 
 /// Reads an HTTP route. If one of its secrets is defined in the compose files, the secret's key is replaced by its name
@@ -145,7 +154,7 @@ fn route_text(node: &Node) -> Result<String> {
     for (key, value) in fields {
         // Only `allow` can have several values.
         let words = if key == "allow" { value.one_or_more() } else { std::slice::from_ref(value) };
-        let words: Vec<_> = words.iter().map(Node::text).collect::<Result<_>>()?;
+        let words: Vec<_> = words.iter().map(scalar).collect::<Result<_>>()?;
         pairs.push(format!("{key}={}", words.join(" ")));
     }
     Ok(pairs.join(","))

@@ -47,7 +47,7 @@ pub(super) fn with_files(options: &Options, context: &mut Context<'_>) -> Result
     let variables = working_directory_variables(&options, context)?;
     options.files = match files_from_variables(&variables) {
         Some(files) => files,
-        None => nearest_files(&options.folder, context).ok_or_else(no_file_error)?,
+        None => nearest_files(&start_folder(&options), context).ok_or_else(no_file_error)?,
     };
 
     // The variables of the env files just read must win over the `.env` beside the compose files, which is read
@@ -58,6 +58,11 @@ pub(super) fn with_files(options: &Options, context: &mut Context<'_>) -> Result
     Ok(options)
 }
 
+/// Returns the folder in which the search for the files begins.
+fn start_folder(options: &Options) -> PathBuf {
+    absolute(&options.folder, options.project_folder.clone().unwrap_or_default())
+}
+
 /// Returns the variables that are known before the project is found: the environment, and the named env
 /// files or else the `.env` of the working directory.
 fn working_directory_variables(options: &Options, context: &mut Context<'_>) -> Result<Variables> {
@@ -65,7 +70,7 @@ fn working_directory_variables(options: &Options, context: &mut Context<'_>) -> 
     let env_files: Vec<NamedFile> = options.env_files.iter().map(named).collect();
 
     let caller = Variables { caller: Rc::new(options.environment.clone()), files: Vec::new() };
-    Ok(FileScope::new(options.folder.clone(), caller, &env_files, context)?.variables)
+    Ok(FileScope::new(start_folder(options), caller, &env_files, context)?.variables)
 }
 
 /// Returns the files that `COMPOSE_FILE` lists. An empty variable counts as unset.

@@ -56,6 +56,8 @@ impl LongForm<'_, '_> {
     /// Brings the value of one key of a service into its only form.
     fn service_key(&mut self, key: &str, node: &mut Node) -> Result<()> {
         match key {
+            // The short forms of these keys cannot be read before their variables are known.
+            "ports" | "volumes" | "env_file" | "label_file" if self.context.keeps_variables => {}
             "build" if self.context.is_compose => self.build(node)?,
             "annotations" if self.context.is_compose => self.pairs(node)?,
             "devices" if self.context.is_compose => {
@@ -188,6 +190,10 @@ impl LongForm<'_, '_> {
     }
 
     fn path(&self, node: &mut Node) -> Result<()> {
+        if self.context.keeps_variables && node.text()?.starts_with('$') {
+            return Ok(());
+        }
+
         *node = node.with_text(self.joined(node, node.text()?)?);
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Reads compose files into one tree: interpolated, in long form, merged, and with the active profiles.
 
+mod activation;
 mod discovery;
 mod dotenv;
 mod environment;
@@ -7,7 +8,7 @@ mod files;
 mod long_form;
 mod merge;
 mod short_syntax;
-mod variables;
+pub(crate) mod variables;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,13 +20,10 @@ pub use self::discovery::is_no_file_error;
 use self::{files::FileScope, variables::Variables};
 use crate::{
     context::{Context, FileReader, absolute},
-    diagnostic::{Diagnostic, Place, suggestion},
-    tree::{Field, Mapping, Node},
+    diagnostic::{Diagnostic, Place},
+    tree::{Mapping, Node},
     yaml,
 };
-
-/// The maximum number of unknown profiles that warnings name.
-const NAMED_MAX: usize = 10;
 
 /// What to read, and the surroundings of the caller.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +38,16 @@ pub struct Options {
     pub environment: BTreeMap<String, String>,
     /// The working directory, an absolute path.
     pub folder: PathBuf,
+    /// The folder to which the paths of a Compose project are relative, if it is not that of its first file.
+    pub project_folder: Option<PathBuf>,
+    /// The keys of the services that a command names. Their profiles are active.
+    pub named_services: Vec<String>,
+    /// Whether all services but the named ones and their dependencies are inactive, so that their mistakes do not count.
+    pub has_only_named: bool,
+    /// Whether variables stay as they are written. Such a project can only be printed.
+    pub keeps_variables: bool,
+    /// Whether the key `env_file` of services is left out.
+    pub skips_env_files: bool,
 }
 
 /// The merged content of compose files.
@@ -50,6 +58,10 @@ pub struct Project<'r> {
     pub(crate) inactive: Mapping,
     /// The folder of the first file.
     pub(crate) folder: PathBuf,
+    /// The profiles that any service has.
+    pub(crate) profiles: BTreeSet<String>,
+    /// The variables of the caller and of the env files.
+    pub(crate) variables: BTreeMap<String, String>,
 }
 
 impl Project<'_> {
@@ -66,7 +78,8 @@ impl Project<'_> {
 
     /// Returns one compose file with the same meaning.
     pub fn to_yaml(&self) -> String {
-        yaml::print(&self.root)
+        let text = yaml::print(&self.root);
+        if self.context.keeps_variables { text.replace("$$", "$") } else { text }
     }
 }
 
@@ -84,6 +97,7 @@ pub fn load_as_compose<'r>(
 ) -> Result<Project<'r>, Diagnostic> {
     let mut context = Context::new(reader, options.folder.clone());
     context.is_compose = true;
+    context.keeps_variables = options.keeps_variables;
 
     let options = discovery::with_files(options, &mut context)?;
     read(&options, name, context)
@@ -105,7 +119,10 @@ fn read<'r>(
     let files: Vec<_> = options.files.iter().map(named).collect();
     let env_files: Vec<_> = options.env_files.iter().map(named).collect();
     let first = files.first().filter(|(path, _)| !is_input(path));
-    let folder = first.map_or(options.folder.clone(), |(path, _)| absolute(path, ".."));
+    let folder = match &options.project_folder {
+        Some(given) => absolute(&options.folder, given),
+        None => first.map_or(options.folder.clone(), |(path, _)| absolute(path, "..")),
+    };
 
     let variables = Variables { caller: Rc::new(options.environment.clone()), files: Vec::new() };
     let mut scope = FileScope::new(folder.clone(), variables, &env_files, &mut context)?;
@@ -122,71 +139,16 @@ fn read<'r>(
         root.insert("name", root.with_text(name));
     }
 
-    let profiles = match &options.profiles[..] {
-        [] => scope.variables.get("COMPOSE_PROFILES").unwrap_or_default().to_owned(),
-        given => given.join(","),
-    };
-    let inactive = select_profiles(&mut root, &profiles, &mut context)?;
-    remove_inactive_payloads(&mut root, &inactive);
+    let profiles = activation::profiles_of(&root, |_| true);
+    let inactive = activation::remove_inactive(&mut root, options, &scope.variables, &mut context)?;
 
-    let services = root.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten();
-    services.map(|(_, service)| service).try_for_each(environment::inline_files)?;
-    Ok(Project { root, context, inactive, folder })
-}
-
-/// Removes and returns the services that have profiles, of which none is among the comma-separated
-/// active ones.
-fn select_profiles(
-    root: &mut Node,
-    active: &str,
-    context: &mut Context<'_>,
-) -> Result<Mapping, Diagnostic> {
-    let mut inactive = Mapping::new();
-    let file = Place::file(&root.place.file);
-    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else {
-        return Ok(inactive);
-    };
-    let active: BTreeSet<_> =
-        active.split(',').map(str::trim).filter(|one| !one.is_empty()).collect();
-    let mut known = BTreeSet::from(["*".to_owned()]);
-    for (name, mut service) in std::mem::take(services) {
-        let profiles = Field(service.remove("profiles").as_ref()).texts()?;
-        let is_active = |profile: &String| active.contains(&**profile) || active.contains("*");
-        match profiles.first().filter(|_| !profiles.iter().any(is_active)) {
-            Some(first) => {
-                if !context.is_compose {
-                    context.warn(&service.place, format!("left out without --profile {first}"));
-                }
-                inactive.insert(name, service);
-            }
-            None => drop(services.insert(name, service)),
+    for (_, service) in root.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten() {
+        if options.skips_env_files {
+            service.remove("env_file");
         }
-        known.extend(profiles);
-    }
-    for unknown in active.into_iter().filter(|profile| !known.contains(*profile)).take(NAMED_MAX) {
-        let advice = suggestion(unknown, known.iter().map(String::as_str), "it has no effect");
-        context.warn(&file, format!("no service has the profile {unknown}: {advice}"));
-    }
-    Ok(inactive)
-}
-
-/// Removes the secrets and configs that only inactive services use.
-fn remove_inactive_payloads(root: &mut Node, inactive: &Mapping) {
-    for section in ["secrets", "configs"] {
-        let active = root.get("services").and_then(Node::as_map);
-        let used = active.map(|active| payload_keys(active, section)).unwrap_or_default();
-        let Some(objects) = root.get_mut(section) else { continue };
-        for key in payload_keys(inactive, section).difference(&used) {
-            objects.remove(key);
+        if !options.keeps_variables {
+            environment::inline_files(service)?;
         }
     }
-}
-
-/// Returns the keys of the secrets or the configs that services refer to.
-fn payload_keys(services: &Mapping, section: &str) -> BTreeSet<String> {
-    let listed = services.values().filter_map(|one| one.get(section)).flat_map(Node::one_or_more);
-    let accounts = services.values().filter_map(|one| one.get("credential_spec")?.get("config"));
-    let keys = listed.filter_map(|item| item.get("source"));
-    let keys = keys.chain(accounts.filter(|_| section == "configs"));
-    keys.filter_map(Node::as_text).map(str::to_owned).collect()
+    Ok(Project { root, context, inactive, folder, profiles, variables: scope.variables.all() })
 }

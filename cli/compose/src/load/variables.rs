@@ -21,6 +21,11 @@ pub(super) struct Variables {
 }
 
 impl Variables {
+    pub(super) fn all(&self) -> BTreeMap<String, String> {
+        let weakest_first = self.files.iter().rev().chain([&self.caller]);
+        weakest_first.flat_map(|variables| BTreeMap::clone(variables)).collect()
+    }
+
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         [&self.caller]
             .into_iter()
@@ -45,7 +50,7 @@ pub(super) fn interpolate_tree(
         false => format!("{parent}{step}").into(),
     };
     match &mut node.value {
-        Value::Scalar { text, is_plain } if text.contains('$') => {
+        Value::Scalar { text, is_plain } if text.contains('$') && !context.keeps_variables => {
             *text = interpolate(text, lookup, &node.place, context)?;
             *is_plain = false;
         }
@@ -164,4 +169,37 @@ fn closing_brace(text: &str) -> Option<usize> {
         open = open + usize::from(byte == b'{') - usize::from(byte == b'}');
         open == 0
     })
+}
+
+/// How the files use a variable.
+#[derive(Debug, Default)]
+pub struct VariableUse {
+    pub is_required: bool,
+    /// What stands for it if it is not set.
+    pub default: String,
+    /// What stands for it if it is set.
+    pub alternative: String,
+}
+
+/// Adds the variables of a text that is not interpolated, including those in the defaults of others.
+pub(crate) fn add_uses(mut text: &str, uses: &mut BTreeMap<String, VariableUse>) {
+    while let Some((_, after)) = text.split_once('$') {
+        text = after.strip_prefix('$').unwrap_or(after);
+
+        let (name, operation) = match after.strip_prefix('{') {
+            Some(braced) => split_name(&braced[..closing_brace(braced).unwrap_or_default()]),
+            None => (split_name(after).0, ""),
+        };
+        if name.is_empty() {
+            continue;
+        }
+
+        let found = uses.entry(name.to_owned()).or_default();
+        match operation.trim_start_matches(':').split_at_checked(1) {
+            Some(("-", word)) => found.default = word.to_owned(),
+            Some(("+", word)) => found.alternative = word.to_owned(),
+            Some(("?", _)) => found.is_required = true,
+            Some(_) | None => {}
+        }
+    }
 }

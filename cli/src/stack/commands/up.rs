@@ -11,7 +11,7 @@ use crate::{
     connection::Connection,
     stack::{
         deploy::deploy_stack,
-        files::{ProjectFiles, checked_stack},
+        files::{ProjectFiles, without_refusals},
         images::ImageResolution,
         options::DeployOptions,
     },
@@ -88,14 +88,10 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let keys = &flags.services.keys;
     let files = files.followed_by(flags.files);
-    let mut project = files.load()?;
-    project.check_services(keys.iter().map(String::as_str))?;
-    for ServiceReplicas { key, replicas } in &flags.scale {
-        project.set_replicas(key, *replicas)?;
-    }
-
-    let name = project.name().expect("a project has a name").to_owned();
-    let mut stack = checked_stack(project, &name)?;
+    let stack = files.stack_for(keys, |project| {
+        flags.scale.iter().try_for_each(|scale| project.set_replicas(&scale.key, scale.replicas))
+    })?;
+    let mut stack = without_refusals(stack)?;
     stack.select(keys, if flags.no_deps { Dependencies::Excluded } else { Dependencies::Included });
 
     let mut options = flags.options;

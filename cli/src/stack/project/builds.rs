@@ -30,6 +30,8 @@ pub(crate) struct ProjectImages<'p> {
     is_dry: bool,
     /// The last build under each name.
     pub(super) built: BTreeMap<StoredName, BuiltImage>,
+    /// For which platform this command has last built each local image, including those that are only contexts.
+    local_platforms: BTreeMap<String, String>,
     /// The images of the cluster that services have got.
     pub(super) used: Vec<StoredImage>,
     pub(super) findings: Vec<Finding>,
@@ -49,6 +51,7 @@ impl<'p> ProjectImages<'p> {
             pusher,
             is_dry,
             built: BTreeMap::new(),
+            local_platforms: BTreeMap::new(),
             used: Vec::new(),
             findings: Vec::new(),
         }
@@ -115,13 +118,31 @@ impl<'p> ProjectImages<'p> {
             build.platform.clone()
         };
         let output = if self.pusher.is_quiet { BuildOutput::OnlyErrors } else { output };
+        let bases = self.new_bases(&build, &target);
         let build = move || {
-            let built = builder.build(&build, &target, output);
+            let built = bases
+                .iter()
+                .try_for_each(|base| builder.build(base, &target, output).map(drop))
+                .and_then(|()| builder.build(&build, &target, output));
             built.map_err(|error| Error::Failed(format!("the build has failed ({error})")))
         };
         let id = blocking(build).await?;
 
         Box::pin(self.push_local(builder, name, id, platform)).await
+    }
+
+    /// Returns the builds that must precede one, in their order, and notes them all as done.
+    fn new_bases(&mut self, build: &Build, platform: &str) -> Vec<Build> {
+        let mut bases = Vec::new();
+        for base in &build.bases {
+            if self.local_platforms.get(&base.image).is_none_or(|built| built != platform) {
+                bases.extend(self.new_bases(base, platform));
+                bases.push(base.clone());
+            }
+        }
+
+        self.local_platforms.insert(build.image.clone(), platform.to_owned());
+        bases
     }
 
     /// Stores the image of this machine that has an ID, unless the cluster has it.

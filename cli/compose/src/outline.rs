@@ -1,0 +1,91 @@
+//! What `swarmctl config` can tell about a project without converting it.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+
+use crate::{
+    Project,
+    load::variables::{VariableUse, add_uses},
+    tree::{Node, Value},
+    yaml,
+};
+
+impl Project<'_> {
+    /// Returns the keys of a top-level section, such as `volumes`. Of the services, only the active ones count.
+    pub fn keys(&self, section: &str) -> Vec<String> {
+        let objects = self.root.get(section).and_then(Node::as_map).into_iter().flatten();
+        objects.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns the keys of the networks, including the default one if a service joins it.
+    pub fn network_keys(&self) -> Vec<String> {
+        let joins_default = |service: &Node| match service.get("networks") {
+            Some(networks) => networks.get("default").is_some(),
+            None => service.get("network_mode").is_none(),
+        };
+
+        let mut keys = self.keys("networks");
+        if self
+            .root
+            .get("services")
+            .and_then(Node::as_map)
+            .is_some_and(|all| all.values().any(joins_default))
+        {
+            keys.push("default".to_owned());
+        }
+        keys.sort();
+        keys.dedup();
+        keys
+    }
+
+    pub fn profiles(&self) -> impl Iterator<Item = &String> {
+        self.profiles.iter()
+    }
+
+    /// Returns the variables of the caller and of the env files.
+    pub fn variables(&self) -> &BTreeMap<String, String> {
+        &self.variables
+    }
+
+    /// Returns the variables that the files use. They must have been read with `keeps_variables`.
+    pub fn variable_uses(&self) -> BTreeMap<String, VariableUse> {
+        let mut uses = BTreeMap::new();
+        let mut open = Vec::from_iter(self.inactive.values().chain([&self.root]));
+        while let Some(node) = open.pop() {
+            match &node.value {
+                Value::Scalar { text, .. } => add_uses(text, &mut uses),
+                Value::List(items) => open.extend(items),
+                Value::Map(entries) => open.extend(entries.values()),
+                Value::Null | Value::Fault(_) => {}
+            }
+        }
+        uses
+    }
+
+    /// Returns the keys of an active service as YAML.
+    pub fn service_yaml(&self, key: &str) -> Option<String> {
+        self.root.get("services")?.get(key).map(yaml::print)
+    }
+
+    /// Returns the same as `to_yaml`, as JSON.
+    pub fn to_json(&self) -> Json {
+        self.json_of(&self.root)
+    }
+
+    fn json_of(&self, node: &Node) -> Json {
+        if let Some(typed) = node.canonical_text().and_then(|text| text.parse().ok()) {
+            return typed;
+        }
+
+        match &node.value {
+            Value::Scalar { text, .. } if self.context.keeps_variables => text.as_str().into(),
+            Value::Scalar { text, .. } => text.replace('$', "$$").into(),
+            Value::List(items) => items.iter().map(|item| self.json_of(item)).collect(),
+            Value::Map(entries) => {
+                entries.iter().map(|(key, value)| (key, self.json_of(value))).collect()
+            }
+            Value::Null | Value::Fault(_) => Json::Null,
+        }
+    }
+}
