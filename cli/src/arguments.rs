@@ -6,8 +6,8 @@ use clap::{Arg, ArgAction, ArgMatches, CommandFactory, Parser, Subcommand, Value
 use swarm_client::Error;
 
 use crate::{
-    cluster, connection::Connection, events, extension, image, network, node, payload, resource,
-    routes, service, stack, task, top, ui, value::List, volume,
+    cluster, compose_flags, connection::Connection, events, extension, image, network, node,
+    payload, resource, routes, service, stack, task, top, ui, value::List, volume,
 };
 
 const NAME: &str = "swarmctl";
@@ -40,9 +40,13 @@ pub(crate) enum Command {
         #[arg(value_enum)]
         shell: Shell,
     },
-    /// Manage configs
-    #[command(subcommand, arg_required_else_help = true)]
-    Config(payload::ConfigCommand),
+    /// Check and print the compose files of the project, or with a subcommand manage configs
+    Config {
+        #[command(subcommand)]
+        command: Option<payload::ConfigCommand>,
+        #[command(flatten)]
+        of_project: stack::ShowConfig,
+    },
     /// Show the events of services, tasks and nodes
     Events(events::Command),
     /// Manage extensions, which register kinds of resources
@@ -85,7 +89,11 @@ pub(crate) enum Command {
     /// Serve the dashboard on this machine
     Ui(ui::Command),
     /// Print the version
-    Version,
+    Version {
+        /// Print only the number
+        #[arg(long)]
+        short: bool,
+    },
     /// Manage volumes
     #[command(subcommand, arg_required_else_help = true)]
     Volume(volume::Command),
@@ -111,7 +119,7 @@ pub(crate) fn command() -> clap::Command {
         "inspect" => verb.arg(pretty.clone()),
         _ => verb,
     };
-    Arguments::command()
+    compose_flags::declare(Arguments::command())
         .version(env!("SWARM_VERSION"))
         .disable_version_flag(true)
         .arg(version.action(ArgAction::Version).help("Print the version"))

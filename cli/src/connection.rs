@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Arg, Args, value_parser};
 use swarm_client::{Client, Error};
 
 /// The default control socket of `swarmd`.
@@ -44,6 +44,12 @@ impl Connection {
             }
         }
     }
+}
+
+/// Returns the flag `--socket` for a command in which Compose gives `-s` another meaning.
+pub(crate) fn socket_without_letter() -> Arg {
+    let flag = Arg::new("socket").long("socket").value_name("SOCKET").global(true);
+    flag.value_parser(value_parser!(PathBuf)).help("Control socket of a manager")
 }
 
 fn variable(name: &str) -> Option<PathBuf> {

@@ -8,6 +8,7 @@
 mod annotations;
 mod arguments;
 mod cluster;
+mod compose_flags;
 mod connection;
 mod events;
 mod explain;
@@ -56,10 +57,12 @@ fn main() -> ExitCode {
         text::findings::print_all(
             &FindingCode::ArgumentSplit.for_each_of(&arguments::split_warnings(&matches)),
         );
-        Arguments::from_arg_matches(&matches)
+        Ok((Arguments::from_arg_matches(&matches)?, matches))
     });
     let (outcome, parser_error) = match arguments {
-        Ok(arguments) => (run(arguments), None),
+        Ok((arguments, matches)) => {
+            (compose_flags::check(&matches).and_then(|()| run(arguments)), None)
+        }
         Err(error) => (usage_error::print_usage_error(&error, &mut command), Some(error)),
     };
     match outcome {
@@ -74,7 +77,10 @@ fn main() -> ExitCode {
 #[tokio::main(flavor = "current_thread")]
 async fn run(arguments: Arguments) -> Result<(), Error> {
     let connection = &arguments.connection;
-    let is_for_project = matches!(arguments.command, Command::Project(_));
+    let is_for_project = matches!(
+        arguments.command,
+        Command::Project(_) | Command::Top(_) | Command::Config { command: None, .. }
+    );
     if !is_for_project && arguments.project != stack::ProjectFiles::default() {
         return Err(Error::usage(
             "-f, -p, --profile and --env-file can precede only the commands of a Compose project",
@@ -85,12 +91,18 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Project(command) => {
             Box::pin(stack::run_in_project(command, arguments.project, connection)).await
         }
-        Command::Version => text::print_line(concat!("swarmctl ", env!("SWARM_VERSION"))),
+        Command::Version { short: true } => text::print_line(env!("CARGO_PKG_VERSION")),
+        Command::Version { short: false } => {
+            text::print_line(concat!("swarmctl ", env!("SWARM_VERSION")))
+        }
         Command::Cluster(command) => Box::pin(cluster::run(command, connection)).await,
         Command::Completion { shell } => {
             text::print(&text::Page::of_document(arguments::completion(shell)))
         }
-        Command::Config(command) => Box::pin(payload::run_config(command, connection)).await,
+        Command::Config { command: None, of_project } => of_project.run(&arguments.project),
+        Command::Config { command: Some(command), .. } => {
+            Box::pin(payload::run_config(command, connection)).await
+        }
         Command::Http(command) => Box::pin(routes::run(command, connection)).await,
         Command::Image(command) => Box::pin(image::run(command, connection)).await,
         Command::Events(command) => Box::pin(events::run(command, connection)).await,
@@ -103,7 +115,7 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Service(command) => Box::pin(service::run(command, connection)).await,
         Command::Stack(command) => Box::pin(stack::run(command, connection)).await,
         Command::Task(command) => Box::pin(task::run(command, connection)).await,
-        Command::Top(command) => Box::pin(top::run(command, connection)).await,
+        Command::Top(command) => Box::pin(top::run(command, &arguments.project, connection)).await,
         Command::Ui(command) => Box::pin(ui::run(command, connection)).await,
         Command::Volume(command) => Box::pin(volume::run(command, connection)).await,
     }

@@ -11,6 +11,7 @@ use swarm_client::{Client, Error};
 use crate::{
     connection::Connection,
     output::{Format, json},
+    stack::{ProjectFiles, list_processes},
     text::{
         self, Page, human,
         table::{Layout, Table},
@@ -21,6 +22,9 @@ use crate::{
 pub(crate) struct Command {
     /// Show only the tasks of this service
     service: Option<String>,
+    /// List the processes of the Compose project instead; -p and -f imply this
+    #[arg(long, conflicts_with_all = ["node", "sort", "limit", "format"])]
+    processes: bool,
     /// Show only the tasks on this node
     #[arg(long)]
     node: Option<String>,
@@ -43,7 +47,15 @@ enum SortColumn {
 }
 
 /// Shows the resource usage of tasks, and below it the HTTP traffic of their services.
-pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+pub(crate) async fn run(
+    command: Command,
+    files: &ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    if command.processes || *files != ProjectFiles::default() {
+        return Box::pin(list_processes(command.service.as_slice(), files, connection)).await;
+    }
+
     let mut client = connection.open().await?;
     let mut request = GetUsageRequest { limit: command.limit, ..Default::default() };
     request.set_order(match command.sort {

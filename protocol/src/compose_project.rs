@@ -29,6 +29,9 @@ pub const GROUP_LABEL: &str = "swarm.stack.group";
 /// The label with the services that must be healthy before this one starts, separated by commas.
 pub const NEEDS_HEALTHY_LABEL: &str = "swarm.stack.needs-healthy";
 
+/// The label with the dependencies that have `restart: true`, separated by commas.
+pub const RESTARTS_WITH_LABEL: &str = "swarm.stack.restarts-with";
+
 /// The label of a job that stands for a `pre_start` hook, with the name of the hook's service.
 pub const PRE_START_LABEL: &str = "swarm.stack.pre-start-of";
 
@@ -45,6 +48,11 @@ const FIRST_HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Whether the service with these annotations is from `swarmctl up`.
 pub fn is_of_project(service: &Annotations) -> bool {
     service.labels.contains_key(COMPOSE_LABEL)
+}
+
+/// Returns the names of the services whose new tasks give this one new tasks too.
+pub fn restarts_with(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    spec.label(RESTARTS_WITH_LABEL).into_iter().flat_map(|names| names.split(','))
 }
 
 /// Returns the alias that Compose gives to the first container of a service, such as `shop-web-1`.

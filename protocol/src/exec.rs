@@ -29,6 +29,7 @@ impl ExecStart {
             Some(Operation::StopManner(_)) => return "(stop)",
             Some(Operation::ExaminePath(_) | Operation::ReadPath(_)) => return "(read files)",
             Some(Operation::WritePath(_)) => return "(write files)",
+            Some(Operation::ListProcesses(_)) => return "(list processes)",
             None => {}
         }
 

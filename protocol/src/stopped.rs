@@ -85,6 +85,12 @@ impl ServiceSpec {
 
     /// Turns the service into a placeholder, which claims no port or route, and which nothing starts.
     pub fn make_placeholder(&mut self) {
+        self.remove_triggers();
+        self.stop_with(PLACEHOLDER);
+    }
+
+    /// Removes the ports, and the settings by which requests, the time or a trial start tasks.
+    pub fn remove_triggers(&mut self) {
         self.set_http(Vec::new());
         self.schedule.clear();
         self.autoscale.clear();
@@ -99,8 +105,6 @@ impl ServiceSpec {
         let labels = &mut self.annotations.get_or_insert_default().labels;
         labels
             .retain(|key, _| !matches!(key.strip_prefix("swarm."), Some(name) if is_trigger(name)));
-
-        self.stop_with(PLACEHOLDER);
     }
 }
 

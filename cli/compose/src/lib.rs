@@ -27,7 +27,7 @@ pub use self::{
         Build, COMPOSE_LABEL, Condition, Declared, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX,
         PayloadSet, SECRET_BYTES_MAX, Stack, StackService, convert,
         data_settings::{DataSettings, FileRole},
-        overlay_subnets, project_service_name,
+        default_image, overlay_subnets, project_service_name,
     },
     diagnostic::{Diagnostic, Place, folded},
     load::{Options, Project, is_no_file_error, load, load_as_compose, variables::VariableUse},

@@ -1,6 +1,6 @@
 //! Narrows a project to the services that a command names, and sets their replicas.
 
-use std::{collections::BTreeSet, mem};
+use std::collections::BTreeSet;
 
 use protocol::{compose_project::PRE_START_LABEL, wire::Annotations};
 
@@ -96,6 +96,11 @@ impl Stack {
             service.depends_on.retain(|dependency, _| !self.inactive_services.contains(dependency));
         }
 
+        self.drop_unused_objects();
+    }
+
+    /// Drops the networks, volumes, secrets and configs that no service uses.
+    pub fn drop_unused_objects(&mut self) {
         let used = BTreeSet::from_iter(self.services.iter().flat_map(StackService::used_names));
         let is_used = |object: &Option<Annotations>| {
             object.as_ref().is_some_and(|object| used.contains(object.name.as_str()))

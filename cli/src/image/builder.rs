@@ -143,12 +143,23 @@ impl Builder {
     }
 
     /// Returns the ID of a local image as `sha256:HEX`.
-    fn image_id(self, image: &str) -> io::Result<String> {
+    pub(crate) fn image_id(self, image: &str) -> io::Result<String> {
         let inspect = match self {
             Self::Docker | Self::OldDocker => ["image", "inspect", "--format={{.Id}}"],
             Self::Buildah => ["inspect", "--type=image", "--format=sha256:{{.FromImageID}}"],
         };
         run(self.command().args(inspect).args(["--", image]))
+    }
+
+    /// Pushes a local image to the registry in its name.
+    pub(crate) fn push(self, image: &str, is_quiet: bool) -> io::Result<()> {
+        let progress = if is_quiet { Stdio::null() } else { text::raw::stderr_for_child() };
+        run(self.command().args(["push", "--", image]).stdout(progress)).map(drop)
+    }
+
+    /// Removes the name of a local image, and the image itself unless it has another name.
+    pub(crate) fn remove(self, image: &str) -> io::Result<()> {
+        run(self.command().args(["rmi", "--", image])).map(drop)
     }
 
     /// Exports a local image, given by its name or ID, so that it can be pushed. If the image has variants for

@@ -14,7 +14,7 @@ use clap::Args;
 use prost_types::Timestamp;
 use protocol::{
     finding::FindingCode,
-    wire::{GetTaskRequest, LogSelector, LogSubscriptionOptions},
+    wire::{GetTaskRequest, LogMessage, LogSelector, LogSubscriptionOptions},
 };
 use swarm_client::{
     Client, Error,
@@ -38,7 +38,7 @@ const QUIET_DELAY: Duration = Duration::from_millis(250);
 pub(crate) struct LogFlags {
     /// Follow log output
     #[arg(short, long)]
-    follow: bool,
+    pub(crate) follow: bool,
     /// Do not show task IDs, even with --no-trunc
     #[arg(long)]
     no_task_ids: bool,
@@ -46,11 +46,14 @@ pub(crate) struct LogFlags {
     #[arg(long)]
     no_trunc: bool,
     /// Print log lines without task names
-    #[arg(long)]
+    #[arg(long, visible_alias = "no-log-prefix")]
     raw: bool,
     /// Show lines since a time (2026-11-23T01:35:14Z) or an age (10m)
     #[arg(long, value_parser = since)]
     since: Option<Timestamp>,
+    /// Show lines before a time or an age
+    #[arg(long, value_parser = since, conflicts_with = "follow")]
+    until: Option<Timestamp>,
     /// Number of lines to show from the end of the log of each task
     #[arg(long, default_value = "all", value_parser = tail)]
     tail: i64,
@@ -60,6 +63,16 @@ pub(crate) struct LogFlags {
 }
 
 impl LogFlags {
+    /// Sets `--tail` if a word is a value of that flag, and returns whether it is.
+    pub(crate) fn set_tail(&mut self, word: &str) -> bool {
+        tail(word).map(|count| self.tail = count).is_ok()
+    }
+
+    fn shows(&self, line: &LogMessage) -> bool {
+        let Some((until, written)) = self.until.zip(line.timestamp) else { return true };
+        (written.seconds, written.nanos) < (until.seconds, until.nanos)
+    }
+
     fn options(&self) -> LogSubscriptionOptions {
         LogSubscriptionOptions {
             streams: Vec::new(),
@@ -196,7 +209,7 @@ async fn print(
             Some(held) => held.add(arrived),
             None => arrived,
         };
-        for line in lines {
+        for line in lines.into_iter().filter(|line| flags.shows(line)) {
             summary.add(&line);
             let origin = match flags.raw {
                 true => String::new(),

@@ -14,8 +14,8 @@ use crate::value::Invalid;
 /// One filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Filter {
-    key: String,
-    value: String,
+    pub(crate) key: String,
+    pub(crate) value: String,
 }
 
 impl FromStr for Filter {

@@ -33,8 +33,8 @@ pub(crate) struct ApplyOptions {
     /// Show no progress while waiting
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Maximum time to wait, 0 for no limit; implies --wait [default: 10m]
-    #[arg(long, allow_hyphen_values = true, value_parser = value::span)]
+    /// Maximum time to wait, in seconds or with a unit, 0 for no limit; implies --wait [default: 10m]
+    #[arg(long, allow_hyphen_values = true, value_parser = value::seconds_or_span)]
     wait_timeout: Option<Duration>,
 }
 
@@ -53,6 +53,11 @@ impl ApplyOptions {
     /// Returns these flags as if `--wait` had been given.
     pub(crate) fn waiting(self) -> Self {
         Self { wait: Some(true), ..self }
+    }
+
+    /// Returns these flags as if `--detach` had been given.
+    pub(crate) fn detached(self) -> Self {
+        Self { wait: Some(false), ..self }
     }
 
     /// Whether the flags ask to wait, with or without a terminal.

@@ -43,7 +43,7 @@ const FAILURE_EXIT_CODES: RangeInclusive<i32> = 1..=255;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(
     after_help = "The exit code is that of the command, or 125 if it is unknown, the output \
                   is incomplete or the run is refused. Ctrl-C stops the run."
@@ -123,7 +123,16 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
         process::exit(UNKNOWN_EXIT_CODE)
     });
     if flags.detach {
-        return text::print_line(run.job_id);
+        text::print_line(&run.job_id)?;
+        if flags.options.is_none() {
+            return Ok(());
+        }
+
+        return tokio::select! {
+            biased;
+            started = Box::pin(await_start(client, &run)) => started,
+            _ = signals.next_ending() => Err(Error::Failed(interrupted.to_owned())),
+        };
     }
 
     if !flags.is_one_off() && !io::stdout().is_terminal() {
@@ -249,6 +258,24 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
                 (code, _) => Ok(code),
             };
         }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until the command of a run has started, so that the next command of a script finds it.
+async fn await_start(client: &mut Client, started: &StartedRun) -> Result<(), Error> {
+    let mut shown_reasons = BTreeSet::new();
+    loop {
+        let run = read_run(client, started).await?;
+        let tasks = tasks_of(client, &started.job_id, run.number).await?;
+        if tasks.iter().any(|task| state(task) == TaskState::Running) {
+            return Ok(());
+        }
+        if run.has_ended() {
+            return exit_code_of_run(&run, &tasks).map(drop);
+        }
+
+        text::findings::print(&new_waits(&tasks, StreamFlags::default(), &mut shown_reasons));
         sleep(POLL_INTERVAL).await;
     }
 }

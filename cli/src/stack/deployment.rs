@@ -17,7 +17,7 @@ use protocol::{
         CompareFolderRequest, DeployStackRequest, DeploymentPlan, RolloutOptions,
         rollout_options::Wait,
     },
-    wire::CreateNetworkRequest,
+    wire::{CreateNetworkRequest, ServiceSpec},
 };
 use rollout::{SERVICE_KEY, planner::Planner};
 use swarm_client::{Client, Error, object::service::name, payload::versions};
@@ -181,12 +181,7 @@ impl<'d> Deployment<'d> {
         for service in &plan.pruned {
             self.view.announce_removal(name(service))?;
         }
-        Box::pin(self.create_networks(client, &mut plan)).await?;
-        Box::pin(self.write_payloads(client, &mut plan)).await?;
-        for announcement in mem::take(&mut self.announcements) {
-            announce_folder(client, announcement).await?;
-        }
-
+        self.write_inputs(client, &mut plan).await?;
         Box::pin(self.renewals.run(client, &self.stack.name, &mut self.report.findings)).await?;
 
         if !self.leader_plans {
@@ -194,6 +189,27 @@ impl<'d> Deployment<'d> {
         }
         let revision = self.store_revision(client, &plan).await?;
         Ok(Submission { plan, revision })
+    }
+
+    /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
+    pub(super) async fn stage(mut self, client: &mut Client) -> Result<Vec<ServiceSpec>, Error> {
+        let mut plan = Box::pin(self.checked_plan(client)).await?;
+        self.write_inputs(client, &mut plan).await?;
+
+        Ok(plan.messages().into_iter().filter_map(|service| service.spec).collect())
+    }
+
+    async fn write_inputs(
+        &mut self,
+        client: &mut Client,
+        plan: &mut StackPlan,
+    ) -> Result<(), Error> {
+        Box::pin(self.create_networks(client, plan)).await?;
+        Box::pin(self.write_payloads(client, plan)).await?;
+        for announcement in mem::take(&mut self.announcements) {
+            announce_folder(client, announcement).await?;
+        }
+        Ok(())
     }
 
     /// Plans the deployment and has a manager check the plan, so that nothing is written for an invalid stack. With
@@ -392,6 +408,7 @@ fn rollout_view(stack: &Stack, flags: &DeployOptions) -> RolloutView {
     }
 
     let mut view = RolloutView::new(&stack.name, flags.manner.waiting(), on_failure);
+    view.is_preliminary = flags.is_for_run;
 
     let mut containers = stack.services.iter().filter_map(|service| service.spec.container());
     let has_hooks = containers.any(|container| container.has_hooks(HookPhase::PostStart));

@@ -126,6 +126,12 @@ impl ProjectFiles {
             return Ok(name.clone());
         }
         let Some(project) = self.outline()? else {
+            if let Ok(name) = env::var("COMPOSE_PROJECT_NAME")
+                && !name.is_empty()
+            {
+                return Ok(name);
+            }
+
             let text = "no compose file in this folder or above it: change to the folder of the \
                         project, or name the project before the command, as in `swarmctl -p NAME ps`";
             return Err(Error::Failed(text.to_owned()));

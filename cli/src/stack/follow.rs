@@ -77,6 +77,8 @@ pub(super) struct RolloutView {
     pub(super) limit: Option<Duration>,
     on_failure: OnFailure,
     format: Format,
+    /// Whether the lines go to standard error, because another output follows.
+    pub(super) is_preliminary: bool,
     steps: Vec<RolloutStep>,
     /// The services whose line is printed.
     shown: BTreeSet<String>,
@@ -111,6 +113,7 @@ impl RolloutView {
             limit,
             on_failure,
             format: manner.format,
+            is_preliminary: false,
             steps: Vec::new(),
             shown: BTreeSet::new(),
             waits: ServiceWaits::default(),
@@ -127,6 +130,11 @@ impl RolloutView {
             return Ok(());
         }
         self.bars.erase();
+        if self.is_preliminary {
+            text::report_line(line);
+            return Ok(());
+        }
+
         text::print_line(line)
     }
 

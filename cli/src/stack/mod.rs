@@ -20,6 +20,7 @@ mod remove;
 mod report;
 mod revisions;
 mod rights;
+mod staging;
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +34,7 @@ use serde_json::json;
 use swarm_client::{Client, Error};
 
 pub(crate) use self::{
-    commands::{ProjectCommand, run_in_project},
+    commands::{ProjectCommand, ShowConfig, list_processes, run_in_project},
     files::ProjectFiles,
 };
 use self::{deploy::DeployStack, files::ComposeFiles, remove::TaskWait};

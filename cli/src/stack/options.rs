@@ -8,7 +8,7 @@ use super::images::ImageResolution;
 use crate::service::ApplyOptions;
 
 /// The flags that `stack deploy` and `up` share.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(super) struct DeployOptions {
     /// Remove services that are no longer in the compose files
     #[arg(long, visible_alias = "remove-orphans")]
@@ -49,15 +49,30 @@ pub(super) struct DeployOptions {
     /// Whether `up` has `--disposable`.
     #[arg(skip)]
     pub(super) is_disposable: bool,
-    /// Whether `up` has `--no-build`.
     #[arg(skip)]
-    pub(super) skips_builds: bool,
+    pub(super) builds: BuildPolicy,
+    /// Whether builds show only their errors.
+    #[arg(skip)]
+    pub(super) has_quiet_builds: bool,
+    /// Whether the deployment prepares a run. It then leaves standard output and the folders of running tasks alone.
+    #[arg(skip)]
+    pub(super) is_for_run: bool,
     /// The names of the services that `up --force-recreate` gives new tasks.
     #[arg(skip)]
     pub(super) recreated: BTreeSet<String>,
     /// The names of the services that `up --renew-anon-volumes` gives empty anonymous volumes.
     #[arg(skip)]
     pub(super) renewed: BTreeSet<String>,
+}
+
+/// Which images a command builds.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum BuildPolicy {
+    #[default]
+    All,
+    /// Those that neither this machine nor the deployed service has.
+    Missing,
+    Nothing,
 }
 
 impl DeployOptions {
@@ -68,7 +83,7 @@ impl DeployOptions {
     }
 }
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(super) struct MountFlags {
     /// Send copies of the project's bind-mounted files to the cluster, even if this machine is a node that could mount
     /// them
@@ -82,7 +97,7 @@ pub(super) struct MountFlags {
     pub(super) overwrite: Vec<PathBuf>,
 }
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct LeaveData {
     /// Go on although this service starts without its earlier data, which is not deleted
     #[arg(long, value_name = "SERVICE")]

@@ -209,8 +209,18 @@ impl StackRemoval<'_> {
 
 /// Waits until no node that is up has a task of the services. Such tasks hold ports, addresses and volumes.
 pub(super) async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), Error> {
+    await_stopped_within(client, services, Duration::ZERO).await
+}
+
+/// The same for tasks that have got more time to stop than their specs give them.
+pub(super) async fn await_stopped_within(
+    client: &mut Client,
+    services: &[Service],
+    extra: Duration,
+) -> Result<(), Error> {
     let tasks = services.iter().filter_map(|service| service.spec.as_ref()?.task.as_ref());
-    let limit = REPORT_TIMEOUT.saturating_add(tasks.map(stop::deadline).max().unwrap_or_default());
+    let limit = (REPORT_TIMEOUT + extra)
+        .saturating_add(tasks.map(stop::deadline).max().unwrap_or_default());
     let start = Instant::now();
     loop {
         let poll_start = Instant::now();

@@ -1,13 +1,8 @@
 //! Stops, starts or restarts one service of a project.
-//!
-//! A stopped service has no replicas, and a label with the number that it had.
 
 use protocol::wire::{Service, ServiceSpec, UpdateServiceRequest};
 use rollout::plan::force_new_tasks;
-use swarm_client::{Client, Error, object::mode::scale_spec, retry::retry_on_conflict};
-
-/// The label of a stopped service, with the replicas that `start` restores.
-const STOPPED_LABEL: &str = "swarm.stack.stopped-replicas";
+use swarm_client::{Client, Error, retry::retry_on_conflict};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transition {
@@ -24,12 +19,12 @@ pub(super) fn spec_of(service: &Service) -> &ServiceSpec {
 pub(super) async fn write(
     client: &mut Client,
     service: &Service,
-    transition: Transition,
-    needs_rerun: bool,
+    edit: impl Fn(&mut ServiceSpec) -> Result<(), Error>,
 ) -> Result<Option<u64>, Error> {
     let attempt = async || {
         let present = client.service(&service.id).await?;
-        let spec = changed_spec(spec_of(&present), transition, needs_rerun);
+        let mut spec = spec_of(&present).clone();
+        edit(&mut spec)?;
         if spec == *spec_of(&present) {
             return Ok(None);
         }
@@ -46,38 +41,27 @@ pub(super) async fn write(
     Box::pin(retry_on_conflict(attempt)).await
 }
 
-/// Returns the spec of a service after a transition.
-fn changed_spec(present: &ServiceSpec, transition: Transition, needs_rerun: bool) -> ServiceSpec {
-    let mut spec = present.clone();
-    let replicas = spec.replicas();
-    let labels = &mut spec.annotations.get_or_insert_default().labels;
-
-    // Scaling fails only for services that have a `stop_obstacle`, or that have changed since.
-    if transition == Transition::Stop {
-        if let Some(replicas @ 1..) = replicas {
-            labels.insert(STOPPED_LABEL.to_owned(), replicas.to_string());
-            scale_spec(&mut spec, 0).ok();
+impl Transition {
+    /// Changes the spec of a service. `needs_rerun` says that its tasks have ended, or that its update has failed.
+    pub(super) fn apply(self, spec: &mut ServiceSpec, needs_rerun: bool) {
+        if self == Self::Stop {
+            return spec.stop();
         }
-        return spec;
-    }
 
-    // A service that was scaled since its stop keeps that number.
-    let stopped_replicas = labels.remove(STOPPED_LABEL).and_then(|text| text.parse().ok());
-    let restored_replicas = stopped_replicas.filter(|_| replicas == Some(0));
-    if let Some(replicas) = restored_replicas {
-        scale_spec(&mut spec, replicas).ok();
-    }
+        let present = spec.clone();
+        spec.start();
 
-    let restarts_tasks = transition == Transition::Restart && restored_replicas.is_none();
-    if restarts_tasks || needs_rerun {
-        force_new_tasks(&mut spec, present);
+        let restarts_tasks = self == Self::Restart && !present.is_stopped();
+        if restarts_tasks || needs_rerun {
+            force_new_tasks(spec, &present);
+        }
     }
-    spec
 }
 
 #[cfg(test)]
 mod tests {
     use protocol::wire::{Annotations, ReplicatedService, TaskSpec, service_spec::Mode};
+    use swarm_client::object::mode::scale_spec;
 
     use super::*;
 
@@ -88,6 +72,16 @@ mod tests {
             mode: Some(Mode::Replicated(ReplicatedService { replicas })),
             ..Default::default()
         }
+    }
+
+    fn changed_spec(
+        present: &ServiceSpec,
+        transition: Transition,
+        needs_rerun: bool,
+    ) -> ServiceSpec {
+        let mut spec = present.clone();
+        transition.apply(&mut spec, needs_rerun);
+        spec
     }
 
     fn after(spec: &ServiceSpec, transition: Transition) -> ServiceSpec {

@@ -7,9 +7,12 @@ pub(crate) mod lost;
 pub(crate) mod ps;
 
 use clap::Subcommand;
-use protocol::wire::{
-    GetTaskRequest, ListTasksRequest, PortConfig, RemoveTaskRequest, Task, TaskState,
-    list_tasks_request, task_status::RuntimeStatus,
+use protocol::{
+    compose_project::is_of_project,
+    wire::{
+        GetTaskRequest, ListTasksRequest, PortConfig, RemoveTaskRequest, Task, TaskState,
+        list_tasks_request, port_config::PublishMode, task_status::RuntimeStatus,
+    },
 };
 use serde_json::json;
 use swarm_client::{
@@ -302,9 +305,19 @@ fn ports(task: &Task, wildcard: &str) -> String {
         format!("{address}:{}->{}/{protocol}", port.published_port, port.target_port)
     };
 
+    published_ports(task).into_iter().map(text).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the ports of a task on its node. For a task of a project that should run, it adds those of its service.
+pub(crate) fn published_ports(task: &Task) -> Vec<&PortConfig> {
     let port_status = task.status.as_ref().and_then(|status| status.port_status.as_ref());
-    let ports = port_status.iter().flat_map(|status| &status.ports);
-    ports.map(text).collect::<Vec<_>>().join(", ")
+    let mut ports = Vec::from_iter(port_status.into_iter().flat_map(|status| &status.ports));
+
+    if is_wanted(task) && task.service_annotations.as_ref().is_some_and(is_of_project) {
+        let of_service = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        ports.extend(of_service.filter(|port| port.publish_mode() == PublishMode::Ingress));
+    }
+    ports
 }
 
 #[cfg(test)]

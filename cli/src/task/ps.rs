@@ -51,13 +51,30 @@ pub(crate) async fn print(
     options: &PsOptions,
     scope: impl FnOnce(&mut list_tasks_request::Filters),
 ) -> Result<(), Error> {
-    let mut filters = output::tasks(client, &options.listing.output.filter).await?;
+    let mut filters = options.filters(client).await?;
     scope(&mut filters);
     let tasks = client.tasks(filters).await?;
     print_tasks(client, options, tasks).await
 }
 
 impl PsOptions {
+    pub(crate) async fn filters(
+        &self,
+        client: &mut Client,
+    ) -> Result<list_tasks_request::Filters, Error> {
+        output::tasks(client, &self.listing.output.filter).await
+    }
+
+    /// Removes the filters with a key that the caller applies itself, and returns their values.
+    pub(crate) fn take_filters(&mut self, key: &str) -> Vec<String> {
+        self.listing
+            .output
+            .filter
+            .extract_if(.., |filter| filter.key == key)
+            .map(|filter| filter.value)
+            .collect()
+    }
+
     /// Whether a person reads the listing, and has not selected its tasks by filters.
     pub(crate) fn is_plain_table(&self) -> bool {
         let Listing { quiet, output } = &self.listing;

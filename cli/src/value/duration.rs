@@ -19,3 +19,10 @@ pub(crate) fn duration(text: &str) -> Result<Duration, Invalid> {
 pub(crate) fn span(text: &str) -> Result<std::time::Duration, Invalid> {
     duration(text)?.try_into().map_err(|_| Invalid::new("the time must not be negative"))
 }
+
+/// The same, but a number without a unit means seconds, as in Compose.
+pub(crate) fn seconds_or_span(text: &str) -> Result<std::time::Duration, Invalid> {
+    text.parse()
+        .map(|seconds: u32| std::time::Duration::from_secs(seconds.into()))
+        .or_else(|_| span(text))
+}

@@ -53,7 +53,7 @@ pub struct Build {
 }
 
 /// Returns the name that Compose gives the image of a service without the key `image`.
-pub(super) fn default_image(project: &str, key: &str) -> String {
+pub fn default_image(project: &str, key: &str) -> String {
     format!("{project}-{key}").to_lowercase()
 }
 
@@ -166,6 +166,14 @@ impl Build {
         self.flags.push(format!("--build-context={name}=docker-image://{image}"));
         self.bases.push(convert_at_depth(build, service, &image, depth + 1, scope)?);
         Ok(())
+    }
+
+    /// Returns the name of the image, and its further `tags`.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.flags
+            .iter()
+            .filter_map(|flag| flag.strip_prefix("--tag="))
+            .chain([self.image.as_str()])
     }
 
     /// Adds flags of the command line to this build and to its bases.

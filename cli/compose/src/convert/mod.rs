@@ -37,7 +37,7 @@ use crate::{
 };
 
 pub use self::{
-    build::Build,
+    build::{Build, default_image},
     networks::overlay_subnets,
     order::Condition,
     payloads::SECRET_BYTES_MAX,
@@ -101,8 +101,6 @@ pub struct StackService {
     pub spec: ServiceSpec,
     /// The full names of the services that it waits for.
     pub depends_on: BTreeMap<String, Condition>,
-    /// Those of them that it restarts with.
-    pub restarts_with: Vec<String>,
 }
 
 impl StackService {

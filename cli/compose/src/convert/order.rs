@@ -102,14 +102,7 @@ pub(super) fn sorted(
             let Some((next, (condition, node))) = open.pop_first() else {
                 let place = services.map()?[key].place.clone();
                 let spec = specs.remove(key).expect("every service was converted");
-                let restarts_with = restarts_with(&services.map()?[key], scope);
-                sorted.push(StackService {
-                    key: key.to_owned(),
-                    place,
-                    spec,
-                    depends_on,
-                    restarts_with,
-                });
+                sorted.push(StackService { key: key.to_owned(), place, spec, depends_on });
                 written.insert(key);
                 continue;
             };
@@ -128,11 +121,4 @@ pub(super) fn sorted(
         }
     }
     Ok(sorted)
-}
-
-/// Returns the full names of the dependencies with `restart: true`.
-fn restarts_with(service: &Node, scope: &StackScope<'_, '_>) -> Vec<String> {
-    let dependencies = service.get("depends_on").and_then(Node::as_map).into_iter().flatten();
-    let followed = dependencies.filter(|(_, node)| Field(node.get("restart")).flag() == Ok(true));
-    followed.map(|(key, _)| scope.service_name(key)).collect()
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use protocol::{
     compose_container::is_container_name,
-    compose_project::{NEEDS_HEALTHY_LABEL, keep_image_volumes, label_progress_deadline},
+    compose_project::{
+        NEEDS_HEALTHY_LABEL, RESTARTS_WITH_LABEL, keep_image_volumes, label_progress_deadline,
+    },
     container_option::Instruction,
     image::is_host,
     swarm::Sticky,
@@ -85,19 +87,25 @@ pub(super) fn complete(
     Ok(spec)
 }
 
-/// Tells the node of a server for which services it waits after a reboot.
+/// Records for which services a server waits after a reboot, and with which it restarts.
 fn label_dependencies(service: &Node, spec: &mut ServiceSpec, scope: &StackScope<'_, '_>) {
-    let dependencies = service.get("depends_on").and_then(Node::as_map).into_iter().flatten();
-    let healthy =
-        dependencies.filter(|(_, dependency)| dependency.text_of("condition") == "service_healthy");
-    let names = Vec::from_iter(healthy.map(|(key, _)| scope.service_name(key)));
-
-    if !names.is_empty() && !spec.is_job() {
-        spec.annotations
-            .get_or_insert_default()
-            .labels
-            .insert(NEEDS_HEALTHY_LABEL.to_owned(), names.join(","));
+    if spec.is_job() {
+        return;
     }
+
+    let mut label = |label: &str, is_listed: fn(&Node) -> bool| {
+        let dependencies = service.get("depends_on").and_then(Node::as_map).into_iter().flatten();
+        let listed = dependencies.filter(|(_, dependency)| is_listed(dependency));
+        let names = Vec::from_iter(listed.map(|(key, _)| scope.service_name(key)));
+        if !names.is_empty() {
+            spec.annotations
+                .get_or_insert_default()
+                .labels
+                .insert(label.to_owned(), names.join(","));
+        }
+    };
+    label(NEEDS_HEALTHY_LABEL, |dependency| dependency.text_of("condition") == "service_healthy");
+    label(RESTARTS_WITH_LABEL, |dependency| Field(dependency.get("restart")).flag() == Ok(true));
 }
 
 /// Adds the labels that give a container the labels, the name and the exposed ports that it has under Compose.

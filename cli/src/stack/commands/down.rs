@@ -1,27 +1,42 @@
-//! `swarmctl down`: removes a project, its clients before their databases.
+//! `swarmctl down` and `rm`: remove services of a project, clients before their databases.
 
-use clap::Args;
-use protocol::wire::Service;
+use std::collections::BTreeSet;
+
+use clap::{Args, ValueEnum};
+use compose::Dependencies;
+use protocol::{container_option::HookPhase, wire::Service};
+use rollout::{
+    compare::named_image,
+    health::{ReplicaCondition, replica_conditions},
+};
 use swarm_client::{Client, Error, object::service::name};
 
 use super::{
-    ServiceKeys, order::DependencyGraph, scope::RemovalScope, target::DeployedProject,
-    volumes::ProjectVolumes,
+    ServiceKeys,
+    images::has_default_name,
+    lifecycle::{chosen_services, stop::stop_services},
+    order::DependencyGraph,
+    scope::RemovalScope,
+    stop_manner::StopTimeout,
+    target::{DeployedProject, hook_owner},
+    volumes::{ProjectVolumes, confirm_removal},
 };
 use crate::{
     connection::Connection,
+    image::builder::Builder,
     permissions::GuardedKind,
     stack::{
         files::ProjectFiles,
         objects,
         project::left_by_removal,
         remove::{TaskWait, remove, remove_some},
+        transition::spec_of,
     },
     text,
 };
 
 /// `swarmctl down`.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct DownProject {
     #[command(flatten)]
     files: ProjectFiles,
@@ -33,9 +48,69 @@ pub(crate) struct DownProject {
     /// Delete the volumes without asking
     #[arg(short, long, requires = "volumes")]
     yes: bool,
-    /// With -f, also remove the services of other compose files; without -f, that is the default
+    /// Also end the active runs and, with -f, remove the services of other compose files
     #[arg(long)]
     remove_orphans: bool,
+    /// Also remove images from the Docker engine of this machine
+    #[arg(long, value_enum)]
+    rmi: Option<RemovedImages>,
+    #[command(flatten)]
+    timeout: StopTimeout,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum RemovedImages {
+    /// Those of the services without the key `image`
+    Local,
+    /// Those of all services
+    All,
+}
+
+/// `swarmctl rm`.
+#[derive(Args)]
+pub(crate) struct RemoveStopped {
+    #[command(flatten)]
+    services: ServiceKeys,
+    /// Do not ask
+    #[arg(short, long)]
+    force: bool,
+    /// Also remove the services that are running
+    #[arg(short, long)]
+    stop: bool,
+}
+
+/// Removes the services that are stopped or have ended. Their networks and volumes stay.
+pub(super) async fn remove_stopped(
+    flags: RemoveStopped,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let tasks = project.tasks().await?;
+    let has_ended = |service: &Service| {
+        let replicas = replica_conditions(service, &tasks);
+        let all_have_ended = !replicas.is_empty()
+            && replicas.iter().all(|replica| matches!(replica, ReplicaCondition::Ended(_)));
+        spec_of(service).is_stopped() || (all_have_ended && !spec_of(service).has_schedule())
+    };
+
+    let mut services = chosen_services(&mut project, &files, &flags.services.keys).await?;
+    services.retain(|service| hook_owner(service).is_none() && (flags.stop || has_ended(service)));
+    if services.is_empty() {
+        text::report_line("No service is stopped");
+        return Ok(());
+    }
+
+    let keys = Vec::from_iter(services.iter().map(|service| project.key_of(service).to_owned()));
+    if !flags.force {
+        confirm_removal(&format!("Remove {}?", keys.join(", ")), "add --force").await?;
+    }
+    Box::pin(run(
+        DownProject { services: ServiceKeys { keys }, ..Default::default() },
+        files,
+        connection,
+    ))
+    .await
 }
 
 /// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`
@@ -51,18 +126,25 @@ pub(super) async fn run(
     let stored = objects::stored_stack(&mut project.client, &project.name).await?;
     let record = stored.data.unwrap_or_default();
 
-    let scope = RemovalScope {
-        files: &files,
-        keys: &flags.services.keys,
-        with_orphans: flags.remove_orphans,
-    };
+    let with_orphans = flags.remove_orphans || files.has_switch("COMPOSE_REMOVE_ORPHANS");
+    let scope = RemovalScope { files: &files, keys: &flags.services.keys, with_orphans };
     let part = scope.selected_part(&project, &record, &mut findings)?;
     let removed = part.clone().unwrap_or_else(|| project.services.clone());
 
+    let images =
+        flags.rmi.map(|kind| image_names(kind, &files, &flags.services.keys)).transpose()?;
+    let runs = if with_orphans { project.runs_of(&removed).await? } else { Vec::new() };
+
     let mut volumes = ProjectVolumes::default();
     if flags.volumes {
-        let search =
-            ProjectVolumes::find(&mut project, &files, part.as_deref(), &record, &mut findings);
+        let search = ProjectVolumes::find(
+            &mut project,
+            &files,
+            part.as_deref(),
+            &runs,
+            &record,
+            &mut findings,
+        );
         volumes = Box::pin(search).await?;
     } else {
         findings.extend(Box::pin(left_by_removal(&mut project.client, &removed)).await);
@@ -72,6 +154,19 @@ pub(super) async fn run(
     volumes.announce();
     if !flags.yes {
         volumes.confirm().await?;
+    }
+
+    Box::pin(remove_in_turns(&mut project.client, vec![runs])).await?;
+
+    // The task of a removed service vanishes, and so does the error of its hook.
+    let has_hooks = |service| {
+        spec_of(service)
+            .container()
+            .is_some_and(|container| container.has_hooks(HookPhase::PreStop))
+    };
+    if flags.timeout.is_set() || removed.iter().any(has_hooks) {
+        Box::pin(stop_services(&mut project, &files, removed.clone(), flags.timeout.manner()))
+            .await?;
     }
 
     let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;
@@ -85,7 +180,36 @@ pub(super) async fn run(
         Box::pin(remove(&mut project.client, &[project.name], &wait)).await?;
     }
 
-    Box::pin(volumes.delete(&project.client)).await
+    Box::pin(volumes.delete(&project.client)).await?;
+    images.as_ref().map_or(Ok(()), remove_local_images)
+}
+
+fn image_names(
+    kind: RemovedImages,
+    files: &ProjectFiles,
+    keys: &[String],
+) -> Result<BTreeSet<String>, Error> {
+    let mut stack = files.stack_for(keys, |_| Ok(()))?;
+    stack.select(keys, Dependencies::Excluded);
+
+    let names = stack.services.iter().filter_map(|service| named_image(&service.spec));
+    Ok(names
+        .filter(|name| kind == RemovedImages::All || has_default_name(&stack, name))
+        .cloned()
+        .collect())
+}
+
+/// Nodes and managers delete their own unused images. As under Compose, an image that is in use is no error.
+fn remove_local_images(names: &BTreeSet<String>) -> Result<(), Error> {
+    let Ok(builder) = Builder::find() else { return Ok(()) };
+
+    for name in names.iter().filter(|name| builder.image_id(name).is_ok()) {
+        match builder.remove(name) {
+            Ok(()) => text::print_line(format!("Removing image {name}"))?,
+            Err(error) => text::report_line(format!("Keeping image {name}: {error}")),
+        }
+    }
+    Ok(())
 }
 
 /// Removes groups of services, each after the tasks of the one before have stopped.

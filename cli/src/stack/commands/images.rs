@@ -1,71 +1,200 @@
-//! `build` and `pull`: get the images of a project ready for the next `up`. Neither changes a service. Also chooses the
-//! image for `run`.
+//! `build`, `pull` and `push`: get the images of a project ready. None of them changes a service.
+
+use std::collections::BTreeSet;
 
 use clap::Args;
-use compose::{Dependencies, Stack};
-use protocol::{
-    cluster_image,
-    finding::{Finding, FindingCode},
-    image::is_host,
-    swarm::ImageRequest,
-    wire::ServiceSpec,
-};
+use compose::{Build, Dependencies, Stack};
+use protocol::{finding::FindingCode, image::is_host, wire::ServiceSpec};
+use rollout::compare::named_image;
 use swarm_client::{Client, Error, object::task::image};
 
-use super::SelectedServices;
+use super::{SelectedServices, up::PullPolicy};
 use crate::{
     connection::Connection,
-    image::{build_output::BuildOutput, push::Pusher, stored_name},
+    image::{build_output::BuildOutput, builder::Builder, push::Pusher, stored_name},
     service::pinning,
     stack::{
         files::ProjectFiles,
+        objects,
         project::{ProjectImages, PulledServices},
+        transition::spec_of,
     },
     text,
 };
 
-/// `swarmctl build` and `pull`.
+/// The flags that all three commands have.
 #[derive(Args)]
-pub(crate) struct ProjectImageFlags {
+struct ImageSelection {
     #[command(flatten)]
     selected: SelectedServices,
+    /// Include the dependencies of the named services
+    #[arg(long, visible_alias = "with-dependencies")]
+    include_deps: bool,
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
 }
 
-/// Reads the services that the command names.
-fn selected_stack(selected: SelectedServices, files: ProjectFiles) -> Result<Stack, Error> {
-    let keys = &selected.services.keys;
-    let project = files.followed_by(selected.files).load()?;
-    project.check_services(keys.iter().map(String::as_str))?;
+/// `swarmctl build`.
+#[derive(Args)]
+pub(crate) struct BuildProject {
+    #[command(flatten)]
+    selection: ImageSelection,
+    /// Set a build argument
+    #[arg(long, value_name = "NAME=VALUE")]
+    build_arg: Vec<String>,
+    /// Builder of buildx to use
+    #[arg(long, value_name = "NAME")]
+    builder: Option<String>,
+    /// Memory limit of the build; BuildKit ignores it
+    #[arg(short, long, value_name = "BYTES")]
+    memory: Option<String>,
+    /// Do not use the cache of the builder
+    #[arg(long)]
+    no_cache: bool,
+    /// Pull newer versions of the base images
+    #[arg(long)]
+    pull: bool,
+    /// Also push the images to their registries
+    #[arg(long)]
+    push: bool,
+    /// SSH agent or keys for the build, such as `default`
+    #[arg(long, value_name = "ID[=PATH]")]
+    ssh: Vec<String>,
+}
 
-    let name = project.name().expect("a project has a name").to_owned();
-    let mut stack = compose::convert(project, &name)?;
-    stack.select(keys, Dependencies::Excluded);
-    Ok(stack)
+/// `swarmctl pull`.
+#[derive(Args)]
+pub(crate) struct PullProject {
+    #[command(flatten)]
+    selection: ImageSelection,
+    /// Only warn of images that cannot be found
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Which images to look up
+    #[arg(long, value_enum, default_value = "always")]
+    policy: PullPolicy,
+}
+
+/// `swarmctl push`.
+#[derive(Args)]
+pub(crate) struct PushProject {
+    #[command(flatten)]
+    selection: ImageSelection,
+    /// Only warn of images that cannot be pushed
+    #[arg(long)]
+    ignore_push_failures: bool,
+}
+
+impl ImageSelection {
+    /// Reads the services that the command names.
+    fn stack(&self, files: ProjectFiles) -> Result<Stack, Error> {
+        let keys = &self.selected.services.keys;
+        let mut stack =
+            files.followed_by(self.selected.files.clone()).stack_for(keys, |_| Ok(()))?;
+        stack.select(
+            keys,
+            if self.include_deps { Dependencies::Included } else { Dependencies::Excluded },
+        );
+        Ok(stack)
+    }
+}
+
+impl BuildProject {
+    fn builder_flags(&self) -> Vec<String> {
+        let mut flags =
+            Vec::from_iter(self.build_arg.iter().map(|pair| format!("--build-arg={pair}")));
+        flags.extend(self.ssh.iter().map(|agent| format!("--ssh={agent}")));
+        flags.extend(self.builder.iter().map(|name| format!("--builder={name}")));
+        flags.extend(self.memory.iter().map(|bytes| format!("--memory={bytes}")));
+
+        if self.no_cache {
+            flags.push("--no-cache".to_owned());
+        }
+        if self.pull {
+            flags.push("--pull".to_owned());
+        }
+        flags
+    }
 }
 
 /// Builds images, and pushes them to the cluster.
 pub(super) async fn build(
-    flags: ProjectImageFlags,
+    flags: BuildProject,
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let mut stack = selected_stack(flags.selected, files)?;
+    let mut stack = flags.selection.stack(files)?;
     if stack.builds.is_empty() {
         let message = "nothing to build: no service has the key `build`";
         text::findings::print(&[FindingCode::IneffectiveFlag.general(message)]);
         return Ok(());
     }
+    for build in stack.builds.values_mut() {
+        build.value.add_flags(&flags.builder_flags());
+    }
 
     let client = &mut connection.open().await?;
-    let pusher = Pusher::new(client, flags.quiet).await?;
+    let pusher = Pusher::new(client, flags.selection.quiet).await?;
     let mut images = ProjectImages::new(client, &pusher, false);
-    Box::pin(images.build(&mut stack, BuildOutput::Always)).await
+    Box::pin(images.build(&mut stack, BuildOutput::Always)).await?;
+
+    if !flags.build_arg.is_empty() {
+        let finding =
+            FindingCode::IneffectiveFlag.general("`up` builds again, without --build-arg");
+        text::findings::print(&[
+            finding.with_remedy("deploy these images with `swarmctl up --no-build`")
+        ]);
+    }
+    if flags.push {
+        Error::combined(push_to_registries(&stack, flags.selection.quiet)?)?;
+    }
+    Ok(())
 }
 
-/// Builds and pushes the image of a deployed service for `run --build`, and returns its reference.
+/// Pushes the images that this machine has built to their registries.
+pub(super) fn push(flags: &PushProject, files: ProjectFiles) -> Result<(), Error> {
+    let failures = push_to_registries(&flags.selection.stack(files)?, flags.selection.quiet)?;
+    if flags.ignore_push_failures {
+        warn_of(&failures)
+    } else {
+        Error::combined(failures)?
+    }
+    Ok(())
+}
+
+/// Returns the failures.
+fn push_to_registries(stack: &Stack, is_quiet: bool) -> Result<Vec<Error>, Error> {
+    let builds = stack
+        .builds
+        .values()
+        .map(|build| &build.value)
+        .filter(|build| !has_default_name(stack, &build.image));
+    let names = BTreeSet::from_iter(builds.flat_map(Build::names));
+    if names.is_empty() {
+        let message = "nothing to push: no service has both `build` and `image`";
+        text::findings::print(&[FindingCode::IneffectiveFlag.general(message)]);
+        return Ok(Vec::new());
+    }
+
+    let builder = Builder::find()?;
+    let failure = |name| {
+        Some(Error::Failed(format!("cannot push {name}: {}", builder.push(name, is_quiet).err()?)))
+    };
+    Ok(names.into_iter().filter_map(failure).collect())
+}
+
+/// Whether an image is named after a service, because the files give it no name.
+pub(super) fn has_default_name(stack: &Stack, image: &str) -> bool {
+    stack.services.iter().any(|service| compose::default_image(&stack.name, &service.key) == image)
+}
+
+fn warn_of(failures: &[Error]) {
+    let texts = Vec::from_iter(failures.iter().map(ToString::to_string));
+    text::findings::print_all(&FindingCode::ImageUnresolved.for_each_of(&texts));
+}
+
+/// Builds and pushes the image of a deployed service for `run --build` under an older manager, and returns its reference.
 pub(super) async fn build_for_run(
     client: &mut Client,
     files: &ProjectFiles,
@@ -87,40 +216,27 @@ pub(super) async fn build_for_run(
     Ok(image(stack.services[0].spec.task.as_ref()).to_owned())
 }
 
-/// Returns a warning if the cluster has a later version of the image with which a service is deployed.
-pub(super) async fn newer_image(client: &mut Client, spec: &ServiceSpec) -> Option<Finding> {
-    let deployed = cluster_image::reference(image(spec.task.as_ref()))?;
-    let stored = client.stored_images(ImageRequest::default()).await.ok()?;
-
-    // Builds have no tags.
-    let builds =
-        stored.images.iter().filter(|one| one.name == deployed.name && one.tags.is_empty());
-    let newest = builds.max_by_key(|one| one.pushed_at.map(|time| (time.seconds, time.nanos)));
-    if deployed.digest == Some(newest?.digest.as_str()) {
-        return None;
-    }
-
-    let message = format!(
-        "this command uses the deployed image of {}, although a newer build was pushed",
-        spec.name()
-    );
-    let remedy = "to run the current source, add --build";
-    Some(FindingCode::ImageUnused.about(spec.name(), message).with_remedy(remedy))
-}
-
 /// Checks that the registries have the images, and has the next `up` follow their tags. A failed look-up does not stop
 /// the others.
 pub(super) async fn pull(
-    flags: ProjectImageFlags,
+    flags: PullProject,
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let stack = selected_stack(flags.selected, files)?;
+    let stack = flags.selection.stack(files)?;
     let client = &mut connection.open().await?;
     let mut pulled = PulledServices::load(client, &stack.name).await?;
+    let deployed = objects::services(client, &stack.name).await?;
+    let is_wanted = |spec: &&ServiceSpec| match flags.policy {
+        PullPolicy::Always => true,
+        PullPolicy::Missing => {
+            deployed.iter().all(|service| named_image(spec_of(service)) != named_image(spec))
+        }
+        PullPolicy::Never => false,
+    };
 
     let mut errors = Vec::new();
-    for spec in stack.services.iter().map(|service| &service.spec) {
+    for spec in stack.services.iter().map(|service| &service.spec).filter(is_wanted) {
         let named = image(spec.task.as_ref());
         let is_built = stack
             .builds
@@ -132,7 +248,7 @@ pub(super) async fn pull(
 
         match pinning::look_up(client, spec).await {
             Ok(found) => {
-                if !flags.quiet {
+                if !flags.selection.quiet {
                     text::print_line(format!("{}: {}", spec.name(), found.image))?;
                 }
                 pulled.names.insert(spec.name().to_owned());
@@ -142,5 +258,10 @@ pub(super) async fn pull(
     }
 
     pulled.save()?;
-    Error::combined(errors)
+    if flags.ignore_pull_failures {
+        warn_of(&errors)
+    } else {
+        Error::combined(errors)?
+    }
+    Ok(())
 }

@@ -1,23 +1,34 @@
 //! The commands of Docker Compose. They work on the project of the current folder, and know its services by their
 //! keys in the files.
 
+mod config;
+mod containers;
+mod copy;
 mod down;
+mod exec;
 mod images;
 mod lifecycle;
+mod listings;
+mod logs;
 mod order;
 mod own_volumes;
+mod processes;
 mod ps;
+mod run;
 mod scope;
-mod streams;
+mod stop_manner;
 mod target;
 mod up;
 mod volumes;
+mod wait;
 
 use clap::{Args, Subcommand};
 use swarm_client::Error;
 
-use super::{files::ProjectFiles, transition::Transition};
-use crate::{connection::Connection, task::ps::PsOptions};
+use self::lifecycle::{start, stop};
+pub(crate) use self::{config::ShowConfig, processes::list_processes};
+use super::files::ProjectFiles;
+use crate::connection::{Connection, socket_without_letter};
 
 /// The commands for a project, in the order of the help.
 #[derive(Subcommand)]
@@ -27,35 +38,53 @@ pub(crate) enum ProjectCommand {
     /// Remove the Compose project of this folder, or some of its services, from the cluster; volumes stay
     Down(down::DownProject),
     /// List the tasks (containers) of the project
-    Ps {
-        #[command(flatten)]
-        services: ServiceKeys,
-        /// Include the tasks that were replaced or have ended
-        #[arg(short, long)]
-        all: bool,
-        #[command(flatten)]
-        options: PsOptions,
-    },
+    Ps(ps::ListTasks),
     /// Show the logs of the project
-    Logs(streams::ProjectLogs),
+    Logs(logs::ProjectLogs),
     /// Run a command in a running task of the project
-    Exec(streams::ExecInProject),
-    /// Run a command in a new task of a deployed service of the project
-    Run(streams::RunInProject),
-    /// Replace the tasks of the project with new tasks; changes to the compose files are not applied
-    Restart(SelectedServices),
+    Exec(exec::ExecInProject),
+    /// Run a command in a new task with the settings of a service of the project
+    Run(run::RunInProject),
+    /// Copy files between this machine and the containers of a service
+    Cp(copy::CopyFiles),
+    /// Replace the tasks of the project with new tasks; edited mounted files arrive, but changes to the compose files do not
+    Restart(start::RestartProject),
     /// Stop the services of the project; `start` or `up` brings them back
-    Stop(SelectedServices),
-    /// Start the services of the project that were stopped or have ended
-    Start(SelectedServices),
+    Stop(stop::StopProject),
+    /// Stop the services of the project at once, or send their containers a signal
+    #[command(arg = socket_without_letter())]
+    Kill(stop::KillProject),
+    /// Start the services of the project that were stopped or have ended, and their dependencies
+    Start(start::StartProject),
+    /// Deploy the services of the project without starting them
+    Create(up::UpProject),
+    /// Remove the stopped services of the project; volumes stay
+    #[command(arg = socket_without_letter())]
+    Rm(down::RemoveStopped),
+    /// Deploy services of the project with other numbers of replicas
+    Scale(up::ScaleProject),
+    /// Wait until the containers of services have ended
+    Wait(wait::AwaitServices),
     /// Build the images of the project and send them to the cluster, without deploying them
-    Build(images::ProjectImageFlags),
+    Build(images::BuildProject),
     /// Look up the images of the project, so that the next `up` on this machine deploys their newest versions
-    Pull(images::ProjectImageFlags),
+    Pull(images::PullProject),
+    /// Push the built images of the project to their registries
+    Push(images::PushProject),
+    /// List the Compose projects of the cluster
+    Ls(listings::ListProjects),
+    /// List the deployed images of the project
+    Images(listings::ListOfServices),
+    /// List the volumes of the project
+    Volumes(listings::ListOfServices),
+    /// Print the published address of a port of a service
+    Port(listings::ShowPort),
+    /// Show the processor time and memory that the tasks of the project use
+    Stats(listings::ShowUsage),
 }
 
 /// The services that a command names.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct ServiceKeys {
     /// Services, as the compose file names them [default: all]
     #[arg(value_name = "SERVICE")]
@@ -77,24 +106,31 @@ pub(crate) async fn run_in_project(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let change = async |selected: SelectedServices, files: ProjectFiles, transition| {
-        let files = files.followed_by(selected.files);
-        Box::pin(lifecycle::run(transition, files, &selected.services.keys, connection)).await
-    };
-
     match command {
         ProjectCommand::Up(flags) => Box::pin(up::run(flags, files, connection)).await,
         ProjectCommand::Down(flags) => Box::pin(down::run(flags, files, connection)).await,
-        ProjectCommand::Ps { services, all, options } => {
-            Box::pin(ps::run(files, &services.keys, all, &options, connection)).await
-        }
-        ProjectCommand::Logs(flags) => Box::pin(streams::logs(flags, files, connection)).await,
-        ProjectCommand::Exec(flags) => Box::pin(streams::exec(flags, files, connection)).await,
-        ProjectCommand::Run(flags) => Box::pin(streams::run(flags, files, connection)).await,
-        ProjectCommand::Restart(selected) => change(selected, files, Transition::Restart).await,
-        ProjectCommand::Stop(selected) => change(selected, files, Transition::Stop).await,
-        ProjectCommand::Start(selected) => change(selected, files, Transition::Start).await,
+        ProjectCommand::Ps(flags) => Box::pin(ps::run(flags, files, connection)).await,
+        ProjectCommand::Logs(flags) => Box::pin(logs::run(flags, files, connection)).await,
+        ProjectCommand::Exec(flags) => Box::pin(exec::exec(flags, files, connection)).await,
+        ProjectCommand::Run(flags) => Box::pin(run::run(flags, files, connection)).await,
+        ProjectCommand::Cp(flags) => Box::pin(copy::run(flags, files, connection)).await,
+        ProjectCommand::Restart(flags) => Box::pin(start::restart(flags, files, connection)).await,
+        ProjectCommand::Stop(flags) => Box::pin(stop::stop(flags, files, connection)).await,
+        ProjectCommand::Kill(flags) => Box::pin(stop::kill(flags, files, connection)).await,
+        ProjectCommand::Start(flags) => Box::pin(start::start(flags, files, connection)).await,
+        ProjectCommand::Create(flags) => Box::pin(up::create(flags, files, connection)).await,
+        ProjectCommand::Rm(flags) => Box::pin(down::remove_stopped(flags, files, connection)).await,
+        ProjectCommand::Scale(flags) => Box::pin(up::scale(flags, files, connection)).await,
+        ProjectCommand::Wait(flags) => Box::pin(wait::run(flags, files, connection)).await,
         ProjectCommand::Build(flags) => Box::pin(images::build(flags, files, connection)).await,
         ProjectCommand::Pull(flags) => Box::pin(images::pull(flags, files, connection)).await,
+        ProjectCommand::Images(flags) => Box::pin(listings::images(flags, files, connection)).await,
+        ProjectCommand::Volumes(flags) => {
+            Box::pin(listings::volumes(flags, files, connection)).await
+        }
+        ProjectCommand::Port(flags) => Box::pin(listings::port(flags, files, connection)).await,
+        ProjectCommand::Stats(flags) => Box::pin(listings::stats(flags, files, connection)).await,
+        ProjectCommand::Push(flags) => images::push(&flags, files),
+        ProjectCommand::Ls(flags) => Box::pin(listings::projects(flags, connection)).await,
     }
 }

@@ -2,15 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::{swarm::GetStackRequest, wire::Service};
+use protocol::{compose_project::restarts_with, swarm::GetStackRequest, wire::Service};
 use swarm_client::object::service::name;
 
 use super::target::DeployedProject;
 use crate::stack::files::ProjectFiles;
 
-/// The names of the services that each service depends on.
+/// How the services depend on each other, by their full names.
 #[derive(Default)]
-pub(super) struct DependencyGraph(BTreeMap<String, BTreeSet<String>>);
+pub(super) struct DependencyGraph {
+    dependencies: Edges,
+    /// The services that depend on each one with `restart: true`.
+    followers: Edges,
+}
+
+type Edges = BTreeMap<String, BTreeSet<String>>;
 
 impl DependencyGraph {
     /// Reads the dependencies of a project. The newest revision lacks those of services that its deployment has left
@@ -25,14 +31,38 @@ impl DependencyGraph {
             }
         }
 
-        for service in files.stack_without_warnings().into_iter().flat_map(|stack| stack.services) {
+        let in_files = files
+            .with_all_profiles()
+            .stack_without_warnings()
+            .or_else(|_| files.stack_without_warnings());
+        for service in in_files.into_iter().flat_map(|stack| stack.services) {
             graph.add(service.spec.name(), service.depends_on.into_keys());
+        }
+
+        for spec in project.services.iter().filter_map(|service| service.spec.as_ref()) {
+            for followed in restarts_with(spec).filter(|_| !spec.is_stopped()) {
+                graph
+                    .followers
+                    .entry(followed.to_owned())
+                    .or_default()
+                    .insert(spec.name().to_owned());
+            }
         }
         graph
     }
 
     fn add(&mut self, service: &str, dependencies: impl Iterator<Item = String>) {
-        self.0.entry(service.to_owned()).or_default().extend(dependencies);
+        self.dependencies.entry(service.to_owned()).or_default().extend(dependencies);
+    }
+
+    /// Returns the names of some services, and of all that they depend on.
+    pub(super) fn with_dependencies(&self, services: &[Service]) -> BTreeSet<String> {
+        reachable(&self.dependencies, services)
+    }
+
+    /// Returns the names of some services, and of all that restart with them.
+    pub(super) fn with_followers(&self, services: &[Service]) -> BTreeSet<String> {
+        reachable(&self.followers, services)
     }
 
     /// Groups services into levels, each of which depends only on earlier levels. The services of a cycle and those
@@ -43,7 +73,7 @@ impl DependencyGraph {
             let names =
                 BTreeSet::from_iter(remaining.iter().map(|service| name(service).to_owned()));
             let is_ready = |service: &Service| {
-                self.0.get(name(service)).is_none_or(|needed| needed.is_disjoint(&names))
+                self.dependencies.get(name(service)).is_none_or(|needed| needed.is_disjoint(&names))
             };
 
             let (ready, waiting): (Vec<_>, Vec<_>) = remaining.into_iter().partition(is_ready);
@@ -56,6 +86,17 @@ impl DependencyGraph {
         }
         levels
     }
+}
+
+fn reachable(edges: &Edges, from: &[Service]) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    let mut open = Vec::from_iter(from.iter().map(name));
+    while let Some(next) = open.pop() {
+        if found.insert(next.to_owned()) {
+            open.extend(edges.get(next).into_iter().flatten().map(String::as_str));
+        }
+    }
+    found
 }
 
 #[cfg(test)]

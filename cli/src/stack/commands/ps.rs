@@ -1,50 +1,131 @@
 //! `swarmctl ps`: the tasks of a project that should run, and why they do not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::wire::{Task, TaskState};
-use rollout::health::TaskCondition;
+use clap::{Args, ValueEnum};
+use protocol::wire::{Service, Task, TaskState};
+use rollout::health::{ObstacleKind, TaskCondition};
 use swarm_client::{
-    Error,
-    object::task::{created, is_wanted, states},
+    Client, Error,
+    object::task::{created, is_wanted, state},
 };
 
-use super::target::DeployedProject;
+use super::{ServiceKeys, target::DeployedProject};
 use crate::{
     connection::Connection,
-    stack::{files::ProjectFiles, objects},
+    stack::files::ProjectFiles,
     task::ps::{self, PsOptions},
+    text::{self, Page},
 };
 
-/// Lists the tasks of a project that should run, or with `with_ended` all.
-pub(super) async fn run(
-    files: ProjectFiles,
-    keys: &[String],
-    with_ended: bool,
-    options: &PsOptions,
-    connection: &Connection,
-) -> Result<(), Error> {
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
-
-    if !with_ended && options.is_plain_table() {
-        let services = project.selected(keys)?;
-        let tasks = objects::tasks(&mut project.client, &services).await?;
-        return ps::print_tasks(&mut project.client, options, wanted_and_failed(&tasks)).await;
-    }
-
-    let service_ids = project.service_ids(keys)?;
-    ps::print(&mut project.client, options, |filters| {
-        filters.service_ids = service_ids;
-        if !with_ended && filters.desired_states.is_empty() {
-            filters.desired_states = states(|desired| desired <= TaskState::Complete);
-        }
-    })
-    .await
+/// `swarmctl ps`.
+#[derive(Args)]
+pub(crate) struct ListTasks {
+    #[command(flatten)]
+    selected: ServiceKeys,
+    /// Include the tasks that were replaced or have ended, and those of runs
+    #[arg(short, long)]
+    all: bool,
+    /// Include the services that are not in the compose files
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    orphans: Option<bool>,
+    /// Print only the names of the services
+    #[arg(long)]
+    services: bool,
+    /// List only the replicas with this status, as does --filter status=STATUS
+    #[arg(long, value_enum)]
+    status: Vec<ContainerStatus>,
+    #[command(flatten)]
+    options: PsOptions,
 }
 
-/// Returns the tasks that should run. For a replica that does not run, it adds the last task that has ended, if that has
-/// failed or has completed a job.
-fn wanted_and_failed(tasks: &[Task]) -> Vec<Task> {
+/// The states of containers under Compose.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ContainerStatus {
+    Created,
+    Running,
+    Restarting,
+    Exited,
+}
+
+impl ContainerStatus {
+    fn of(task: &Task) -> Self {
+        let condition = TaskCondition::of(task);
+        if condition.has_ended() {
+            Self::Exited
+        } else if condition.is_held_by(ObstacleKind::BetweenStarts) {
+            Self::Restarting
+        } else if state(task) < TaskState::Starting {
+            Self::Created
+        } else {
+            Self::Running
+        }
+    }
+}
+
+/// Lists the tasks of a project that should run, or those that the flags select.
+pub(super) async fn run(
+    mut flags: ListTasks,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    for value in flags.options.take_filters("status") {
+        let unknown = |_| Error::usage("the status is one of created, running, restarting, exited");
+        flags.status.push(ContainerStatus::from_str(&value, false).map_err(unknown)?);
+    }
+
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut services = project.selected(&flags.selected.keys)?;
+    if flags.orphans == Some(false) {
+        services.retain(|service| project.defined_keys.contains(project.key_of(service)));
+    }
+    if flags.all && !flags.services {
+        services.extend(project.runs_of(&services).await?);
+    }
+
+    let tasks = flags.tasks(&mut project.client, &services).await?;
+    if !flags.services {
+        return ps::print_tasks(&mut project.client, &flags.options, tasks).await;
+    }
+
+    let listed = BTreeSet::from_iter(tasks.iter().map(|task| &task.service_id));
+    services.retain(|service| listed.contains(&service.id));
+    text::print(&Page::of_lines(services.iter().map(|service| project.key_of(service))))
+}
+
+impl ListTasks {
+    async fn tasks(&self, client: &mut Client, services: &[Service]) -> Result<Vec<Task>, Error> {
+        // Without an ID, the filter would match every task.
+        if services.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut filters = self.options.filters(client).await?;
+        filters.service_ids = services.iter().map(|service| service.id.clone()).collect();
+        let with_ended = self.all || !filters.desired_states.is_empty();
+        let mut tasks = client.tasks(filters).await?;
+
+        if !self.status.is_empty() {
+            tasks = current_tasks(&tasks);
+            tasks.retain(|task| self.status.contains(&ContainerStatus::of(task)));
+        } else if !with_ended && self.options.is_plain_table() && !self.services {
+            tasks = wanted_and_failed(&tasks);
+        } else if !with_ended {
+            tasks.retain(is_wanted);
+        }
+        Ok(tasks)
+    }
+}
+
+/// Returns the task that stands for the container of each replica: one that should run, or else the newest.
+pub(super) fn current_tasks(tasks: &[Task]) -> Vec<Task> {
+    let current = |replica: Vec<&Task>| {
+        replica.into_iter().min_by_key(|task| (!is_wanted(task), created(task))).cloned()
+    };
+    by_replica(tasks).filter_map(current).collect()
+}
+
+fn by_replica(tasks: &[Task]) -> impl Iterator<Item = Vec<&Task>> {
     let mut replicas = BTreeMap::<_, Vec<&Task>>::new();
     for task in tasks {
         // The tasks of global services have no slot.
@@ -52,8 +133,14 @@ fn wanted_and_failed(tasks: &[Task]) -> Vec<Task> {
         replicas.entry((&task.service_id, task.slot, node_id)).or_default().push(task);
     }
 
+    replicas.into_values()
+}
+
+/// Returns the tasks that should run. For a replica that does not run, it adds the last task that has ended, if that has
+/// failed or has completed a job.
+fn wanted_and_failed(tasks: &[Task]) -> Vec<Task> {
     let mut listed = Vec::new();
-    for of_replica in replicas.into_values() {
+    for of_replica in by_replica(tasks) {
         let (ended, mut shown): (Vec<_>, Vec<_>) =
             of_replica.into_iter().partition(|task| TaskCondition::of(task).has_ended());
         shown.retain(|task| is_wanted(task));

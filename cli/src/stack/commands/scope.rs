@@ -57,7 +57,7 @@ impl RemovalScope<'_> {
     }
 
     /// Returns the deployed services that the files of `-f` neither define, nor are known to have defined.
-    fn services_of_other_files(
+    pub(super) fn services_of_other_files(
         &self,
         project: &DeployedProject,
         record: &ProjectData,
@@ -75,8 +75,8 @@ impl RemovalScope<'_> {
 
         // With -p, the files need not be readable if the record says enough.
         if !others.is_empty() {
-            let defined = self.files.load()?;
-            for key in defined.service_keys() {
+            let defined = self.files.outline()?;
+            for key in defined.iter().flat_map(|defined| defined.service_keys()) {
                 others.remove(&compose::project_service_name(&project.name, key));
             }
         }

@@ -1,12 +1,20 @@
 //! Finds the deployed services of a project by their keys in the compose file.
 
+use std::collections::BTreeSet;
+
 use compose::project_service_name;
-use protocol::wire::Service;
+use protocol::{
+    compose_project::PRE_START_LABEL,
+    features::COMPOSE_COMMANDS,
+    wire::{ListServicesRequest, RemoveServiceRequest, Service, Task},
+};
 use swarm_client::{Client, Error, object::service::name};
+use tonic::Code;
 
 use crate::{
     connection::Connection,
-    stack::{files::ProjectFiles, objects, project::is_compose},
+    stack::{files::ProjectFiles, objects, project::is_compose, transition::spec_of},
+    text,
 };
 
 /// A project in the cluster.
@@ -15,6 +23,8 @@ pub(super) struct DeployedProject {
     pub(super) name: String,
     /// Sorted by name. None if the project is not deployed.
     pub(super) services: Vec<Service>,
+    /// The keys of all services in the files. None if there are no files, or if they cannot be read.
+    pub(super) defined_keys: BTreeSet<String>,
 }
 
 impl DeployedProject {
@@ -31,15 +41,33 @@ impl DeployedProject {
                  such as `swarmctl stack rm {name}`"
             )));
         }
-        Ok(Self { client, name, services })
+
+        let outline = files.outline().ok().flatten();
+        let defined_keys =
+            outline.iter().flat_map(|project| project.service_keys().cloned()).collect();
+        Ok(Self { client, name, services, defined_keys })
+    }
+
+    /// Reads the services again.
+    pub(super) async fn refresh(&mut self) -> Result<(), Error> {
+        self.services = objects::services(&mut self.client, &self.name).await?;
+        Ok(())
+    }
+
+    pub(super) async fn tasks(&mut self) -> Result<Vec<Task>, Error> {
+        objects::tasks(&mut self.client, &self.services).await
+    }
+
+    /// Returns the service with a full name.
+    pub(super) fn named(&self, wanted: &str) -> Option<&Service> {
+        self.services.iter().find(|service| name(service) == wanted)
     }
 
     /// Returns the service with a key. Its full name, which listings show, is accepted too.
     pub(super) fn service(&self, key: &str) -> Result<&Service, Error> {
         self.check_deployed()?;
 
-        let named = |wanted: &str| self.services.iter().find(|service| name(service) == wanted);
-        named(&project_service_name(&self.name, key)).or_else(|| named(key)).ok_or_else(|| {
+        self.named(&project_service_name(&self.name, key)).or_else(|| self.named(key)).ok_or_else(|| {
             let keys = objects::listed(self.services.iter().map(|one| self.key_of(one)).collect());
             Error::Failed(format!(
                 "project {} has no deployed service {key}: name one of {keys}, or deploy it with \
@@ -49,15 +77,79 @@ impl DeployedProject {
         })
     }
 
-    /// Returns the services with these keys, or all if there are no keys.
+    /// Returns the services with these keys and the jobs of their hooks, or all if there are no keys. As under Compose, a
+    /// service of the files need not be deployed.
     pub(super) fn selected(&self, keys: &[String]) -> Result<Vec<Service>, Error> {
-        self.check_deployed()?;
+        if let Err(absence) = self.check_deployed() {
+            if self.defined_keys.is_empty() {
+                return Err(absence);
+            }
+            text::report_line(absence);
+        }
         if keys.is_empty() {
             return Ok(self.services.clone());
         }
 
-        let named: Vec<_> = keys.iter().map(|key| self.service(key)).collect::<Result<_, _>>()?;
-        Ok(self.services.iter().filter(|service| named.contains(service)).cloned().collect())
+        let mut names = BTreeSet::new();
+        for key in keys {
+            match self.service(key) {
+                Ok(service) => drop(names.insert(name(service))),
+                Err(_) if self.defined_keys.contains(key) => {}
+                Err(unknown) => return Err(unknown),
+            }
+        }
+
+        let is_named = |service: &&Service| {
+            names.contains(name(service))
+                || hook_owner(service).is_some_and(|owner| names.contains(owner))
+        };
+        Ok(self.services.iter().filter(is_named).cloned().collect())
+    }
+
+    /// Returns the one-off jobs that were made from some services.
+    pub(super) async fn runs_of(&mut self, services: &[Service]) -> Result<Vec<Service>, Error> {
+        let mut all = self
+            .client
+            .control
+            .list_services(ListServicesRequest::default())
+            .await?
+            .into_inner()
+            .services;
+        all.retain(|job| {
+            job.runs().is_some_and(|runs| services.iter().any(|source| source.id == runs.source_id))
+        });
+        Ok(all)
+    }
+
+    /// Removes those of them that have ended.
+    pub(super) async fn remove_ended_runs(&mut self, services: &[Service]) -> Result<(), Error> {
+        for job in self
+            .runs_of(services)
+            .await?
+            .into_iter()
+            .filter(|job| job.runs().is_some_and(|runs| !runs.results.is_empty()))
+        {
+            match self
+                .client
+                .control
+                .remove_service(RemoveServiceRequest { service_id: job.id })
+                .await
+            {
+                // The leader removes the run of an admin later, and may just have removed this one.
+                Err(status) if matches!(status.code(), Code::NotFound | Code::PermissionDenied) => {
+                }
+                answer => drop(answer?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether every manager knows runs from files, and stops of services that have no fixed number of replicas.
+    pub(super) async fn has_recent_managers(&mut self) -> Result<bool, Error> {
+        let nodes = self.client.all_nodes().await?;
+        Ok(!nodes
+            .iter()
+            .any(|node| node.manager_status.is_some() && node.lacks_feature(COMPOSE_COMMANDS)))
     }
 
     /// Returns the IDs of the services with these keys, or of all if there are no keys.
@@ -65,13 +157,20 @@ impl DeployedProject {
         Ok(self.selected(keys)?.into_iter().map(|service| service.id).collect())
     }
 
-    /// Returns the name of a service without that of the project.
-    fn key_of<'s>(&self, service: &'s Service) -> &'s str {
+    /// Returns the key of a service in the files, or else its name without that of the project.
+    pub(super) fn key_of<'s>(&'s self, service: &'s Service) -> &'s str {
         let full_name = name(service);
-        full_name.strip_prefix(&format!("{}_", self.name)).unwrap_or(full_name)
+        match self
+            .defined_keys
+            .iter()
+            .find(|key| project_service_name(&self.name, key) == full_name)
+        {
+            Some(key) => key,
+            None => full_name.strip_prefix(&format!("{}_", self.name)).unwrap_or(full_name),
+        }
     }
 
-    fn check_deployed(&self) -> Result<(), Error> {
+    pub(super) fn check_deployed(&self) -> Result<(), Error> {
         if !self.services.is_empty() {
             return Ok(());
         }
@@ -81,4 +180,9 @@ impl DeployedProject {
             self.name
         )))
     }
+}
+
+/// Returns the full name of the service whose `pre_start` hook a job is.
+pub(super) fn hook_owner(job: &Service) -> Option<&str> {
+    spec_of(job).label(PRE_START_LABEL)
 }

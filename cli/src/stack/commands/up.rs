@@ -1,25 +1,35 @@
-//! `swarmctl up`: `stack deploy --compose` under the flags of Compose.
+//! `swarmctl up`, `create` and `scale`: `stack deploy --compose` under the flags of Compose.
 
 use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
-use compose::{Dependencies, StackService};
+use compose::{Condition, Dependencies, Stack, StackService};
+use protocol::finding::FindingCode;
+use rollout::health::is_active;
 use swarm_client::Error;
 
-use super::ServiceKeys;
+use super::{
+    ServiceKeys,
+    lifecycle::start::ServiceStart,
+    order::DependencyGraph,
+    stop_manner::{StopTimeout, with_manner},
+    target::DeployedProject,
+};
 use crate::{
     connection::Connection,
     stack::{
         deploy::deploy_stack,
         files::{ProjectFiles, without_refusals},
         images::ImageResolution,
-        options::DeployOptions,
+        options::{BuildPolicy, DeployOptions},
+        transition::{Transition, spec_of},
     },
+    text,
     value::Invalid,
 };
 
 /// `swarmctl up`.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct UpProject {
     #[command(flatten)]
     files: ProjectFiles,
@@ -37,6 +47,20 @@ pub(crate) struct UpProject {
     /// Replace the tasks even if nothing has changed
     #[arg(long)]
     force_recreate: bool,
+    /// Also replace the tasks of the dependencies of the named services
+    #[arg(long)]
+    always_recreate_deps: bool,
+    /// Only start and scale the services that are deployed, even if their files have changed
+    #[arg(long, conflicts_with_all = ["force_recreate", "always_recreate_deps", "renew_anon_volumes", "dry_run"])]
+    no_recreate: bool,
+    /// Deploy the services as stopped; running services are left as they are
+    #[arg(long)]
+    no_start: bool,
+    /// Show only the errors of builds
+    #[arg(long)]
+    quiet_build: bool,
+    #[command(flatten)]
+    timeout: StopTimeout,
     /// Start the services with empty anonymous volumes; the old data is kept in volumes named NAME.before-ID
     #[arg(short = 'V', long, conflicts_with = "rollback_on_failure")]
     renew_anon_volumes: bool,
@@ -53,14 +77,36 @@ pub(crate) struct UpProject {
     options: DeployOptions,
 }
 
+/// `swarmctl scale`.
+#[derive(Args)]
+pub(crate) struct ScaleProject {
+    /// Services, and their replicas until the next `up`
+    #[arg(required = true, value_name = "SERVICE=REPLICAS")]
+    services: Vec<ServiceReplicas>,
+    /// Do not deploy the dependencies of the services
+    #[arg(long)]
+    no_deps: bool,
+}
+
 #[derive(Clone, Copy, ValueEnum)]
-enum PullPolicy {
+pub(super) enum PullPolicy {
     /// For every service; a service is updated if its tag now points to another image
     Always,
     /// Only for new services, and for services whose image has changed in the compose files
+    #[value(alias = "policy", alias = "build")]
     Missing,
     /// Never; services keep the digests that they have
     Never,
+}
+
+impl From<PullPolicy> for ImageResolution {
+    fn from(policy: PullPolicy) -> Self {
+        match policy {
+            PullPolicy::Always => Self::Always,
+            PullPolicy::Missing => Self::Changed,
+            PullPolicy::Never => Self::Never,
+        }
+    }
 }
 
 /// A value of `--scale`.
@@ -80,38 +126,180 @@ impl FromStr for ServiceReplicas {
     }
 }
 
-/// Deploys a project, or some of its services.
-pub(super) async fn run(
+/// Deploys some services with other numbers of replicas.
+pub(super) async fn scale(
+    flags: ScaleProject,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let keys = flags.services.iter().map(|service| service.key.clone()).collect();
+    let mut up = UpProject {
+        services: ServiceKeys { keys },
+        scale: flags.services,
+        no_deps: flags.no_deps,
+        ..Default::default()
+    };
+    up.options.builds = BuildPolicy::Missing;
+
+    Box::pin(run(up, files, connection)).await
+}
+
+/// Deploys services without starting them.
+pub(super) async fn create(
     flags: UpProject,
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let keys = &flags.services.keys;
-    let files = files.followed_by(flags.files);
-    let stack = files.stack_for(keys, |project| {
-        flags.scale.iter().try_for_each(|scale| project.set_replicas(&scale.key, scale.replicas))
-    })?;
-    let mut stack = without_refusals(stack)?;
-    stack.select(keys, if flags.no_deps { Dependencies::Excluded } else { Dependencies::Included });
+    Box::pin(run(UpProject { no_start: true, ..flags }, files, connection)).await
+}
 
-    let mut options = flags.options;
-    options.skips_builds = flags.no_build;
-    options.is_named = files.has_project_name();
-    options.is_disposable = flags.disposable;
-    // As in Compose, the dependencies of named services keep their tasks.
-    let is_named = |service: &&StackService| keys.is_empty() || keys.contains(&service.key);
-    let named = stack.services.iter().filter(is_named).map(|service| &service.spec);
-    if flags.force_recreate {
-        options.recreated = named.clone().map(|spec| spec.name().to_owned()).collect();
-    }
-    if flags.renew_anon_volumes {
-        options.renewed = named.map(|spec| spec.name().to_owned()).collect();
-    }
-    options.pull = flags.pull.map(|policy| match policy {
-        PullPolicy::Always => ImageResolution::Always,
-        PullPolicy::Missing => ImageResolution::Changed,
-        PullPolicy::Never => ImageResolution::Never,
-    });
+/// Deploys a project, or some of its services.
+pub(super) async fn run(
+    mut flags: UpProject,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let files = files.followed_by(flags.files.clone());
+    let mut stack = flags.selected_stack(&files)?;
+    flags.complete_options(&stack, &files);
 
-    Box::pin(deploy_stack(stack, options, connection)).await
+    if flags.no_start {
+        Box::pin(flags.stop_in_advance(&mut stack, &files, connection)).await?;
+    } else if flags.no_recreate {
+        Box::pin(flags.start_deployed(&mut stack, &files, connection)).await?;
+    }
+
+    let is_real = !flags.options.manner.dry_run;
+    let removes_runs = is_real && flags.options.prune == Some(true);
+    let deployment = Box::pin(deploy_stack(stack, flags.options, connection));
+    if is_real && flags.timeout.is_set() {
+        let project = Box::pin(DeployedProject::open(&files, connection)).await?;
+        with_manner(project.client, &project.services, flags.timeout.manner(), deployment).await?;
+    } else {
+        deployment.await?;
+    }
+
+    if removes_runs {
+        let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+        project.remove_ended_runs(&project.services.clone()).await?;
+    }
+    Ok(())
+}
+
+impl UpProject {
+    fn selected_stack(&self, files: &ProjectFiles) -> Result<Stack, Error> {
+        let keys = &self.services.keys;
+        let stack = files.stack_for(keys, |project| {
+            self.scale.iter().try_for_each(|scale| project.set_replicas(&scale.key, scale.replicas))
+        })?;
+
+        let mut stack = without_refusals(stack)?;
+        stack.select(
+            keys,
+            if self.no_deps { Dependencies::Excluded } else { Dependencies::Included },
+        );
+        Ok(stack)
+    }
+
+    /// Adds the flags that `stack deploy` lacks to the options of the deployment.
+    fn complete_options(&mut self, stack: &Stack, files: &ProjectFiles) {
+        let options = &mut self.options;
+        options.is_named = files.has_project_name();
+        options.is_disposable = self.disposable;
+        options.has_quiet_builds = self.quiet_build;
+        options.pull = self.pull.map(Into::into);
+
+        if self.no_build {
+            options.builds = BuildPolicy::Nothing;
+        }
+        if options.prune.is_none() && files.has_switch("COMPOSE_REMOVE_ORPHANS") {
+            options.prune = Some(true);
+        }
+        if self.no_start {
+            options.manner = options.manner.detached();
+        } else if self.timeout.is_set() {
+            // The timeout lasts only as long as the command.
+            options.manner = options.manner.waiting();
+        }
+
+        let keys = &self.services.keys;
+        for service in &stack.services {
+            let is_named = keys.is_empty() || keys.contains(&service.key);
+            let is_recreated =
+                if is_named { self.force_recreate } else { self.always_recreate_deps };
+            if is_recreated {
+                options.recreated.insert(service.spec.name().to_owned());
+            }
+            if is_named && self.renew_anon_volumes {
+                options.renewed.insert(service.spec.name().to_owned());
+            }
+        }
+    }
+
+    /// Gives the services of a stack the specs that `stop` would leave. Those that run, and schedules, are left out.
+    async fn stop_in_advance(
+        &self,
+        stack: &mut Stack,
+        files: &ProjectFiles,
+        connection: &Connection,
+    ) -> Result<(), Error> {
+        let mut project = Box::pin(DeployedProject::open(files, connection)).await?;
+        if !project.has_recent_managers().await? {
+            return Err(Error::Failed(
+                "this needs swarmd 0.5.0 on all managers: upgrade them, or use `swarmctl up`"
+                    .to_owned(),
+            ));
+        }
+        let tasks = project.tasks().await?;
+
+        let is_left_out = |service: &StackService| {
+            let deployed = project
+                .named(service.owner_name())
+                .filter(|deployed| !spec_of(deployed).is_placeholder());
+            service.spec.has_schedule()
+                || deployed.is_some_and(|deployed| self.no_recreate || is_active(deployed, &tasks))
+        };
+        for service in stack.services.iter().filter(|service| is_left_out(service)) {
+            let finding =
+                FindingCode::ServiceKept.of_service(service.spec.name(), "is left as it is");
+            text::findings::print(&[finding.with_remedy("deploy it with `swarmctl up`")]);
+        }
+        stack.retain(|service| !is_left_out(service));
+
+        for service in &mut stack.services {
+            service.spec.stop();
+            service
+                .depends_on
+                .values_mut()
+                .for_each(|condition| *condition = Condition::Unconditional);
+        }
+        Ok(())
+    }
+
+    /// Starts and scales the deployed services of a stack with their deployed specs, and leaves only the others in it.
+    async fn start_deployed(
+        &self,
+        stack: &mut Stack,
+        files: &ProjectFiles,
+        connection: &Connection,
+    ) -> Result<(), Error> {
+        let mut project = Box::pin(DeployedProject::open(files, connection)).await?;
+        let find =
+            |name: &str| project.named(name).filter(|deployed| !spec_of(deployed).is_placeholder());
+
+        let mut start = ServiceStart::new(Transition::Start);
+        let mut deployed = Vec::new();
+        for spec in stack.services.iter().map(|service| &service.spec) {
+            deployed.extend(find(spec.name()).cloned());
+            if let Some(replicas) = spec.replicas()
+                && !spec.is_autoscaled()
+            {
+                start.replicas.insert(spec.name().to_owned(), replicas);
+            }
+        }
+        stack.retain(|service| find(service.owner_name()).is_none());
+
+        let graph = Box::pin(DependencyGraph::read(&mut project, files)).await;
+        Box::pin(start.run(&mut project, &graph, deployed)).await
+    }
 }

@@ -44,6 +44,7 @@ impl ProjectVolumes {
         project: &mut DeployedProject,
         files: &ProjectFiles,
         part: Option<&[Service]>,
+        removed_runs: &[Service],
         record: &ProjectData,
         findings: &mut Vec<Finding>,
     ) -> Result<Self, Error> {
@@ -78,7 +79,8 @@ impl ProjectVolumes {
         }
 
         let all = client.control.list_services(ListServicesRequest::default()).await?;
-        let all = all.into_inner().services;
+        let mut all = all.into_inner().services;
+        all.retain(|service| removed_runs.iter().all(|run| run.id != service.id));
         check_no_active_run(&all, removed)?;
         let ended_runs = ended_runs(&all, &stack, removed);
 
@@ -118,17 +120,11 @@ impl ProjectVolumes {
         if self.copies.is_empty() {
             return Ok(());
         }
-        if !io::stdin().is_terminal() {
-            let text = "nothing was removed: add --yes to delete these volumes with their data";
-            return Err(Error::Failed(text.to_owned()));
-        }
-
-        text::report_line("Delete these volumes with their data? [y/N]");
-        let answer = blocking(|| Ok(io::stdin().lines().next())).await?;
-        match answer {
-            Some(Ok(line)) if ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) => Ok(()),
-            Some(_) | None => Err(Error::Failed("nothing was removed".to_owned())),
-        }
+        confirm_removal(
+            "Delete these volumes with their data?",
+            "add --yes to delete these volumes with their data",
+        )
+        .await
     }
 
     /// Deletes the copies. One that cannot be deleted does not stop the rest.
@@ -158,6 +154,20 @@ impl ProjectVolumes {
 
     fn describe(&self, copy: &LocalVolume) -> String {
         format!("volume {} on {}", copy.name, self.nodes.name(&copy.node_id))
+    }
+}
+
+/// Fails unless the user answers a question with yes. `remedy` is for a user without a terminal.
+pub(super) async fn confirm_removal(question: &str, remedy: &str) -> Result<(), Error> {
+    if !io::stdin().is_terminal() {
+        return Err(Error::Failed(format!("nothing was removed: {remedy}")));
+    }
+
+    text::report_line(format!("{question} [y/N]"));
+    let answer = blocking(|| Ok(io::stdin().lines().next())).await?;
+    match answer {
+        Some(Ok(line)) if ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) => Ok(()),
+        Some(_) | None => Err(Error::Failed("nothing was removed".to_owned())),
     }
 }
 

@@ -6,6 +6,7 @@ use futures_util::stream;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::{ImportVolumeRequest, LocalVolume, ProjectFacts, ReplaceCause},
+    wire::ServiceSpec,
 };
 use rollout::plan::{Executor, emptying_import, stop_obstacle};
 use swarm_client::{Client, Error, object::service::name};
@@ -15,7 +16,7 @@ use crate::{
     stack::{
         objects,
         remove::await_stopped,
-        transition::{self, Transition, spec_of},
+        transition::{self, spec_of},
     },
 };
 
@@ -85,9 +86,12 @@ impl OwnRenewals {
         }
         services.retain(|service| !spec_of(service).is_job());
 
-        let needs_rerun = false;
+        let stop = |spec: &mut ServiceSpec| {
+            spec.stop();
+            Ok(())
+        };
         for service in &services {
-            Box::pin(transition::write(client, service, Transition::Stop, needs_rerun)).await?;
+            Box::pin(transition::write(client, service, stop)).await?;
         }
         await_stopped(client, &services).await
     }

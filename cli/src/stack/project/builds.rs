@@ -6,20 +6,23 @@ use compose::{Build, Declared, Stack};
 use protocol::{
     finding::Finding,
     swarm::StoredImage,
-    wire::{Platform, ServiceSpec},
+    wire::{Platform, Service, ServiceSpec},
 };
-use rollout::mounts::can_run;
+use rollout::{compare::named_image, mounts::can_run};
 use swarm_client::{Client, Error, image::PinnedImage};
 
 use super::pack;
-use crate::image::{
-    StoredName,
-    archive::ImageArchive,
-    build_output::BuildOutput,
-    builder::Builder,
-    push::{Pusher, blocking, platform_name, platform_of},
-    saved_images::SavedImages,
-    stored_name,
+use crate::{
+    image::{
+        StoredName,
+        archive::ImageArchive,
+        build_output::BuildOutput,
+        builder::Builder,
+        push::{Pusher, blocking, platform_name, platform_of},
+        saved_images::SavedImages,
+        stored_name,
+    },
+    stack::options::{BuildPolicy, DeployOptions},
 };
 
 /// The images that one command brings into the cluster.
@@ -55,6 +58,31 @@ impl<'p> ProjectImages<'p> {
             used: Vec::new(),
             findings: Vec::new(),
         }
+    }
+
+    /// Builds the images that the flags of a deployment ask for.
+    pub(super) async fn build_as_asked(
+        &mut self,
+        stack: &mut Stack,
+        running: &[Service],
+        options: &DeployOptions,
+    ) -> Result<(), Error> {
+        let output = match options {
+            DeployOptions { has_quiet_builds: true, .. } => BuildOutput::OnlyErrors,
+            DeployOptions { verbose: true, .. } => BuildOutput::Always,
+            _ => BuildOutput::UnlessCached,
+        };
+        let is_skipped = |service: &String, build: &mut Declared<Build>| match options.builds {
+            BuildPolicy::All => false,
+            BuildPolicy::Missing => is_available(service, &build.value.image, running),
+            BuildPolicy::Nothing => true,
+        };
+
+        // Later steps must still know which services have a build.
+        let skipped = Vec::from_iter(stack.builds.extract_if(.., is_skipped));
+        Box::pin(self.build(stack, output)).await?;
+        stack.builds.extend(skipped);
+        Ok(())
     }
 
     /// Gives the services with the key `build` their images. Services with equal builds share one.
@@ -230,4 +258,12 @@ impl<'p> ProjectImages<'p> {
         let name = format!("files/{}", volume.to_lowercase().replace('_', "-"));
         Ok(self.push(name, &archive).await?.pinned())
     }
+}
+
+/// Whether a service is deployed with an image, or the local Docker has it.
+fn is_available(service: &str, image: &String, running: &[Service]) -> bool {
+    let mut specs = running.iter().filter_map(|deployed| deployed.spec.as_ref());
+    let is_deployed = specs.any(|spec| spec.name() == service && named_image(spec) == Some(image));
+
+    is_deployed || Builder::Docker.image_id(image).is_ok()
 }

@@ -65,11 +65,7 @@ impl FactSources<'_> {
             let name = wanted.spec.name();
             let deployed = self.running.iter().find(|deployed| service::name(deployed) == name);
             let deferred_order = self.image_volumes.deferred_orders.get(name).cloned();
-            let mut facts = ServiceFacts {
-                deferred_order,
-                restarts_with: wanted.restarts_with.clone(),
-                ..Default::default()
-            };
+            let mut facts = ServiceFacts { deferred_order, ..Default::default() };
 
             if let Some(deployed) = deployed {
                 facts.set_requested(self.requested_cause(&wanted.spec, deployed, &tasks, findings));

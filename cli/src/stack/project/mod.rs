@@ -51,7 +51,7 @@ use super::{
     options::{DeployOptions, MountFlags},
     rights,
 };
-use crate::image::{build_output::BuildOutput, push::Pusher};
+use crate::image::push::Pusher;
 
 /// What remains to be done for a project with and after its rollout.
 #[derive(Default)]
@@ -120,12 +120,12 @@ pub(super) async fn prepare(
     }
 
     let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
-    if !options.skips_builds {
-        let output = if options.verbose { BuildOutput::Always } else { BuildOutput::UnlessCached };
-        Box::pin(images.build(stack, output)).await?;
-    }
+    Box::pin(images.build_as_asked(stack, running, options)).await?;
     Box::pin(images.find_named(stack, deployed, options)).await?;
     Box::pin(sent_folders.send(&mut images, stack, &plan, running)).await?;
+    if options.is_for_run {
+        sent_folders.check_unmounted(&objects::tasks(images.client, running).await?)?;
+    }
     findings.append(&mut images.findings);
 
     let mut image_volumes = ImageVolumes::default();

@@ -80,8 +80,8 @@ pub(crate) struct CommandSettings {
     /// Working directory of the command [default: the container's working directory]
     #[arg(short, long, value_name = "PATH")]
     workdir: Option<String>,
-    /// Set an environment variable (NAME=VALUE)
-    #[arg(short, long, value_parser = value::assignment)]
+    /// Set an environment variable (NAME=VALUE), or pass on that of this process (NAME)
+    #[arg(short, long, value_parser = value::variable)]
     env: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What a client can do with a container without a program in it: signal it, and copy its files.
+//! What a client can do with a container without a program in it: signal it, list its processes, and copy its files.
 
 use std::{future::pending, time::Duration};
 
@@ -23,7 +23,7 @@ use protocol::{
 use tokio::sync::mpsc;
 
 use super::TaskContainer;
-use crate::CALL_TIMEOUT;
+use crate::{CALL_TIMEOUT, answers};
 
 /// How long a copy may take. The engine can neither show nor stop the container meanwhile.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -51,6 +51,10 @@ impl TaskContainer {
                     send(&output, &self.examine_path(path).await?.encode_to_vec()).await;
                     Ok(())
                 }
+                Operation::ListProcesses(_) => {
+                    send(&output, self.list_processes().await?.as_bytes()).await;
+                    Ok(())
+                }
                 Operation::ReadPath(path) => self.read_path(path, &output).await,
                 Operation::WritePath(path) => self.write_path(path, stdin).await,
             }
@@ -75,6 +79,14 @@ impl TaskContainer {
         let options = Some(KillContainerOptions { signal });
         let kill = |docker: Docker| async move { docker.kill_container(id, options).await };
         Ok(self.node.engine.call(CALL_TIMEOUT, kill).await?)
+    }
+
+    async fn list_processes(&self) -> Result<String, ExecutorError> {
+        let target = format!("/containers/{}/top", self.container_id().await?);
+        let table = crate::read(&self.node.engine, |docker| answers::get(docker, &target)).await?;
+
+        let rows = [&table["Titles"]].into_iter().chain(answers::items(&table["Processes"]));
+        Ok(rows.map(|row| Vec::from_iter(answers::texts(row)).join("\t") + "\n").collect())
     }
 
     async fn examine_path(&self, path: String) -> Result<ContainerPath, ExecutorError> {

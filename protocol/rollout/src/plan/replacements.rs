@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    compose_project::PRE_START_LABEL,
+    compose_project::{PRE_START_LABEL, restarts_with},
     finding::{Finding, FindingCode},
     swarm::{MountedFiles, ProjectFacts, ReplaceCause, ServiceFacts, StackService},
     wire::{Service, ServiceSpec},
@@ -155,7 +155,7 @@ impl CauseSearch<'_> {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {
             Some(facts.requested())
-        } else if facts.restarts_with.iter().any(|name| self.with_new_tasks.contains(name)) {
+        } else if restarts_with(spec).any(|name| self.with_new_tasks.contains(name)) {
             Some(ReplaceCause::RestartedDependency)
         } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
             Some(ReplaceCause::ReplacedNetworkOwner)

@@ -16,10 +16,16 @@ use protocol::{
     container_option::Instruction,
     finding::{Finding, FindingCode},
     swarm::{CompareFolderRequest, FolderComparison, folder_comparison::State},
-    wire::{Service, ServiceSpec},
+    wire::{Service, ServiceSpec, Task},
 };
-use rollout::mounts::{MountPlan, SentFolder};
-use swarm_client::{Client, Error};
+use rollout::{
+    health::TaskCondition,
+    mounts::{MountPlan, SentFolder},
+};
+use swarm_client::{
+    Client, Error,
+    object::task::{is_wanted, service_name},
+};
 
 use self::calls::MergeQuestion;
 use super::{
@@ -124,6 +130,30 @@ impl SentFolders {
                 container
                     .add_instruction(Instruction::FillVolume { volume, image })
                     .map_err(Error::Failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if one of these tasks mounts a folder that is about to change.
+    pub(super) fn check_unmounted(&self, tasks: &[Task]) -> Result<(), Error> {
+        for task in
+            tasks.iter().filter(|task| is_wanted(task) && !TaskCondition::of(task).has_ended())
+        {
+            let is_mounted = |volume: &str| {
+                task.container().is_some_and(|container| {
+                    container.mounts.iter().any(|mount| mount.source == volume)
+                })
+            };
+
+            if let Some((key, _)) =
+                self.sent.iter().find(|(_, question)| is_mounted(&question.request.volume))
+            {
+                return Err(Error::Failed(format!(
+                    "nothing was run, because {key} has changed, and {} runs with its earlier \
+                 files: deploy the change with `swarmctl up` first",
+                    service_name(task)
+                )));
             }
         }
         Ok(())

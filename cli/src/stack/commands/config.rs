@@ -1,0 +1,189 @@
+//! `swarmctl config` without a subcommand: checks the compose files, and prints them or a list of their parts.
+
+use std::{collections::BTreeSet, fs, path::PathBuf};
+
+use clap::{Args, ValueEnum};
+use compose::{Options, Project, Stack};
+use ring::digest::{SHA256, digest};
+use rollout::compare::named_image;
+use serde_json::{Value, json};
+use swarm_client::Error;
+
+use super::ServiceKeys;
+use crate::{
+    stack::files::{ProjectFiles, checked_stack, file_findings},
+    text::{
+        self, Page,
+        table::{Layout, Table},
+    },
+};
+
+#[derive(Args)]
+pub(crate) struct ShowConfig {
+    #[command(flatten)]
+    selected: ServiceKeys,
+    #[command(flatten)]
+    part: ConfigPart,
+    /// Output format [default: yaml]
+    #[arg(long, value_enum)]
+    format: Option<ConfigFormat>,
+    /// Do not check whether the project could be deployed
+    #[arg(long)]
+    no_consistency: bool,
+    /// Leave out the variables from the key `env_file`
+    #[arg(long)]
+    no_env_resolution: bool,
+    /// Leave variables as they are written; implies --no-consistency
+    #[arg(long)]
+    no_interpolate: bool,
+    /// Write to a file instead of standard output
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Only check the files
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// What to print instead of the files.
+#[derive(Args)]
+#[group(multiple = false)]
+struct ConfigPart {
+    /// List the variables that the files can use, with their values
+    #[arg(long)]
+    environment: bool,
+    /// Print a checksum of the keys of these services, separated by commas, or of all with *
+    #[arg(long, value_name = "SERVICES", value_delimiter = ',')]
+    hash: Vec<String>,
+    /// List the images
+    #[arg(long)]
+    images: bool,
+    /// List the models, which a cluster does not run
+    #[arg(long)]
+    models: bool,
+    /// List the networks
+    #[arg(long)]
+    networks: bool,
+    /// List the profiles
+    #[arg(long)]
+    profiles: bool,
+    /// List the services
+    #[arg(long)]
+    services: bool,
+    /// List the variables that the files use, with their defaults
+    #[arg(long)]
+    variables: bool,
+    /// List the volumes
+    #[arg(long)]
+    volumes: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ConfigFormat {
+    Yaml,
+    Json,
+}
+
+impl ShowConfig {
+    pub(crate) fn run(&self, files: &ProjectFiles) -> Result<(), Error> {
+        let hashed = self.part.hash.iter().filter(|key| *key != "*");
+        let keys = Vec::from_iter(self.selected.keys.iter().chain(hashed).cloned());
+        let options = Options {
+            has_only_named: !keys.is_empty(),
+            named_services: keys,
+            keeps_variables: self.no_interpolate || self.part.variables,
+            skips_env_files: self.no_env_resolution,
+            ..files.options()?
+        };
+
+        let project = files.load_with(&options)?;
+        project.check_services(options.named_services.iter().map(String::as_str))?;
+        let mut page = self.page(&project);
+
+        let is_checked = !self.no_consistency && !options.keeps_variables;
+        if is_checked || self.part.images {
+            let name = project.name().expect("a project has a name").to_owned();
+            let stack = checked_stack(project, &name)?;
+            text::findings::print_all(&file_findings(&stack));
+            if self.part.images {
+                page = images(&stack);
+            }
+        }
+
+        match &self.output {
+            _ if self.quiet => Ok(()),
+            Some(path) => fs::write(path, page.as_bytes()).map_err(|error| {
+                Error::Failed(format!("cannot write {}: {error}", path.display()))
+            }),
+            None => text::print(&page),
+        }
+    }
+
+    fn page(&self, project: &Project<'_>) -> Page {
+        match &self.part {
+            ConfigPart { environment: true, .. } => Page::of_lines(
+                project.variables().iter().map(|(name, value)| format!("{name}={value}")),
+            ),
+            ConfigPart { hash, .. } if !hash.is_empty() => checksums(project, hash),
+            ConfigPart { models: true, .. } => Page::of_lines(models(project)),
+            ConfigPart { networks: true, .. } => Page::of_lines(project.network_keys()),
+            ConfigPart { profiles: true, .. } => Page::of_lines(project.profiles()),
+            ConfigPart { services: true, .. } => Page::of_lines(project.keys("services")),
+            ConfigPart { variables: true, .. } => variables(project, self.format),
+            ConfigPart { volumes: true, .. } => Page::of_lines(project.keys("volumes")),
+            _ if self.format == Some(ConfigFormat::Json) => {
+                Page::of_document(format!("{:#}\n", project.to_json()))
+            }
+            _ => Page::of_document(project.to_yaml()),
+        }
+    }
+}
+
+fn images(stack: &Stack) -> Page {
+    Page::of_lines(BTreeSet::from_iter(
+        stack.services.iter().filter_map(|service| named_image(&service.spec)),
+    ))
+}
+
+fn models(project: &Project<'_>) -> Vec<String> {
+    let all = &project.to_json()["models"];
+    project
+        .keys("models")
+        .iter()
+        .filter_map(|key| all[key]["model"].as_str())
+        .map(str::to_owned)
+        .collect()
+}
+
+fn checksums(project: &Project<'_>, wanted: &[String]) -> Page {
+    let mut keys = project.keys("services");
+    keys.retain(|key| wanted.iter().any(|wanted| wanted == key || wanted == "*"));
+
+    Page::of_lines(keys.iter().map(|key| {
+        let checksum = digest(&SHA256, project.service_yaml(key).unwrap_or_default().as_bytes());
+        let digits = String::from_iter(checksum.as_ref().iter().map(|byte| format!("{byte:02x}")));
+        format!("{key} {digits}")
+    }))
+}
+
+/// Returns a table, or with any format JSON, which is also YAML.
+fn variables(project: &Project<'_>, format: Option<ConfigFormat>) -> Page {
+    let uses = project.variable_uses();
+    if format.is_none() {
+        let mut table = Table::new(&["Name", "Required", "Default", "Alternative"]);
+        for (name, used) in &uses {
+            table.row(&[name, &used.is_required.to_string(), &used.default, &used.alternative]);
+        }
+        return table.align(Layout::LIST);
+    }
+
+    let by_name = Value::from_iter(uses.iter().map(|(name, used)| {
+        let fields = json!({
+            "Name": name,
+            "Required": used.is_required,
+            "DefaultValue": used.default,
+            "PresenceValue": used.alternative,
+        });
+        (name, fields)
+    }));
+    Page::of_document(format!("{by_name:#}\n"))
+}

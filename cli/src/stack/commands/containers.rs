@@ -1,0 +1,106 @@
+//! Finds the containers of a project, and has their nodes operate on them.
+
+use std::io::{self, Read, Write};
+
+use protocol::{
+    exec::DATA_BYTES_MAX,
+    features::COMPOSE_COMMANDS,
+    swarm::{
+        ExecInput, ExecStart, exec_client::ExecClient, exec_input::Input, exec_output::Output,
+        exec_start::Operation,
+    },
+    wire::{Service, Task, TaskState},
+};
+use swarm_client::{Client, Error, object::task::state};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::stack::objects;
+
+/// Returns the tasks of some services that have started and not ended, in the order of their slots.
+pub(super) async fn started_tasks(
+    client: &mut Client,
+    services: &[Service],
+) -> Result<Vec<Task>, Error> {
+    let mut tasks = objects::tasks(client, services).await?;
+    tasks.retain(|task| matches!(state(task), TaskState::Starting | TaskState::Running));
+    tasks.sort_by_key(|task| task.slot);
+    Ok(tasks)
+}
+
+/// Fails if a manager or the node of one of these tasks knows no operations.
+pub(super) async fn check_nodes(client: &mut Client, tasks: &[Task]) -> Result<(), Error> {
+    for node in client.all_nodes().await? {
+        let takes_part =
+            node.manager_status.is_some() || tasks.iter().any(|task| task.node_id == node.id);
+        if takes_part && node.lacks_feature(COMPOSE_COMMANDS) {
+            let hostname = node.description.unwrap_or_default().hostname;
+            return Err(Error::Failed(format!(
+                "this needs swarmd 0.5.0 on node {hostname}: upgrade it"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Runs an operation that has no input, and returns its short output.
+pub(super) async fn operate(
+    client: &Client,
+    task: &Task,
+    operation: Operation,
+) -> Result<Vec<u8>, Error> {
+    let mut output = Vec::new();
+    transfer(client, task, operation, &mut io::empty(), &mut output).await?;
+    Ok(output)
+}
+
+/// Runs an operation. The input and the output must not block, because the container is locked meanwhile.
+pub(super) async fn transfer(
+    client: &Client,
+    task: &Task,
+    operation: Operation,
+    input: &mut dyn Read,
+    output: &mut dyn Write,
+) -> Result<(), Error> {
+    let start =
+        ExecStart { task_id: task.id.clone(), operation: Some(operation), ..Default::default() };
+
+    let (sender, requests) = mpsc::channel::<ExecInput>(1);
+    sender.try_send(Input::Start(start).into()).expect("a new channel has room");
+    let mut answers = ExecClient::new(client.channel.clone())
+        .run(ReceiverStream::new(requests))
+        .await?
+        .into_inner();
+
+    let mut has_input = true;
+    while let Some(answer) = answers.message().await? {
+        match answer.output {
+            Some(Output::Credits(count)) if has_input => {
+                has_input = send_parts(input, count, &sender).await?
+            }
+            Some(Output::Stdout(data)) => output.write_all(&data)?,
+            Some(Output::ExitCode(0)) => return Ok(()),
+            Some(Output::Failure(reason)) => return Err(Error::Failed(reason)),
+            Some(_) | None => {}
+        }
+    }
+    Err(Error::Failed(format!("the node of task {} has not finished: try again", task.id)))
+}
+
+/// Sends at most `count` parts. Returns whether more follow.
+async fn send_parts(
+    input: &mut dyn Read,
+    count: u32,
+    sender: &mpsc::Sender<ExecInput>,
+) -> io::Result<bool> {
+    for _ in 0..count {
+        let mut part = Vec::new();
+        let bytes = input.take(DATA_BYTES_MAX as u64).read_to_end(&mut part)?;
+
+        // If the call has ended, its answers say why.
+        if sender.send(Input::Stdin(part.into()).into()).await.is_err() || bytes == 0 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

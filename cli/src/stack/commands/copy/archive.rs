@@ -1,0 +1,90 @@
+//! The tar archives of `cp`. Each has one file or folder at its top.
+
+use std::{
+    fs::{self, File},
+    io::{self, Seek},
+    path::Path,
+};
+
+use crate::image::archive::scratch_file;
+
+/// Who owns unpacked files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owners {
+    ThisUser,
+    OfArchive,
+}
+
+/// Returns an archive in which `source` has another name. An empty name stands for only the content of a folder.
+pub(super) fn pack(source: &Path, name: &Path) -> io::Result<File> {
+    let mut archive = tar::Builder::new(scratch_file()?);
+    archive.follow_symlinks(false);
+    archive.sparse(false);
+
+    if source.symlink_metadata()?.is_dir() {
+        archive.append_dir_all(name, source)?;
+    } else {
+        archive.append_path_with_name(source, name)?;
+    }
+    archive.into_inner()
+}
+
+/// Gives the top of an archive the path `target`. A folder is merged into an existing one.
+///
+/// A container decides on the content, so it is unpacked in an empty folder, and no link is followed afterwards.
+pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Result<()> {
+    let top = match tar::Archive::new(&file).entries()?.next() {
+        Some(first) => first?.path()?.file_name().unwrap_or_default().to_owned(),
+        None => return Ok(()),
+    };
+    file.rewind()?;
+
+    // Files can only be renamed within a file system.
+    let beside = if target.is_dir() { target } else { target.parent().unwrap_or(target) };
+    let scratch = tempfile::tempdir_in(Path::new(".").join(beside))?;
+    let unpacked = scratch.path().join("archive");
+
+    let mut archive = tar::Archive::new(file);
+    archive.set_preserve_ownerships(owners == Owners::OfArchive);
+    archive.unpack(&unpacked)?;
+
+    merge(&unpacked.join(top), target)
+}
+
+fn merge(source: &Path, target: &Path) -> io::Result<()> {
+    let is_folder = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
+    if !is_folder(source) || !is_folder(target) {
+        return fs::rename(source, target);
+    }
+
+    for entry in fs::read_dir(source)? {
+        let entry = entry?;
+        merge(&entry.path(), &target.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn link_from_an_earlier_copy_leads_no_file_out_of_the_target() {
+        let root = tempfile::tempdir().unwrap();
+        let [source, target, outside] =
+            ["source", "target", "outside"].map(|name| root.path().join(name));
+        for folder in [&source.join("inner"), &target, &outside] {
+            fs::create_dir_all(folder).unwrap();
+        }
+        fs::write(source.join("inner/file"), "").unwrap();
+        symlink(&outside, target.join("inner")).unwrap();
+
+        let mut file = pack(&source, Path::new("top")).unwrap();
+        file.rewind().unwrap();
+
+        assert!(unpack(file, &target, Owners::ThisUser).is_err());
+        assert!(!outside.join("file").exists());
+    }
+}

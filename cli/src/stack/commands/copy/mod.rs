@@ -1,0 +1,214 @@
+//! `swarmctl cp`: copies files between this machine and containers, by the rules of `docker cp`.
+//!
+//! The archive passes through a temporary file, because an engine locks the container while it copies.
+
+mod archive;
+
+use std::{
+    fs::File,
+    io::{self, Seek},
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use prost::Message;
+use protocol::{
+    swarm::{ContainerPath, exec_start::Operation},
+    wire::Task,
+};
+use swarm_client::{Client, Error, object::task::is_wanted};
+
+use self::archive::Owners;
+use super::{
+    containers::{check_nodes, operate, started_tasks, transfer},
+    exec::running_task,
+    target::DeployedProject,
+};
+use crate::{
+    connection::Connection,
+    image::{archive::scratch_file, push::blocking},
+    stack::files::ProjectFiles,
+    text,
+};
+
+/// The path that stands for a tar archive on standard input or output.
+const STREAM: &str = "-";
+
+#[derive(Args)]
+pub(crate) struct CopyFiles {
+    /// SERVICE:PATH, a local path, or - for a tar archive; FOLDER/. stands for the content of a folder
+    source: String,
+    /// A local path, - for a tar archive, or SERVICE:PATH
+    destination: String,
+    /// Also copy into the containers of runs
+    #[arg(long)]
+    all: bool,
+    /// Keep the owners of the files that are copied out of a container; this needs root
+    #[arg(short, long)]
+    archive: bool,
+    /// If the source is a symbolic link, copy what it leads to
+    #[arg(short = 'L', long)]
+    follow_link: bool,
+    /// Number of the replica [default: from the lowest that is running, or into all]
+    #[arg(long, value_name = "SLOT")]
+    index: Option<u64>,
+}
+
+/// Splits `SERVICE:PATH`. A local path with a colon must begin with a slash or a dot.
+fn in_service(argument: &str) -> Option<(&str, &str)> {
+    argument.split_once(':').filter(|_| !argument.starts_with(['/', '.']))
+}
+
+pub(super) async fn run(
+    flags: CopyFiles,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let opening = Box::pin(DeployedProject::open(&files, connection));
+
+    match (in_service(&flags.source), in_service(&flags.destination)) {
+        (Some((key, path)), None) => Box::pin(flags.copy_out(opening.await?, key, path)).await,
+        (None, Some((key, path))) => Box::pin(flags.copy_in(opening.await?, key, path)).await,
+        (Some(_), Some(_)) | (None, None) => {
+            Err(Error::usage("write exactly one of the paths as SERVICE:PATH"))
+        }
+    }
+}
+
+impl CopyFiles {
+    async fn copy_out(
+        &self,
+        mut project: DeployedProject,
+        key: &str,
+        path: &str,
+    ) -> Result<(), Error> {
+        let task = Box::pin(running_task(&mut project, key, self.index)).await?;
+        let client = &mut project.client;
+        check_nodes(client, std::slice::from_ref(&task)).await?;
+
+        let link_target =
+            examine(client, &task, path).await?.link_target.filter(|_| self.follow_link);
+        let read = Operation::ReadPath(link_target.unwrap_or(path.to_owned()));
+        let mut file = scratch_file()?;
+        transfer(client, &task, read, &mut io::empty(), &mut file).await?;
+        file.rewind()?;
+
+        if self.destination == STREAM {
+            io::copy(&mut file, &mut text::raw::strict_output())?;
+            return Ok(());
+        }
+
+        let target = copy_path(path, &self.destination, Path::new(&self.destination).is_dir());
+        let owners = if self.archive { Owners::OfArchive } else { Owners::ThisUser };
+        archive::unpack(file, &target, owners)
+            .map_err(|error| Error::Failed(format!("cannot write {}: {error}", target.display())))
+    }
+
+    async fn copy_in(
+        &self,
+        mut project: DeployedProject,
+        key: &str,
+        path: &str,
+    ) -> Result<(), Error> {
+        let tasks = Box::pin(self.receivers(&mut project, key)).await?;
+        let client = &mut project.client;
+        check_nodes(client, &tasks).await?;
+
+        let given = if self.source == STREAM { Some(blocking(read_input).await?) } else { None };
+        for task in &tasks {
+            let (folder, mut file) = match &given {
+                Some(file) => (path.to_owned(), file.try_clone()?),
+                None => self.pack_for(client, task, path).await?,
+            };
+
+            file.rewind()?;
+            transfer(client, task, Operation::WritePath(folder), &mut file, &mut io::sink())
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn receivers(
+        &self,
+        project: &mut DeployedProject,
+        key: &str,
+    ) -> Result<Vec<Task>, Error> {
+        let first = Box::pin(running_task(project, key, self.index)).await?;
+        if self.index.is_some() {
+            return Ok(vec![first]);
+        }
+
+        let mut services = vec![project.service(key)?.clone()];
+        if self.all {
+            services.extend(project.runs_of(&services).await?);
+        }
+
+        let mut tasks = started_tasks(&mut project.client, &services).await?;
+        tasks.retain(|task| is_wanted(task) && task.id != first.id);
+        tasks.insert(0, first);
+        Ok(tasks)
+    }
+
+    /// Returns the folder of a container in which to unpack the source, and its archive.
+    async fn pack_for(
+        &self,
+        client: &Client,
+        task: &Task,
+        path: &str,
+    ) -> Result<(String, File), Error> {
+        let path = examine(client, task, path).await?.link_target.unwrap_or(path.to_owned());
+        let is_folder = examine(client, task, &path).await?.is_folder;
+
+        let unreadable = |error| Error::Failed(format!("cannot read {}: {error}", self.source));
+        let mut source = PathBuf::from(&self.source);
+        if self.follow_link {
+            source = source.canonicalize().map_err(unreadable)?;
+        }
+        if path.ends_with('/') && !is_folder && !source.is_dir() {
+            return Err(Error::Failed(format!(
+                "the container has no folder {path}: create it first"
+            )));
+        }
+
+        let destination = Path::new("/").join(path);
+        let (folder, name) = match destination.parent().zip(destination.file_name()) {
+            Some((parent, name)) if !is_folder => (parent, PathBuf::from(name)),
+            Some(_) | None => (&*destination, copy_path(&self.source, "", true)),
+        };
+
+        let packed = blocking(move || Ok(archive::pack(&source, &name))).await?;
+        Ok((folder.display().to_string(), packed.map_err(unreadable)?))
+    }
+}
+
+/// Returns the path that the copy of `source` gets. It goes into an existing folder, unless only its content is meant.
+fn copy_path(source: &str, destination: &str, is_folder: bool) -> PathBuf {
+    match Path::new(source).file_name() {
+        Some(name) if is_folder && !source.ends_with("/.") => Path::new(destination).join(name),
+        Some(_) | None => destination.into(),
+    }
+}
+
+async fn examine(client: &Client, task: &Task, path: &str) -> Result<ContainerPath, Error> {
+    let answer = operate(client, task, Operation::ExaminePath(path.to_owned())).await?;
+    ContainerPath::decode(&*answer)
+        .map_err(|error| Error::Failed(format!("cannot examine {path}: {error}")))
+}
+
+fn read_input() -> Result<File, Error> {
+    let mut file = scratch_file()?;
+    io::copy(&mut io::stdin(), &mut file)?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_goes_into_an_existing_folder_unless_only_the_content_is_meant() {
+        assert_eq!(copy_path("/etc/app", "out", true), Path::new("out/app"));
+        assert_eq!(copy_path("/etc/app", "out", false), Path::new("out"));
+        assert_eq!(copy_path("/etc/app/.", "out", true), Path::new("out"));
+    }
+}

@@ -1,0 +1,188 @@
+//! `swarmctl exec`, and what it has in common with `run`.
+
+use std::io::{self, IsTerminal};
+
+use clap::Args;
+use protocol::{
+    exec::SETTINGS_FEATURE,
+    features,
+    finding::FindingCode,
+    wire::{ListNodesRequest, Task},
+};
+use rollout::health::TaskCondition;
+use swarm_client::{
+    Client, Error,
+    object::task::{created, is_wanted},
+    resolve::NodeNames,
+};
+
+use super::{containers::started_tasks, target::DeployedProject};
+use crate::{
+    connection::Connection,
+    stack::files::ProjectFiles,
+    task::{
+        exec::{self, CommandSettings, ExecArguments, StreamFlags},
+        lost::condition,
+    },
+    text,
+};
+
+/// `swarmctl exec`.
+#[derive(Args)]
+pub(crate) struct ExecInProject {
+    #[command(flatten)]
+    streams: ComposeStreams,
+    #[command(flatten)]
+    settings: CommandSettings,
+    /// Number of the replica, such as 2 for web.2 [default: the lowest that is running]
+    #[arg(long, value_name = "SLOT")]
+    index: Option<u64>,
+    /// Service, as the compose file names it, then the command and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_name = "SERVICE COMMAND")]
+    words: Vec<String>,
+}
+
+/// Compose connects standard input, and gives the command a terminal if it has one itself.
+#[derive(Args, Clone, Copy)]
+pub(super) struct ComposeStreams {
+    /// Pass standard input to the command, which is the default
+    #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    interactive: Option<bool>,
+    /// Allocate a terminal for the command; this is the default if swarmctl runs in a terminal
+    #[arg(short, long)]
+    tty: bool,
+    /// Do not allocate a terminal for the command
+    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
+    no_tty: bool,
+}
+
+impl ComposeStreams {
+    pub(super) fn flags(self) -> StreamFlags {
+        // A terminal would damage output that goes to a file, such as a dump.
+        let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
+        if self.tty && !has_terminal {
+            let message = "--tty has no effect, because the input or the output is no terminal";
+            text::findings::print(&[FindingCode::IneffectiveFlag.general(message)]);
+        }
+
+        StreamFlags {
+            interactive: self.interactive.unwrap_or(true),
+            tty: has_terminal && !self.no_tty,
+        }
+    }
+}
+
+/// Splits the last words of a command line into the service and its command. `--` may stand between them.
+pub(super) fn service_and_command(mut words: Vec<String>) -> (String, Vec<String>) {
+    let service = words.remove(0);
+    if words.first().is_some_and(|word| word == "--") {
+        words.remove(0);
+    }
+    (service, words)
+}
+
+/// Runs a command in a task, and ends this process with its exit code.
+pub(super) async fn exec(
+    flags: ExecInProject,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let (key, command) = service_and_command(flags.words);
+    if command.is_empty() {
+        return Err(Error::usage("command missing: use SERVICE COMMAND"));
+    }
+
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let task = Box::pin(running_task(&mut project, &key, flags.index)).await?;
+
+    if flags.settings != CommandSettings::default() {
+        check_applies_settings(&mut project.client, &task.node_id).await?;
+    }
+
+    let streams = flags.streams.flags();
+    let arguments =
+        ExecArguments { streams, settings: flags.settings, task: task.id.clone(), command };
+    Box::pin(exec::run(project.client.channel, &arguments)).await
+}
+
+/// Returns a task of a service, or else that of one of its runs. A run has no `slot`.
+pub(super) async fn running_task(
+    project: &mut DeployedProject,
+    key: &str,
+    slot: Option<u64>,
+) -> Result<Task, Error> {
+    let service = [project.service(key)?.clone()];
+    let mut tasks = started_tasks(&mut project.client, &service).await?;
+    if tasks.is_empty() && slot.is_none() {
+        let runs = project.runs_of(&service).await?;
+        tasks = started_tasks(&mut project.client, &runs).await?;
+    }
+
+    let mut nodes = NodeNames::default();
+    nodes.request(&mut project.client, tasks.iter().map(|task| task.node_id.as_str())).await;
+
+    task_for_command(&tasks, slot, &nodes).cloned().ok_or_else(|| {
+        let slot = slot.map(|slot| format!(" in slot {slot}")).unwrap_or_default();
+        Error::Failed(format!(
+            "service {key} has no running task{slot}: see `swarmctl ps --all {key}`, or use \
+             `swarmctl run`"
+        ))
+    })
+}
+
+/// Selects among the started tasks, of one slot or of all, the one that is most likely to answer.
+fn task_for_command<'t>(
+    tasks: &'t [Task],
+    slot: Option<u64>,
+    nodes: &NodeNames,
+) -> Option<&'t Task> {
+    let candidates = tasks.iter().filter(|task| slot.is_none_or(|slot| slot == task.slot));
+
+    candidates.min_by_key(|task| {
+        let condition = condition(task, nodes);
+        let may_answer = condition.is_alive() || condition == TaskCondition::Starting;
+        (!may_answer, !is_wanted(task), !condition.is_serving(), task.slot, created(task))
+    })
+}
+
+/// Fails if the node of a task or a manager would drop the settings of a command, and so run it as another user.
+async fn check_applies_settings(client: &mut Client, node_id: &str) -> Result<(), Error> {
+    let nodes = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
+
+    for node in nodes.iter().filter(|node| node.id == node_id || node.manager_status.is_some()) {
+        let description = node.description.clone().unwrap_or_default();
+        if !features::contains(description.features(), SETTINGS_FEATURE) {
+            return Err(Error::Failed(format!(
+                "--user, --workdir and --env need swarmd 0.4.0 on node {}: upgrade it",
+                description.hostname
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{Node, TaskState, node_status::State};
+
+    use super::*;
+
+    fn running(slot: u64, node: &str) -> Task {
+        let mut task = Task { slot, node_id: node.into(), ..Default::default() };
+        task.set_desired_state(TaskState::Running);
+        task.status.get_or_insert_default().set_state(TaskState::Running);
+        task
+    }
+
+    #[test]
+    fn command_avoids_the_replica_on_a_dead_node() {
+        let mut dead = Node { id: "dead".into(), ..Default::default() };
+        dead.status.get_or_insert_default().set_state(State::Down);
+        let mut nodes = NodeNames::default();
+        nodes.add(dead);
+
+        let tasks = [running(1, "dead"), running(2, "alive")];
+
+        assert_eq!(task_for_command(&tasks, None, &nodes).unwrap().slot, 2);
+    }
+}

@@ -1,0 +1,270 @@
+//! `ls`, `images`, `volumes`, `stats` and `port`: what projects have in the cluster.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use clap::Args;
+use compose::NAMESPACE_LABEL;
+use protocol::{
+    finding::FindingCode,
+    image::ImageReference,
+    swarm::GetUsageRequest,
+    usage::TASKS_MAX,
+    wire::{PortConfig, Service},
+};
+use rollout::{compare::named_image, health::is_active};
+use serde_json::Value;
+use swarm_client::{
+    Client, Error,
+    object::{
+        service::name,
+        task::{image, is_running},
+    },
+};
+use tokio::time::sleep;
+
+use super::{ServiceKeys, exec::running_task, target::DeployedProject};
+use crate::{
+    connection::Connection,
+    output::{FORMAT_HELP, Filter, Format, json},
+    stack::{files::ProjectFiles, objects, project::is_compose, transition::spec_of},
+    task::published_ports,
+    text::{
+        self, Page, human,
+        table::{Layout, Table},
+    },
+};
+
+/// How often `stats` prints its table.
+const STATS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How a list is printed.
+#[derive(Args)]
+struct ListFormat {
+    /// Print only the first column
+    #[arg(short, long)]
+    quiet: bool,
+    #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
+    format: Format,
+}
+
+impl ListFormat {
+    /// Prints rows. The names of the columns are also the fields of JSON and of templates.
+    fn print<const N: usize>(&self, columns: [&str; N], rows: &[[String; N]]) -> Result<(), Error> {
+        if self.quiet {
+            return text::print(&Page::of_lines(BTreeSet::from_iter(
+                rows.iter().map(|row| &row[0]),
+            )));
+        }
+
+        let objects = rows.iter().map(|row| Value::from_iter(columns.into_iter().zip(row.clone())));
+        match self.format {
+            Format::Json => json::print(&Vec::from_iter(objects)),
+            Format::Template(template) => template.print(objects),
+            Format::Table => {
+                let mut table = Table::new(&columns);
+                for row in rows {
+                    table.row(&row.each_ref().map(String::as_str));
+                }
+                text::print(&table.align(Layout::LIST))
+            }
+        }
+    }
+}
+
+/// `swarmctl ls`.
+#[derive(Args)]
+pub(crate) struct ListProjects {
+    /// Include the projects that run nothing
+    #[arg(short, long)]
+    all: bool,
+    /// List only the projects whose name contains a text
+    #[arg(long, value_name = "name=TEXT")]
+    filter: Option<Filter>,
+    #[command(flatten)]
+    format: ListFormat,
+}
+
+pub(super) async fn projects(flags: ListProjects, connection: &Connection) -> Result<(), Error> {
+    let is_name =
+        |text: &str| text.chars().all(|letter| letter.is_alphanumeric() || "-_".contains(letter));
+    let part_of_name = match flags.filter {
+        Some(Filter { key, value }) if key == "name" && is_name(&value) => value,
+        Some(_) => return Err(Error::usage("the only filter is name=TEXT, with a part of a name")),
+        None => String::new(),
+    };
+
+    let client = &mut connection.open().await?;
+    let mut by_project = BTreeMap::<String, Vec<Service>>::new();
+    for service in objects::services_of_all_stacks(client).await?.into_iter().filter(is_compose) {
+        let project = spec_of(&service).label(NAMESPACE_LABEL).unwrap_or_default();
+        by_project.entry(project.to_owned()).or_default().push(service);
+    }
+    by_project.retain(|project, _| project.contains(&part_of_name));
+
+    let mut rows = Vec::new();
+    for (project, services) in by_project {
+        let tasks = objects::tasks(client, &services).await?;
+        if services.iter().any(|service| is_active(service, &tasks)) {
+            rows.push([
+                project,
+                format!("running({})", tasks.iter().filter(|task| is_running(task)).count()),
+            ]);
+        } else if flags.all {
+            rows.push([project, format!("exited({})", services.len())]);
+        }
+    }
+    flags.format.print(["Name", "Status"], &rows)
+}
+
+/// `swarmctl images` and `volumes`.
+#[derive(Args)]
+pub(crate) struct ListOfServices {
+    #[command(flatten)]
+    services: ServiceKeys,
+    #[command(flatten)]
+    format: ListFormat,
+}
+
+pub(super) async fn images(
+    flags: ListOfServices,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let project = Box::pin(DeployedProject::open(&files, connection)).await?;
+
+    let mut rows = Vec::new();
+    for service in &project.selected(&flags.services.keys)? {
+        let deployed = image(spec_of(service).task.as_ref());
+        let in_files =
+            ImageReference::of(named_image(spec_of(service)).map_or(deployed, String::as_str));
+        let id = ImageReference::of(deployed).digest.unwrap_or(deployed);
+
+        rows.push(
+            [id, name(service), in_files.name, in_files.tag.unwrap_or("latest")].map(str::to_owned),
+        );
+    }
+    flags.format.print(["ID", "Service", "Repository", "Tag"], &rows)
+}
+
+pub(super) async fn volumes(
+    flags: ListOfServices,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let keys = &flags.services.keys;
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let services = project.selected(keys)?;
+
+    let client = &mut project.client;
+    let tasks = objects::tasks(client, &services).await?;
+    let mounts = services
+        .iter()
+        .filter_map(|service| spec_of(service).container())
+        .flat_map(|container| &container.mounts);
+    let mounted = BTreeSet::from_iter(mounts.map(|mount| &mount.source));
+
+    let mut listed = client.local_volumes(None).await?;
+    text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&listed.warnings));
+    listed.volumes.retain(|copy| {
+        let is_used = mounted.contains(&copy.name)
+            || tasks.iter().any(|task| copy.task_ids.contains(&task.id));
+        is_used || (keys.is_empty() && copy.labels.get(NAMESPACE_LABEL) == Some(&project.name))
+    });
+
+    let nodes = client.volume_nodes(&[], &listed.volumes).await;
+    let rows = listed
+        .volumes
+        .into_iter()
+        .map(|copy| [copy.name, copy.driver, nodes.name(&copy.node_id).to_owned()]);
+    flags.format.print(["Name", "Driver", "Node"], &Vec::from_iter(rows))
+}
+
+/// `swarmctl stats`.
+#[derive(Args)]
+pub(crate) struct ShowUsage {
+    #[command(flatten)]
+    list: ListOfServices,
+    /// Print the table once
+    #[arg(long)]
+    no_stream: bool,
+}
+
+pub(super) async fn stats(
+    flags: ShowUsage,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    loop {
+        let mut rows = Vec::new();
+        for service_id in project.service_ids(&flags.list.services.keys)? {
+            rows.extend(usage_rows(&mut project.client, service_id).await?);
+        }
+        flags.list.format.print(["Name", "Node", "CPUPerc", "MemUsage"], &rows)?;
+
+        // The empty line also shows whether the output still has a reader.
+        if flags.no_stream || !text::print_part(&Page::of_lines([""]))? {
+            return Ok(());
+        }
+        sleep(STATS_INTERVAL).await;
+        project.refresh().await?;
+    }
+}
+
+async fn usage_rows(client: &mut Client, service_id: String) -> Result<Vec<[String; 4]>, Error> {
+    let request = GetUsageRequest { service_id, limit: TASKS_MAX, ..Default::default() };
+    let usage = client.usage.get_usage(request).await?.into_inner();
+    text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&usage.warnings));
+
+    let mut rows = Vec::new();
+    for measured in usage.tasks {
+        let task = measured.task.unwrap_or_default();
+        let cpu = measured.usage.map_or("-".into(), |sample| human::cpu_percent(sample.nano_cpus));
+        let memory =
+            measured.usage.map_or("-".into(), |sample| human::bytes(sample.memory_bytes as i64));
+        rows.push([task.name, task.node, cpu, memory]);
+    }
+    Ok(rows)
+}
+
+/// `swarmctl port`.
+#[derive(Args)]
+pub(crate) struct ShowPort {
+    /// Service, as the compose file names it
+    service: String,
+    /// Port of the container
+    port: u16,
+    /// Number of the replica [default: the lowest that is running]
+    #[arg(long, value_name = "SLOT")]
+    index: Option<u64>,
+    /// Protocol of the port
+    #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp", "sctp"], ignore_case = true)]
+    protocol: String,
+}
+
+pub(super) async fn port(
+    flags: ShowPort,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let ShowPort { service, port, index, protocol } = flags;
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let task = Box::pin(running_task(&mut project, &service, index)).await?;
+
+    let is_meant = |published: &&PortConfig| {
+        published.target_port == u32::from(port)
+            && published.protocol().as_str_name().eq_ignore_ascii_case(&protocol)
+    };
+    let Some(published) = published_ports(&task).into_iter().find(is_meant) else {
+        return Err(Error::Failed(format!(
+            "{service} does not publish {port}/{protocol}: see `swarmctl ps {service}`"
+        )));
+    };
+
+    let address = task.instructions().address_of(published).unwrap_or("0.0.0.0");
+    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
+    text::print_line(format!("{host}:{}", published.published_port))
+}

@@ -1,0 +1,183 @@
+//! Prepares a run with the settings in the compose files. It replaces no running task.
+//!
+//! A service that is not deployed yet becomes a *placeholder*, which has no tasks. Its runs, networks and data then belong
+//! to the project as those of any other service do.
+
+use std::{collections::BTreeMap, path::Path};
+
+use compose::{Condition, Dependencies, Stack, StackService, project_service_name};
+use protocol::{
+    container_option::PORT_ADDRESS,
+    finding::FindingCode,
+    wire::{Mount, ServiceSpec},
+};
+use rollout::health::is_active;
+use swarm_client::{
+    Error,
+    convergence::{ServiceWaits, Stage},
+};
+
+use super::Preparation;
+use crate::{
+    connection::Connection,
+    service::ApplyOptions,
+    stack::{
+        commands::{
+            lifecycle::start::{START_TIMEOUT, await_running},
+            target::DeployedProject,
+        },
+        deploy::deploy_stack,
+        files::{ProjectFiles, file_findings, without_refusals},
+        options::{BuildPolicy, DeployOptions},
+        staging::stage,
+        transition::spec_of,
+    },
+    text,
+};
+
+/// Starts the dependencies of a service, and returns the spec that `up` would give it.
+pub(super) async fn prepare(
+    project: &mut DeployedProject,
+    key: &str,
+    flags: &Preparation,
+    further_mounts: Vec<Mount>,
+    files: &ProjectFiles,
+    connection: &Connection,
+) -> Result<ServiceSpec, Error> {
+    let name = project_service_name(&project.name, key);
+    let mut stack = needed_services(key, flags, files)?;
+    let wanted = stack.service(&name).expect("it is selected").clone();
+    text::findings::print(&file_findings(&stack));
+    stack.warnings.clear();
+
+    let mut options = deploy_options(flags, files);
+    if project.named(&name).is_none() {
+        // The deployment of the placeholder builds the image.
+        options.builds = BuildPolicy::Missing;
+    }
+
+    let missing = missing_services(project, stack.clone(), &name).await?;
+    if !missing.services.is_empty() || flags.remove_orphans {
+        let options =
+            DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
+        Box::pin(deploy_stack(missing, options, connection)).await?;
+        project.refresh().await?;
+    }
+
+    stack.retain(|service| service.key == key);
+    add_bind_mounts(&mut stack, further_mounts);
+    let mut spec = Box::pin(stage(&mut project.client, stack, &options)).await?.remove(0);
+    restore_ports(&wanted.spec, &mut spec)?;
+
+    Box::pin(await_dependencies(project, &wanted.depends_on)).await?;
+    Ok(spec)
+}
+
+/// Returns a service with its dependencies. As under Compose, a run has no `pre_start` hooks.
+fn needed_services(key: &str, flags: &Preparation, files: &ProjectFiles) -> Result<Stack, Error> {
+    let keys = [key.to_owned()];
+    let mut stack = without_refusals(files.stack_for(&keys, |_| Ok(()))?)?;
+    stack
+        .select(&keys, if flags.no_deps { Dependencies::Excluded } else { Dependencies::Included });
+
+    let name = project_service_name(&stack.name, key);
+    stack.retain(|service| service.key == key || service.owner_name() != name);
+    Ok(stack)
+}
+
+fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
+    let mut manner = ApplyOptions::default().detached();
+    manner.quiet = flags.quiet;
+
+    DeployOptions {
+        manner,
+        builds: if flags.build { BuildPolicy::All } else { BuildPolicy::Missing },
+        pull: flags.pull.map(Into::into),
+        is_named: files.has_project_name(),
+        is_for_run: true,
+        ..Default::default()
+    }
+}
+
+/// Narrows a stack to the dependencies that do not run, and to a placeholder for the service of the run if it needs one.
+async fn missing_services(
+    project: &mut DeployedProject,
+    mut stack: Stack,
+    name: &str,
+) -> Result<Stack, Error> {
+    let tasks = project.tasks().await?;
+    let is_missing = |service: &StackService| match project.named(service.owner_name()) {
+        None => true,
+        Some(_) if service.spec.name() == name => false,
+        Some(deployed) => {
+            !is_active(deployed, &tasks)
+                && !spec_of(deployed).is_asleep()
+                && !spec_of(deployed).has_schedule()
+        }
+    };
+
+    for service in stack.services.iter_mut().filter(|service| service.spec.name() == name) {
+        service.spec.make_placeholder();
+    }
+    stack.retain(is_missing);
+    Ok(stack)
+}
+
+/// Adds the paths of `--volume` to the only service of a stack, which a context then treats as those of the files.
+fn add_bind_mounts(stack: &mut Stack, mounts: Vec<Mount>) {
+    let folder = stack.project_folder.clone().unwrap_or_default();
+    let container = stack.services[0].spec.container_mut().expect("every service has one");
+
+    for mut mount in mounts {
+        let source = &mount.source;
+        if !Path::new(source).starts_with(&folder) {
+            let message = format!("{source} is a path of the node, and not of this machine");
+            text::findings::print(&[FindingCode::MountElsewhere.general(message)]);
+        } else if !mount.readonly {
+            // What the command writes there would never reach this machine.
+            let finding = FindingCode::FileReadOnly
+                .general(format!("the run gets a read-only copy of {source}"));
+            text::findings::print(&[finding.with_remedy("write results to standard output")]);
+            mount.readonly = true;
+        }
+
+        container.mounts.retain(|own| own.target != mount.target);
+        container.mounts.push(mount);
+    }
+}
+
+/// Gives a staged spec the ports in the files, for `--service-ports`.
+fn restore_ports(in_files: &ServiceSpec, spec: &mut ServiceSpec) -> Result<(), Error> {
+    spec.endpoint.clone_from(&in_files.endpoint);
+
+    let Some((wanted, container)) = in_files.container().zip(spec.container_mut()) else {
+        return Ok(());
+    };
+    wanted
+        .option(PORT_ADDRESS)
+        .try_for_each(|address| container.add_option(PORT_ADDRESS, address))
+        .map_err(Error::Failed)
+}
+
+async fn await_dependencies(
+    project: &mut DeployedProject,
+    conditions: &BTreeMap<String, Condition>,
+) -> Result<(), Error> {
+    let mut waits = ServiceWaits::default();
+    for (name, condition) in conditions {
+        let goal = match condition {
+            Condition::Unconditional | Condition::Started => Stage::Started,
+            Condition::Healthy => Stage::Running,
+            Condition::Completed => Stage::Converged,
+        };
+        if let Some(service) = project.named(name) {
+            waits.add(name, &service.id, service.spec_version.map(|version| version.index), goal);
+        }
+    }
+
+    waits.poll(&mut project.client).await?;
+    if let Some(status) = waits.status() {
+        text::report_line(format!("Waiting for {status}"));
+    }
+    await_running(&mut project.client, waits, START_TIMEOUT).await
+}

@@ -1,0 +1,218 @@
+//! `swarmctl run`: runs a command in a new task that has the settings of a service.
+
+mod from_files;
+mod overrides;
+
+use clap::Args;
+use protocol::{
+    compose_container::labels_of_run,
+    finding::FindingCode,
+    swarm::RunOptions,
+    wire::{Mount, Service, ServiceSpec, mount},
+};
+use swarm_client::{Error, object::service::name};
+
+use self::overrides::Overrides;
+use super::{
+    exec::{ComposeStreams, service_and_command},
+    images,
+    target::DeployedProject,
+    up::PullPolicy,
+};
+use crate::{
+    connection::Connection,
+    service::runs::{self, RunFlags},
+    stack::{files::ProjectFiles, transition::spec_of},
+    task::exec::StreamFlags,
+    text, value,
+};
+
+/// `swarmctl run`.
+#[derive(Args)]
+#[command(
+    after_help = "The task has the settings in the compose files, or without files the deployed ones."
+)]
+pub(crate) struct RunInProject {
+    #[command(flatten)]
+    streams: ComposeStreams,
+    #[command(flatten)]
+    preparation: Preparation,
+    #[command(flatten)]
+    overrides: Overrides,
+    /// Print the ID of the job and return once the command has started
+    #[arg(short, long)]
+    detach: bool,
+    /// Override the entrypoint, which gets the command as its arguments [default: the container's entrypoint]
+    #[arg(long)]
+    entrypoint: Option<String>,
+    /// Set an environment variable (NAME=VALUE), or pass on that of this process (NAME)
+    #[arg(short, long, value_parser = value::variable)]
+    env: Vec<String>,
+    /// Remove the container and its logs when it has ended [default: after an hour]
+    #[arg(long)]
+    rm: bool,
+    /// Service, as the compose file names it, then the command and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_name = "SERVICE COMMAND")]
+    words: Vec<String>,
+}
+
+/// The flags about what happens before the command.
+#[derive(Args)]
+struct Preparation {
+    /// Build the images first [default: only those that are missing]
+    #[arg(long)]
+    build: bool,
+    /// Do not start the dependencies of the service
+    #[arg(long)]
+    no_deps: bool,
+    /// When to look for newer versions of images [default: missing]
+    #[arg(long, value_enum)]
+    pull: Option<PullPolicy>,
+    /// Show no progress
+    #[arg(short, long, visible_alias = "quiet-build")]
+    quiet: bool,
+    /// Remove services that are no longer in the compose files
+    #[arg(long)]
+    remove_orphans: bool,
+}
+
+/// Runs a command in a new task, and ends this process with its exit code.
+pub(super) async fn run(
+    flags: RunInProject,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let (word, command) = service_and_command(flags.words.clone());
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let key =
+        project.service(&word).map_or(word.as_str(), |service| project.key_of(service)).to_owned();
+
+    let mut run = RunFlags {
+        detach: flags.detach,
+        env: flags.env.clone(),
+        removes_job: flags.rm,
+        command,
+        ..Default::default()
+    };
+    if let Some(entrypoint) = &flags.entrypoint {
+        set_entrypoint(&mut run, entrypoint)?;
+    }
+
+    let is_plain = run.command.is_empty()
+        && run.entrypoint.is_none()
+        && run.env.is_empty()
+        && flags.overrides.is_empty()
+        && !flags.preparation.build;
+    if is_plain && project.service(&key).is_ok_and(|service| spec_of(service).has_schedule()) {
+        text::report_line(format!("Running the scheduled job {key} as it is deployed"));
+    } else if project.has_recent_managers().await? {
+        run.options =
+            Some(Box::new(Box::pin(flags.options(&mut project, &key, &files, connection)).await?));
+    } else {
+        let service = project.service(&key)?.clone();
+        Box::pin(flags.use_deployed_spec(&mut run, &mut project, &service, &files)).await?;
+    }
+
+    run.service = project.service(&key)?.id.clone();
+    run.streams = if run.is_one_off() && !run.detach {
+        flags.streams.flags()
+    } else {
+        StreamFlags::default()
+    };
+    Box::pin(runs::run(&mut project.client, &run)).await
+}
+
+/// Makes the first word of the entrypoint and the command the program, and the other words its arguments.
+fn set_entrypoint(run: &mut RunFlags, entrypoint: &str) -> Result<(), Error> {
+    let mut words = compose::notation::words(entrypoint)
+        .map_err(|why| Error::usage(format!("--entrypoint: {why}")))?;
+    words.append(&mut run.command);
+    if words.is_empty() {
+        return Err(Error::usage(
+            "an empty --entrypoint needs a command: name it after the service",
+        ));
+    }
+
+    run.entrypoint = Some(words.remove(0));
+    run.command = words;
+    Ok(())
+}
+
+fn take_bind_mounts(spec: &mut ServiceSpec) -> Vec<Mount> {
+    let Some(container) = spec.container_mut() else { return Vec::new() };
+    container.mounts.extract_if(.., |mount| mount.r#type() == mount::Type::Bind).collect()
+}
+
+impl RunInProject {
+    /// Prepares all that the run needs, and returns what the leader must know of it.
+    async fn options(
+        &self,
+        project: &mut DeployedProject,
+        key: &str,
+        files: &ProjectFiles,
+        connection: &Connection,
+    ) -> Result<RunOptions, Error> {
+        let outline = files.outline()?;
+        let mut additions = self.overrides.read(&project.client, outline.as_ref())?;
+
+        let mut spec: Option<ServiceSpec> = None;
+        let sent =
+            if project.client.is_local() { Vec::new() } else { take_bind_mounts(&mut additions) };
+        if project.defined_keys.contains(key) || self.preparation.build || !sent.is_empty() {
+            spec = Some(
+                Box::pin(from_files::prepare(
+                    project,
+                    key,
+                    &self.preparation,
+                    sent,
+                    files,
+                    connection,
+                ))
+                .await?,
+            );
+        } else if !self.overrides.is_empty() {
+            spec = project.service(key)?.spec.clone();
+        }
+
+        let mut options = RunOptions {
+            spec,
+            labels: labels_of_run(&project.name, key),
+            is_removed: self.rm && self.detach,
+            keeps_aliases: false,
+        };
+        self.overrides.apply(&additions, &mut options)?;
+        Ok(options)
+    }
+
+    /// Completes a run for managers before 0.5.0, which can only copy the deployed spec.
+    async fn use_deployed_spec(
+        &self,
+        run: &mut RunFlags,
+        project: &mut DeployedProject,
+        service: &Service,
+        files: &ProjectFiles,
+    ) -> Result<(), Error> {
+        if !self.overrides.is_empty() {
+            return Err(Error::Failed(
+                "these flags need swarmd 0.5.0 on all managers: upgrade them".to_owned(),
+            ));
+        }
+
+        let finding = FindingCode::OlderManager
+            .general("this command uses the deployed service, and not the compose files");
+        text::findings::print(&[finding.with_remedy("upgrade the managers")]);
+
+        if self.preparation.build {
+            run.image = Some(
+                Box::pin(images::build_for_run(&mut project.client, files, name(service))).await?,
+            );
+        }
+        if run.command.is_empty()
+            && run.entrypoint.is_none()
+            && let Some(container) = spec_of(service).container()
+        {
+            run.command.clone_from(&container.args);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,187 @@
+//! The flags with which the container of a run differs from those of its service.
+//!
+//! They have the notations of compose files, so they are read as the keys of a small file.
+
+use std::{env, path::Path};
+
+use clap::Args;
+use compose::{Options, Project};
+use protocol::{
+    compose_container::{CONTAINER_NAME_LABEL, is_container_name},
+    container_option::PORT_ADDRESS,
+    swarm::RunOptions,
+    wire::{ContainerSpec, ServiceSpec, port_config::PublishMode},
+};
+use rollout::mounts::bind_mounts;
+use serde_json::{Value, json};
+use swarm_client::{Client, Error};
+
+/// What errors call that file.
+const FILE_NAME: &str = "the flags";
+
+#[derive(Args, Default, PartialEq)]
+pub(super) struct Overrides {
+    /// Add a Linux capability
+    #[arg(long, value_name = "NAME")]
+    cap_add: Vec<String>,
+    /// Drop a Linux capability
+    #[arg(long, value_name = "NAME")]
+    cap_drop: Vec<String>,
+    /// Read environment variables from a file
+    #[arg(long, value_name = "FILE")]
+    env_from_file: Vec<String>,
+    /// Give the container a label
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Name of the container in its Docker engine
+    #[arg(long, value_parser = container_name)]
+    name: Option<String>,
+    /// Publish a port on the node of the task
+    #[arg(short, long, value_name = "PUBLISHED:TARGET")]
+    publish: Vec<String>,
+    /// Publish the ports of the service on the node of the task
+    #[arg(short = 'P', long, conflicts_with = "publish")]
+    service_ports: bool,
+    /// Give the container the DNS names of the service
+    #[arg(long)]
+    use_aliases: bool,
+    /// User of the command, as NAME or UID[:GID]
+    #[arg(short, long)]
+    user: Option<String>,
+    /// Mount a volume or a path; through a context, a path of the project is a read-only copy
+    #[arg(short, long, alias = "volumes", value_name = "SOURCE:TARGET")]
+    volume: Vec<String>,
+    /// Working directory of the command
+    #[arg(short, long, value_name = "PATH")]
+    workdir: Option<String>,
+}
+
+fn container_name(text: &str) -> Result<String, &'static str> {
+    is_container_name(text).then(|| text.to_owned()).ok_or("use letters, digits, `_`, `.` and `-`")
+}
+
+impl Overrides {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns a spec with only the ports, mounts, variables and capabilities of the flags.
+    pub(super) fn read(
+        &self,
+        client: &Client,
+        project: Option<&Project<'_>>,
+    ) -> Result<ServiceSpec, Error> {
+        let file = self.as_file(project).to_string();
+        let reader = |path: &Path| {
+            if path.ends_with(FILE_NAME) {
+                Ok(file.clone().into_bytes())
+            } else {
+                compose::read_file(path)
+            }
+        };
+
+        let options = Options {
+            files: vec![FILE_NAME.into()],
+            env_files: vec!["/dev/null".into()],
+            environment: project.map(|project| project.variables().clone()).unwrap_or_default(),
+            folder: env::current_dir()?,
+            ..Options::default()
+        };
+        let name = project.and_then(Project::name).unwrap_or("run");
+        let loaded = compose::load_as_compose(&options, Some(name), &reader)?;
+        let mut spec = compose::convert(loaded, name)?.services.remove(0).spec;
+
+        if client.is_local() && bind_mounts(&spec).next().is_some() {
+            let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
+            placement.constraints.push(format!("node.id=={}", client.node_id));
+        }
+        Ok(spec)
+    }
+
+    fn as_file(&self, project: Option<&Project<'_>>) -> Value {
+        let literal =
+            |values: &[String]| Vec::from_iter(values.iter().map(|value| value.replace('$', "$$")));
+
+        // As under Compose, a name is the key of one of the project's volumes, or else that of any volume.
+        let of_project = project.map(Project::to_json).unwrap_or_default();
+        let mut volumes = json!({});
+        for source in self.volume.iter().filter_map(|mount| mount.split(':').next()) {
+            if source.starts_with(char::is_alphanumeric) {
+                volumes[source] =
+                    of_project["volumes"].get(source).cloned().unwrap_or(json!({ "name": source }));
+            }
+        }
+
+        let service = json!({
+            "image": "unused",
+            "cap_add": self.cap_add,
+            "cap_drop": self.cap_drop,
+            "env_file": literal(&self.env_from_file),
+            "ports": self.publish,
+            "volumes": literal(&self.volume),
+        });
+        json!({ "services": { "run": service }, "volumes": volumes })
+    }
+
+    /// Applies the flags to a run. `additions` is the result of [`Self::read`].
+    pub(super) fn apply(&self, additions: &ServiceSpec, run: &mut RunOptions) -> Result<(), Error> {
+        run.keeps_aliases = self.use_aliases;
+        for label in &self.label {
+            let (key, value) = label.split_once('=').unwrap_or((label, ""));
+            run.labels.insert(key.to_owned(), value.to_owned());
+        }
+        if let Some(name) = &self.name {
+            run.labels.insert(CONTAINER_NAME_LABEL.to_owned(), name.clone());
+        }
+
+        let Some(spec) = &mut run.spec else { return Ok(()) };
+        let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
+        placement.constraints.extend_from_slice(additions.constraints());
+
+        let ports = &mut spec.endpoint.get_or_insert_default().ports;
+        if !self.service_ports {
+            *ports = additions.ports().to_vec();
+        }
+        for port in ports {
+            port.set_publish_mode(PublishMode::Host);
+        }
+
+        let Some((added, container)) = additions.container().zip(spec.container_mut()) else {
+            return Ok(());
+        };
+        self.change_container(added, container).map_err(Error::Failed)
+    }
+
+    fn change_container(
+        &self,
+        added: &ContainerSpec,
+        container: &mut ContainerSpec,
+    ) -> Result<(), String> {
+        if let Some(user) = &self.user {
+            container.user.clone_from(user);
+        }
+        if let Some(directory) = &self.workdir {
+            container.dir.clone_from(directory);
+        }
+
+        container.capability_add.retain(|name| !added.capability_drop.contains(name));
+        container.capability_drop.retain(|name| !added.capability_add.contains(name));
+        container.capability_add.extend_from_slice(&added.capability_add);
+        container.capability_drop.extend_from_slice(&added.capability_drop);
+
+        container.mounts.retain(|own| added.mounts.iter().all(|new| new.target != own.target));
+        container.mounts.extend_from_slice(&added.mounts);
+
+        container.env.retain(|own| {
+            added.env.iter().all(|new| new.split('=').next() != own.split('=').next())
+        });
+        container.env.extend_from_slice(&added.env);
+
+        if !self.service_ports {
+            container.remove_option(PORT_ADDRESS);
+        }
+        added
+            .option(PORT_ADDRESS)
+            .try_for_each(|address| container.add_option(PORT_ADDRESS, address))
+    }
+}

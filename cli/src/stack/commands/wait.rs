@@ -1,0 +1,136 @@
+//! `swarmctl wait`: waits until the containers of some services have ended.
+
+use std::{process, time::Duration};
+
+use clap::Args;
+use protocol::wire::{GetTaskRequest, Service, Task, TaskState, task_status::RuntimeStatus};
+use swarm_client::{
+    Client, Error,
+    object::task::{service_name, state},
+};
+use tokio::time::sleep;
+
+use super::{
+    down::{self, DownProject},
+    ps::current_tasks,
+    target::DeployedProject,
+};
+use crate::{
+    connection::Connection,
+    stack::{files::ProjectFiles, objects, transition::spec_of},
+    text,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often the tasks of a service that was deployed a moment ago are looked for.
+const FIRST_POLLS_MAX: u32 = 25;
+
+#[derive(Args)]
+#[command(
+    after_help = "The exit code is 0 if all containers have succeeded, and otherwise that of a failed one."
+)]
+pub(crate) struct AwaitServices {
+    /// Services, as the compose file names them
+    #[arg(required = true, value_name = "SERVICE")]
+    keys: Vec<String>,
+    /// Remove the project afterwards
+    #[arg(long)]
+    down_project: bool,
+}
+
+pub(super) async fn run(
+    flags: AwaitServices,
+    files: ProjectFiles,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+
+    let mut awaited = Vec::new();
+    for key in &flags.keys {
+        let service = project.service(key)?.clone();
+        awaited.extend(Box::pin(tasks_to_await(&mut project.client, service)).await?);
+    }
+
+    let mut failure = None;
+    for task in &awaited {
+        let code = Box::pin(await_exit(&mut project.client, task)).await?;
+        text::print_line(format!(
+            "Task {} of {} has exited with {code}",
+            task.id,
+            service_name(task)
+        ))?;
+        if code != 0 {
+            failure = Some(code);
+        }
+    }
+
+    if flags.down_project {
+        Box::pin(down::run(DownProject::default(), files, connection)).await?;
+    }
+    failure.map_or(Ok(()), |code| process::exit(code))
+}
+
+/// Returns the task of each replica. After `up --detach`, those of the last deployment may not have been replaced yet.
+async fn tasks_to_await(client: &mut Client, service: Service) -> Result<Vec<Task>, Error> {
+    let spec = spec_of(&service).clone();
+    let services = [service];
+
+    let mut tasks = Vec::new();
+    for _ in 0..FIRST_POLLS_MAX {
+        tasks = current_tasks(&objects::tasks(client, &services).await?);
+
+        let is_current = |task: &Task| task.spec == spec.task && !task.is_stopped_with_service();
+        if spec.is_stopped() || (!tasks.is_empty() && tasks.iter().all(is_current)) {
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+
+    if tasks.is_empty() {
+        return Err(Error::Failed(format!(
+            "{} has no container: start it with `swarmctl up`",
+            spec.name()
+        )));
+    }
+    Ok(tasks)
+}
+
+/// Returns the exit code of a container. A restart counts as an exit.
+async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
+    let request = GetTaskRequest { task_id: awaited.id.clone() };
+    let read = async |client: &mut Client| {
+        Ok(client.control.get_task(request.clone()).await?.into_inner().task.unwrap_or_default())
+    };
+    let earlier_restarts = awaited.restarts().map_or(0, |restarts| restarts.count);
+
+    loop {
+        let task = client.until_answered(read).await?;
+        if state(&task) > TaskState::Running {
+            return exit_code(&task);
+        }
+
+        let restarts = task
+            .restarts()
+            .filter(|restarts| restarts.count > earlier_restarts || restarts.is_in_progress());
+        if let Some(exit) = restarts.and_then(|restarts| restarts.last_exit.as_ref()) {
+            return Ok(exit.code);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn exit_code(task: &Task) -> Result<i32, Error> {
+    let status = task.status.clone().unwrap_or_default();
+    let has_ended_well = matches!(status.state(), TaskState::Complete | TaskState::Shutdown);
+
+    match status.runtime_status {
+        Some(RuntimeStatus::Container(container)) if has_ended_well || container.exit_code > 0 => {
+            Ok(container.exit_code)
+        }
+        Some(_) | None => Err(Error::Failed(format!(
+            "task {} has ended without an exit code: {}",
+            task.id, status.err
+        ))),
+    }
+}

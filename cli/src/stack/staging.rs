@@ -1,0 +1,86 @@
+//! Brings the images, files and networks of some services into the cluster without deploying the services. The leader
+//! checks them as for `up`, so their data obeys the record of the project.
+
+use compose::Stack;
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::DeployStackRequest,
+    wire::ServiceSpec,
+};
+use swarm_client::{Client, Error};
+
+use super::{
+    deployment::Deployment, images::ImageResolution, objects, options::DeployOptions, project,
+    report::Report,
+};
+use crate::text;
+
+/// The findings that hold although no service changes.
+const SHOWN_CODES: [FindingCode; 12] = [
+    FindingCode::DataAtRisk,
+    FindingCode::DataLeftBehind,
+    FindingCode::FileReadOnly,
+    FindingCode::FileUnreadable,
+    FindingCode::FilesKept,
+    FindingCode::FolderUnsent,
+    FindingCode::ImageOfDeployer,
+    FindingCode::ImageUnresolved,
+    FindingCode::ImageUnused,
+    FindingCode::MountElsewhere,
+    FindingCode::ProjectNamesake,
+    FindingCode::VolumeEmpty,
+];
+
+/// Returns the specs that the services would get from `up`, but without ports, routes and schedules.
+pub(super) async fn stage(
+    client: &mut Client,
+    mut stack: Stack,
+    options: &DeployOptions,
+) -> Result<Vec<ServiceSpec>, Error> {
+    for service in &mut stack.services {
+        service.spec.remove_triggers();
+    }
+    // A route would follow a new version of its secret at once.
+    stack.drop_unused_objects();
+
+    if options.image_resolution() != ImageResolution::Never {
+        let pulled = project::PulledServices::load_if_any(client, &stack.name).await?;
+        stack.pulled_always.extend(pulled.names);
+    }
+
+    let mut report = Report::default();
+    let specs = Box::pin(write_inputs(client, stack, options, &mut report)).await;
+
+    report.findings.retain(is_shown);
+    text::findings::print(&report.findings);
+    specs
+}
+
+fn is_shown(finding: &Finding) -> bool {
+    SHOWN_CODES.iter().any(|code| finding.code == code.name())
+}
+
+async fn write_inputs(
+    client: &mut Client,
+    mut stack: Stack,
+    options: &DeployOptions,
+    report: &mut Report,
+) -> Result<Vec<ServiceSpec>, Error> {
+    let stored = objects::stored_stack(client, &stack.name).await?;
+    client.check_reads_values().await?;
+    let running = objects::services(client, &stack.name).await?;
+
+    let preparation =
+        project::prepare(client, &mut stack, &running, &stored, options, &mut report.findings);
+    let prepared = Box::pin(preparation).await?;
+
+    let request = DeployStackRequest {
+        ticket: stored.ticket,
+        places: prepared.places,
+        facts: Some(prepared.facts),
+        ..Default::default()
+    };
+    let deployment =
+        Deployment::new(&stack, options, request, &prepared.sent_folders.announcements, report);
+    Box::pin(deployment.stage(client)).await
+}
