@@ -1,0 +1,79 @@
+# shellcheck shell=bash
+# Services with profiles.
+
+write_debug_profile() {
+    write compose.yaml <<'END'
+services:
+  app: {image: $IMAGE}
+  debug: {image: $IMAGE, profiles: [tools]}
+END
+}
+
+# TestExplicitProfileUsage
+case_profile_flag_applies_to_each_command() {
+    write_debug_profile
+    compose --profile tools up -d
+    running app debug
+    compose --profile tools stop
+    stopped app debug
+    compose --profile tools start
+    remember app debug
+    compose --profile tools restart
+    restarted app debug
+    compose --profile tools down
+    absent app debug
+}
+
+# TestNoProfileUsage
+case_profile_is_inactive_by_default() {
+    write_debug_profile
+    compose up -d
+    running app
+    absent debug
+    compose stop
+    stopped app
+    compose start
+    remember app
+    absent debug
+    compose restart
+    restarted app
+    absent debug
+    compose down
+    absent app
+}
+
+# TestActiveProfileViaTargetedService
+case_profile_is_activated_by_naming_a_service() {
+    write_debug_profile
+    compose up -d debug
+    running debug
+    absent app
+    compose stop debug
+    stopped debug
+    compose start debug
+    running debug
+    compose restart
+    running debug
+    absent app
+}
+
+# TestDotEnvProfileUsage
+case_profile_is_activated_by_dotenv() {
+    write_debug_profile
+    write .env <<<COMPOSE_PROFILES=tools
+    compose up -d
+    running app debug
+}
+
+# TestUpProfile
+case_profile_of_a_named_service_starts_no_sibling() {
+    write compose.yaml <<'END'
+services:
+  import: {image: $IMAGE, command: "true", profiles: [tools], depends_on: [setup]}
+  export: {image: $IMAGE, command: "true", profiles: [tools]}
+  setup: {image: $IMAGE, command: "true"}
+END
+    compose up import
+    completed import setup
+    absent export
+}
