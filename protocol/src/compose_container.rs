@@ -26,6 +26,10 @@ const EXPOSE_LABEL: &str = "swarmctl.expose";
 /// The target of a mount follows.
 const MOUNT_OPTIONS_PREFIX: &str = "swarmctl.mount-options.";
 
+/// The name of a network follows each of these.
+const INTERFACE_NAME_PREFIX: &str = "swarmctl.interface-name.";
+const MAC_ADDRESS_PREFIX: &str = "swarmctl.mac-address.";
+
 impl ContainerSpec {
     /// Adds Compose's labels, unless the files have given them other values.
     pub fn label_as_compose(&mut self, project: &str, service: &str) {
@@ -55,14 +59,36 @@ impl ContainerSpec {
         });
     }
 
-    /// Removes all labels but the options of mounts, which a run needs as its service does.
-    pub(crate) fn keep_only_mount_labels(&mut self) {
-        self.labels.retain(|key, _| key.starts_with(MOUNT_OPTIONS_PREFIX));
+    /// Removes all labels but the options of mounts and the names of interfaces, which a run needs as its service does.
+    pub(crate) fn keep_labels_for_run(&mut self) {
+        self.labels.retain(|key, _| {
+            key.starts_with(MOUNT_OPTIONS_PREFIX) || key.starts_with(INTERFACE_NAME_PREFIX)
+        });
     }
 
     /// Sets the name that the container of the current task has in its engine.
     pub fn set_container_name(&mut self, name: &str) {
         self.labels.insert(CONTAINER_NAME_LABEL.to_owned(), name.to_owned());
+    }
+
+    /// Sets the name of the interface in a network.
+    pub fn set_interface_name(&mut self, network: &str, value: &str) {
+        self.labels.insert(format!("{INTERFACE_NAME_PREFIX}{network}"), value.to_owned());
+    }
+
+    /// Returns the name that the files give the interface in a network.
+    pub fn interface_name(&self, network: &str) -> Option<&String> {
+        self.labels.get(&format!("{INTERFACE_NAME_PREFIX}{network}"))
+    }
+
+    /// Sets the MAC address of the interface in a network.
+    pub fn set_mac_address(&mut self, network: &str, value: &str) {
+        self.labels.insert(format!("{MAC_ADDRESS_PREFIX}{network}"), value.to_owned());
+    }
+
+    /// Returns the MAC address that the files give the interface in a network.
+    pub fn mac_address(&self, network: &str) -> Option<&String> {
+        self.labels.get(&format!("{MAC_ADDRESS_PREFIX}{network}"))
     }
 
     /// Sets the ports of `expose`, such as `80/tcp`.

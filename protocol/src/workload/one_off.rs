@@ -163,7 +163,7 @@ fn remove_service_settings(container: &mut ContainerSpec) {
     container.remove_option(KEEP_IMAGE_VOLUMES);
     container.remove_hooks();
     container.hostname.clear();
-    container.keep_only_mount_labels();
+    container.keep_labels_for_run();
     container.tty = false;
 
     // `NONE` also turns off the health check of the image.

@@ -159,6 +159,9 @@ fn health_check(check: &Node, scope: &mut StackScope<'_, '_>) -> Result<HealthCo
             "the check never runs: begin the list with CMD or CMD-SHELL",
         );
     }
+    if scope.context.is_compose && start_period.0.is_none() {
+        scope.ignore(start_interval, "it applies only within a `start_period`");
+    }
     Ok(HealthConfig {
         test: words,
         interval: interval.read(Node::duration)?,

@@ -57,11 +57,12 @@ const IGNORED: &[(&[&str], &str)] = &[
 ];
 
 /// The keys that `swarmctl up` applies although no container option stands for them.
-const APPLIED_BY_UP: [&str; 8] = [
+const APPLIED_BY_UP: [&str; 9] = [
     "container_name",
     "expose",
     "gpus",
     "links",
+    "mac_address",
     "post_start",
     "pre_start",
     "pre_stop",

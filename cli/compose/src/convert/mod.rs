@@ -7,6 +7,7 @@ mod deploy;
 mod fixed_addresses;
 mod hooks;
 mod ignored;
+mod interfaces;
 mod mounts;
 mod networks;
 mod options;

@@ -107,15 +107,15 @@ fn attachment(
     options: Field<'_>,
     scope: &mut StackScope<'_, '_>,
 ) -> Result<NetworkAttachmentConfig> {
-    let [aliases, driver_options, ipv4, ipv6, others @ ..] = options.fields([
+    let [aliases, driver_options, ipv4, ipv6, name, mac, others @ ..] = options.fields([
         "aliases",
         "driver_opts",
         "ipv4_address",
         "ipv6_address",
-        "gw_priority",
         "interface_name",
-        "link_local_ips",
         "mac_address",
+        "gw_priority",
+        "link_local_ips",
         "priority",
     ])?;
 
@@ -123,6 +123,9 @@ fn attachment(
     let mut addresses = Vec::new();
     if !scope.context.is_compose {
         scope.ignore_in_stack(ipv4, instead);
+        for field in [name, mac] {
+            scope.ignore_in_stack(field, "the node sets up the interface");
+        }
     } else if let Some(address) = ipv4.read(fixed_addresses::parse)? {
         addresses.push(address.to_string());
     }

@@ -17,7 +17,7 @@ use protocol::{
     },
 };
 
-use super::{hooks, options, scope::StackScope, shared_network};
+use super::{hooks, interfaces, options, scope::StackScope, shared_network};
 use crate::{
     diagnostic::Result,
     notation::port,
@@ -38,6 +38,7 @@ pub(super) fn complete(
     scope: &mut StackScope<'_, '_>,
 ) -> Result<ServiceSpec> {
     check_fixed_address(service, &spec)?;
+    interfaces::add(service, &mut spec, scope)?;
 
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());

@@ -1,7 +1,7 @@
 //! Rewrites the keys of a Compose project that refer to other services into keys that stacks have. Also names
 //! anonymous volumes, and turns container names into network aliases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{container_option::volume_name, local_volume::SLOT_SUFFIX};
 
@@ -15,6 +15,9 @@ use crate::{
 /// The key that each service gets here: its further names on its networks.
 pub(super) const ALIASES_KEY: &str = "x-aliases";
 
+/// The key of the network that replaces the default bridge for linked services.
+const LINKS_NETWORK: &str = "bridge-links";
+
 /// The aliases that `links` give to services, by the key of the linked service.
 type LinkAliases = BTreeMap<String, Vec<Node>>;
 
@@ -26,6 +29,8 @@ pub(super) fn resolve_references(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
+
+    let has_bridge_links = move_linked_services_off_bridge(services);
 
     let mut new_volumes = Vec::new();
     let mut link_aliases = LinkAliases::new();
@@ -50,10 +55,37 @@ pub(super) fn resolve_references(
         service.insert(ALIASES_KEY, service.with(Value::List(aliases)));
     }
 
+    if has_bridge_links {
+        declare(root, "networks", LINKS_NETWORK);
+    }
     for volume in &new_volumes {
         declare(root, "volumes", volume);
     }
     Ok(())
+}
+
+/// Gives the services that are linked on the default bridge a network, because that bridge ends at its node and has no
+/// names. Returns whether there are any.
+fn move_linked_services_off_bridge(services: &mut Mapping) -> bool {
+    let is_on_bridge = |key: &str| {
+        services.get(key).is_some_and(|service| service.text_of("network_mode") == "bridge")
+    };
+
+    let mut moved = BTreeSet::new();
+    for (key, service) in services.iter().filter(|(key, _)| is_on_bridge(key)) {
+        let links = Field(service.get("links")).one_or_more().iter();
+        let linked = Vec::from_iter(links.filter_map(|link| link.as_text()?.split(':').next()));
+        if !linked.is_empty() && linked.iter().copied().all(is_on_bridge) {
+            moved.insert(key.clone());
+            moved.extend(linked.into_iter().map(str::to_owned));
+        }
+    }
+
+    for (_, service) in services.iter_mut().filter(|(key, _)| moved.contains(*key)) {
+        service.remove("network_mode");
+        declare(service, "networks", LINKS_NETWORK);
+    }
+    !moved.is_empty()
 }
 
 /// Turns each link, `SERVICE[:ALIAS]`, into a dependency on that service, and collects its alias. `aliases` is

@@ -123,6 +123,7 @@ pub(super) fn container_plan(
 
     let mut networks = container_networks(task, routers)?;
     if version >= NAMES_INTERFACES_SINCE {
+        networks.apply_interface_settings(&container);
         networks.name_interfaces();
     }
     let first = networks.mode.as_ref().and_then(|mode| networks.endpoints.remove_entry(mode));

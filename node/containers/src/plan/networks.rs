@@ -143,6 +143,19 @@ impl ContainerNetworks {
         }
     }
 
+    /// Gives the interfaces the names and MAC addresses in the files of a project.
+    pub(super) fn apply_interface_settings(&mut self, container: &wire::ContainerSpec) {
+        for (network, endpoint) in &mut self.endpoints {
+            endpoint.mac_address = container.mac_address(network).cloned();
+            if let Some(name) = container.interface_name(network) {
+                endpoint
+                    .driver_opts
+                    .get_or_insert_default()
+                    .insert(INTERFACE_NAME_OPTION.to_owned(), name.clone());
+            }
+        }
+    }
+
     /// The engine gets no aliases: our resolver has the names.
     fn join_router(&mut self, name: &str, address: &TaskAddress, is_ingress: bool) {
         let ipv4_address = Some(address.address.to_string());
