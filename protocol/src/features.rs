@@ -8,7 +8,7 @@ use std::{cell::LazyCell, collections::BTreeSet};
 use crate::{
     cluster_image,
     compose_project::{PLANS_FEATURE, RERUNS_FEATURE},
-    container_option::{HookPhase, NETWORK_OF},
+    container_option::{HookPhase, IMAGE_MOUNT, NETWORK_OF},
     exec, sent_folder,
     settings::{CLUSTER, RELEASED_LEVEL, SERVICE, SERVICE_PARTS, Setting},
     swarm::RunStreams,
@@ -24,7 +24,7 @@ pub const PROJECT_PATHS: &str = "project-paths";
 /// The feature of nodes that know restart permits and lasting addresses.
 pub const LASTING_CONTAINERS: &str = "lasting-containers";
 
-/// The feature of nodes that know hooks, operations on containers, runs with options, and stops of any service.
+/// The feature of nodes that know hooks, mounted images, operations on containers, runs with options, and stops of any service.
 pub const COMPOSE_COMMANDS: &str = "compose-commands";
 
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
@@ -91,10 +91,9 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
     if task.binding_mounts().any(|mount| mount.project_part().is_some()) {
         features.push(PROJECT_PATHS);
     }
-    if task
-        .container()
-        .is_some_and(|container| HookPhase::ALL.iter().any(|phase| container.has_hooks(*phase)))
-    {
+    let has_hooks =
+        |container: &ContainerSpec| HookPhase::ALL.iter().any(|phase| container.has_hooks(*phase));
+    if task.container().is_some_and(has_hooks) || task.has_option(IMAGE_MOUNT) {
         features.push(COMPOSE_COMMANDS);
     }
     let run_streams = task.container().and_then(ContainerSpec::run_streams);

@@ -154,10 +154,11 @@ impl ContainerSpec {
         }
     }
 
-    /// Returns the images of the cluster that the container runs or fills its volumes from.
+    /// Returns the images of the cluster that the container runs, mounts or fills its volumes from.
     pub fn cluster_images(&self) -> impl Iterator<Item = &str> {
         let of_volumes = self.instructions().volume_fills().map(|fill| fill.image);
-        let images = of_volumes.chain([self.image.as_str()]);
+        let mounted = self.image_mounts().map(|mount| mount.image);
+        let images = of_volumes.chain(mounted).chain([self.image.as_str()]);
         images.filter(|image| cluster_image::reference(image).is_some())
     }
 

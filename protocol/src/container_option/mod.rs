@@ -9,6 +9,7 @@ mod check;
 mod encoding;
 mod engine_flags;
 mod hooks;
+mod image_mounts;
 mod instructions;
 mod table;
 #[cfg(test)]
@@ -20,13 +21,14 @@ pub use self::{
     encoding::{admin_option_in, without_confidential_values},
     engine_flags::{EngineFlags, GpuRequest, HostConfigField, HostConfigValue, RequestedDevice},
     hooks::{Hook, HookPhase},
+    image_mounts::ImageMount,
     instructions::{
         Instruction, Instructions, PortAddress, UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES,
         VolumeFill, volume_name,
     },
     table::{
-        ContainerOption, DEVICE, DOMAIN_NAME, FILL_VOLUME, GPUS, KEEP_IMAGE_VOLUMES, NETWORK,
-        NETWORK_OF, OPTIONS, OWN_NAMES, OptionKind, PORT_ADDRESS, SHARE_VOLUMES, UNPACK,
+        ContainerOption, DEVICE, DOMAIN_NAME, FILL_VOLUME, GPUS, IMAGE_MOUNT, KEEP_IMAGE_VOLUMES,
+        NETWORK, NETWORK_OF, OPTIONS, OWN_NAMES, OptionKind, PORT_ADDRESS, SHARE_VOLUMES, UNPACK,
     },
 };
 

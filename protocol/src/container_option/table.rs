@@ -28,6 +28,9 @@ pub const KEEP_IMAGE_VOLUMES: &str = "keep-image-volumes";
 /// name of a stack, beside whose volumes new ones begin.
 pub const SHARE_VOLUMES: &str = "share-volumes";
 
+/// An image that the container mounts: `TARGET=SUBPATH=IMAGE`.
+pub const IMAGE_MOUNT: &str = "image-mount";
+
 /// A command that the node runs in the container: `PHASE.POSITION=COMMAND`.
 pub(super) const HOOK: &str = "hook";
 /// The same with all capabilities.
@@ -136,6 +139,7 @@ pub const OPTIONS: &[ContainerOption] = &[
     option(FILL_VOLUME, Pairs),
     option(GPUS, Text).for_admins(),
     option(HOOK, Pairs),
+    option(IMAGE_MOUNT, List),
     option("ipc", Word(&["host", "none", "private", "shareable"]))
         .in_compose("ipc")
         .in_engine("IpcMode")

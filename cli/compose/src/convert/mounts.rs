@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use protocol::compose_container::is_labelled_tmpfs_option;
-use protocol::wire::{
-    ContainerSpec, Driver, Mount,
-    mount::{
-        BindOptions, Consistency, TmpfsOptions, Type, VolumeOptions, bind_options::Propagation,
+use protocol::{
+    compose_container::is_labelled_tmpfs_option,
+    wire::{
+        ContainerSpec, Driver, Mount,
+        mount::{
+            BindOptions, Consistency, TmpfsOptions, Type, VolumeOptions, bind_options::Propagation,
+        },
     },
 };
 
@@ -49,6 +51,11 @@ pub(super) fn add(
     let mut targets = BTreeSet::new();
 
     for item in keys.take("volumes").list()? {
+        if scope.context.is_compose && item.text_of("type") == "image" {
+            add_image(item, container)?;
+            continue;
+        }
+
         let mount = mount(item, scope)?;
         let is_repeated = !targets.insert(mount.target.clone());
         if is_repeated && scope.context.is_compose {
@@ -76,6 +83,19 @@ pub(super) fn add(
     }
     container.mounts = mounts;
     Ok(())
+}
+
+/// Adds an item of `volumes` with `type: image`, which is always read-only.
+fn add_image(item: &Node, container: &mut ContainerSpec) -> Result<()> {
+    let [source, target, options, ..] =
+        item.fields(["source", "target", "image", "type", "read_only"])?;
+    let [subpath] = options.fields(["subpath"])?;
+
+    let image = source.required(item, "source")?.text()?;
+    let target = target.required(item, "target")?.text()?;
+    container
+        .add_image_mount(image, subpath.text()?.trim_matches('/'), target)
+        .map_err(|why| item.error(why))
 }
 
 /// Parses `PATH[:OPTIONS]`. The options that a mount cannot have become a label of a project's container, and are ignored

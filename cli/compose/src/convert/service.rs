@@ -158,7 +158,8 @@ fn check_process(service: &Node, container: &ContainerSpec, scope: &mut StackSco
     let has_resolver = container.dns_config.is_some();
     let has_privileges =
         container.privileges.as_ref().is_some_and(|one| *one != Default::default());
-    let has_mounts = !container.mounts.iter().all(Mount::is_named_volume);
+    let has_mounts = !container.mounts.iter().all(Mount::is_named_volume)
+        || container.image_mounts().next().is_some();
     let refused = [
         (&["tty"][..], container.tty),
         (&["read_only"], container.read_only),

@@ -6,6 +6,7 @@ mod creation;
 mod follow;
 mod hidden_listeners;
 mod hooks;
+mod image_mounts;
 mod image_volumes;
 mod liveness;
 mod mount_sources;
@@ -138,6 +139,7 @@ impl TaskContainer {
     pub(super) async fn pull(&self) -> Result<(), ExecutorError> {
         let plan = self.plan(&self.overlays().routers_for_pull().await?).await?;
         self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
+        Box::pin(self.mounted_images()).await?;
         self.is_pulled.set(true);
         Ok(())
     }
@@ -182,6 +184,7 @@ impl TaskContainer {
         Box::pin(self.name_image_volumes(&mut plan, volume_paths)).await?;
         Box::pin(self.label_bind_mounts(&mut plan)).await?;
         Box::pin(self.provide_parts(&mut plan)).await?;
+        Box::pin(self.mount_images(&mut plan)).await?;
         Box::pin(self.share_network(&mut plan)).await?;
 
         match self.create(&plan, networks).await {

@@ -48,10 +48,16 @@ const REMOVAL_DELAY: Duration = SUCCESS_VALIDITY.saturating_add(Duration::from_s
 #[derive(Debug)]
 struct ImageUser {
     used: ImageUse,
+    /// The images that its container mounts.
+    mounted: Vec<String>,
     ended_at: Option<Instant>,
 }
 
 impl ImageUser {
+    fn images(&self) -> impl Iterator<Item = &String> {
+        self.mounted.iter().chain([&self.used.image])
+    }
+
     fn needs_image(&self) -> bool {
         self.ended_at.is_none_or(|end| end.elapsed() < REMOVAL_DELAY)
     }
@@ -102,7 +108,8 @@ impl PulledImages {
         }
 
         let ended_at = (state > TaskState::Running).then(Instant::now);
-        self.users.borrow_mut().insert(task.id.clone(), ImageUser { used, ended_at });
+        let mounted = container.image_mounts().map(|mount| mount.image.to_owned()).collect();
+        self.users.borrow_mut().insert(task.id.clone(), ImageUser { used, mounted, ended_at });
     }
 
     /// Notes that a task will never run again.
@@ -181,8 +188,9 @@ impl PulledImages {
     /// Whether a task needs the image, even if it has no container yet.
     fn is_needed(&self, image: &PulledImage) -> bool {
         let users = self.users.borrow();
-        let has_user =
-            users.values().any(|user| user.needs_image() && image.is_named_by(&user.used.image));
+        let has_user = users
+            .values()
+            .any(|user| user.needs_image() && user.images().any(|name| image.is_named_by(name)));
 
         let pulls = self.recent_pulls.borrow();
         let is_new = pulls

@@ -5,6 +5,7 @@
 //! registry.
 
 mod logic;
+mod mounted;
 #[cfg(test)]
 mod tests;
 
