@@ -172,6 +172,11 @@ compare minutes seed='':
     test -x "$SWARM_TEST_COMPOSE"
     SWARM_COMPARE_MINUTES={{quote(minutes)}} SWARM_COMPARE_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e comparison:: -- --nocapture
 
+# The cases after Compose's own tests: `just compare-cases hook_`. Needs root, and what docs/internals/comparison.md lists.
+compare-cases names='all':
+    test -x "$SWARM_TEST_COMPOSE"
+    SWARM_COMPOSE_SUITE={{quote(names)}} cargo test -p tests --features engine --test e2e compose_cases:: -- --nocapture
+
 # The steps that a failed comparison has printed: `just compare-replay 'Context Write EditApp'`.
 compare-replay steps:
     test -x "$SWARM_TEST_COMPOSE"

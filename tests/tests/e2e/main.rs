@@ -14,6 +14,7 @@ mod checks;
 mod churn;
 mod commands;
 mod comparison;
+mod compose_cases;
 mod containers;
 mod csi_plugin;
 mod daemon;
