@@ -1,6 +1,6 @@
 //! A stopped service of a project keeps its spec and its ended tasks, but runs none.
 //!
-//! It has no replicas, and a label with the number that it had. Its last tasks get the same label, which says that they
+//! It has no replicas, and a label with the number that it had. Its last tasks get another label, which says that they
 //! are only kept for their logs, and no longer fill their slots.
 
 use std::sync::Arc;
@@ -18,6 +18,9 @@ const ON_EACH_NODE: &str = "global";
 
 /// The value of that label for a service that only `run` has deployed.
 const PLACEHOLDER: &str = "0";
+
+/// The label of the kept tasks, among those of their service.
+const STOPPED_TASK_LABEL: &str = "swarm.stack.stopped-task";
 
 impl ServiceSpec {
     /// Returns the replicas, or the completions of a job. A global service has neither.
@@ -83,6 +86,15 @@ impl ServiceSpec {
         }
     }
 
+    /// Makes an earlier spec stopped if the `present` one is, and only then, so that a rollback changes nothing about that.
+    pub fn follow_stop_of(&mut self, present: &Self) {
+        match present.label(STOPPED_LABEL).filter(|_| present.is_stopped()) {
+            Some(value) => self.stop_with(value),
+            None if self.is_stopped() => self.start(),
+            None => {}
+        }
+    }
+
     /// Turns the service into a placeholder, which claims no port or route, and which nothing starts.
     pub fn make_placeholder(&mut self) {
         self.remove_triggers();
@@ -116,7 +128,7 @@ fn is_trigger(setting: &str) -> bool {
 impl objects::Task {
     /// Whether the task was shut down together with its whole service.
     pub fn is_stopped_with_service(&self) -> bool {
-        self.service_annotations.labels.get(STOPPED_LABEL).is_some_and(String::is_empty)
+        self.service_annotations.labels.contains_key(STOPPED_TASK_LABEL)
     }
 
     /// Returns the task as the stop of its service leaves it; `None` if that changes nothing.
@@ -125,11 +137,10 @@ impl objects::Task {
             return None;
         }
 
-        // The value is empty, because a task of a service that was scaled after its stop inherits the number.
         let mut stopped = Self { desired_state: TaskState::SHUTDOWN, ..self.clone() };
         Arc::make_mut(&mut stopped.service_annotations)
             .labels
-            .insert(STOPPED_LABEL.to_owned(), String::new());
+            .insert(STOPPED_TASK_LABEL.to_owned(), true.to_string());
         Some(stopped)
     }
 }
@@ -137,8 +148,41 @@ impl objects::Task {
 impl wire::Task {
     /// Whether the task was shut down together with its whole service.
     pub fn is_stopped_with_service(&self) -> bool {
-        let label =
-            self.service_annotations.as_ref().and_then(|service| service.labels.get(STOPPED_LABEL));
-        label.is_some_and(String::is_empty)
+        self.service_annotations
+            .as_ref()
+            .is_some_and(|service| service.labels.contains_key(STOPPED_TASK_LABEL))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn global() -> ServiceSpec {
+        ServiceSpec { mode: Some(Mode::Global(Default::default())), ..Default::default() }
+    }
+
+    #[test]
+    fn earlier_spec_follows_a_stop_and_a_start() {
+        let mut stopped = global();
+        stopped.stop();
+        let mut earlier = global();
+
+        earlier.follow_stop_of(&stopped);
+        assert!(earlier.is_stopped());
+
+        earlier.follow_stop_of(&global());
+        assert!(!earlier.is_stopped());
+    }
+
+    #[test]
+    fn placeholder_does_not_start() {
+        let mut spec = global();
+        spec.make_placeholder();
+
+        spec.stop();
+        spec.start();
+
+        assert!(spec.is_placeholder());
     }
 }

@@ -84,6 +84,7 @@ fn last_started<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<&'v Ta
     view.tasks_on_node(node)
         .filter(|other| other.service_id == task.service_id)
         .filter(|other| other.running_since != 0 && other.desired_state != TaskState::REMOVE)
+        .filter(|other| !other.is_stopped_with_service())
         .max_by_key(|other| other.created_index)
         .map(|other| &**other)
 }
@@ -92,7 +93,8 @@ fn last_started<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<&'v Ta
 /// service is asked, because the orchestrator tells its tasks to stop only in a later transaction.
 fn given_up(view: &View, task: &Task) -> BTreeSet<WrittenData> {
     let Some(service) = view.service(&task.service_id) else { return written_by(task) };
-    if task.desired_state == TaskState::REMOVE || service.spec.replicas() == Some(0) {
+    let wants_no_task = service.spec.replicas() == Some(0) || service.spec.is_stopped();
+    if task.desired_state == TaskState::REMOVE || wants_no_task {
         return written_by(task);
     }
     if task.spec_version == service.spec_version {

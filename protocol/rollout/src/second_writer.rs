@@ -96,7 +96,11 @@ impl<'s> WriterChange<'s> {
     fn taken_over_by(&self, new: &ServiceSpec) -> BTreeSet<WrittenData> {
         let is_exclusive = Writer::of_service(new)
             .is_some_and(|writer| writer.is_exclusive(self.is_required_by_default));
-        let mut written = continuously_written(new);
+
+        // `start` checks nothing, so a service that is deployed as stopped counts already.
+        let mut started = new.clone();
+        started.start();
+        let mut written = continuously_written(&started);
         if !is_exclusive || written.is_empty() {
             return BTreeSet::new();
         }

@@ -14,6 +14,7 @@ use actors_state::store::{Store, TransactError, Transaction, View};
 use futures_util::future::{join, join_all};
 use prost_types::Timestamp;
 use protocol::{
+    compose_container::CONTAINER_NAME_LABEL,
     id::TaskId,
     local_volume::DOCKER,
     swarm::{
@@ -273,28 +274,43 @@ impl VolumeCalls {
     /// Deletes the ended tasks whose containers keep a copy from being removed, and waits until the
     /// node has removed these containers.
     async fn remove_old_containers(&self, volume: &str, node: &str) -> Result<(), Error> {
-        let tasks = removal::superseded_tasks(&self.store.view(), volume, node);
+        let view = self.store.view();
+        let tasks = removal::superseded_tasks(&view, volume, node);
         if tasks.is_empty() {
             return Ok(());
         }
+
+        // The last container of a stopped service still has its `container_name`.
+        let container_name =
+            |id| view.task(id)?.spec.container()?.labels.get(CONTAINER_NAME_LABEL).cloned();
+        let container_names = Vec::from_iter(tasks.iter().filter_map(container_name));
 
         let name = volume.to_owned();
         let node_id = node.to_owned();
         self.write(move |tx| Ok(removal::delete_superseded_tasks(tx, &name, &node_id)?)).await?;
 
-        self.wait_for_removal_of(&tasks, volume, node).await;
+        self.wait_for_removal_of(&tasks, &container_names, volume, node).await;
         Ok(())
     }
 
     /// Waits until a node no longer lists any of these tasks as using a volume. A timeout or an error ends the wait
     /// silently, because the removal of the volume, which follows, reports any container that is left.
-    async fn wait_for_removal_of(&self, tasks: &[TaskId], volume: &str, node: &str) {
+    async fn wait_for_removal_of(
+        &self,
+        tasks: &[TaskId],
+        container_names: &[String],
+        volume: &str,
+        node: &str,
+    ) {
         let names = [volume.to_owned()];
         let began = Instant::now();
 
         while began.elapsed() < ANSWER_TIMEOUT {
             let Ok(copies) = self.find(node, &names).await else { return };
-            if !copies.iter().any(|copy| removal::is_kept_by(copy, tasks)) {
+            let has_named = |copy: &LocalVolume| {
+                copy.containers.iter().any(|name| container_names.contains(name))
+            };
+            if !copies.iter().any(|copy| has_named(copy) || removal::is_kept_by(copy, tasks)) {
                 return;
             }
             sleep(REMOVAL_POLL_INTERVAL).await;

@@ -41,6 +41,8 @@ impl Severity {
 pub fn service_condition(service: &ServiceSummary) -> ServiceCondition {
     if let Some(runs) = &service.runs {
         condition_of_runs(runs)
+    } else if service.is_stopped {
+        ServiceCondition::ScaledToZero
     } else if service.desired == 0 && service.is_autoscaled() {
         ServiceCondition::Asleep
     } else if service.finished >= service.desired.max(1) && service.running == 0 {

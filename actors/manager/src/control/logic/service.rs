@@ -196,10 +196,11 @@ fn with_new_spec(
     if !keeps_previous_spec {
         service.previous_spec = Some(service.spec);
         service.previous_spec_version = service.spec_version;
-    } else if stored.spec.mode != new.mode
+    } else if (stored.spec.mode != new.mode || stored.spec.is_stopped() != new.is_stopped())
         && let Some(previous) = &mut service.previous_spec
     {
         // The previous spec gets the new number of replicas too, so that a rollback does not undo the scaling.
+        Arc::make_mut(previous).follow_stop_of(&new);
         Arc::make_mut(previous).mode = new.mode;
     }
 

@@ -170,7 +170,8 @@ pub(super) fn with_kept_replicas(old: &ServiceSpec, new: &Arc<ServiceSpec>) -> A
     let mut new = new.clone();
 
     if new.is_autoscaled() && !injected_bug!(AutoscaledReplicasReset) {
-        let mut replicas = old.replicas().unwrap_or_default();
+        let counted = if old.is_stopped() { &*new } else { old };
+        let mut replicas = counted.replicas().unwrap_or_default();
         if !has_same_tasks(old, &new) {
             // A sleeping service wakes up, so that the update tries a task of the new spec.
             replicas = replicas.max(1);

@@ -60,13 +60,12 @@ fn is_job_or_first_slot(user: &str) -> bool {
 }
 
 /// Returns the ended tasks whose containers keep an engine from removing an unbound or superseded copy. Only
-/// tasks with a successor are included, so that deleting them loses nothing but history.
+/// tasks with a successor are included, so that deleting them loses nothing but history. The tasks of a stopped service
+/// count for any copy.
 pub(crate) fn superseded_tasks(view: &View, volume: &str, node: &str) -> Vec<TaskId> {
     let is_bound = of_volume(view, volume).any(|(_, binding)| binding.node_id == node);
     let is_superseded = copies::stored(view, volume, node).fault() == CopyFault::Superseded;
-    if is_bound && !is_superseded {
-        return Vec::new();
-    }
+    let is_in_use = is_bound && !is_superseded;
 
     let has_ended = |task: &Task| !is_wanted(task) && !is_live(task);
     let is_container_with_volume = |task: &Task| {
@@ -74,8 +73,11 @@ pub(crate) fn superseded_tasks(view: &View, volume: &str, node: &str) -> Vec<Tas
     };
     let has_successor = |task: &Task| tasks_beside(view, task).iter().any(|other| is_wanted(other));
 
+    let is_history =
+        |task: &Task| task.is_stopped_with_service() || (!is_in_use && has_successor(task));
+
     view.tasks_on_node(&node.into())
-        .filter(|task| has_ended(task) && is_container_with_volume(task) && has_successor(task))
+        .filter(|task| has_ended(task) && is_container_with_volume(task) && is_history(task))
         .take(PRUNED_MAX)
         .map(|task| task.id.clone())
         .collect()

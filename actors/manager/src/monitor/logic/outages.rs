@@ -69,7 +69,7 @@ fn is_down(node: Option<&Node>) -> bool {
 fn needs_task(service: &Service) -> bool {
     match &service.spec.mode {
         Some(Mode::Replicated(mode)) => mode.replicas > 0,
-        Some(Mode::Global(_)) => true,
+        Some(Mode::Global(_)) => !service.spec.is_stopped(),
         Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) | None => false,
     }
 }

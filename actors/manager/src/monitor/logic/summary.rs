@@ -207,6 +207,7 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         schedule: service.spec.cron_text().unwrap_or_default().to_owned(),
         unplaced: tally.unplaced,
         unreached: tally.unreached,
+        is_stopped: service.spec.is_stopped(),
         runs: service.runs().map(without_history),
         autoscale: service.spec.autoscale_range_text().unwrap_or_default().to_owned(),
         has_canaries: matches!(service.rollout_phase(), RolloutPhase::Trial(_)),

@@ -169,6 +169,7 @@ pub fn rollback_target(service: &Service) -> Option<(u64, ServiceSpec)> {
     }
 
     let mut spec = spec_of_version(service, version)?.clone();
+    spec.follow_stop_of(&service.spec);
     if let Some(Mode::Replicated(mode)) = service.spec.mode {
         spec.mode = service.spec.mode;
         // The stable spec may have another range of replicas.
