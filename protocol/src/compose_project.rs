@@ -38,6 +38,9 @@ pub const PRE_START_LABEL: &str = "swarm.stack.pre-start-of";
 /// The label of a one-off job whose task is removed as soon as it has ended.
 pub const REMOVED_RUN_LABEL: &str = "swarm.stack.removed-run";
 
+/// The label of a one-off job that runs the program of a server, with the ID of that service.
+pub const RUNS_SERVER_LABEL: &str = "swarm.stack.runs-server";
+
 /// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
 /// its settings for updates.
 const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";

@@ -2,7 +2,7 @@
 
 use super::{RolloutPhase, TaskRole};
 use crate::{
-    compose_project::REMOVED_RUN_LABEL,
+    compose_project::{REMOVED_RUN_LABEL, RUNS_SERVER_LABEL},
     container_option::{KEEP_IMAGE_VOLUMES, PORT_ADDRESS},
     docker_api::ROLE_LABEL,
     image::is_host,
@@ -65,6 +65,9 @@ impl StartRunRequest {
         let mut labels = source.annotations.clone().unwrap_or_default().labels;
         // Only the label with the tasks' role at the Docker API stays.
         labels.retain(|key, _| key == ROLE_LABEL);
+        if self.has_default_command() && !source.is_job() {
+            labels.insert(RUNS_SERVER_LABEL.to_owned(), service.id.to_string());
+        }
         if options.is_removed {
             labels.insert(REMOVED_RUN_LABEL.to_owned(), true.to_string());
         }

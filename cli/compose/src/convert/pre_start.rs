@@ -49,6 +49,13 @@ pub(super) fn add_jobs(root: &mut Node, stack: &str, context: &mut Context<'_>) 
         let keys = job_keys(key, service);
         let Some(hooks) = service.remove(KEY) else { continue };
 
+        if has_volumes_of_replicas(service) {
+            context.warn(
+                &hooks.place,
+                "hooks run once, and do not reach the volumes of each replica or node",
+            );
+        }
+
         for (hook, job_key) in hooks.list()?.iter().zip(keys) {
             let extent = service.extent();
             context.count(&hook.place, extent.values, extent.bytes)?;
@@ -75,6 +82,13 @@ pub(super) fn add_jobs(root: &mut Node, stack: &str, context: &mut Context<'_>) 
         }
     }
     Ok(())
+}
+
+fn has_volumes_of_replicas(service: &Node) -> bool {
+    let is_global =
+        service.get("deploy").is_some_and(|deploy| deploy.text_of("mode").starts_with("global"));
+    let mut mounts = Field(service.get("volumes")).one_or_more().iter();
+    mounts.any(|mount| is_global || mount.text_of("source").ends_with(SLOT_SUFFIX))
 }
 
 /// Returns a job with the image, data and placement of a service, but without its names and addresses.

@@ -6,6 +6,7 @@ mod claims;
 pub mod consequences;
 pub mod data;
 mod groups;
+mod hooks;
 mod mounted_files;
 mod replacements;
 mod snapshot;
@@ -75,7 +76,7 @@ impl Plan {
 
         let mut findings = writers::check(&request, cluster)?;
         claims::check(&request, cluster)?;
-        let chores = chores::plan(&request, cluster, &mut findings)?;
+        let mut chores = chores::plan(&request, cluster, &mut findings)?;
 
         for spec in request.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
             let deployed = cluster.deployed_spec(spec.name());
@@ -83,7 +84,7 @@ impl Plan {
         }
 
         let mounted_files = mounted_files::updated_record(&facts, cluster, &mut findings);
-        let causes = replacements::plan(
+        let mut causes = replacements::plan(
             &mut request.services,
             &facts,
             &mounted_files,
@@ -92,6 +93,7 @@ impl Plan {
         )?;
 
         let wanted = Vec::from_iter(snapshot::wanted_specs(&request));
+        findings.extend(hooks::stop_writers(&wanted, cluster, &mut chores, &mut causes));
         findings.extend(groups::suggestions(&wanted));
         findings.extend(groups::shared_nodes(&wanted, |name| cluster.tasks_of(name)));
         let data_facts = facts.data.unwrap_or_default();

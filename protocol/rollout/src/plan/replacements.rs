@@ -35,6 +35,7 @@ pub fn describe_cause(cause: ReplaceCause) -> &'static str {
         ReplaceCause::ReplacedFolder => "a folder that it mounts was replaced",
         ReplaceCause::ChangedLink => "a link in the path of its files has changed",
         ReplaceCause::RestartedDependency => "a dependency with `restart: true` gets new tasks",
+        ReplaceCause::StoppedForHooks => "it stops before its pre_start hooks change its data",
         ReplaceCause::DueHook => "its service is about to start",
         ReplaceCause::ReplacedNetworkOwner => "the service whose network it shares gets new tasks",
     }
@@ -155,13 +156,19 @@ impl CauseSearch<'_> {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {
             Some(facts.requested())
-        } else if restarts_with(spec).any(|name| self.with_new_tasks.contains(name)) {
+        } else if restarts_with(spec).any(|name| self.is_replaced_server(name)) {
             Some(ReplaceCause::RestartedDependency)
         } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
             Some(ReplaceCause::ReplacedNetworkOwner)
         } else {
             self.cause_in_condition(spec, self.cluster.running.get(spec.name())?)
         }
+    }
+
+    /// Jobs do not count, because every deployment runs them again.
+    fn is_replaced_server(&self, name: &str) -> bool {
+        self.with_new_tasks.contains(name)
+            && !self.cluster.deployed_spec(name).is_some_and(ServiceSpec::is_job)
     }
 
     /// Returns the cause that follows from how a service is doing.

@@ -4,12 +4,13 @@
 
 use std::ops::RangeInclusive;
 
-use actors_loops::orchestrator::runs;
+use actors_loops::orchestrator::{runs, task::is_wanted};
 use actors_placement::{bindings::image_volumes, singleton::is_live};
 use actors_runtime::injected_bug;
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
+    compose_project::RUNS_SERVER_LABEL,
     id::ServiceId,
     objects::{Service, TaskState},
     swarm::{JobRun, StartRunRequest, Sticky, StopRunRequest},
@@ -133,9 +134,14 @@ fn create_one_off(
     Ok(job)
 }
 
-/// Refuses to start the program of a server beside its tasks, on the data that they write to.
+/// Refuses to start the program of a server beside its tasks or another such run, on the data that they write to.
 fn check_no_second_server(view: &View, source: &Service, job: &ServiceSpec) -> Result<(), Error> {
-    let is_running = view.tasks_of_service(&source.id).any(|task| is_live(task));
+    let runs_server = |other: &Service| {
+        other.spec.label(RUNS_SERVER_LABEL) == Some(source.id.as_str())
+            && other.runs().is_some_and(|runs| runs.results.is_empty())
+    };
+    let is_running = view.tasks_of_service(&source.id).any(|task| is_live(task) || is_wanted(task))
+        || view.services().any(|other| runs_server(other));
     if source.spec.is_job() || !is_running {
         return Ok(());
     }

@@ -96,7 +96,10 @@ impl ServiceWrite {
             None => service::create(tx, ServiceId::random(random), &valid, now),
             Some(version) => {
                 service::update(tx, &step.service_id, version, &valid, UpdateKind::Update, now)?;
-                if step.cause() == ReplaceCause::RenewedVolumes {
+                if matches!(
+                    step.cause(),
+                    ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks
+                ) {
                     undo_stop_in_previous_spec(tx, &step.service_id)?;
                 }
                 Ok(())
@@ -106,7 +109,7 @@ impl ServiceWrite {
 }
 
 /// Gives the previous spec of a service the present number of replicas. It has none after the stop for
-/// `--renew-anon-volumes`, so a rollback would stop the service again.
+/// `--renew-anon-volumes` or for hooks, so a rollback would stop the service again.
 fn undo_stop_in_previous_spec(tx: &mut Transaction, id: &str) -> Result<(), Error> {
     let mut stored = Service::clone(service::get(tx, id)?);
 

@@ -1,0 +1,73 @@
+//! Keeps a `pre_start` hook from changing data that the old task of its service still has open.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{
+    compose_project::PRE_START_LABEL,
+    finding::{Finding, FindingCode},
+    swarm::{ReplaceCause, RolloutChores, VolumeRenewal},
+    wire::ServiceSpec,
+    writers::Writer,
+};
+
+use super::snapshot::{ClusterFacts, Executor};
+use crate::{compare, group::group_of, health::is_active, second_writer::continuously_written};
+
+/// Stops each writer with hooks before the rollout, if it gets new tasks. Names those that cannot be stopped.
+pub(super) fn stop_writers(
+    wanted: &[&ServiceSpec],
+    cluster: &ClusterFacts<'_>,
+    chores: &mut RolloutChores,
+    causes: &mut BTreeMap<String, ReplaceCause>,
+) -> Vec<Finding> {
+    let with_hooks =
+        BTreeSet::from_iter(wanted.iter().filter_map(|spec| spec.label(PRE_START_LABEL)));
+
+    let mut findings = Vec::new();
+    for spec in wanted
+        .iter()
+        .filter(|spec| with_hooks.contains(spec.name()) && replaces_writer(spec, cluster))
+    {
+        let name = spec.name();
+        if !can_stop(spec, cluster) {
+            let finding = FindingCode::SecondWriter
+                .of_service(name, "its pre_start hooks run while its old tasks use the data");
+            findings.push(finding.with_remedy("if that is unsafe, stop the service before `up`"));
+        } else if chores.renewals.iter().all(|renewal| renewal.service != name) {
+            // A renewal stops its service, even without a volume to empty.
+            chores.renewals.push(VolumeRenewal { service: name.to_owned(), volumes: Vec::new() });
+            chores.is_preparing = true;
+            causes.insert(name.to_owned(), ReplaceCause::StoppedForHooks);
+        }
+    }
+    findings
+}
+
+/// Whether a spec replaces running tasks that tolerate no other writer.
+fn replaces_writer(spec: &ServiceSpec, cluster: &ClusterFacts<'_>) -> bool {
+    let name = spec.name();
+    let Some((service, deployed)) = cluster.running.get(name).zip(cluster.deployed_spec(name))
+    else {
+        return false;
+    };
+
+    let is_exclusive = Writer::of_service(spec)
+        .is_some_and(|writer| writer.is_exclusive(cluster.is_required_by_default));
+    let writes =
+        is_active(service, cluster.tasks_of(name)) && !continuously_written(deployed).is_empty();
+    let gets_new_tasks = compare::updated(deployed, spec.clone())
+        .is_some_and(|written| !compare::has_same_tasks(deployed, &written));
+
+    is_exclusive && writes && gets_new_tasks
+}
+
+/// Whether a service has a gap in each update anyway. The members of a group must not stop together.
+fn can_stop(spec: &ServiceSpec, cluster: &ClusterFacts<'_>) -> bool {
+    let is_single = spec.replicas() == Some(1) && !spec.is_autoscaled();
+    let tasks_overlap = spec.has_start_first_order() || spec.uses_canaries();
+
+    is_single
+        && !tasks_overlap
+        && group_of(spec).is_none()
+        && cluster.executor == Executor::AnyManager
+}
