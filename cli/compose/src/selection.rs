@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{compose_project::PRE_START_LABEL, wire::Annotations};
+use protocol::compose_project::PRE_START_LABEL;
 
 use crate::{
-    Diagnostic, PayloadSet, Project, Stack, StackService,
+    Diagnostic, Project, Stack, StackService,
     diagnostic::{Place, suggestion},
+    plan::name_in,
     project_service_name,
     tree::{Field, Node},
 };
@@ -85,7 +86,7 @@ impl Stack {
         self.retain(|service| selected.contains(service.owner_name()));
     }
 
-    /// Makes the other services inactive, and drops the objects that the remaining ones do not use.
+    /// Makes the other services inactive, and drops the networks and external objects that the remaining ones do not use.
     pub fn retain(&mut self, is_kept: impl Fn(&StackService) -> bool) {
         for service in self.services.extract_if(.., |service| !is_kept(service)) {
             self.builds.remove(service.spec.name());
@@ -96,24 +97,28 @@ impl Stack {
             service.depends_on.retain(|dependency, _| !self.inactive_services.contains(dependency));
         }
 
-        self.drop_unused_objects();
-    }
-
-    /// Drops the networks, volumes, secrets and configs that no service uses.
-    pub fn drop_unused_objects(&mut self) {
-        let used = BTreeSet::from_iter(self.services.iter().flat_map(StackService::used_names));
-        let is_used = |object: &Option<Annotations>| {
-            object.as_ref().is_some_and(|object| used.contains(object.name.as_str()))
-        };
-
-        self.networks.retain(|network| is_used(&network.value.annotations));
+        let used = used_names(&self.services);
+        self.networks.retain(|network| used.contains(name_in(network.value.annotations.as_ref())));
         self.external_networks.retain(|network| used.contains(network.value.as_str()));
         self.external_volumes.retain(|name, _| used.contains(name.as_str()));
-        for PayloadSet { own, external } in [&mut self.secrets, &mut self.configs] {
-            own.retain(|payload| is_used(&payload.value.annotations));
-            external.retain(|payload| used.contains(payload.value.as_str()));
+        for payloads in [&mut self.secrets, &mut self.configs] {
+            payloads.external.retain(|payload| used.contains(payload.value.as_str()));
         }
     }
+
+    /// Drops the secrets and configs that no service uses. A deployed route would follow a new version at once.
+    pub fn drop_unused_payloads(&mut self) {
+        let used = used_names(&self.services);
+        for payloads in [&mut self.secrets, &mut self.configs] {
+            payloads
+                .own
+                .retain(|payload| used.contains(name_in(payload.value.annotations.as_ref())));
+        }
+    }
+}
+
+fn used_names(services: &[StackService]) -> BTreeSet<&str> {
+    services.iter().flat_map(StackService::used_names).collect()
 }
 
 impl StackService {

@@ -41,6 +41,9 @@ const UNKNOWN_EXIT_CODE: i32 = 125;
 /// The exit codes with which this process can report a failure.
 const FAILURE_EXIT_CODES: RangeInclusive<i32> = 1..=255;
 
+/// The exit codes of a container whose program cannot be found or started.
+const NOT_STARTED_CODES: RangeInclusive<i32> = 126..=128;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args, Default)]
@@ -272,7 +275,12 @@ async fn await_start(client: &mut Client, started: &StartedRun) -> Result<(), Er
             return Ok(());
         }
         if run.has_ended() {
-            return exit_code_of_run(&run, &tasks).map(drop);
+            return match exit_code_of_run(&run, &tasks)? {
+                code if NOT_STARTED_CODES.contains(&code) => {
+                    Err(Error::Failed("the command has not started".to_owned()))
+                }
+                _ => Ok(()),
+            };
         }
 
         text::findings::print(&new_waits(&tasks, StreamFlags::default(), &mut shown_reasons));

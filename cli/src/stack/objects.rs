@@ -46,6 +46,19 @@ async fn services_with_labels(
     Ok(found)
 }
 
+/// Returns the one-off jobs that were made from some services.
+pub(super) async fn runs_of(
+    client: &mut Client,
+    services: &[Service],
+) -> Result<Vec<Service>, Error> {
+    let mut all =
+        client.control.list_services(ListServicesRequest::default()).await?.into_inner().services;
+    all.retain(|job| {
+        job.runs().is_some_and(|runs| services.iter().any(|source| source.id == runs.source_id))
+    });
+    Ok(all)
+}
+
 /// Returns all tasks of these services.
 pub(super) async fn tasks(client: &mut Client, services: &[Service]) -> Result<Vec<Task>, Error> {
     // Without an ID, the filter would match every task.

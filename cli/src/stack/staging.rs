@@ -40,8 +40,7 @@ pub(super) async fn stage(
     for service in &mut stack.services {
         service.spec.remove_triggers();
     }
-    // A route would follow a new version of its secret at once.
-    stack.drop_unused_objects();
+    stack.drop_unused_payloads();
 
     if options.image_resolution() != ImageResolution::Never {
         let pulled = project::PulledServices::load_if_any(client, &stack.name).await?;

@@ -157,7 +157,7 @@ pub fn is_of_stack(annotations: Option<&Annotations>, stack: &str) -> bool {
     label.is_some_and(|label| label == stack)
 }
 
-fn name_in(annotations: Option<&Annotations>) -> &str {
+pub(crate) fn name_in(annotations: Option<&Annotations>) -> &str {
     annotations.map_or("", |annotations| &annotations.name)
 }
 

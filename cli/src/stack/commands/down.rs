@@ -96,6 +96,14 @@ pub(super) async fn remove_stopped(
 
     let mut services = chosen_services(&mut project, &files, &flags.services.keys).await?;
     services.retain(|service| hook_owner(service).is_none() && (flags.stop || has_ended(service)));
+
+    // A run belongs to the project only through its service.
+    for job in objects::runs_of(&mut project.client, &services).await? {
+        if let Some(active) = job.runs().filter(|runs| runs.results.is_empty()) {
+            text::report_line(format!("Keeping the service of the active run {}", name(&job)));
+            services.retain(|service| service.id != active.source_id);
+        }
+    }
     if services.is_empty() {
         text::report_line("No service is stopped");
         return Ok(());
@@ -133,7 +141,11 @@ pub(super) async fn run(
 
     let images =
         flags.rmi.map(|kind| image_names(kind, &files, &flags.services.keys)).transpose()?;
-    let runs = if with_orphans { project.runs_of(&removed).await? } else { Vec::new() };
+    let runs = if with_orphans {
+        objects::runs_of(&mut project.client, &removed).await?
+    } else {
+        Vec::new()
+    };
 
     let mut volumes = ProjectVolumes::default();
     if flags.volumes {

@@ -19,7 +19,7 @@ use swarm_client::{
 use super::{containers::started_tasks, target::DeployedProject};
 use crate::{
     connection::Connection,
-    stack::files::ProjectFiles,
+    stack::{files::ProjectFiles, objects},
     task::{
         exec::{self, CommandSettings, ExecArguments, StreamFlags},
         lost::condition,
@@ -114,7 +114,7 @@ pub(super) async fn running_task(
     let service = [project.service(key)?.clone()];
     let mut tasks = started_tasks(&mut project.client, &service).await?;
     if tasks.is_empty() && slot.is_none() {
-        let runs = project.runs_of(&service).await?;
+        let runs = objects::runs_of(&mut project.client, &service).await?;
         tasks = started_tasks(&mut project.client, &runs).await?;
     }
 

@@ -13,7 +13,7 @@ use swarm_client::{
 use super::{ServiceKeys, target::DeployedProject};
 use crate::{
     connection::Connection,
-    stack::files::ProjectFiles,
+    stack::{files::ProjectFiles, objects},
     task::ps::{self, PsOptions},
     text::{self, Page},
 };
@@ -80,7 +80,7 @@ pub(super) async fn run(
         services.retain(|service| project.defined_keys.contains(project.key_of(service)));
     }
     if flags.all && !flags.services {
-        services.extend(project.runs_of(&services).await?);
+        services.extend(objects::runs_of(&mut project.client, &services).await?);
     }
 
     let tasks = flags.tasks(&mut project.client, &services).await?;

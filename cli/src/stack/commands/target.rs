@@ -6,7 +6,7 @@ use compose::project_service_name;
 use protocol::{
     compose_project::PRE_START_LABEL,
     features::COMPOSE_COMMANDS,
-    wire::{ListServicesRequest, RemoveServiceRequest, Service, Task},
+    wire::{RemoveServiceRequest, Service, Task},
 };
 use swarm_client::{Client, Error, object::service::name};
 use tonic::Code;
@@ -21,9 +21,9 @@ use crate::{
 pub(super) struct DeployedProject {
     pub(super) client: Client,
     pub(super) name: String,
-    /// Sorted by name. None if the project is not deployed.
+    /// Sorted by name. Empty if the project is not deployed.
     pub(super) services: Vec<Service>,
-    /// The keys of all services in the files. None if there are no files, or if they cannot be read.
+    /// The keys of all services in the files. Empty if there are no files, or if they cannot be read.
     pub(super) defined_keys: BTreeSet<String>,
 }
 
@@ -106,25 +106,9 @@ impl DeployedProject {
         Ok(self.services.iter().filter(is_named).cloned().collect())
     }
 
-    /// Returns the one-off jobs that were made from some services.
-    pub(super) async fn runs_of(&mut self, services: &[Service]) -> Result<Vec<Service>, Error> {
-        let mut all = self
-            .client
-            .control
-            .list_services(ListServicesRequest::default())
-            .await?
-            .into_inner()
-            .services;
-        all.retain(|job| {
-            job.runs().is_some_and(|runs| services.iter().any(|source| source.id == runs.source_id))
-        });
-        Ok(all)
-    }
-
-    /// Removes those of them that have ended.
+    /// Removes the one-off jobs of some services that have ended.
     pub(super) async fn remove_ended_runs(&mut self, services: &[Service]) -> Result<(), Error> {
-        for job in self
-            .runs_of(services)
+        for job in objects::runs_of(&mut self.client, services)
             .await?
             .into_iter()
             .filter(|job| job.runs().is_some_and(|runs| !runs.results.is_empty()))

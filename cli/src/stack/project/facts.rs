@@ -81,7 +81,12 @@ impl FactSources<'_> {
         }
 
         let overwrites = self.sent_folders.overwrites.clone();
-        Ok(ProjectFacts { services, overwrites, ..of_command(self.stack) })
+        Ok(ProjectFacts {
+            services,
+            overwrites,
+            is_for_run: self.options.is_for_run,
+            ..of_command(self.stack)
+        })
     }
 
     /// Returns the reason for new tasks that a flag or the files of this machine give.

@@ -125,7 +125,9 @@ pub(super) async fn prepare(
     Box::pin(images.find_mounted(stack)).await?;
     Box::pin(sent_folders.send(&mut images, stack, &plan, running)).await?;
     if options.is_for_run {
-        sent_folders.check_unmounted(&objects::tasks(images.client, running).await?)?;
+        let runs = objects::runs_of(images.client, running).await?;
+        sent_folders
+            .check_unmounted(&objects::tasks(images.client, &[running, &runs].concat()).await?)?;
     }
     findings.append(&mut images.findings);
 

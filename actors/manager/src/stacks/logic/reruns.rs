@@ -23,10 +23,10 @@ pub(super) fn is_same_release(one: &StackContent, other: &StackContent) -> bool 
     one.payload_ids == other.payload_ids && without_counters(one) == without_counters(other)
 }
 
-/// Returns the specs of a content by name, each with the counter 0.
+/// Returns the specs of a content by name, each with the counter 0. The placeholder of a run is no part of a release.
 fn without_counters(content: &StackContent) -> BTreeMap<&str, ServiceSpec> {
     let mut specs = BTreeMap::new();
-    for spec in content::specs(content) {
+    for spec in content::specs(content).filter(|spec| !spec.is_placeholder()) {
         let mut comparable = spec.clone();
         comparable.task.get_or_insert_default().force_update = 0;
         specs.insert(spec.name(), comparable);

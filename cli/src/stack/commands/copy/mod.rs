@@ -27,7 +27,7 @@ use super::{
 use crate::{
     connection::Connection,
     image::{archive::scratch_file, push::blocking},
-    stack::files::ProjectFiles,
+    stack::{files::ProjectFiles, objects},
     text,
 };
 
@@ -140,7 +140,7 @@ impl CopyFiles {
 
         let mut services = vec![project.service(key)?.clone()];
         if self.all {
-            services.extend(project.runs_of(&services).await?);
+            services.extend(objects::runs_of(&mut project.client, &services).await?);
         }
 
         let mut tasks = started_tasks(&mut project.client, &services).await?;

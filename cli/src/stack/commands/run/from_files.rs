@@ -3,12 +3,13 @@
 //! A service that is not deployed yet becomes a *placeholder*, which has no tasks. Its runs, networks and data then belong
 //! to the project as those of any other service do.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use compose::{Condition, Dependencies, Stack, StackService, project_service_name};
 use protocol::{
     container_option::PORT_ADDRESS,
     finding::FindingCode,
+    swarm::{StackRevision, stack_revision::State},
     wire::{Mount, ServiceSpec},
 };
 use rollout::health::is_active;
@@ -16,6 +17,7 @@ use swarm_client::{
     Error,
     convergence::{ServiceWaits, Stage},
 };
+use tokio::time::sleep;
 
 use super::Preparation;
 use crate::{
@@ -28,6 +30,7 @@ use crate::{
         },
         deploy::deploy_stack,
         files::{ProjectFiles, file_findings, without_refusals},
+        objects,
         options::{BuildPolicy, DeployOptions},
         staging::stage,
         transition::spec_of,
@@ -50,23 +53,25 @@ pub(super) async fn prepare(
     text::findings::print(&file_findings(&stack));
     stack.warnings.clear();
 
-    let mut options = deploy_options(flags, files);
+    Box::pin(await_deployment_in_progress(project, &stack, &name)).await?;
+
+    let mut staging = deploy_options(flags, files);
     if project.named(&name).is_none() {
-        // The deployment of the placeholder builds the image.
-        options.builds = BuildPolicy::Missing;
+        // By then, the deployment of the placeholder has built the image.
+        staging.builds = BuildPolicy::Missing;
     }
 
     let missing = missing_services(project, stack.clone(), &name).await?;
     if !missing.services.is_empty() || flags.remove_orphans {
-        let options =
+        let deployment =
             DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
-        Box::pin(deploy_stack(missing, options, connection)).await?;
+        Box::pin(deploy_stack(missing, deployment, connection)).await?;
         project.refresh().await?;
     }
 
     stack.retain(|service| service.key == key);
     add_bind_mounts(&mut stack, further_mounts);
-    let mut spec = Box::pin(stage(&mut project.client, stack, &options)).await?.remove(0);
+    let mut spec = Box::pin(stage(&mut project.client, stack, &staging)).await?.remove(0);
     restore_ports(&wanted.spec, &mut spec)?;
 
     Box::pin(await_dependencies(project, &wanted.depends_on)).await?;
@@ -99,6 +104,40 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
     }
 }
 
+/// Waits while the run would have to supersede a rollout that has services to write, or may still roll back.
+async fn await_deployment_in_progress(
+    project: &mut DeployedProject,
+    stack: &Stack,
+    name: &str,
+) -> Result<(), Error> {
+    let is_unfinished = |revision: &StackRevision| {
+        let may_roll_back = revision.options.is_some_and(|options| options.rollback_on_failure);
+        revision.state() == State::RollingOut && (!revision.is_written || may_roll_back)
+    };
+
+    for seconds in 0..START_TIMEOUT.as_secs() {
+        let stored = objects::stored_stack(&mut project.client, &project.name)
+            .await?
+            .stack
+            .unwrap_or_default();
+        project.refresh().await?;
+        if !stored.revisions.first().is_some_and(is_unfinished)
+            || missing_services(project, stack.clone(), name).await?.services.is_empty()
+        {
+            return Ok(());
+        }
+
+        if seconds == 0 {
+            text::report_line("Waiting for the deployment in progress");
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    Err(Error::Failed(format!(
+        "a deployment is still in progress: see `swarmctl stack inspect {}`",
+        project.name
+    )))
+}
+
 /// Narrows a stack to the dependencies that do not run, and to a placeholder for the service of the run if it needs one.
 async fn missing_services(
     project: &mut DeployedProject,
@@ -120,6 +159,7 @@ async fn missing_services(
         service.spec.make_placeholder();
     }
     stack.retain(is_missing);
+    stack.drop_unused_payloads();
     Ok(stack)
 }
 

@@ -98,11 +98,7 @@ pub(super) async fn run(
         set_entrypoint(&mut run, entrypoint)?;
     }
 
-    let is_plain = run.command.is_empty()
-        && run.entrypoint.is_none()
-        && run.env.is_empty()
-        && flags.overrides.is_empty()
-        && !flags.preparation.build;
+    let is_plain = run.command.is_empty() && !flags.changes_settings();
     if is_plain && project.service(&key).is_ok_and(|service| spec_of(service).has_schedule()) {
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
     } else if project.has_recent_managers().await? {
@@ -144,6 +140,15 @@ fn take_bind_mounts(spec: &mut ServiceSpec) -> Vec<Mount> {
 }
 
 impl RunInProject {
+    fn changes_settings(&self) -> bool {
+        let Preparation { build, pull, remove_orphans, .. } = self.preparation;
+        let needs_files = build || pull.is_some() || remove_orphans;
+        needs_files
+            || self.entrypoint.is_some()
+            || !self.env.is_empty()
+            || !self.overrides.is_empty()
+    }
+
     /// Prepares all that the run needs, and returns what the leader must know of it.
     async fn options(
         &self,

@@ -74,6 +74,7 @@ impl Submission {
 
         resolve_settings(&mut request.services, &cluster.running, level)?;
         admit_facts(view, &submission.author(), &mut request, &mut cluster)?;
+        let is_for_run = request.facts.as_ref().is_some_and(|facts| facts.is_for_run);
         submission.plan =
             Plan::of_deployment(request, &cluster).map_err(Error::FailedPrecondition)?;
         check_stored_facts(&submission.plan)?;
@@ -90,7 +91,13 @@ impl Submission {
         let left_alone = steps.iter().filter(|step| step.action() == Action::Leave);
         services.extend(left_alone.map(|step| as_deployed(&running[&step.name])));
 
-        let content = StackContent { services, payload_ids };
+        let mut content = StackContent { services, payload_ids };
+        if is_for_run
+            && let Some(newest) = stack.revisions.first()
+            && let Ok(earlier) = content::load(view, &stack.name, newest)
+        {
+            content.payload_ids = earlier.payload_ids;
+        }
         submission.prepare_contents(view, &stack, &running, &content, random)?;
 
         unsupported_beyond(steps.len(), SERVICES_MAX, "services in a revision")?;
