@@ -1,5 +1,7 @@
 //! `--timeout` and `kill`: tells nodes how to stop containers while one command runs.
 
+use std::time::Duration;
+
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use protocol::{
@@ -8,12 +10,16 @@ use protocol::{
     wire::{Service, Task},
 };
 use swarm_client::{Client, Error, object::task::is_wanted};
+use tokio::time::sleep;
 
 use super::containers::{check_nodes, operate, started_tasks};
 use crate::text;
 
 /// How many nodes are asked at once. All clients share the sessions of a cluster.
 const CONCURRENT_SESSIONS_MAX: usize = 8;
+
+/// How often a request is repeated, because it expires, and a daemon that restarts forgets it.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct StopTimeout {
@@ -50,7 +56,17 @@ pub(super) async fn with_manner(
         text::findings::print(&[FindingCode::IneffectiveFlag.general(message)]);
     }
 
-    let outcome = work.await;
+    let renewal = async {
+        loop {
+            sleep(RENEWAL_INTERVAL).await;
+            request(&client, &tasks, manner).await;
+        }
+    };
+    let outcome = tokio::select! {
+        biased;
+        outcome = work => outcome,
+        never = renewal => never,
+    };
 
     // If this fails, the request expires.
     let mut remaining = started_tasks(&mut client, services).await.unwrap_or_default();

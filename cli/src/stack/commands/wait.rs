@@ -6,7 +6,11 @@ use clap::Args;
 use protocol::wire::{GetTaskRequest, Service, Task, TaskState, task_status::RuntimeStatus};
 use swarm_client::{
     Client, Error,
-    object::task::{service_name, state},
+    convergence::{ServiceWaits, Stage},
+    object::{
+        service::name,
+        task::{created, service_name, state},
+    },
 };
 use tokio::time::sleep;
 
@@ -22,9 +26,6 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// How often the tasks of a service that was deployed a moment ago are looked for.
-const FIRST_POLLS_MAX: u32 = 25;
 
 #[derive(Args)]
 #[command(
@@ -71,27 +72,29 @@ pub(super) async fn run(
     failure.map_or(Ok(()), |code| process::exit(code))
 }
 
-/// Returns the task of each replica. After `up --detach`, those of the last deployment may not have been replaced yet.
+/// Returns the task of each replica, once those of the present spec have started. `up --detach` does not wait for that.
 async fn tasks_to_await(client: &mut Client, service: Service) -> Result<Vec<Task>, Error> {
-    let spec = spec_of(&service).clone();
-    let services = [service];
+    let name = name(&service).to_owned();
+    let goal = if spec_of(&service).is_job() { Stage::Converged } else { Stage::Started };
 
-    let mut tasks = Vec::new();
-    for _ in 0..FIRST_POLLS_MAX {
-        tasks = current_tasks(&objects::tasks(client, &services).await?);
+    let mut waits = ServiceWaits::default();
+    waits.add(&name, &service.id, service.spec_version.map(|version| version.index), goal);
+    let started = waits.finish(client).await;
 
-        let is_current = |task: &Task| task.spec == spec.task && !task.is_stopped_with_service();
-        if spec.is_stopped() || (!tasks.is_empty() && tasks.iter().all(is_current)) {
-            break;
-        }
-        sleep(POLL_INTERVAL).await;
+    let mut tasks = objects::tasks(client, &[service]).await?;
+    if let Err(error) = started {
+        // A quick exit also fails that wait.
+        let has_failed = |task: &Task| {
+            state(task) == TaskState::Failed
+                || task.restarts().is_some_and(|restarts| restarts.is_in_progress())
+        };
+        let newest = tasks.into_iter().min_by_key(created);
+        return newest.filter(has_failed).map(|task| vec![task]).ok_or(error);
     }
 
+    tasks = current_tasks(&tasks);
     if tasks.is_empty() {
-        return Err(Error::Failed(format!(
-            "{} has no container: start it with `swarmctl up`",
-            spec.name()
-        )));
+        return Err(Error::Failed(format!("{name} has no container: start it with `swarmctl up`")));
     }
     Ok(tasks)
 }

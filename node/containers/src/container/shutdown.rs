@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::TaskContainer;
 
 /// How long a requested manner lasts, because its client may die before it has stopped the service.
-const REQUEST_LIFETIME: Duration = Duration::from_secs(600);
+const REQUEST_LIFETIME: Duration = Duration::from_secs(60);
 
 /// How a client wants the container to be stopped, and since when.
 #[derive(Default)]

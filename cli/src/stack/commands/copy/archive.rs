@@ -39,6 +39,12 @@ pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Resul
     };
     file.rewind()?;
 
+    if target.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+        return Err(io::Error::other(
+            "it is neither a file nor a folder; `swarmctl exec SERVICE cat PATH` prints a file",
+        ));
+    }
+
     // Files can only be renamed within a file system.
     let beside = if target.is_dir() { target } else { target.parent().unwrap_or(target) };
     let scratch = tempfile::tempdir_in(Path::new(".").join(beside))?;
@@ -86,5 +92,18 @@ mod tests {
 
         assert!(unpack(file, &target, Owners::ThisUser).is_err());
         assert!(!outside.join("file").exists());
+    }
+
+    #[test]
+    fn socket_or_device_is_not_replaced() {
+        let root = tempfile::tempdir().unwrap();
+        let [source, target] = ["source", "target"].map(|name| root.path().join(name));
+        fs::write(&source, "").unwrap();
+        let _listener = std::os::unix::net::UnixListener::bind(&target).unwrap();
+
+        let mut file = pack(&source, Path::new("top")).unwrap();
+        file.rewind().unwrap();
+
+        assert!(unpack(file, &target, Owners::ThisUser).is_err());
     }
 }

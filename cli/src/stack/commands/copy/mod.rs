@@ -5,6 +5,7 @@
 mod archive;
 
 use std::{
+    fs,
     fs::File,
     io::{self, Seek},
     path::{Path, PathBuf},
@@ -98,7 +99,10 @@ impl CopyFiles {
             return Ok(());
         }
 
-        let target = copy_path(path, &self.destination, Path::new(&self.destination).is_dir());
+        // Only the links that the user has named are followed.
+        let destination =
+            fs::canonicalize(&self.destination).unwrap_or(self.destination.clone().into());
+        let target = copy_path(path, &destination, destination.is_dir());
         let owners = if self.archive { Owners::OfArchive } else { Owners::ThisUser };
         archive::unpack(file, &target, owners)
             .map_err(|error| Error::Failed(format!("cannot write {}: {error}", target.display())))
@@ -182,10 +186,10 @@ impl CopyFiles {
 }
 
 /// Returns the path that the copy of `source` gets. It goes into an existing folder, unless only its content is meant.
-fn copy_path(source: &str, destination: &str, is_folder: bool) -> PathBuf {
+fn copy_path(source: &str, destination: impl AsRef<Path>, is_folder: bool) -> PathBuf {
     match Path::new(source).file_name() {
-        Some(name) if is_folder && !source.ends_with("/.") => Path::new(destination).join(name),
-        Some(_) | None => destination.into(),
+        Some(name) if is_folder && !source.ends_with("/.") => destination.as_ref().join(name),
+        Some(_) | None => destination.as_ref().to_owned(),
     }
 }
 
