@@ -122,7 +122,7 @@ pub(super) async fn prepare(
     let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
     Box::pin(images.build_as_asked(stack, running, options)).await?;
     Box::pin(images.find_named(stack, deployed, options)).await?;
-    Box::pin(images.find_mounted(stack)).await?;
+    Box::pin(images.find_mounted(stack, running, options.image_resolution())).await?;
     Box::pin(sent_folders.send(&mut images, stack, &plan, running)).await?;
     if options.is_for_run {
         let runs = objects::runs_of(images.client, running).await?;

@@ -1,8 +1,12 @@
 //! Finds the images that services mount, by the same rules as those that they run.
 
 use compose::Stack;
-use protocol::{container_option::IMAGE_MOUNT, wire::ServiceSpec};
-use swarm_client::{Error, object::task::image};
+use protocol::{
+    cluster_image,
+    container_option::{IMAGE_MOUNT, ImageMount},
+    wire::{Service, ServiceSpec},
+};
+use swarm_client::{Error, image::PinnedImage, object::task::image};
 
 use super::{
     INSPECTION_TIMEOUT,
@@ -18,7 +22,12 @@ use crate::{
 
 impl ProjectImages<'_> {
     /// Replaces each name that stands for a build or a local image by that image in the cluster.
-    pub(crate) async fn find_mounted(&mut self, stack: &mut Stack) -> Result<(), Error> {
+    pub(crate) async fn find_mounted(
+        &mut self,
+        stack: &mut Stack,
+        running: &[Service],
+        resolution: ImageResolution,
+    ) -> Result<(), Error> {
         for service in &mut stack.services {
             let in_files = service.spec.clone();
             let Some((named, container)) = in_files.container().zip(service.spec.container_mut())
@@ -28,17 +37,39 @@ impl ProjectImages<'_> {
 
             container.remove_option(IMAGE_MOUNT);
             for mount in named.image_mounts() {
-                let found = Box::pin(self.reference_for(mount.image, in_files.clone())).await?;
+                let deployed = deployed_image(running, &in_files, mount);
+                let found = Box::pin(self.reference_for(
+                    mount.image,
+                    in_files.clone(),
+                    &deployed,
+                    resolution,
+                ))
+                .await?;
                 container
                     .add_image_mount(&found, mount.subpath, mount.target)
                     .map_err(Error::Failed)?;
+            }
+
+            for mount in named.image_mounts() {
+                service
+                    .spec
+                    .annotations
+                    .get_or_insert_default()
+                    .labels
+                    .insert(name_label(mount), mount.image.to_owned());
             }
         }
         Ok(())
     }
 
-    /// Returns the image that a new service with this spec would run under a name.
-    async fn reference_for(&mut self, name: &str, mut spec: ServiceSpec) -> Result<String, Error> {
+    /// Returns the image that a service with this spec would run under a name.
+    async fn reference_for(
+        &mut self,
+        name: &str,
+        mut spec: ServiceSpec,
+        deployed: &DeployedImage,
+        resolution: ImageResolution,
+    ) -> Result<String, Error> {
         if let Some(built) = self.built.get(&stored_name(name)) {
             return Ok(built.stored.pinned());
         }
@@ -52,13 +83,38 @@ impl ProjectImages<'_> {
         // The credentials of the service may be those of another registry.
         container.pull_options = None;
 
-        Box::pin(self.find_one(
-            &mut spec,
-            local.as_ref(),
-            &DeployedImage::Nothing,
-            ImageResolution::Changed,
-        ))
-        .await?;
+        Box::pin(self.find_one(&mut spec, local.as_ref(), deployed, resolution)).await?;
         Ok(image(spec.task.as_ref()).to_owned())
+    }
+}
+
+/// Returns the label that records what the files call a mounted image.
+fn name_label(mount: ImageMount<'_>) -> String {
+    format!("swarm.stack.mounted-image.{}", mount.target)
+}
+
+/// Returns the image of the cluster that a deployed service mounts under the same name.
+fn deployed_image(
+    running: &[Service],
+    wanted: &ServiceSpec,
+    mount: ImageMount<'_>,
+) -> DeployedImage {
+    let mut specs = running.iter().filter_map(|service| service.spec.as_ref());
+    let deployed = specs.find(|spec| {
+        spec.name() == wanted.name() && spec.label(&name_label(mount)) == Some(mount.image)
+    });
+    let mut mounts = deployed
+        .and_then(ServiceSpec::container)
+        .into_iter()
+        .flat_map(|container| container.image_mounts());
+
+    match mounts
+        .find(|old| old.target == mount.target && old.image.starts_with(cluster_image::PREFIX))
+    {
+        Some(old) => DeployedImage::Cluster(PinnedImage {
+            image: old.image.to_owned(),
+            platforms: Vec::new(),
+        }),
+        None => DeployedImage::Nothing,
     }
 }
