@@ -1,31 +1,45 @@
 //! `swarmctl exec`, and what it has in common with `run`.
 
-use std::io::{self, IsTerminal};
+use std::{
+    io::{self, IsTerminal},
+    slice,
+    time::Duration,
+};
 
 use clap::Args;
 use protocol::{
     exec::SETTINGS_FEATURE,
     features,
     finding::FindingCode,
-    wire::{ListNodesRequest, Task},
+    swarm::stack_revision,
+    wire::{ListNodesRequest, Service, Task, TaskState},
 };
 use rollout::health::TaskCondition;
 use swarm_client::{
     Client, Error,
-    object::task::{created, is_wanted},
+    object::task::{created, is_wanted, state},
     resolve::NodeNames,
 };
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{containers::started_tasks, target::DeployedProject};
 use crate::{
     connection::Connection,
-    stack::{files::ProjectFiles, objects},
+    stack::{files::ProjectFiles, objects, transition::spec_of},
     task::{
         exec::{self, CommandSettings, ExecArguments, StreamFlags},
         lost::condition,
     },
     text,
 };
+
+/// How long a command waits for the container that a deployment in progress is about to start.
+const FIRST_TASK_TIMEOUT: Duration = Duration::from_secs(30);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A task that has been starting for this long has a container, which waits for its health check.
+const CONTAINER_START_TIME: Duration = Duration::from_secs(2);
 
 /// `swarmctl exec`.
 #[derive(Args)]
@@ -112,6 +126,10 @@ pub(super) async fn running_task(
     slot: Option<u64>,
 ) -> Result<Task, Error> {
     let service = [project.service(key)?.clone()];
+    timeout(FIRST_TASK_TIMEOUT, Box::pin(await_first_task(project, &service[0])))
+        .await
+        .unwrap_or(Ok(()))?;
+
     let mut tasks = started_tasks(&mut project.client, &service).await?;
     if tasks.is_empty() && slot.is_none() {
         let runs = objects::runs_of(&mut project.client, &service).await?;
@@ -128,6 +146,42 @@ pub(super) async fn running_task(
              `swarmctl run`"
         ))
     })
+}
+
+/// Waits while a rollout has yet to start a task of a service's present spec, because `up --detach` returns before that.
+async fn await_first_task(project: &mut DeployedProject, service: &Service) -> Result<(), Error> {
+    let spec = spec_of(service);
+    if spec.is_stopped() || spec.is_job() || spec.replicas() == Some(0) {
+        return Ok(());
+    }
+
+    let mut starting_since = None;
+    loop {
+        let mut tasks = objects::tasks(&mut project.client, slice::from_ref(service)).await?;
+        tasks.retain(|task| task.spec == spec.task && is_wanted(task));
+        let has_started = match tasks.iter().map(state).max() {
+            Some(TaskState::Starting) => {
+                starting_since.get_or_insert_with(Instant::now).elapsed() >= CONTAINER_START_TIME
+            }
+            furthest => furthest >= Some(TaskState::Running),
+        };
+        if has_started {
+            return Ok(());
+        }
+
+        let stack = objects::stored_stack(&mut project.client, &project.name)
+            .await?
+            .stack
+            .unwrap_or_default();
+        if stack
+            .revisions
+            .first()
+            .is_none_or(|newest| newest.state() != stack_revision::State::RollingOut)
+        {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Selects among the started tasks, of one slot or of all, the one that is most likely to answer.
@@ -163,7 +217,7 @@ async fn check_applies_settings(client: &mut Client, node_id: &str) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::{Node, TaskState, node_status::State};
+    use protocol::wire::{Node, node_status::State};
 
     use super::*;
 
