@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 
 use crate::{
     Project,
+    convert::section_mut,
     load::variables::{VariableUse, add_uses},
     tree::{Node, Value},
     yaml,
@@ -39,6 +40,27 @@ impl Project<'_> {
         keys
     }
 
+    /// Writes out the default network, and the names that networks and volumes get.
+    pub fn normalize(&mut self) {
+        let project = self.name().unwrap_or_default().to_owned();
+
+        for (section, keys) in
+            [("networks", self.network_keys()), ("volumes", self.keys("volumes"))]
+        {
+            for key in keys {
+                let objects = section_mut(&mut self.root, section);
+                if objects.as_map().is_none() {
+                    continue;
+                }
+
+                let object = section_mut(objects, &key);
+                if object.get("name").is_none() && object.get("external").is_none() {
+                    object.insert("name", object.with_text(format!("{project}_{key}")));
+                }
+            }
+        }
+    }
+
     pub fn profiles(&self) -> impl Iterator<Item = &String> {
         self.profiles.iter()
     }
@@ -70,7 +92,19 @@ impl Project<'_> {
 
     /// Returns the same as `to_yaml`, as JSON.
     pub fn to_json(&self) -> Json {
-        self.json_of(&self.root)
+        let mut json = self.json_of(&self.root);
+
+        // Compose has a string there, because it can be a range.
+        let services = json.get_mut("services").and_then(Json::as_object_mut).into_iter().flatten();
+        let ports =
+            services.filter_map(|(_, service)| service.get_mut("ports")?.as_array_mut()).flatten();
+        for published in ports
+            .filter_map(|port| port.get_mut("published"))
+            .filter(|published| published.is_number())
+        {
+            *published = published.to_string().into();
+        }
+        json
     }
 
     fn json_of(&self, node: &Node) -> Json {

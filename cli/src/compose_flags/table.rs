@@ -62,7 +62,6 @@ pub(super) const FLAGS: &[ComposeFlag] = &[
     accepted("compatibility", &[TOP_LEVEL]),
     accepted("dry-run", READING_COMMANDS),
     accepted("ignore-buildable", &["pull"]),
-    accepted("no-normalize", &["config"]),
     accepted("no-trunc", &["stats"]),
     accepted("parallel", &[TOP_LEVEL]).with_value(),
     accepted("wait", &["start"]),

@@ -103,6 +103,18 @@ impl ProjectFiles {
         if is_valid || keys.is_empty() { whole } else { read(true) }
     }
 
+    /// Gives the values of `--env` that are only names their values in the env files, and drops those that have none.
+    pub(super) fn with_values(&self, variables: &[String]) -> Vec<String> {
+        let complete = |variable: &String| {
+            if variable.contains('=') {
+                return Some(variable.clone());
+            }
+            let project = self.outline().ok()??;
+            Some(format!("{variable}={}", project.variables().get(variable)?))
+        };
+        variables.iter().filter_map(complete).collect()
+    }
+
     /// Whether a variable such as `COMPOSE_REMOVE_ORPHANS` is true, in the environment or in an env file.
     pub(super) fn has_switch(&self, variable: &str) -> bool {
         let Ok(Some(project)) = self.outline() else { return false };

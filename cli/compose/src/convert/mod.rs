@@ -37,6 +37,7 @@ use crate::{
     tree::{Field, Mapping},
 };
 
+pub(crate) use self::rewrite::section_mut;
 pub use self::{
     build::{Build, default_image},
     networks::overlay_subnets,

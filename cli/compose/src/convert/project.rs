@@ -121,7 +121,12 @@ fn add_labels(
     let name = Field(service.get("container_name"));
     match &*name.text()? {
         "" => {}
-        valid if is_container_name(valid) => container.set_container_name(valid),
+        valid if is_container_name(valid) => {
+            container.set_container_name(valid);
+            if !scope.claim("container_name", valid) {
+                scope.warn(service, "another service has the same container_name, and only one can get it: rename one");
+            }
+        }
         _ => scope.ignore(name, "the name of a container has letters, digits, `_`, `.` and `-`"),
     }
 

@@ -131,7 +131,7 @@ fn declare(parent: &mut Node, section: &str, key: &str) {
 }
 
 /// Returns a section of a mapping, and creates it if it is missing.
-pub(super) fn section_mut<'n>(mapping: &'n mut Node, key: &str) -> &'n mut Node {
+pub(crate) fn section_mut<'n>(mapping: &'n mut Node, key: &str) -> &'n mut Node {
     default_to_mapping(mapping, key);
     mapping.get_mut(key).expect("a mapping has just got this key")
 }

@@ -184,10 +184,15 @@ impl<'s, 'r> StackScope<'s, 'r> {
                 format!("at most {bytes_max} letters and digits, with {separators} between them");
             self.refuse(place, format!("invalid name: use {rule}, not {name}"));
         }
-        if !self.taken.insert((section, name.to_lowercase())) {
+        if !self.claim(section, &name) {
             self.refuse(place, format!("two {section} have the name {name}: rename one"));
         }
         Ok(Annotations { name, labels: self.labels(labels)?, ..Annotations::default() })
+    }
+
+    /// Notes that an object of a kind has a name. Returns false if another one has it already.
+    pub(super) fn claim(&mut self, kind: &'static str, name: &str) -> bool {
+        self.taken.insert((kind, name.to_lowercase()))
     }
 
     /// Reads what all objects of the top level have.

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use clap::{Args, ValueEnum};
 use compose::{Options, Project, Stack};
+use protocol::finding::FindingCode;
 use ring::digest::{SHA256, digest};
 use rollout::compare::named_image;
 use serde_json::{Value, json};
@@ -36,6 +37,9 @@ pub(crate) struct ShowConfig {
     /// Leave variables as they are written; implies --no-consistency
     #[arg(long)]
     no_interpolate: bool,
+    /// Do not add the default network, and the names of networks and volumes
+    #[arg(long)]
+    no_normalize: bool,
     /// Write to a file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -95,8 +99,18 @@ impl ShowConfig {
             ..files.options()?
         };
 
-        let project = files.load_with(&options)?;
+        let mut project = files.load_with(&options)?;
         project.check_services(options.named_services.iter().map(String::as_str))?;
+        if !self.no_normalize {
+            project.normalize();
+        }
+        if !self.part.hash.is_empty() {
+            let message = "no container has these checksums as a label";
+            let remedy = "`swarmctl up --dry-run` shows which services have changed";
+            text::findings::print(&[FindingCode::IneffectiveFlag
+                .general(message)
+                .with_remedy(remedy)]);
+        }
         let mut page = self.page(&project);
 
         let is_checked = !self.no_consistency && !options.keeps_variables;
@@ -165,7 +179,7 @@ fn checksums(project: &Project<'_>, wanted: &[String]) -> Page {
     }))
 }
 
-/// Returns a table, or with any format JSON, which is also YAML.
+/// Returns a table, unless a format is asked for.
 fn variables(project: &Project<'_>, format: Option<ConfigFormat>) -> Page {
     let uses = project.variable_uses();
     if format.is_none() {
@@ -176,7 +190,7 @@ fn variables(project: &Project<'_>, format: Option<ConfigFormat>) -> Page {
         return table.align(Layout::LIST);
     }
 
-    let by_name = Value::from_iter(uses.iter().map(|(name, used)| {
+    let entries = uses.iter().map(|(name, used)| {
         let fields = json!({
             "Name": name,
             "Required": used.is_required,
@@ -184,6 +198,9 @@ fn variables(project: &Project<'_>, format: Option<ConfigFormat>) -> Page {
             "PresenceValue": used.alternative,
         });
         (name, fields)
-    }));
-    Page::of_document(format!("{by_name:#}\n"))
+    });
+    if format == Some(ConfigFormat::Yaml) {
+        return Page::of_lines(entries.map(|(name, fields)| format!("{name}: {fields}")));
+    }
+    Page::of_document(format!("{:#}\n", Value::from_iter(entries)))
 }

@@ -97,7 +97,7 @@ pub(super) fn service_and_command(mut words: Vec<String>) -> (String, Vec<String
 
 /// Runs a command in a task, and ends this process with its exit code.
 pub(super) async fn exec(
-    flags: ExecInProject,
+    mut flags: ExecInProject,
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
@@ -109,6 +109,7 @@ pub(super) async fn exec(
     let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
     let task = Box::pin(running_task(&mut project, &key, flags.index)).await?;
 
+    flags.settings.env = files.with_values(&flags.settings.env);
     if flags.settings != CommandSettings::default() {
         check_applies_settings(&mut project.client, &task.node_id).await?;
     }

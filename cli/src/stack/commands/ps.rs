@@ -1,9 +1,16 @@
 //! `swarmctl ps`: the tasks of a project that should run, and why they do not.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, fs,
+    path::PathBuf,
+};
 
 use clap::{Args, ValueEnum};
-use protocol::wire::{Service, Task, TaskState};
+use protocol::{
+    finding::FindingCode,
+    wire::{Service, Task, TaskState},
+};
 use rollout::health::{ObstacleKind, TaskCondition};
 use swarm_client::{
     Client, Error,
@@ -83,6 +90,12 @@ pub(super) async fn run(
         services.extend(objects::runs_of(&mut project.client, &services).await?);
     }
 
+    if flags.options.is_plain_table() && !flags.services && has_docker_format() {
+        let finding =
+            FindingCode::IneffectiveFlag.general("psFormat in Docker's config.json is ignored");
+        text::findings::print(&[finding.with_remedy("use --format")]);
+    }
+
     let tasks = flags.tasks(&mut project.client, &services).await?;
     if !flags.services {
         return ps::print_tasks(&mut project.client, &flags.options, tasks).await;
@@ -91,6 +104,18 @@ pub(super) async fn run(
     let listed = BTreeSet::from_iter(tasks.iter().map(|task| &task.service_id));
     services.retain(|service| listed.contains(&service.id));
     text::print(&Page::of_lines(services.iter().map(|service| project.key_of(service))))
+}
+
+/// Whether Compose would print other columns than its default ones for this user.
+fn has_docker_format() -> bool {
+    let in_home = || Some(env::home_dir()?.join(".docker"));
+    let Some(folder) = env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(in_home) else {
+        return false;
+    };
+
+    let file = fs::read(folder.join("config.json")).unwrap_or_default();
+    serde_json::from_slice::<serde_json::Value>(&file)
+        .is_ok_and(|settings| settings["psFormat"].is_string())
 }
 
 impl ListTasks {

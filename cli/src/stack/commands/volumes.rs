@@ -49,6 +49,13 @@ impl ProjectVolumes {
         findings: &mut Vec<Finding>,
     ) -> Result<Self, Error> {
         check_unprotected(&project.name, record)?;
+        if files.outline()?.is_none() {
+            return Err(Error::Failed(
+                "nothing was removed, because --volumes needs the compose files: name them with \
+                 -f, or use `swarmctl volume rm` after `down`"
+                    .to_owned(),
+            ));
+        }
 
         let removed = part.unwrap_or(&project.services);
         let mut stack = match part {

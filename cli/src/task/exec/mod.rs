@@ -82,7 +82,7 @@ pub(crate) struct CommandSettings {
     workdir: Option<String>,
     /// Set an environment variable (NAME=VALUE), or pass on that of this process (NAME)
     #[arg(short, long, value_parser = value::variable)]
-    env: Vec<String>,
+    pub(crate) env: Vec<String>,
 }
 
 /// The arguments of `task exec`.

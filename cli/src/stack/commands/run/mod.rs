@@ -89,7 +89,7 @@ pub(super) async fn run(
 
     let mut run = RunFlags {
         detach: flags.detach,
-        env: flags.env.clone(),
+        env: files.with_values(&flags.env),
         removes_job: flags.rm,
         command,
         ..Default::default()
