@@ -43,6 +43,7 @@ plain_services() {
 
 attempt() {
     echo "$*" >"$SCRATCH/command"
+    grep '^Warning' "$SCRATCH/stderr" >>"$SCRATCH/warnings" || true
     "$CASE_PROGRAM" "$@" >"$SCRATCH/stdout" 2>"$SCRATCH/stderr"
 }
 

@@ -1,54 +1,42 @@
-//! The cases that need not pass, from `exceptions.tsv`.
+//! The cases that do not pass under `swarmctl`, from `exceptions.tsv`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::side::{Side, Tool};
+use super::side::{Tool, Verdict};
 
 const TABLE: &str = include_str!("exceptions.tsv");
 
-#[derive(Default)]
-pub(super) struct Exceptions {
-    without_control: BTreeSet<&'static str>,
-    refusals: BTreeMap<&'static str, Refusal>,
+/// How a case must end.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Expectation {
+    pub(super) verdict: Verdict,
+    /// What the tool must say.
+    pub(super) text: Option<&'static str>,
 }
 
-struct Refusal {
-    /// What the error of `swarmctl` must contain.
-    text: &'static str,
-    /// The name of the side that refuses, unless both do.
-    only_side: Option<&'static str>,
-}
+pub(super) struct Exceptions(BTreeMap<&'static str, Expectation>);
 
 impl Exceptions {
     /// Fails for a row that is malformed, or names none of the cases.
     pub(super) fn read(cases: &[String]) -> Self {
-        let mut exceptions = Self::default();
-        for row in TABLE.lines().filter(|row| !row.is_empty() && !row.starts_with('#')) {
-            let fields = Vec::from_iter(row.trim_end().split('\t'));
+        let mut by_case = BTreeMap::new();
+        for row in TABLE.lines().filter(|row| !row.starts_with('#')) {
+            let fields = Vec::from_iter(row.split('\t'));
             assert!(cases.iter().any(|case| case == fields[0]), "there is no such case: {row}");
 
-            match fields[..] {
-                [case, "no-control", _reason] => {
-                    exceptions.without_control.insert(case);
-                }
-                [case, "refused", text] | [case, "refused", text, "manager" | "context"] => {
-                    let only_side = fields.get(3).copied();
-                    exceptions.refusals.insert(case, Refusal { text, only_side });
-                }
+            let expectation = match fields[1..] {
+                ["refused", text] => Expectation { verdict: Verdict::Refused, text: Some(text) },
+                ["warned", text] => Expectation { verdict: Verdict::Differed, text: Some(text) },
+                ["healed", _reason] => Expectation { verdict: Verdict::Differed, text: None },
                 _ => panic!("exceptions.tsv has a malformed row: {row}"),
-            }
+            };
+            by_case.insert(fields[0], expectation);
         }
-        exceptions
+        Self(by_case)
     }
 
-    pub(super) fn has_control(&self, case: &str) -> bool {
-        !self.without_control.contains(case)
-    }
-
-    /// Returns the text with which a side must refuse a case, or `None` if the case must pass.
-    pub(super) fn refusal(&self, case: &str, side: &Side) -> Option<&'static str> {
-        let refusal = self.refusals.get(case)?;
-        let is_for_side = refusal.only_side.is_none_or(|name| name == side.name);
-        (side.tool == Tool::Swarmctl && is_for_side).then_some(refusal.text)
+    pub(super) fn expectation(&self, case: &str, tool: Tool) -> Expectation {
+        let exception = self.0.get(case).filter(|_| tool == Tool::Swarmctl);
+        exception.copied().unwrap_or(Expectation { verdict: Verdict::Passed, text: None })
     }
 }

@@ -27,14 +27,18 @@ const LAPTOP: usize = 1;
 const COMPOSE_HOST: usize = 2;
 
 /// The cases that run unless the variable asks for others. They work on Docker Engine 20.10 without buildx.
-const DEFAULT_CASES: [&str; 12] = [
+const DEFAULT_CASES: [&str; 16] = [
     "config_resolves_paths_and_names",
     "cp_copies_in_both_directions",
     "env_file_reaches_a_run",
     "hook_post_start_runs",
     "hook_pre_start_repeats_after_a_change",
     "hook_pre_stop_runs",
-    "kill_ends_a_service_until_start",
+    "own_kill_ends_a_service_until_start",
+    "own_cluster_keeps_a_sent_folder_from_a_run",
+    "own_cluster_starts_no_second_server",
+    "own_hook_runs_after_the_old_server_has_stopped",
+    "own_restart_shows_edited_files_but_no_other_change",
     "run_starts_only_its_dependencies",
     "scale_adds_and_removes_replicas",
     "start_includes_dependencies_and_stop_does_not",
@@ -47,10 +51,7 @@ const DEFAULT_CASES: [&str; 12] = [
 fn commands_have_the_effects_that_they_have_under_compose() {
     let all_cases = all_cases();
     let exceptions = Exceptions::read(&all_cases);
-    let mut cases = selected_cases(&all_cases);
-    let selected = cases.len();
-    cases.retain(|case| exceptions.has_control(case));
-    eprintln!("== {selected} cases, {} skipped for lack of a control", selected - cases.len());
+    let cases = selected_cases(&all_cases);
 
     let hosts = start_hosts();
     let keys = tempfile::tempdir().expect("a temporary folder");
@@ -117,11 +118,14 @@ fn selected_cases(all_cases: &[String]) -> Vec<&str> {
 
 /// Runs the cases on one side, prints the counts, and describes each unexpected outcome.
 fn check(side: &Side, cases: &[&str], exceptions: &Exceptions) -> Vec<String> {
-    let outcomes = side.run_all(cases);
+    let applies = |case: &&str| side.tool == Tool::Swarmctl || !case.starts_with("own_cluster_");
+    let outcomes = side.run_all(&Vec::from_iter(cases.iter().copied().filter(applies)));
+
+    let of_suite = outcomes.iter().filter(|outcome| !outcome.case.starts_with("own_"));
     let count =
-        |verdict: Verdict| outcomes.iter().filter(|outcome| outcome.verdict == verdict).count();
+        |verdict: Verdict| of_suite.clone().filter(|outcome| outcome.verdict == verdict).count();
     eprintln!(
-        "== {}: {} passed, {} refused, {} differed silently, {} did not finish",
+        "== {}, without own cases: {} passed, {} refused, {} differed, {} did not finish",
         side.name,
         count(Verdict::Passed),
         count(Verdict::Refused),
@@ -131,14 +135,14 @@ fn check(side: &Side, cases: &[&str], exceptions: &Exceptions) -> Vec<String> {
 
     let mut failures = Vec::new();
     for outcome in &outcomes {
-        let expectation = match exceptions.refusal(&outcome.case, side) {
-            None if outcome.verdict == Verdict::Passed => continue,
-            None => "pass".to_owned(),
-            Some(text) if outcome.is_refused_with(text) => continue,
-            Some(text) => format!("be refused with {text:?}"),
-        };
+        let expected = exceptions.expectation(&outcome.case, side.tool);
+        if outcome.verdict == expected.verdict
+            && expected.text.is_none_or(|text| outcome.has_said(text))
+        {
+            continue;
+        }
         failures.push(format!(
-            "{}: {} must {expectation}: {:?}\n{}",
+            "{}: {} must meet {expected:?}: {:?}\n{}",
             side.name, outcome.case, outcome.verdict, outcome.report
         ));
     }

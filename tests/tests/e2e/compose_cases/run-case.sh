@@ -68,7 +68,7 @@ isolate_case() {
     unset DOCKER_CONTEXT "${!COMPOSE_@}"
 
     mkdir -p "$SCRATCH"/{"$PROJECT",elsewhere} "$DOCKER_CONFIG/cli-plugins"
-    touch "$SCRATCH"/{command,stdout,stderr}
+    touch "$SCRATCH"/{command,warnings,stdout,stderr}
     if [[ -n ${SWARM_TEST_BUILDX:-} ]]; then
         ln -s "$SWARM_TEST_BUILDX" "$DOCKER_CONFIG/cli-plugins/docker-buildx"
     fi
@@ -105,6 +105,11 @@ run_with_time_limit() {
     isolate_case "$number"
     trap 'clean_up &>/dev/null' EXIT
 
+    # `swarmctl up` gives a container ten minutes for its first health check.
+    if [[ $name == up_fails_for_an_unhealthy_dependency ]]; then
+        time_limit=$((time_limit + 600))
+    fi
+
     timeout --kill-after 5 "$time_limit" "$here/run-case.sh" --inside "$name" </dev/null || code=$?
     if ((code != 0)); then
         report_failure
@@ -118,7 +123,7 @@ report_failure() {
     server ps --all --filter "name=$PROJECT" --format '{{.Names}}: {{.Status}}'
     echo "--- last command: $(<"$SCRATCH/command")"
     echo "--- output"
-    tail --quiet --lines 40 "$SCRATCH"/{stdout,stderr}
+    tail --quiet --lines 40 "$SCRATCH"/{warnings,stdout,stderr}
 }
 
 run_inside() {

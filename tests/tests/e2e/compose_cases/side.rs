@@ -41,9 +41,9 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn is_refused_with(&self, text: &str) -> bool {
+    pub(super) fn has_said(&self, text: &str) -> bool {
         let (_, output) = self.report.split_once(OUTPUT_HEADING).unwrap_or_default();
-        self.verdict == Verdict::Refused && output.contains(text)
+        output.contains(text)
     }
 }
 

@@ -185,7 +185,7 @@ case_stop_keeps_the_services_of_another_file() {
 }
 
 # The chosen tests of Compose have none for `kill`.
-case_kill_ends_a_service_until_start() {
+case_own_kill_ends_a_service_until_start() {
     plain_services app other
     compose up -d
     remember app other
