@@ -8,6 +8,7 @@ mod limits;
 mod profiles;
 mod projects;
 mod random;
+mod references;
 mod selection;
 mod variables;
 

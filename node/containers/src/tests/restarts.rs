@@ -73,3 +73,16 @@ fn followed_log_goes_on_with_the_next_run() {
         assert!(matches!(log.next().await, Some(Err(ExecutorError::InProgress(_)))));
     });
 }
+
+#[test]
+fn exit_after_a_revoked_permit_ends_the_task() {
+    run_node(async |node| {
+        let controller = running(&node).await;
+        controller.update(&wire::Task { restart_permit: None, ..permitted_task() }).await.unwrap();
+
+        node.fake.exit(CONTAINER, 1);
+
+        controller.wait().await.expect_err("it has ended");
+        assert_eq!(controller.exit_cause(), None);
+    });
+}

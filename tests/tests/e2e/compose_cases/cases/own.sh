@@ -171,6 +171,21 @@ case_own_cluster_removes_the_volume_of_a_stopped_service() {
     compose up -d
     running db
     compose stop
-    compose volume rm --force --node "$("$CASE_PROGRAM" node ls -q)" "${PROJECT}_files"
+    compose volume rm --node "$("$CASE_PROGRAM" node ls -q)" "${PROJECT}_files"
     not server volume inspect "${PROJECT}_files"
+}
+
+case_own_cluster_holds_a_deployer_to_its_role() {
+    write compose.yaml <<'END'
+services:
+  app: {image: $IMAGE, post_start: [{command: "true", privileged: $PRIVILEGED}]}
+END
+    compose cluster operator create "$PROJECT" --role deployer --output key
+    unset SWARM_SOCKET
+    export SWARM_CONTEXT=$PWD/key PRIVILEGED=false
+
+    compose run --rm app true
+    fails run --rm --cap-add SYS_TIME app true
+    PRIVILEGED=true fails up
+    compose up
 }

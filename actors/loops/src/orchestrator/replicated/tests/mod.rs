@@ -39,7 +39,7 @@ fn reconcile_by(reads_left: usize, view: &View, id: &ServiceId) -> (Vec<Step>, u
 
 fn describe(changes: &[Step]) -> String {
     let words = changes.iter().map(|change| match change {
-        SlotChange::Stop(task) => format!("stop {task}"),
+        Step::Stop(task) => format!("stop {task}"),
         Step::Create(slot) => format!("create {slot}"),
         Step::Remove(task) => format!("remove {task}"),
         Step::Shutdown { slot, task } => format!("shutdown {slot} {task}"),
