@@ -73,8 +73,8 @@ fn mistake_gets_the_nearest_command_or_our_form() {
         ("secret CREATE a", "create"),
         ("stack delpoy", "deploy"),
         ("service create --replica 2", "--replicas"),
-        ("kill", "swarmctl stop SERVICE"),
-        ("-p shop scale web=2", "swarmctl up --scale SERVICE=REPLICAS"),
+        ("pause", "swarmctl stop SERVICE"),
+        ("-p shop unpause web", "swarmctl start SERVICE"),
         ("swarm update --task-history-limit 2", "swarmctl cluster update default"),
         ("service logs -n 10 web", "--tail 10"),
         ("service inspect -f {{.ID}} web", "--format '{{.ID}}'"),
@@ -88,8 +88,11 @@ fn mistake_gets_the_nearest_command_or_our_form() {
 
 #[test]
 fn every_group_refuses_an_unknown_command() {
-    for group in arguments::command().get_subcommands().filter(|one| one.has_subcommands()) {
-        let name = group.get_name();
+    let command = arguments::command();
+    let groups = command.get_subcommands().filter(|one| one.has_subcommands());
+
+    // After `config`, another word is the name of a service.
+    for name in groups.map(|group| group.get_name()).filter(|name| *name != "config") {
         check(&format!("{name} lss"), &format!("unknown command \"lss\" for \"swarmctl {name}\""));
         assert!(suggested(&format!("{name} lss")).contains(&"ls".to_owned()), "{name}");
     }

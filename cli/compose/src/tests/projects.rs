@@ -78,7 +78,7 @@ fn unsupported_or_invalid_value_is_refused_with_its_key() {
         "ipc: 'container:b'",
         "volumes_from: ['container:b']",
         "volumes_from: [a]",
-        "post_start: [command: a]",
+        "post_start: [user: a]",
         "use_api_socket: true",
         "depends_on: [c]",
         "gpus: some",

@@ -99,8 +99,7 @@ impl ShowConfig {
             ..files.options()?
         };
 
-        let mut project = files.load_with(&options)?;
-        project.check_services(options.named_services.iter().map(String::as_str))?;
+        let mut project = self.load(files, &options)?;
         if !self.no_normalize {
             project.normalize();
         }
@@ -129,6 +128,21 @@ impl ShowConfig {
                 Error::Failed(format!("cannot write {}: {error}", path.display()))
             }),
             None => text::print(&page),
+        }
+    }
+
+    /// Reads the files. The name of a service may be a mistyped subcommand, so an error also points to those.
+    fn load(&self, files: &ProjectFiles, options: &Options) -> Result<Project<'static>, Error> {
+        let loaded = files.load_with(options).and_then(|project| {
+            project.check_services(options.named_services.iter().map(String::as_str))?;
+            Ok(project)
+        });
+
+        match loaded {
+            Err(error) if !self.selected.keys.is_empty() => Err(Error::Failed(format!(
+                "{error}; for the configs of the cluster, see `swarmctl config --help`"
+            ))),
+            loaded => loaded,
         }
     }
 

@@ -177,8 +177,9 @@ pub(super) async fn run(
             .is_some_and(|container| container.has_hooks(HookPhase::PreStop))
     };
     if flags.timeout.is_set() || removed.iter().any(has_hooks) {
-        Box::pin(stop_services(&mut project, &files, removed.clone(), flags.timeout.manner()))
-            .await?;
+        let mut running = removed.clone();
+        running.retain(|service| !spec_of(service).is_stopped());
+        Box::pin(stop_services(&mut project, &files, running, flags.timeout.manner())).await?;
     }
 
     let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;

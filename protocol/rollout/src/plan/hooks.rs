@@ -38,6 +38,9 @@ pub(super) fn stop_writers(
             chores.renewals.push(VolumeRenewal { service: name.to_owned(), volumes: Vec::new() });
             chores.is_preparing = true;
             causes.insert(name.to_owned(), ReplaceCause::StoppedForHooks);
+
+            let statement = "stops before its pre_start hooks run, because they use its data";
+            findings.push(FindingCode::NewTasks.of_service(name, statement));
         }
     }
     findings

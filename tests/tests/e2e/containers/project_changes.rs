@@ -108,8 +108,10 @@ fn run_can_have_the_image_that_was_just_built(machine: &Machine) {
     machine.write("app/schema", "new schema");
     machine.run("build");
 
-    assert_has(&machine.run("run web cat /schema"), "add --build");
-    assert_has(&machine.run("run --build web cat /schema"), "new schema");
+    assert_has(&machine.run("run web cat /schema"), "new schema");
+
+    machine.write("app/schema", "third schema");
+    assert_has(&machine.run("run --build web cat /schema"), "third schema");
 }
 
 fn undone_scaling_is_reported(machine: &Machine) {

@@ -106,6 +106,9 @@ fn tasks_are_reached_by_short_names(project: &Project<'_>) {
     assert_eq!(project.run("logs --raw db"), "db is up\n");
     assert_eq!(project.run("exec -T web echo -n inside"), "inside");
     assert_eq!(project.run("run --rm web echo -n beside"), "beside");
+    // As under Compose, a run starts the dependencies that have ended.
+    project.assert_events("mended-migration");
+
     project.run_with("exec web false", 1);
     assert_has(&project.error_of("logs cache"), "no deployed service cache");
 }
