@@ -38,7 +38,7 @@ pub(super) fn resolve_references(
         new_volumes.extend(name_anonymous_volumes(key, service));
         resolve_links(service, &mut link_aliases)?;
         if let Some(owner) = owner_key(service).map(str::to_owned) {
-            declare(service, "depends_on", &owner);
+            imply_dependency(service, &owner);
         }
     }
 
@@ -100,9 +100,17 @@ fn resolve_links(service: &mut Node, aliases: &mut LinkAliases) -> Result<()> {
             }
             None => link.text()?,
         };
-        declare(service, "depends_on", linked);
+        imply_dependency(service, linked);
     }
     Ok(())
+}
+
+/// Adds a dependency unless the file has it. As under Compose, an implied one has `restart: true`.
+fn imply_dependency(service: &mut Node, key: &str) {
+    let dependencies = section_mut(service, "depends_on");
+    if dependencies.get(key).is_none() {
+        dependencies.insert(key, dependencies.with_fields([("restart", "true")]));
+    }
 }
 
 /// Returns the DNS names that a service has in addition to its key: the name of its first container under Compose,

@@ -156,10 +156,10 @@ impl CauseSearch<'_> {
             Some(ReplaceCause::EditedFile)
         } else if is_forced(facts.requested()) {
             Some(facts.requested())
-        } else if restarts_with(spec).any(|name| self.is_replaced_server(name)) {
-            Some(ReplaceCause::RestartedDependency)
         } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
             Some(ReplaceCause::ReplacedNetworkOwner)
+        } else if restarts_with(spec).any(|name| self.is_replaced_server(name)) {
+            Some(ReplaceCause::RestartedDependency)
         } else {
             self.cause_in_condition(spec, self.cluster.running.get(spec.name())?)
         }
