@@ -52,6 +52,8 @@ pub(crate) struct HttpExchange {
     pub(crate) client: Arc<HttpClient>,
     /// The address of the client behind any trusted proxies; `None` if they do not name it.
     pub(crate) real_client: Option<IpAddr>,
+    /// Whether the request falls under `allow` or `auth`.
+    pub(crate) is_restricted: bool,
     /// Set until the client has room for the next part of the response.
     pub(crate) waiting_for_client: Option<GaugeUnit>,
     /// Keeps an autoscaled service from sleeping.
@@ -94,6 +96,7 @@ impl HttpExchange {
             responder: None,
             client: client.clone(),
             real_client: None,
+            is_restricted: false,
             waiting_for_client: None,
             keeps_awake: None,
             visitor: None,

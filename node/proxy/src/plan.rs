@@ -21,7 +21,10 @@ use crate::{
     passwords::PasswordFile,
     pool::ConnectionPool,
     response,
-    routing::{Routing, guard::check_address},
+    routing::{
+        Routing,
+        guard::{Admission, check_address},
+    },
 };
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
@@ -76,13 +79,13 @@ pub(crate) fn plan(
     let scheme =
         if origin.is_secure(&head.headers) { ClientScheme::Https } else { ClientScheme::Http };
     let admission = if route.guards.is_empty() {
-        Ok(Vec::new())
+        Ok(Admission::default())
     } else {
         let request = MatchedRequest::new(&route.spec, &host, head.uri.path(), rest);
         request.and_then(|request| check_address(&route.guards, &request, exchange.real_client))
     };
-    let password_files = match admission {
-        Ok(password_files) => password_files,
+    let admission = match admission {
+        Ok(admission) => admission,
         Err(refusal) => {
             return Ok(RequestPlan::Answer(exchange.record_response(response::error(refusal))));
         }
@@ -95,6 +98,7 @@ pub(crate) fn plan(
         return Ok(RequestPlan::Answer(exchange.record_response(response::error(OVERLOADED))));
     }
 
+    exchange.is_restricted = admission.is_restricted;
     if route.keeps_visitors() {
         exchange.visitor =
             Some(Visitor::read(&head.headers, &route.service.cookie_name, &host, scheme));
@@ -105,7 +109,7 @@ pub(crate) fn plan(
     let prefix_length = head.uri.path().len() - rest.len();
     headers::forward(&mut head.headers, authority, &origin);
     rewrite_target(head, &exchange.route.spec, prefix_length, body)?;
-    Ok(RequestPlan::Forward(exchange, password_files))
+    Ok(RequestPlan::Forward(exchange, admission.password_files))
 }
 
 /// Returns the redirect to HTTPS or to another host, if the route asks for one. `scheme` is that of the original client.

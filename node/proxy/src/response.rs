@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderValue, Response, StatusCode, Version,
-    header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, SET_COOKIE, UPGRADE, WWW_AUTHENTICATE},
+    header::{
+        CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, SET_COOKIE, UPGRADE,
+        WWW_AUTHENTICATE,
+    },
 };
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use hyper_util::rt::TokioIo;
@@ -14,6 +17,7 @@ use crate::{
     gzip::{ENCODERS_MAX, GzipBody},
     logic::{
         answers::{BAD_PATH, BROKEN, ProxyAnswer},
+        caching::{ClientDependence, make_private},
         compression, headers,
         rewriting::prefixed_location,
     },
@@ -22,13 +26,15 @@ use crate::{
     tunnel::tunnel,
 };
 
-/// Returns a response of the proxy itself without a body.
+/// Returns a response of the proxy itself without a body. No cache may store it, because it depends on the client, or on
+/// the present state of the cluster.
 pub(crate) fn empty(status: StatusCode) -> Response<AnswerBody> {
     let plain_text = HeaderValue::from_static("text/plain; charset=utf-8");
 
     let mut response = Response::new(AnswerBody::Own(None));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, plain_text);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
@@ -51,6 +57,8 @@ pub(crate) fn error(answer: ProxyAnswer) -> Response<AnswerBody> {
 pub(crate) fn redirect(location: String) -> Result<Response<AnswerBody>, ProxyAnswer> {
     let mut response = empty(StatusCode::PERMANENT_REDIRECT);
     response.headers_mut().insert(LOCATION, location.try_into().or(Err(BAD_PATH))?);
+    // The redirect depends on the scheme and the port, which the key of a shared cache may lack.
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("private"));
     Ok(response)
 }
 
@@ -63,7 +71,14 @@ pub(crate) fn from_task(
 ) -> Response<AnswerBody> {
     // The version that the task speaks must not decide the version that the client gets.
     *response.version_mut() = Version::HTTP_11;
-    if let Some(cookie) = exchange.new_cookie() {
+
+    let cookie = exchange.new_cookie();
+    let dependence = ClientDependence {
+        is_restricted: exchange.is_restricted,
+        sets_cookie: cookie.is_some(),
+        has_several_versions: exchange.route.arriving_version.is_some(),
+    };
+    if let Some(cookie) = cookie {
         response.headers_mut().append(SET_COOKIE, cookie);
     }
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -75,6 +90,10 @@ pub(crate) fn from_task(
     // the first value removes the others.
     if let Some(length) = response.headers().get(CONTENT_LENGTH).cloned() {
         response.headers_mut().insert(CONTENT_LENGTH, length);
+    }
+
+    if dependence.forbids_sharing(response.status(), response.headers()) {
+        make_private(response.status(), response.headers_mut());
     }
 
     exchange.record_response(response).map(|body| AnswerBody::OfTask(body, exchange))

@@ -159,7 +159,7 @@ fn is_hop_by_hop(name: &str) -> bool {
 }
 
 /// Removes all headers whose name satisfies `is_removed`.
-fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
+pub(super) fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
     let names = Vec::from_iter(headers.keys().filter(|name| is_removed(name.as_str())).cloned());
     for name in names {
         headers.remove(name);

@@ -1,6 +1,7 @@
 //! The decisions about connections and requests, as pure functions.
 
 pub(crate) mod answers;
+pub(crate) mod caching;
 pub(crate) mod compression;
 pub(crate) mod hashes;
 pub(crate) mod headers;

@@ -32,14 +32,21 @@ impl RouteGuard {
     }
 }
 
-/// Checks the address of a client with each guard under which its request falls. Returns the files that must still accept
-/// its password.
+/// What follows from the guards under which a request falls, if they allow its address.
+#[derive(Default)]
+pub(crate) struct Admission {
+    pub(crate) is_restricted: bool,
+    /// The files that must still accept the password.
+    pub(crate) password_files: Vec<Arc<PasswordFile>>,
+}
+
+/// Checks the address of a client with each guard under which its request falls.
 pub(crate) fn check_address(
     guards: &[RouteGuard],
     request: &MatchedRequest<'_>,
     client: Option<IpAddr>,
-) -> Result<Vec<Arc<PasswordFile>>, ProxyAnswer> {
-    let mut password_files = Vec::new();
+) -> Result<Admission, ProxyAnswer> {
+    let mut admission = Admission::default();
     for guard in guards {
         if !request.falls_under(&guard.route) {
             continue;
@@ -48,9 +55,10 @@ pub(crate) fn check_address(
         if !guard.allows(client) {
             return Err(NOT_ALLOWED);
         }
+        admission.is_restricted = true;
         if let Some(file) = &guard.password_file {
-            password_files.push(file.clone());
+            admission.password_files.push(file.clone());
         }
     }
-    Ok(password_files)
+    Ok(admission)
 }

@@ -1,5 +1,6 @@
 //! Tables and properties of the proxy's decisions, with one file for each module.
 
+mod caching;
 mod compression;
 mod hashes;
 mod headers;
