@@ -11,7 +11,7 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use http_body::{Body, Frame};
 
-use crate::traffic::GaugeUnit;
+use crate::{logic::compression::remove_integrity_checks, traffic::GaugeUnit};
 
 /// How many responses are compressed at a time. Each needs about 300 KiB, and further ones pass as they are.
 pub(crate) const ENCODERS_MAX: usize = 256;
@@ -57,6 +57,9 @@ impl<B: Body<Data = Bytes> + Unpin> GzipBody<B> {
         if data.is_none() {
             self.encoder = None;
             self.trailers = frame;
+            if let Some(trailers) = self.trailers.as_mut().and_then(Frame::trailers_mut) {
+                remove_integrity_checks(trailers);
+            }
         }
         Poll::Ready(Some(Ok(Frame::data(compressed.into()))))
     }

@@ -20,7 +20,7 @@ use crate::{
     forward::forward,
     logic::{
         answers::{NO_PASSWORD, ProxyAnswer},
-        compression::accepts_gzip,
+        compression::CodingRequest,
         hashes::Credentials,
         headers,
         limits::source_of,
@@ -29,7 +29,7 @@ use crate::{
     passwords::PasswordFile,
     plan::{RequestPlan, plan},
     pool::ConnectionPool,
-    response::{self, ClientCoding},
+    response,
 };
 
 /// A client's request to switch to another protocol, such as WebSocket.
@@ -108,7 +108,7 @@ async fn ask_task(
         return exchange.record_response(response::error(refusal));
     }
 
-    let coding = exchange.route.spec.compress.then(|| client_coding(&head));
+    let coding = exchange.route.spec.compress.then(|| CodingRequest::read(&head));
     let upgrade = upgrade.and_then(|upgrade| upgrade.offer_to_task(&mut head));
     let host = exchange.route.spec.prefix_redirects.then(|| requested_host(&head));
     let response = match forward(&mut exchange, head, body).await {
@@ -146,13 +146,4 @@ fn requested_host(head: &Parts) -> String {
     let header = head.headers.get(HOST).and_then(|value| value.to_str().ok());
     let authority = header.or(head.uri.host()).unwrap_or_default();
     authority.split(':').next().unwrap_or_default().to_owned()
-}
-
-fn client_coding(head: &Parts) -> ClientCoding {
-    let gets_body = head.method != Method::HEAD;
-    if gets_body && accepts_gzip(&head.headers) {
-        ClientCoding::Gzip
-    } else {
-        ClientCoding::Identity
-    }
 }

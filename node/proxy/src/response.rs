@@ -18,7 +18,8 @@ use crate::{
     logic::{
         answers::{BAD_PATH, BROKEN, ProxyAnswer},
         caching::{ClientDependence, make_private},
-        compression, headers,
+        compression::{BodyCoding, CodingRequest},
+        headers,
         rewriting::prefixed_location,
     },
     traffic::Gauge,
@@ -108,30 +109,22 @@ pub(crate) fn prefix_redirect(headers: &mut HeaderMap, host: &str, prefix: &str)
     }
 }
 
-/// What a route with `compress` may do for a client.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ClientCoding {
-    Gzip,
-    Identity,
-}
-
 /// Compresses a response if it is a text, the client takes gzip, and the proxy has room for another encoder.
 pub(crate) fn compress(
     mut response: Response<AnswerBody>,
-    coding: ClientCoding,
+    mut request: CodingRequest,
     encoders: &Gauge,
 ) -> Response<AnswerBody> {
-    if !compression::is_compressible(response.status(), response.headers()) {
-        return response;
+    if encoders.get() >= ENCODERS_MAX {
+        request.decline();
     }
 
-    compression::mark_as_negotiated(response.headers_mut());
-    if coding == ClientCoding::Identity || encoders.get() >= ENCODERS_MAX {
-        return response;
+    match request.negotiate(response.status(), response.headers_mut()) {
+        BodyCoding::Gzip => {
+            response.map(|body| AnswerBody::Compressed(GzipBody::new(body, encoders.add())))
+        }
+        BodyCoding::Unchanged => response,
     }
-
-    compression::mark_as_compressed(response.headers_mut());
-    response.map(|body| AnswerBody::Compressed(GzipBody::new(body, encoders.add())))
 }
 
 /// Passes on a task's switch of protocols, and joins both connections with a tunnel. A switch that

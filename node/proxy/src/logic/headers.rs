@@ -206,7 +206,7 @@ pub(crate) fn add_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
 }
 
 /// Merges the headers with a name into one, for servers that read only one of them.
-fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
+pub(super) fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
     if !is_repeated(headers, &name) {
         return;
     }

@@ -3,8 +3,10 @@
 use http::StatusCode;
 use proptest::prelude::*;
 
-use super::{any_headers, header_map};
-use crate::logic::compression::{accepts_gzip, is_compressible, mark_as_compressed};
+use super::{any_headers, header_map, request};
+use crate::logic::compression::{
+    BodyCoding, CodingRequest, accepts_gzip, is_compressible, mark_as_compressed,
+};
 
 #[test]
 fn gzip_needs_a_weight_above_zero() {
@@ -25,6 +27,9 @@ fn only_whole_texts_are_compressed() {
         (200, "content-type: text/html; charset=utf-8", true),
         (404, "content-type: image/svg+xml|content-length: 1024", true),
         (200, "content-type: text/html|content-length: 1023", false),
+        (200, "content-type: text/html|content-digest: sha-256=:a:", false),
+        (200, "content-type: text/html|trailer: Repr-Digest", false),
+        (205, "content-type: text/html", false),
         (206, "content-type: text/html", false),
         (304, "content-type: text/html", false),
         (200, "content-type: text/html|content-encoding: br", false),
@@ -47,6 +52,42 @@ fn compressed_response_claims_nothing_about_the_original_bytes() {
     mark_as_compressed(&mut headers);
 
     assert_eq!(headers, header_map("etag: W/\"1\"|content-encoding: gzip"));
+}
+
+#[test]
+fn head_gets_the_headers_of_get() {
+    let head = request("HEAD", "/", "accept-encoding: gzip");
+    let mut headers = header_map("content-type: text/html|content-length: 2000");
+
+    let coding = CodingRequest::read(&head).negotiate(StatusCode::OK, &mut headers);
+
+    assert_eq!(coding, BodyCoding::Unchanged);
+    assert_eq!(
+        headers,
+        header_map("content-type: text/html|content-encoding: gzip|vary: Accept-Encoding")
+    );
+}
+
+#[test]
+fn request_can_forbid_compression() {
+    let head = request("GET", "/", "accept-encoding: gzip|cache-control: no-transform");
+    let mut headers = header_map("content-type: text/html");
+
+    let coding = CodingRequest::read(&head).negotiate(StatusCode::OK, &mut headers);
+
+    assert_eq!(coding, BodyCoding::Unchanged);
+}
+
+#[test]
+fn revalidation_keeps_the_tag_and_the_variants_of_the_stored_response() {
+    for tag in [r#"W/"1""#, r#""1""#] {
+        let head = request("GET", "/", &format!("if-none-match: {tag}"));
+        let mut headers = header_map(r#"etag: "1"|vary: Cookie"#);
+
+        CodingRequest::read(&head).negotiate(StatusCode::NOT_MODIFIED, &mut headers);
+
+        assert_eq!(headers, header_map(&format!("etag: {tag}|vary: Cookie, Accept-Encoding")));
+    }
 }
 
 proptest! {
