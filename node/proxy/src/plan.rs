@@ -46,6 +46,7 @@ pub(crate) fn plan(
 ) -> Result<RequestPlan, ProxyAnswer> {
     let routing = pool.state.routing.load();
     headers::check_supported(head)?;
+    headers::count_hop(head)?;
     if head.uri.path() == PROBE_PATH {
         return Ok(RequestPlan::Answer(response::text(StatusCode::OK, "ready\n")));
     }

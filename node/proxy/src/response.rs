@@ -4,8 +4,8 @@ use bytes::Bytes;
 use http::{
     HeaderMap, HeaderValue, Response, StatusCode, Version,
     header::{
-        CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, SET_COOKIE, UPGRADE,
-        WWW_AUTHENTICATE,
+        CACHE_CONTROL, CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_TYPE, LOCATION, SET_COOKIE,
+        UPGRADE, WWW_AUTHENTICATE,
     },
 };
 use hyper::{body::Incoming, upgrade::OnUpgrade};
@@ -100,12 +100,14 @@ pub(crate) fn from_task(
     exchange.record_response(response).map(|body| AnswerBody::OfTask(body, exchange))
 }
 
-/// Adds the prefix of a route to the `Location` of a task's response.
+/// Adds the prefix of a route to the `Location` and `Content-Location` of a task's response.
 pub(crate) fn prefix_redirect(headers: &mut HeaderMap, host: &str, prefix: &str) {
-    let location = headers.get(LOCATION).and_then(|value| value.to_str().ok());
-    let prefixed = location.and_then(|location| prefixed_location(location, host, prefix));
-    if let Some(Ok(value)) = prefixed.map(HeaderValue::try_from) {
-        headers.insert(LOCATION, value);
+    for name in [LOCATION, CONTENT_LOCATION] {
+        let location = headers.get(&name).and_then(|value| value.to_str().ok());
+        let prefixed = location.and_then(|location| prefixed_location(location, host, prefix));
+        if let Some(Ok(value)) = prefixed.map(HeaderValue::try_from) {
+            headers.insert(name, value);
+        }
     }
 }
 

@@ -42,6 +42,12 @@ pub(crate) const NO_ROUTE: ProxyAnswer =
 pub(crate) const UNSUPPORTED_CONNECT: ProxyAnswer =
     ProxyAnswer { status: StatusCode::NOT_IMPLEMENTED, text: "CONNECT is not supported\n" };
 
+pub(crate) const LAST_HOP: ProxyAnswer =
+    ProxyAnswer { status: StatusCode::OK, text: "Max-Forwards ends at the proxy\n" };
+
+pub(crate) const UNSUPPORTED_TRACE: ProxyAnswer =
+    ProxyAnswer { status: StatusCode::NOT_IMPLEMENTED, text: "the proxy does not answer TRACE\n" };
+
 pub(crate) const UNSUPPORTED_CODING: ProxyAnswer = ProxyAnswer {
     status: StatusCode::NOT_IMPLEMENTED,
     text: "the only transfer coding is chunked\n",

@@ -4,12 +4,15 @@
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Version,
-    header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE},
+    header::{
+        CONNECTION, CONTENT_LENGTH, COOKIE, HOST, MAX_FORWARDS, TE, TRANSFER_ENCODING, UPGRADE,
+    },
     request::Parts,
 };
 
 use super::answers::{
-    BAD_HOST, ProxyAnswer, SEVERAL_LENGTHS, UNSUPPORTED_CODING, UNSUPPORTED_CONNECT,
+    BAD_HOST, LAST_HOP, ProxyAnswer, SEVERAL_LENGTHS, UNSUPPORTED_CODING, UNSUPPORTED_CONNECT,
+    UNSUPPORTED_TRACE,
 };
 
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -97,6 +100,21 @@ pub(crate) fn check_supported(request: &Parts) -> Result<(), ProxyAnswer> {
     }
     if is_repeated(&request.headers, &CONTENT_LENGTH) {
         return Err(SEVERAL_LENGTHS);
+    }
+    Ok(())
+}
+
+/// Counts this hop in `Max-Forwards`, which limits how far `OPTIONS` and `TRACE` travel. Fails if no hop is left.
+pub(crate) fn count_hop(request: &mut Parts) -> Result<(), ProxyAnswer> {
+    let own_answer = match request.method {
+        Method::OPTIONS => LAST_HOP,
+        Method::TRACE => UNSUPPORTED_TRACE,
+        _ => return Ok(()),
+    };
+    let Some(value) = request.headers.get_mut(MAX_FORWARDS) else { return Ok(()) };
+
+    if let Ok(hops) = value.to_str().unwrap_or_default().parse::<u64>() {
+        *value = hops.checked_sub(1).ok_or(own_answer)?.into();
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 
 use http::{
     HeaderValue, Method, Uri, Version,
-    header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING},
+    header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRANSFER_ENCODING},
     request::Parts,
     uri::{PathAndQuery, Scheme},
 };
@@ -108,6 +108,11 @@ pub(crate) fn convert_to_http1(head: &mut Parts, target: PathAndQuery, body: Bod
             head.headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         BodyPresence::Present | BodyPresence::Absent => {}
+    }
+
+    // A proxy in the task must learn that `TE` concerns only this connection.
+    if head.headers.contains_key(TE) {
+        head.headers.insert(CONNECTION, HeaderValue::from_static("TE"));
     }
 
     head.uri = target.into();

@@ -59,6 +59,18 @@ const FORWARDED_REQUESTS: &[ForwardedRequest] = &[
         has: "Host: a",
         lacks: "h2c",
     },
+    ForwardedRequest {
+        sent: "OPTIONS / HTTP/1.1|Host: a|Max-Forwards: 2||",
+        ends_with: END_OF_HEAD,
+        has: "Max-Forwards: 1|",
+        lacks: "Max-Forwards: 2",
+    },
+    ForwardedRequest {
+        sent: "GET / HTTP/1.1|Host: a|TE: gzip, trailers||",
+        ends_with: END_OF_HEAD,
+        has: "Connection: TE|",
+        lacks: "gzip",
+    },
     // Trailers pass, and chunk extensions do not.
     ForwardedRequest {
         sent: "GET / HTTP/1.1|Host: a|Transfer-Encoding: chunked|Trailer: x||1;e=f|b|0|X: y||",

@@ -1,6 +1,10 @@
 //! The options of routes: redirects, restrictions and compression.
 
-use std::{fs, io::Read, io::Write, net::TcpListener};
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpListener,
+};
 
 use flate2::write::GzDecoder;
 
@@ -26,6 +30,7 @@ fn routes_apply_their_options() {
     let backend = cluster.backend(ROUTES);
 
     cluster.await_head("GET /x?y HTTP/1.1|Host: www:81||", "Location: http://a:81/x?y|");
+    cluster.await_head("TRACE / HTTP/1.1|Host: a|Max-Forwards: 0||", " 501 ");
     restrictions_hold_for_every_spelling(&cluster, &backend);
     text_is_compressed_without_delay(&cluster, &backend);
     redirect_of_a_task_gets_the_prefix(&cluster, &backend);
@@ -87,9 +92,14 @@ fn text_is_compressed_without_delay(cluster: &RoutedCluster, backend: &TcpListen
 fn redirect_of_a_task_gets_the_prefix(cluster: &RoutedCluster, backend: &TcpListener) {
     let mut client = cluster.request("GET /tool/ HTTP/1.1|Host: a||");
 
-    respond_and_close(backend, "HTTP/1.1 302 Found|Connection: close|Location: http://a/graph||");
+    respond_and_close(
+        backend,
+        "HTTP/1.1 302 Found|Connection: close|Location: http://a/graph|Content-Location: /x||",
+    );
 
-    assert_eq!(header_of(&read_head(&mut client), "Location"), Some("http://a/tool/graph"));
+    let head = read_head(&mut client);
+    assert_eq!(header_of(&head, "Content-Location"), Some("/tool/x"));
+    assert_eq!(header_of(&head, "Location"), Some("http://a/tool/graph"));
 }
 
 fn websocket_reaches_a_task_of_a_route_with_h2c(cluster: &RoutedCluster, backend: &TcpListener) {
