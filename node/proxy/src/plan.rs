@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use http::{HeaderValue, Method, Response, StatusCode, request::Parts};
+use http::{HeaderValue, Method, Response, StatusCode, request::Parts, uri::Scheme};
 use protocol::{http::PROBE_PATH, swarm::HttpRoute};
 
 use crate::{
@@ -168,7 +168,8 @@ fn rewrite_target(
     }
 
     if spec.h2c {
-        return rewriting::convert_to_http2(head, target);
+        let scheme = if spec.task_tls { Scheme::HTTPS } else { Scheme::HTTP };
+        return rewriting::convert_to_http2(head, scheme, target);
     }
     rewriting::convert_to_http1(head, target, body);
     Ok(())

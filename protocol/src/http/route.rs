@@ -202,11 +202,7 @@ impl HttpRoute {
             "path" => self.path = parse_path(value)?,
             "target" => self.target = parse_target(value)?,
             "tls" => self.tls = parse_tls(value)?,
-            "protocol" => match value {
-                "http" => self.h2c = false,
-                "h2c" => self.h2c = true,
-                _ => return Err("needs http or h2c for protocol"),
-            },
+            "protocol" => self.set_protocol(value)?,
             "strip" => self.strip = value.parse().map_err(|_| "needs true or false for strip")?,
             "prefix_redirects" => {
                 self.prefix_redirects =
@@ -229,6 +225,16 @@ impl HttpRoute {
                 );
             }
         }
+        Ok(())
+    }
+
+    fn set_protocol(&mut self, name: &str) -> Result<(), Invalid> {
+        if !matches!(name, "http" | "https" | "h2c" | "h2") {
+            return Err("needs http, https, h2c or h2 for protocol");
+        }
+
+        self.h2c = matches!(name, "h2c" | "h2");
+        self.task_tls = matches!(name, "https" | "h2");
         Ok(())
     }
 
@@ -332,6 +338,7 @@ impl fmt::Display for HttpRoute {
             target,
             tls,
             h2c,
+            task_tls,
             strip,
             prefix_redirects,
             timeout_ms,
@@ -346,9 +353,12 @@ impl fmt::Display for HttpRoute {
         if !tls.is_empty() {
             options += &format!(",tls={tls}");
         }
-        if *h2c {
-            options += ",protocol=h2c";
-        }
+        options += match (h2c, task_tls) {
+            (false, false) => "",
+            (false, true) => ",protocol=https",
+            (true, false) => ",protocol=h2c",
+            (true, true) => ",protocol=h2",
+        };
         if *strip {
             options += ",strip=true";
         }

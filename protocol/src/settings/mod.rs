@@ -33,6 +33,9 @@ const LEVEL_OF_0_3: u32 = 2;
 /// The level of the settings that release 0.4 has added.
 const LEVEL_OF_0_4: u32 = 3;
 
+/// The level of the settings that release 0.5 has added.
+const LEVEL_OF_0_5: u32 = 4;
+
 /// The text in a user agent that precedes the highest level which the client knows.
 const LEVEL_PREFIX: &str = "swarm-settings/";
 
@@ -107,7 +110,7 @@ impl Setting<ServiceSpec> {
 
 /// The level of the newest settings that this release knows.
 pub fn own_level() -> u32 {
-    let of_services = SERVICE.iter().map(|setting| setting.level);
+    let of_services = SERVICE.iter().chain(SERVICE_PARTS).map(|setting| setting.level);
     let of_cluster = CLUSTER.iter().map(|setting| setting.level);
     of_services.chain(of_cluster).max().unwrap_or(SWARMKIT_LEVEL)
 }
@@ -156,9 +159,11 @@ pub fn resolve(
 ) -> Result<(), String> {
     if let Some(stored) = stored {
         keep(SERVICE, stored, sent, level);
-        // Only a client of release 0.3 sends routes without their options. Older ones send no routes.
-        if level == LEVEL_OF_0_3 {
-            SERVICE_PARTS.iter().for_each(|part| part.restore(stored, sent));
+        // Clients from release 0.3 on send routes, but without the newer parts. Older ones send no routes.
+        if level >= LEVEL_OF_0_3 {
+            for part in SERVICE_PARTS.iter().filter(|part| part.level > level) {
+                part.restore(stored, sent);
+            }
         }
     }
     for setting in SERVICE {

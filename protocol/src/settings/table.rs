@@ -1,13 +1,13 @@
 //! The declaration of every setting.
 
 use super::{
-    DEFAULT, LEVEL_OF_0_3, LEVEL_OF_0_4, RELEASED_LEVEL, Setting,
+    DEFAULT, LEVEL_OF_0_3, LEVEL_OF_0_4, LEVEL_OF_0_5, RELEASED_LEVEL, Setting,
     values::{count, deadline, non_empty, sticky, strategy, strategy_name, switch, switch_text},
 };
 use crate::{
     container_option,
     http::{self, settings as checks},
-    swarm::Sticky,
+    swarm::{HttpRoute, Sticky},
     wire::{ClusterSpec, ContainerSpec, Placement, ServiceSpec, UpdateConfig, task_spec::Runtime},
     workload::{AUTOSCALE, CANARY, SCHEDULE},
 };
@@ -144,22 +144,36 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
 
 /// The parts of settings that are newer than their setting. Each has a feature and is kept for older clients, but has no
 /// flag, key or label of its own.
-pub const SERVICE_PARTS: &[Setting<ServiceSpec>] = &[Setting::new(
-    http::OPTIONS_FEATURE,
-    LEVEL_OF_0_4,
-    |spec| {
-        let with_options = spec.http.iter().filter(|route| route.has_options());
-        non_empty(Vec::from_iter(with_options.map(ToString::to_string)).join(";"))
-    },
-    restore_route_options,
-)];
+pub const SERVICE_PARTS: &[Setting<ServiceSpec>] = &[
+    Setting::new(
+        http::OPTIONS_FEATURE,
+        LEVEL_OF_0_4,
+        |spec| routes_with_part(spec, HttpRoute::has_options),
+        |spec, text| restore_part(spec, text, HttpRoute::take_options_of),
+    ),
+    Setting::new(
+        http::TASK_TLS_FEATURE,
+        LEVEL_OF_0_5,
+        |spec| routes_with_part(spec, |route| route.task_tls),
+        |spec, text| restore_part(spec, text, |route, earlier| route.task_tls = earlier.task_tls),
+    ),
+];
 
-/// Gives the routes of a spec the options of those in a text that have the same host and path.
-fn restore_route_options(spec: &mut ServiceSpec, text: &str) -> Result<(), &'static str> {
+fn routes_with_part(spec: &ServiceSpec, has_part: fn(&HttpRoute) -> bool) -> Option<String> {
+    let routes = spec.http.iter().filter(|route| has_part(route));
+    non_empty(Vec::from_iter(routes.map(ToString::to_string)).join(";"))
+}
+
+/// Gives the routes of a spec a part of those in a text that have the same host and path.
+fn restore_part(
+    spec: &mut ServiceSpec,
+    text: &str,
+    take_part: fn(&mut HttpRoute, HttpRoute),
+) -> Result<(), &'static str> {
     let mut routes = spec.http.clone();
     for earlier in http::read_routes(text)? {
         if let Some(route) = routes.iter_mut().find(|route| route.name() == earlier.name()) {
-            route.take_options_of(earlier);
+            take_part(route, earlier);
         }
     }
     spec.set_http(routes);

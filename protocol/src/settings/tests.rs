@@ -268,3 +268,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn client_of_release_0_4_keeps_the_tls_of_tasks() {
+    let with_route = |text: &str| {
+        let mut spec = ServiceSpec::default();
+        spec.set_http(vec![text.parse().unwrap()]);
+        spec
+    };
+    let stored = with_route("host=a,protocol=https,compress");
+
+    for (level, expected) in [(LEVEL_OF_0_4, "host=a,protocol=https"), (own_level(), "a")] {
+        let mut sent = with_route("a");
+
+        resolve(Some(&stored), &mut sent, level).unwrap();
+
+        assert_eq!(sent.http, with_route(expected).http);
+    }
+}

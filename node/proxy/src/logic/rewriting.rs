@@ -86,9 +86,13 @@ pub(crate) fn prefixed_location(location: &str, host: &str, prefix: &str) -> Opt
 }
 
 /// Prepares a request for a task that speaks HTTP/2, where the host is a part of the URI.
-pub(crate) fn convert_to_http2(head: &mut Parts, target: PathAndQuery) -> Result<(), ProxyAnswer> {
+pub(crate) fn convert_to_http2(
+    head: &mut Parts,
+    scheme: Scheme,
+    target: PathAndQuery,
+) -> Result<(), ProxyAnswer> {
     let host = head.headers.remove(HOST).ok_or(BAD_HOST)?;
-    let uri = Uri::builder().scheme(Scheme::HTTP).authority(host.as_bytes()).path_and_query(target);
+    let uri = Uri::builder().scheme(scheme).authority(host.as_bytes()).path_and_query(target);
 
     head.uri = uri.build().or(Err(BAD_HOST))?;
     head.version = Version::HTTP_2;

@@ -13,11 +13,16 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::TokioIo;
-use tokio::{net::TcpStream, time::Instant};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    time::Instant,
+};
 
+use super::task_tls;
 use crate::{
     relay::{TaskRelay, TaskStream},
-    routing::TaskBackend,
+    routing::{BackendKey, TaskBackend},
     traffic::GaugeUnit,
     transport::{HEAD_BYTES_MAX, STREAM_BYTES_MAX, ThreadExecutor, configure, detach},
     upload::UploadBody,
@@ -43,14 +48,27 @@ pub(crate) enum ConnectionReuse {
     Never,
 }
 
+/// A socket, or TLS on top of one.
+trait TaskSocket: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> TaskSocket for S {}
+
 enum RequestSender {
     Http1(http1::SendRequest<UploadBody>),
     Http2(http2::SendRequest<UploadBody>),
 }
 
 impl RequestSender {
+    async fn start(socket: impl TaskSocket, key: &BackendKey) -> hyper::Result<Self> {
+        if key.protocol.is_http2 {
+            Self::start_http2(socket).await
+        } else {
+            Self::start_http1(socket).await
+        }
+    }
+
     /// Begins HTTP/1.1 on a socket. It tolerates the header syntax of old servers.
-    async fn start_http1(socket: TcpStream) -> hyper::Result<Self> {
+    async fn start_http1(socket: impl TaskSocket) -> hyper::Result<Self> {
         let (sender, driver) = http1::Builder::new()
             .max_buf_size(HEAD_BYTES_MAX as usize)
             .title_case_headers(true)
@@ -65,7 +83,7 @@ impl RequestSender {
 
     /// Begins HTTP/2 on a socket. The window of the connection has room for all streams, so that a
     /// client that reads nothing does not stall the others.
-    async fn start_http2(socket: TcpStream) -> hyper::Result<Self> {
+    async fn start_http2(socket: impl TaskSocket) -> hyper::Result<Self> {
         let (sender, driver) = http2::Builder::new(ThreadExecutor)
             .initial_stream_window_size(STREAM_BYTES_MAX)
             .initial_connection_window_size(TASK_STREAMS_MAX * STREAM_BYTES_MAX)
@@ -101,10 +119,12 @@ impl BackendConnection {
         };
         configure(&socket, TASK_STALL_TIMEOUT)?;
 
-        let sender = if key.is_h2c {
-            RequestSender::start_http2(socket).await
-        } else {
-            RequestSender::start_http1(socket).await
+        let sender = match &key.protocol.tls_host {
+            Some(host) => {
+                let stream = Box::pin(task_tls::connect(socket, host, key)).await?;
+                RequestSender::start(stream, key).await
+            }
+            None => RequestSender::start(socket, key).await,
         };
         Ok(Self {
             sender: sender.map_err(io::Error::other)?,

@@ -1,6 +1,7 @@
 //! The connections of one thread to tasks.
 
 mod connection;
+mod task_tls;
 
 use std::{
     cell::{Cell, RefCell},
@@ -99,7 +100,7 @@ impl ConnectionPool {
     /// too: hyper reports the connection as ready only if the request and the response were
     /// complete. A connection of HTTP/2 has never left the pool.
     pub(crate) fn put(&self, mut connection: BackendConnection) {
-        if !connection.backend.key.is_h2c {
+        if !connection.backend.key.protocol.is_http2 {
             connection.used_at = Instant::now();
             connection.is_new = false;
             self.add(connection);

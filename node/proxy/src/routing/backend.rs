@@ -29,6 +29,20 @@ use crate::{
 /// How long a task that has failed comes last.
 const AVOIDANCE_TIME: Duration = Duration::from_secs(10);
 
+/// How the proxy talks to a task. Only routes that agree on it can share connections.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TaskProtocol {
+    pub(crate) is_http2: bool,
+    /// The host of the route, if the task speaks TLS.
+    pub(crate) tls_host: Option<String>,
+}
+
+impl TaskProtocol {
+    pub(super) fn of(route: &HttpRoute) -> Self {
+        Self { is_http2: route.h2c, tls_host: route.task_tls.then(|| route.host.clone()) }
+    }
+}
+
 /// Identifies a backend across versions of the table.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BackendKey {
@@ -37,7 +51,7 @@ pub(crate) struct BackendKey {
     /// The address of the container, or of the relay of a process.
     pub(crate) address: SocketAddr,
     pub(crate) is_process: bool,
-    pub(crate) is_h2c: bool,
+    pub(crate) protocol: TaskProtocol,
     pub(crate) group: TaskGroup,
     pub(crate) version: u64,
 }
@@ -61,7 +75,7 @@ impl BackendKey {
             port,
             address,
             is_process: relay.is_some(),
-            is_h2c: route.h2c,
+            protocol: TaskProtocol::of(route),
             group: if task.is_canary { TaskGroup::Canary } else { TaskGroup::Old },
             version: task.version,
         })
@@ -120,6 +134,11 @@ impl TaskBackend {
             format!(
                 "refuses connections to port {port}: \
                  check the target of the route, and that it listens on 0.0.0.0"
+            )
+        } else if error.kind() == io::ErrorKind::InvalidData && self.key.protocol.tls_host.is_some()
+        {
+            format!(
+                "fails the TLS handshake on port {port}: {error}; check the protocol of the route"
             )
         } else if is_process {
             format!("cannot be reached through {address}: {error}")

@@ -17,13 +17,14 @@ use std::{
 use ipnet::IpNet;
 use protocol::swarm::{HttpRoute, HttpService, HttpTable, HttpTask, HttpTraffic, ProxyStatus};
 
+use self::{
+    backend::TaskProtocol,
+    guard::RouteGuard,
+    route::{MeasuredService, RoutedService},
+};
 pub(crate) use self::{
     backend::{BackendKey, TaskBackend},
     route::ServedRoute,
-};
-use self::{
-    guard::RouteGuard,
-    route::{MeasuredService, RoutedService},
 };
 use crate::{
     load::RecentLoads,
@@ -58,7 +59,7 @@ pub(crate) struct Routing {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct BackendListKey {
     target: u32,
-    is_h2c: bool,
+    protocol: TaskProtocol,
     /// Set during a change of targets, when the port of an old task depends on the route.
     route_name: Option<String>,
 }
@@ -127,7 +128,7 @@ impl Routing {
         let mut backends_of = |routing: &mut Self, spec: &HttpRoute| {
             let list_key = BackendListKey {
                 target: spec.target,
-                is_h2c: spec.h2c,
+                protocol: TaskProtocol::of(spec),
                 route_name: are_targets_changing.then(|| spec.name()),
             };
             let list = backend_lists.entry(list_key);

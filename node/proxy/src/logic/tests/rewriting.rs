@@ -3,7 +3,10 @@
 //! The target is the path with the query, and `target()` returns `/x?y`. The framing is the header
 //! that says where the body ends.
 
-use http::{Version, uri::PathAndQuery};
+use http::{
+    Version,
+    uri::{PathAndQuery, Scheme},
+};
 
 use super::{header_map, request};
 use crate::logic::rewriting::*;
@@ -34,7 +37,7 @@ fn stripped_target_keeps_a_path_and_the_query() {
 fn task_of_http_2_gets_the_host_in_the_uri() {
     let mut head = request("GET", "/", "host: a:8080");
 
-    convert_to_http2(&mut head, target()).unwrap();
+    convert_to_http2(&mut head, Scheme::HTTP, target()).unwrap();
 
     assert_eq!(head.uri, "http://a:8080/x?y");
     assert_eq!(head.version, Version::HTTP_2);
