@@ -33,8 +33,8 @@ pub(super) struct HttpFlags {
     /// [default: none]
     #[arg(long, value_name = "SUBNETS")]
     http_trusted_proxies: Option<String>,
-    /// Accept the PROXY protocol from the trusted proxies [default: false]
-    #[arg(long, value_name = "BOOL")]
+    /// The PROXY protocol from the trusted proxies: required, true to make it optional, or false [default: false]
+    #[arg(long, value_name = "MODE")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     http_proxy_protocol: Option<String>,
     /// Write http-access.log in the state directory of each node [default: false]

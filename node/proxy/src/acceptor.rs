@@ -113,7 +113,8 @@ impl ConnectionAcceptor {
     ) -> Option<()> {
         // Until the client is known, the connection counts as one of the balancer.
         let of_balancer = self.admit_client(balancer, balancer, scheme)?;
-        let client = timeout(HEAD_TIMEOUT, read_client(&mut socket, balancer)).await.ok()??;
+        let client =
+            timeout(HEAD_TIMEOUT, read_client(&mut socket, balancer, self.state)).await.ok()??;
         drop(of_balancer);
 
         let peer = self.admit_client(client, balancer, scheme)?;
@@ -165,7 +166,11 @@ impl ConnectionAcceptor {
 
 /// Takes a header of the PROXY protocol from a socket, and nothing that follows it. Returns the client, which is the
 /// balancer if no header names another one, or `None` if the connection is of no use.
-async fn read_client(socket: &mut TcpStream, balancer: IpAddr) -> Option<IpAddr> {
+async fn read_client(
+    socket: &mut TcpStream,
+    balancer: IpAddr,
+    state: &ProxyState,
+) -> Option<IpAddr> {
     let mut start = [0; HEADER_BYTES_MAX];
     loop {
         let received = socket.peek(&mut start).await.ok().filter(|count| *count > 0)?;
@@ -174,6 +179,10 @@ async fn read_client(socket: &mut TcpStream, balancer: IpAddr) -> Option<IpAddr>
             ConnectionStart::Header { length, client } => {
                 socket.read_exact(&mut start[..length]).await.ok()?;
                 return Some(client.unwrap_or(balancer));
+            }
+            ConnectionStart::NoHeader if state.routing.load().requires_proxy_header => {
+                state.record_missing_header(balancer);
+                return None;
             }
             ConnectionStart::NoHeader => return Some(balancer),
             // Another `peek` would return the same bytes at once.

@@ -178,6 +178,8 @@ impl ProxyProcess {
     fn reply(&mut self) -> ProxyReply {
         let mut status = self.state.routing.load().status(&mut self.recent_loads);
         status.recent = self.recent_traffic.record(status.routes.values());
+        status.balancer_without_header =
+            self.state.balancer_without_header().map(|ip| ip.to_string()).unwrap_or_default();
         status.untrusted_proxy =
             self.state.untrusted_proxy().map(|ip| ip.to_string()).unwrap_or_default();
 

@@ -24,11 +24,11 @@ use crate::{
 const OPEN_FILES_SHARE: u64 = 6;
 const LIMIT_MAX: u64 = 65_536;
 
-/// How long the proxy reports a redirect loop.
-const LOOP_REPORT_TIME: Duration = Duration::from_secs(5 * 60);
+/// For how long operators are told of a mistake.
+const MISTAKE_REPORT_TIME: Duration = Duration::from_secs(5 * 60);
 
-/// A request that came as plain HTTP, and claimed HTTPS without being from a trusted proxy.
-struct RedirectLoop {
+/// A sign that a proxy in front is configured wrongly.
+struct PeerMistake {
     sender: IpAddr,
     time: Instant,
 }
@@ -47,7 +47,8 @@ pub(crate) struct ProxyState {
     /// The responses that are being compressed.
     pub(crate) encoders: Gauge,
     pub(crate) password_turns: Turns,
-    last_loop: ArcSwapOption<RedirectLoop>,
+    last_loop: ArcSwapOption<PeerMistake>,
+    last_missing_header: ArcSwapOption<PeerMistake>,
     /// Whether another proxy has the sockets, or no route is left.
     pub(crate) is_retiring: AtomicBool,
     /// Whether the proxy has been retiring for so long that its routes must take no new requests.
@@ -71,6 +72,7 @@ impl ProxyState {
             encoders: Gauge::default(),
             password_turns: Turns::default(),
             last_loop: ArcSwapOption::empty(),
+            last_missing_header: ArcSwapOption::empty(),
             is_retiring: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
             log,
@@ -92,14 +94,27 @@ impl ProxyState {
 
     /// Records that `sender` seems to be a proxy in front that is not trusted, so its visitors are redirected for ever.
     pub(crate) fn record_redirect_loop(&self, sender: IpAddr) {
-        self.last_loop.store(Some(RedirectLoop { sender, time: Instant::now() }.into()));
+        self.last_loop.store(Some(PeerMistake { sender, time: Instant::now() }.into()));
     }
 
     /// Returns the sender of a recent redirect loop, unless it has become trusted.
     pub(crate) fn untrusted_proxy(&self) -> Option<IpAddr> {
         let last = self.last_loop.load_full()?;
         let is_current =
-            last.time.elapsed() < LOOP_REPORT_TIME && !self.routing.load().trusts(last.sender);
+            last.time.elapsed() < MISTAKE_REPORT_TIME && !self.routing.load().trusts(last.sender);
+        is_current.then_some(last.sender)
+    }
+
+    /// Records that a balancer has connected without the required header of the PROXY protocol.
+    pub(crate) fn record_missing_header(&self, sender: IpAddr) {
+        self.last_missing_header.store(Some(PeerMistake { sender, time: Instant::now() }.into()));
+    }
+
+    /// Returns the balancer that has recently omitted the header, while it is required.
+    pub(crate) fn balancer_without_header(&self) -> Option<IpAddr> {
+        let last = self.last_missing_header.load_full()?;
+        let is_current =
+            last.time.elapsed() < MISTAKE_REPORT_TIME && self.routing.load().requires_proxy_header;
         is_current.then_some(last.sender)
     }
 

@@ -96,6 +96,11 @@ impl HttpSettings {
         subnets(&self.trusted_proxies).unwrap_or_default()
     }
 
+    /// Whether a trusted proxy must begin each connection with a header of the PROXY protocol.
+    pub fn requires_proxy_header(&self) -> bool {
+        self.proxy_protocol == "required"
+    }
+
     /// Returns the address of a route for a browser, without the default port of its scheme.
     pub fn url(&self, route: &HttpRoute) -> String {
         let HttpRoute { host, path, .. } = route;

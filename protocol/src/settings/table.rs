@@ -361,8 +361,8 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
         proxy_protocol,
         HttpValues {
             default: "false",
-            is_valid: |text| text == "true",
-            error: "must be true or false"
+            is_valid: |text| text == "true" || text == "required",
+            error: "must be required, true or false"
         },
         LEVEL_OF_0_4
     ),

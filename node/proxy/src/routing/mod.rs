@@ -53,6 +53,7 @@ pub(crate) struct Routing {
     hosts: BTreeMap<String, Arc<HostKeys>>,
     trusted: Vec<IpNet>,
     has_proxy_protocol: bool,
+    pub(crate) requires_proxy_header: bool,
 }
 
 /// The routes of a service that have the same key share one list of backends.
@@ -75,6 +76,7 @@ impl Routing {
             has_access_log: !settings.access_log.is_empty(),
             trusted: settings.trusted_subnets(),
             has_proxy_protocol: !settings.proxy_protocol.is_empty(),
+            requires_proxy_header: settings.requires_proxy_header(),
             ..Self::default()
         };
 

@@ -23,6 +23,18 @@ fn balancer_is_served_once_it_is_trusted() {
     cluster.await_head(&format!("{PROXY_HEADER}{PROBE}"), " 200 ");
     assert!(gets_certificate_without_a_name(&cluster));
     balancer_names_the_client(&cluster, &backend);
+    header_can_be_required(&cluster);
+}
+
+fn header_can_be_required(cluster: &RoutedCluster) {
+    cluster.manager.swarmctl("cluster update default --http-proxy-protocol=required");
+
+    eventually("a closed connection", || {
+        let response = read_until(&mut cluster.request(PROBE), END_OF_HEAD);
+        require(response.is_err(), format!("{response:?}"))
+    });
+    cluster.await_head(&format!("{PROXY_HEADER}{PROBE}"), " 200 ");
+    await_output(&cluster.manager, "http ls", "127.0.0.1 is refused, because it sends no PROXY");
 }
 
 /// Begins a handshake for an IP address, for which a client sends no SNI. No root fits the certificate that it may get.

@@ -10,8 +10,8 @@ use actors_sessions::ingress::logic::http::{
 use actors_state::store::View;
 use protocol::{
     features,
-    http::{NO_TASK, OPTIONS_FEATURE},
-    objects::{Secret, Service},
+    http::{NO_TASK, OPTIONS_FEATURE, TASK_TLS_FEATURE},
+    objects::{Node, Secret, Service},
     swarm::{
         HttpIssuer, HttpOverview, HttpRoute, HttpRouteStatus, HttpSettings, HttpTraffic,
         ProxyStatus, ServiceLoad,
@@ -177,6 +177,11 @@ impl OverviewSources<'_> {
             if !proxy.error.is_empty() {
                 warnings.push(format!("HTTP on node {node}: {:.300}", proxy.error));
             }
+            if !proxy.balancer_without_header.is_empty() {
+                warnings.push(format!(
+"HTTP on node {node}: {:.45} is refused, because it sends no PROXY header; turn \
+                     the protocol on there, also for its health checks", proxy.balancer_without_header));
+            }
             if !proxy.untrusted_proxy.is_empty() {
                 warnings.push(format!(
                     "HTTP on node {node}: {:.45} forwards HTTPS requests as plain HTTP, so its visitors \
@@ -187,29 +192,7 @@ impl OverviewSources<'_> {
             }
         }
 
-        let mut routes = self.view.services().flat_map(|service| &service.spec.http);
-        let needs_options = routes.any(|route| route.is_restricted() || route.is_redirect());
-        for node in self.view.nodes() {
-            let Some(description) = &node.description else { continue };
-            // `--http-nodes` includes this node, but it is a Docker engine or runs a release without the HTTP proxy.
-            if self.settings.selects(node) && !has_proxy(node) {
-                warnings.push(format!(
-                    "HTTP on node {:.64}: {:.64} serves no routes; upgrade it, or exclude it with \
-                     --http-nodes",
-                    description.hostname,
-                    description.version()
-                ));
-            } else if self.settings.selects(node)
-                && needs_options
-                && !features::contains(description.features(), OPTIONS_FEATURE)
-            {
-                warnings.push(format!(
-                    "HTTP on node {:.64}: it answers 503 for the hosts with allow, auth or redirect; \
-                     upgrade it, or exclude it with --http-nodes",
-                    description.hostname
-                ));
-            }
-        }
+        warnings.extend(self.outdated_nodes());
 
         // Warnings beyond the limit are replaced by a line with their count, unless that line would replace only one.
         if warnings.len() > NODES_MAX + 1 {
@@ -221,6 +204,36 @@ impl OverviewSources<'_> {
             let warning =
                 "no node serves HTTP routes: check --http-nodes of `swarmctl cluster update`";
             warnings.push(warning.to_owned());
+        }
+        warnings
+    }
+
+    /// Returns a warning for each listening node whose release lacks something that the routes need.
+    fn outdated_nodes(&self) -> Vec<String> {
+        let routes = || self.view.services().flat_map(|service| &service.spec.http);
+        let needs_options = routes().any(|route| route.is_restricted() || route.is_redirect());
+        let needs_task_tls = routes().any(|route| route.task_tls);
+
+        let mut warnings = Vec::new();
+        for node in self.view.nodes().filter(|node| self.settings.selects(node)) {
+            let Some(description) = &node.description else { continue };
+            let lacks = |feature| !features::contains(description.features(), feature);
+
+            let consequence = if !has_proxy(node) {
+                &format!("{:.64} serves no routes", description.version())
+            } else if needs_options && lacks(OPTIONS_FEATURE) {
+                "it answers 503 for the hosts with allow, auth or redirect"
+            } else if needs_task_tls && lacks(TASK_TLS_FEATURE) {
+                "it cannot reach tasks with the protocol https or h2"
+            } else if self.settings.requires_proxy_header() && lacks(TASK_TLS_FEATURE) {
+                "it does not require the PROXY header"
+            } else {
+                continue;
+            };
+            warnings.push(format!(
+                "HTTP on node {:.64}: {consequence}; upgrade it, or exclude it with --http-nodes",
+                description.hostname
+            ));
         }
         warnings
     }
