@@ -114,7 +114,7 @@ fn check_password_files(plan: &StackPlan) -> Result<(), Error> {
         if let PayloadWrite::Create { name, spec } = write
             && *kind == PayloadKind::Secret
             && names.contains(name.as_str())
-            && let Err(why) = passwords::read_file(&spec.value.data)
+            && let Err(why) = passwords::check_file(&spec.value.data)
         {
             return Err(spec.place.diagnostic(format!("the password file {why}")).into());
         }

@@ -5,6 +5,7 @@ use http::{HeaderMap, header::AUTHORIZATION};
 use md5::{Digest, Md5};
 use protocol::http::passwords::PasswordHash;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use sha_crypt::{PasswordVerifier, ShaCrypt};
 use subtle::ConstantTimeEq;
 
 /// The longest password that `htpasswd` takes. The work for Apache's hash grows with the length.
@@ -51,6 +52,9 @@ pub(crate) fn verify(password: &[u8], hash: &PasswordHash) -> bool {
         }
         PasswordHash::Sha1(hash) => {
             is_equal(STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password)), hash)
+        }
+        PasswordHash::Sha2(hash) => {
+            ShaCrypt::default().verify_password(password, hash.as_str()).is_ok()
         }
         // A kind of hash that this program does not know lets no one in.
         _ => false,

@@ -115,5 +115,10 @@ fn file_that_cannot_be_read_lets_no_one_in(cluster: &RoutedCluster) {
     add_secret(cluster, "create plain", "ann:secret");
     let refusal = cluster.manager.refused("service update web --http-add host=b,auth=secret:plain");
 
-    assert_has(&refusal, "has no USER:HASH in line 1");
+    assert_has(&refusal, "has no USER:HASH");
+
+    add_secret(cluster, "create cut", "ann:$apr1$Zx9/k.Qa$ZXOgs");
+    let refusal = cluster.manager.refused("service update web --http-add host=b,auth=secret:cut");
+
+    assert_has(&refusal, "has a truncated or damaged hash in line 1");
 }

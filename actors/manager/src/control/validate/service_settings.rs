@@ -9,7 +9,7 @@ use actors_state::store::View;
 use protocol::{
     cluster_image,
     container_option::PortAddress,
-    http::read_routes,
+    http::{passwords::check_file, read_routes},
     image::is_host,
     swarm::{HttpRoute, Sticky},
     wire::{ContainerSpec, ServiceSpec, port_config::PublishMode, service_spec::Mode},
@@ -53,7 +53,8 @@ pub(super) fn check_certificates(view: &View, spec: &ServiceSpec) -> Result<(), 
 
     for name in spec.http.iter().filter_map(HttpRoute::password_secret) {
         let was_named = stored_routes.iter().any(|route| route.password_secret() == Some(name));
-        if let Err(why) = password_file(secrets.get(name).copied())
+        let file = password_file(secrets.get(name).copied());
+        if let Err(why) = file.and_then(|text| check_file(text.as_bytes()))
             && !was_named
         {
             return Err(Error::invalid(format!("the secret {name} for auth {why}")));

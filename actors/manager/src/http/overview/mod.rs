@@ -10,8 +10,8 @@ use actors_sessions::ingress::logic::http::{
 use actors_state::store::View;
 use protocol::{
     features,
-    http::{NO_TASK, OPTIONS_FEATURE, TASK_TLS_FEATURE},
-    objects::{Node, Secret, Service},
+    http::{NO_TASK, OPTIONS_FEATURE, TASK_TLS_FEATURE, passwords::check_file},
+    objects::{Secret, Service},
     swarm::{
         HttpIssuer, HttpOverview, HttpRoute, HttpRouteStatus, HttpSettings, HttpTraffic,
         ProxyStatus, ServiceLoad,
@@ -117,9 +117,9 @@ impl OverviewSources<'_> {
         }
 
         if let Some(name) = route.password_secret()
-            && let Err(why) = password_file(self.secrets.get(name).copied())
+            && let Some(problem) = self.password_problem(name)
         {
-            status.problems.push(format!("no one can log in, because the secret {name} {why}"));
+            status.problems.push(problem);
         }
 
         if let Some(secret) = route.secret() {
@@ -206,6 +206,16 @@ impl OverviewSources<'_> {
             warnings.push(warning.to_owned());
         }
         warnings
+    }
+
+    fn password_problem(&self, name: &str) -> Option<String> {
+        match password_file(self.secrets.get(name).copied()) {
+            Err(why) => Some(format!("no one can log in, because the secret {name} {why}")),
+            Ok(text) => {
+                let why = check_file(text.as_bytes()).err()?;
+                Some(format!("a user cannot log in, because the secret {name} {why}"))
+            }
+        }
     }
 
     /// Returns a warning for each listening node whose release lacks something that the routes need.

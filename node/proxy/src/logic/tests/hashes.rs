@@ -1,22 +1,26 @@
 //! Passwords against hashes that other programs have made.
 
 use proptest::prelude::*;
-use protocol::http::passwords::read_file;
+use protocol::http::passwords::{check_file, read_file};
 
 use super::{any_headers, header_map};
 use crate::logic::hashes::{Credentials, verify};
 
 const PASSWORD: &[u8] = b"a password of over sixteen bytes";
 
-/// The hashes of `PASSWORD`, from OpenSSL and libcrypt.
+/// The hashes of `PASSWORD`, from htpasswd, OpenSSL and libcrypt.
 const FILE: &str = "apache:$apr1$Zx9/k.Qa$ZXOgsMAPEA./RYBzpqZqW0
                     sha1:{SHA}vrNjGoOJnmCae6lIQuG7SQsV5m0=
+                    sha256:$5$PQZWkJNAOCEywOw8$sUxgMcP.hnWxd8rezozDzibz2ejwmDTciSEv5KoBBdA
+                    sha512:$6$rounds=1000$DOS7THzQDqv6cORb$iFuyt2HIBcFWZSROo9CIKCZijsQ0I/OH4FWK8aau\
+                    nc6.uhwionJkKDaFAJK1X6CsuM3EjRCGBIZEgQfadFn2E.
                     bcrypt:$2y$04$abcdefghijklmnopqrstuudMlcP2ZaJaxscBuBYaIa1WRtvcIXBzK";
 
 #[test]
 fn each_kind_of_hash_accepts_only_its_password() {
     let users = read_file(FILE.as_bytes()).unwrap();
-    assert_eq!(users.len(), 3);
+    assert_eq!(users.len(), 5);
+    assert_eq!(check_file(FILE.as_bytes()), Ok(()));
 
     for (user, hash) in users {
         assert!(verify(PASSWORD, &hash), "{user}");
