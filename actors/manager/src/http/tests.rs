@@ -231,6 +231,21 @@ fn new_certificate_delays_the_next_order_even_if_it_arrives_expired() {
     }
 }
 
+#[test]
+fn request_during_an_attempt_gives_exactly_one_further_attempt() {
+    let refusal = AcmeError { ends_order: true, ..AcmeError::new("refused") };
+    let order = AcmeOrder { challenge: "a.b".into(), is_alpn: true, ..Default::default() };
+    let mut stored =
+        HostCertificate { order: Some(order), is_attempt_requested: true, ..Default::default() };
+
+    records::record_failure(&mut stored, &refusal, NOW);
+    assert_eq!(stored.next_attempt_at, NOW);
+
+    records::begin_attempt(&mut stored, String::new(), NOW);
+    records::record_failure(&mut stored, &AcmeError::new("lost"), NOW);
+    assert!(stored.next_attempt_at > NOW);
+}
+
 /// Returns the minute and the challenge of each order of a host whose validations all fail, in the first two hours.
 fn orders_of_an_unreachable_host() -> Vec<String> {
     let mut stored = HostCertificate::default();

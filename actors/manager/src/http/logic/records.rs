@@ -77,6 +77,11 @@ pub(in crate::http) fn begin_attempt(stored: &mut HostCertificate, account_key: 
         stored.attempts = stored.attempts.saturating_add(1);
     }
 
+    // An order from before the request may fail for the very cause that the operator has just corrected.
+    if !has_order && !stored.continues_with_alpn {
+        stored.is_attempt_requested = false;
+    }
+
     stored.next_attempt_at = if has_order { AT_ONCE } else { retry_at(stored, now) };
 }
 
@@ -117,8 +122,16 @@ pub(in crate::http) fn record_failure(stored: &mut HostCertificate, error: &Acme
 
     let pause = if has_failed_validation || ends_attempt { VALIDATION_PAUSE } else { 0 };
     let allowed_at = now + error.retry_after.clamp(pause, RETRY_AFTER_MAX);
-    stored.next_attempt_at =
-        if stored.continues_with_alpn { now } else { retry_at(stored, now).max(allowed_at) };
+    stored.next_attempt_at = if stored.is_attempt_requested {
+        // The requested attempt begins anew, with HTTP-01. Only the limits of the authority delay it.
+        stored.is_attempt_requested = false;
+        stored.continues_with_alpn = false;
+        validations_allowed_at(stored, 1).max(now + error.retry_after.clamp(0, RETRY_AFTER_MAX))
+    } else if stored.continues_with_alpn {
+        now
+    } else {
+        retry_at(stored, now).max(allowed_at)
+    };
 
     let Some(order) = &mut stored.order else { return };
     order.failures += 1;
@@ -148,6 +161,7 @@ pub(in crate::http) fn record_issued(
             let pause = if lifetime > 0 { (lifetime / 3).clamp(1, HOUR) } else { DAY };
             stored.next_attempt_at = now + pause;
             stored.ask_at = now;
+            stored.is_attempt_requested = false;
             stored.attempts = 0;
             stored.order = None;
             stored.last_error.clear();

@@ -187,6 +187,7 @@ pub fn renew(transaction: &mut Transaction, host: &str) -> Result<(), Error> {
     }
     // An operator may use the last validation of an hour, which automatic attempts leave.
     stored.next_attempt_at = validations_allowed_at(&stored, 1);
+    stored.is_attempt_requested = issuer != LOCAL;
     stored.last_error.clear();
     Ok(transaction.put_state(&host, &stored)?)
 }
