@@ -58,7 +58,7 @@ fn deploy_with_secret(machine: &Machine, option: &str, content: &str) -> Result<
 fn damaged_password_file_is_not_deployed(machine: &Machine) {
     let error = deploy_with_secret(machine, "auth", "ann:$$apr1$$x$$y").expect_err("no hash");
 
-    assert_has(&error, "do not double its dollar signs");
+    assert_has(&error, "doubled dollar signs");
     assert!(!machine.run("secret ls").contains("shop_file"));
 }
 

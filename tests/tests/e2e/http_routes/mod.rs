@@ -5,6 +5,7 @@ mod balancers;
 mod connections;
 mod deployments;
 mod messages;
+mod nginx;
 mod options;
 mod workloads;
 

@@ -90,7 +90,7 @@ fn answers(cluster: &RoutedCluster, headers: &str) -> BTreeSet<String> {
 }
 
 /// Returns the `Cookie` header of a new visitor whose first answer has this status.
-fn new_visitor(cluster: &RoutedCluster, status: &str) -> String {
+pub(super) fn new_visitor(cluster: &RoutedCluster, status: &str) -> String {
     eventually("a cookie", || {
         let head = read_head(&mut cluster.request(GET));
         match header_of(&head, "Set-Cookie").and_then(|cookie| cookie.split_once(';')) {
