@@ -141,6 +141,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} reports {{ $labels.condition }}. Free some space before the disk is full."
+      - alert: SwarmNodeMemoryLow
+        expr: >
+          max by (job, node) (swarm_node_condition{condition="memory_low"} == 1
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} is running out of memory. Run `swarmctl top --sort memory`."
+      - alert: SwarmOutOfMemory
+        expr: increase(swarm_memory_kills_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The kernel of {{ $labels.instance }} has killed a process for lack of memory. `journalctl -k` names it."
       - alert: SwarmSubnetNearlyFull
         expr: >
           max by (job, network) (swarm_network_used_addresses / swarm_network_addresses > 0.9

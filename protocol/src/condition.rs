@@ -34,6 +34,8 @@ pub enum ConditionKind {
     EngineDiskLow,
     /// A file system with local volumes is nearly full.
     VolumeDiskLow,
+    /// The machine has little memory left, so the kernel may soon kill a task.
+    MemoryLow,
 }
 
 impl ConditionKind {
@@ -46,6 +48,7 @@ impl ConditionKind {
         Self::VolumeDiskFull,
         Self::EngineDiskLow,
         Self::VolumeDiskLow,
+        Self::MemoryLow,
     ];
 
     /// Returns the name for programs, as in metrics.
@@ -58,6 +61,7 @@ impl ConditionKind {
             Self::VolumeDiskFull => "volume_disk_full",
             Self::EngineDiskLow => "engine_disk_low",
             Self::VolumeDiskLow => "volume_disk_low",
+            Self::MemoryLow => "memory_low",
         }
     }
 
@@ -71,6 +75,7 @@ impl ConditionKind {
             Self::VolumeDiskFull => "volume disk full",
             Self::EngineDiskLow => "engine disk low",
             Self::VolumeDiskLow => "volume disk low",
+            Self::MemoryLow => "memory low",
         }
     }
 
@@ -82,6 +87,7 @@ impl ConditionKind {
             Self::StateDiskFailed => "free or repair the disk of the state directory",
             Self::EngineDiskFull | Self::EngineDiskLow => "free space on the disk of the engine",
             Self::VolumeDiskFull | Self::VolumeDiskLow => "free space on the disk of the volumes",
+            Self::MemoryLow => "give services memory limits, or move some to other nodes",
         }
     }
 
@@ -97,7 +103,7 @@ impl ConditionKind {
 
     /// Whether everything still works, so that the condition only announces a fault.
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::EngineDiskLow | Self::VolumeDiskLow)
+        matches!(self, Self::EngineDiskLow | Self::VolumeDiskLow | Self::MemoryLow)
     }
 
     fn label(self) -> &'static str {
@@ -109,6 +115,7 @@ impl ConditionKind {
             Self::VolumeDiskFull => "swarm.condition.volume_disk_full",
             Self::EngineDiskLow => "swarm.condition.engine_disk_low",
             Self::VolumeDiskLow => "swarm.condition.volume_disk_low",
+            Self::MemoryLow => "swarm.condition.memory_low",
         }
     }
 }

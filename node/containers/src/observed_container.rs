@@ -8,7 +8,7 @@ use bollard::{
     models::{ContainerUpdateBody, RestartPolicy, RestartPolicyNameEnum},
     query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder},
 };
-use node_task_inputs::values::OUT_OF_MEMORY;
+use node_task_inputs::values::{NODE_OUT_OF_MEMORY, OUT_OF_MEMORY};
 use protocol::{
     defaults,
     swarm::DeclaredVolumes,
@@ -197,7 +197,7 @@ impl ObservedContainer {
             has_ended_before: has_ended_before(state),
             lifetime: lifetime(state),
             has_ingress: ingress.is_some(),
-            phase: phase(state, failures),
+            phase: phase(container, failures),
             has_health_check: state["Health"].is_object(),
             age_at_failed_check: age_at_failed_check(state),
             grace_period: Duration::from_secs(grace_period),
@@ -245,13 +245,14 @@ fn ignore_missing(result: Result<(), EngineError>) -> Result<(), EngineError> {
 }
 
 /// Returns the phase of a container that is unhealthy after this number of failed checks.
-fn phase(state: &Value, failures: i64) -> ContainerPhase {
+fn phase(container: &Value, failures: i64) -> ContainerPhase {
+    let state = &container["State"];
     let unhealthy = unhealthy(state, failures);
     match text(&state["Status"]) {
         "created" => ContainerPhase::Created,
         // It has been stopped for that, perhaps by an earlier daemon.
         "exited" | "dead" | "stopped" => {
-            ContainerPhase::Ended(unhealthy.map_or_else(|| exit(state), Err))
+            ContainerPhase::Ended(unhealthy.map_or_else(|| exit(container), Err))
         }
         "removing" => ContainerPhase::Removing,
         "running" => unhealthy.map_or_else(|| health(state), ContainerPhase::Unhealthy),
@@ -273,7 +274,8 @@ fn lifetime(state: &Value) -> Option<RangeInclusive<i64>> {
 }
 
 /// Returns the result of a container that has ended, with the reason for a failure if it is known.
-fn exit(state: &Value) -> Result<(), ExecutorError> {
+fn exit(container: &Value) -> Result<(), ExecutorError> {
+    let state = &container["State"];
     let code = state["ExitCode"].as_i64().unwrap_or_default();
     let code = i32::try_from(code).unwrap_or(i32::MAX);
     if code == 0 {
@@ -282,7 +284,8 @@ fn exit(state: &Value) -> Result<(), ExecutorError> {
 
     // `OOMKilled` alone is no proof: the engine also sets it if the kernel has killed only a child process.
     let reason = if code == KILLED_CODE && state["OOMKilled"] == true {
-        Some(OUT_OF_MEMORY)
+        let has_limit = container["HostConfig"]["Memory"].as_i64().is_some_and(|bytes| bytes > 0);
+        Some(if has_limit { OUT_OF_MEMORY } else { NODE_OUT_OF_MEMORY })
     } else {
         state["Error"].as_str().filter(|error| !error.is_empty())
     };
@@ -365,7 +368,10 @@ mod tests {
     /// 1.
     #[test]
     fn only_a_kill_with_the_flag_of_the_engine_names_the_memory_limit() {
-        let names_limit = |state| exit(&state).unwrap_err().to_string().contains("memory limit");
+        let names_limit = |state: Value| {
+            let container = json!({ "State": state, "HostConfig": { "Memory": 1 << 30 } });
+            exit(&container).unwrap_err().to_string().contains("memory limit")
+        };
 
         assert!(names_limit(json!({ "ExitCode": KILLED_CODE, "OOMKilled": true })));
         assert!(!names_limit(json!({ "ExitCode": KILLED_CODE, "OOMKilled": false })));
@@ -470,5 +476,12 @@ mod tests {
                                 "Health": health });
             observed(state, json!({ port: [{ "HostPort": published }] }));
         }
+    }
+
+    #[test]
+    fn kill_without_a_limit_blames_the_node() {
+        let container = json!({ "State": { "ExitCode": KILLED_CODE, "OOMKilled": true } });
+
+        assert!(exit(&container).unwrap_err().to_string().ends_with(NODE_OUT_OF_MEMORY));
     }
 }

@@ -6,17 +6,18 @@
 mod cluster_volumes;
 mod description;
 mod disks;
+mod memory;
 #[cfg(test)]
 mod tests;
 mod usage;
 mod volumes;
 
-use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
+use std::{cell::RefCell, collections::BTreeSet, future::pending, rc::Rc};
 
 use actors_agent::agent::traits::{
     Controller, Executor, ExecutorError, MeteredTask, Payloads, UsageFuture,
 };
-use futures_util::future::{LocalBoxFuture, join, join_all};
+use futures_util::future::{LocalBoxFuture, join, join_all, select_all};
 use network::NodeNetwork;
 use protocol::{
     condition::NodeCondition,
@@ -30,6 +31,7 @@ use self::docker::EngineObstacle;
 
 pub use cluster_volumes::ClusterVolumes;
 pub use disks::watch_disks;
+pub use memory::watch_memory;
 pub use node_containers::{self as docker, ExecutorKind};
 pub use node_processes as process;
 pub use process::{Config, ProcessExecutor, raise_open_files};
@@ -43,8 +45,8 @@ pub struct NodeExecutor {
     volumes: Option<Rc<NodeVolumes>>,
     /// The container network, and the check that tells why the engine's containers cannot join that network.
     network: Option<(NodeNetwork, EngineObstacle)>,
-    /// The conditions of the disks. Those in the last description are marked as seen.
-    disks: RefCell<watch::Receiver<Vec<NodeCondition>>>,
+    /// The conditions of each watcher. Those in the last description are marked as seen.
+    watchers: RefCell<Vec<watch::Receiver<Vec<NodeCondition>>>>,
 }
 
 impl NodeExecutor {
@@ -56,7 +58,7 @@ impl NodeExecutor {
             containers: Box::new(containers),
             volumes: None,
             network: None,
-            disks: RefCell::new(watch::Sender::new(Vec::new()).subscribe()),
+            watchers: RefCell::default(),
         }
     }
 
@@ -65,9 +67,10 @@ impl NodeExecutor {
         Self { volumes: Some(volumes), ..self }
     }
 
-    /// Adds the conditions that [`watch_disks`] finds.
-    pub fn with_disks(self, conditions: watch::Receiver<Vec<NodeCondition>>) -> Self {
-        Self { disks: RefCell::new(conditions), ..self }
+    /// Adds the conditions that a watcher finds, such as [`watch_disks`].
+    pub fn with_conditions(mut self, conditions: watch::Receiver<Vec<NodeCondition>>) -> Self {
+        self.watchers.get_mut().push(conditions);
+        self
     }
 
     /// Adds the container network of the node. It forwards published ports even without an engine.
@@ -115,34 +118,42 @@ impl Executor for NodeExecutor {
         let machine = self.describe_machine_and_network();
         // Only tests build an executor without volumes.
         let Some(volumes) = self.volumes.clone() else { return machine };
-        let disk_conditions = self.disks.borrow_mut().borrow_and_update().clone();
+
+        let mut conditions = Vec::new();
+        for watcher in &mut *self.watchers.borrow_mut() {
+            conditions.extend_from_slice(&watcher.borrow_and_update());
+        }
+
         Box::pin(async move {
             let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
 
             let mut node = wire::NodeDescription { csi_info, ..machine? };
             node.set_own_version();
             docker::describe_devices(&mut node);
-            for condition in disk_conditions {
+            for condition in conditions {
                 node.set_condition(condition);
             }
             Ok(node)
         })
     }
 
-    /// Every node watches its disks, but only one that may run containers watches its engine.
+    /// Every node watches its machine, but only one that may run containers watches its engine.
     fn description_changed(&self) -> LocalBoxFuture<'static, ()> {
         let executor_changed = match self.kind {
             ExecutorKind::Process => self.processes.description_changed(),
             ExecutorKind::Auto | ExecutorKind::Docker => self.containers.description_changed(),
         };
 
-        let mut disks = self.disks.borrow().clone();
+        let mut changes = vec![executor_changed];
+        for mut watcher in self.watchers.borrow().clone() {
+            changes.push(Box::pin(async move {
+                if watcher.changed().await.is_err() {
+                    pending::<()>().await;
+                }
+            }));
+        }
         Box::pin(async move {
-            tokio::select! {
-                biased;
-                Ok(()) = disks.changed() => {}
-                () = executor_changed => {}
-            }
+            select_all(changes).await;
         })
     }
 

@@ -13,6 +13,7 @@ pub mod free_space;
 pub mod interfaces;
 pub mod io_delegate;
 pub mod listening_sockets;
+pub mod memory;
 pub mod mount_table;
 pub mod thread;
 pub mod trusted_path;

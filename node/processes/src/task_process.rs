@@ -19,7 +19,7 @@ use node_shim::{
     AttachedStreams, Cgroup, Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, Started,
     TaskDirectory, Ulimit, boot_id,
 };
-use node_task_inputs::values::{GRACE_PERIOD_MS, INTERRUPTED, OUT_OF_MEMORY};
+use node_task_inputs::values::{GRACE_PERIOD_MS, INTERRUPTED, NODE_OUT_OF_MEMORY, OUT_OF_MEMORY};
 use protocol::wire;
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit},
@@ -411,7 +411,9 @@ impl TaskProcess {
         // `out_of_memory` is also set if the kernel only killed a child at some earlier time.
         let was_killed = code == SIGNALS + Signal::SIGKILL as i32;
         if was_killed && let Ok(Some(Exit { out_of_memory: true, .. })) = self.directory.read() {
-            return ExecutorError::Exit { code, reason: Some(OUT_OF_MEMORY.to_owned()) };
+            let has_limit = self.instructions.control_groups.iter().any(Cgroup::limits_memory);
+            let reason = if has_limit { OUT_OF_MEMORY } else { NODE_OUT_OF_MEMORY };
+            return ExecutorError::Exit { code, reason: Some(reason.to_owned()) };
         }
         let could_not_load = code == CANNOT_LOAD || code > SIGNALS;
         let reason = could_not_load.then(|| Ulimit::too_low(&self.instructions.ulimits)).flatten();

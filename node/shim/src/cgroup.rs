@@ -127,6 +127,11 @@ impl Cgroup {
         })
     }
 
+    /// Returns whether the group has a memory limit of its own.
+    pub fn limits_memory(&self) -> bool {
+        self.settings.iter().any(|setting| setting.file.starts_with("memory."))
+    }
+
     /// Returns whether the OOM killer has killed a process of the group.
     pub(super) fn has_oom_kill(&self) -> bool {
         MEMORY_EVENTS

@@ -26,6 +26,7 @@ use nix::{
 };
 use node_os::{
     error_chain::error_chain,
+    memory::give_up_protection,
     trusted_path::{MissingPath, OpenPath},
 };
 use rustix::process::{Signal, ioctl_tiocsctty, set_parent_process_death_signal};
@@ -147,9 +148,10 @@ fn prepare(
         move |errno: Errno| not_started(CANNOT_RUN, &format!("{verb}: {}", errno.desc()))
     };
     setsid().map_err(failed("beginning a session"))?;
-    // The task must not inherit the signals that the shim blocks, nor the umask of the daemon.
+    // The task must not inherit the signals that the shim blocks, nor the umask and the OOM score of the daemon.
     SigSet::empty().thread_set_mask().map_err(failed("unblocking signals"))?;
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
+    give_up_protection();
     // Joined with the rights of the daemon, because those of the task may not be enough.
     for group in &instructions.control_groups {
         let joined = if check { group.of_checks().join() } else { group.join() };

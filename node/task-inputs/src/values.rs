@@ -16,6 +16,9 @@ pub const GRACE_PERIOD_MS: u64 = defaults::STOP_GRACE_PERIOD.as_secs() * 1_000;
 /// The error of a task that was killed at its memory limit.
 pub const OUT_OF_MEMORY: &str = "out of memory, killed at the memory limit";
 
+/// The error of a task without a memory limit that the kernel has killed.
+pub const NODE_OUT_OF_MEMORY: &str = "killed because its node ran out of memory; it has no limit";
+
 /// The error of a task that exited with 0 because its machine shut down.
 pub const INTERRUPTED: &str = "task: interrupted by a shutdown of its machine";
 

@@ -43,6 +43,7 @@ mod kills;
 mod logs;
 mod managers;
 mod membership;
+mod memory;
 mod metrics;
 mod modes;
 mod monitoring;

@@ -9,6 +9,7 @@ mod exposition;
 mod families;
 mod http_routes;
 pub mod latency;
+mod memory;
 mod objects;
 mod process;
 mod server;
@@ -45,6 +46,7 @@ use tokio::{
 pub(crate) use self::counts::Counter;
 pub use self::{
     counts::ObjectCounts,
+    memory::memory_page,
     server::{Error, NodeHealth, Observable, Server},
     storage::storage_page,
 };

@@ -342,8 +342,12 @@ fn node_executor(
         storage: Some(volumes.clone()),
     };
 
-    let executor = NodeExecutor::new(kind, processes, containers).with_volumes(volumes);
-    (executor.with_network(network, engine).with_disks(disks), facilities)
+    let executor = NodeExecutor::new(kind, processes, containers)
+        .with_volumes(volumes)
+        .with_conditions(disks)
+        .with_conditions(node_executor::watch_memory(tree))
+        .with_network(network, engine);
+    (executor, facilities)
 }
 
 /// Returns the folder for the secrets and configs of this node's containers, on a file system that

@@ -19,6 +19,7 @@ use node_os::{
     atomic_file::MODE_PRIVATE,
     audit::AuditLog,
     clock::SystemClock,
+    memory::protect_process,
     thread::{ActorThread, stop_all},
 };
 use node_transport::{
@@ -62,6 +63,10 @@ pub async fn run(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {
     let mut links = ProcessLinks::open(configuration)?;
+    if let Err(error) = protect_process() {
+        tracing::debug!(%error, "daemon is not protected from the OOM killer");
+    }
+
     let force_new_cluster =
         force_once::is_due(links.state.path(), configuration.force_new_cluster)?;
     let flags = Configuration { force_new_cluster, ..configuration.clone() };

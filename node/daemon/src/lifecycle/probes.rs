@@ -5,7 +5,7 @@ use std::{env, future::pending, rc::Rc, time::Duration};
 use actors_manager::tree;
 use actors_runtime::supervision::Tree;
 use anyhow::{Context, Result};
-use node_api::metrics::{NodeHealth, Observable, Server, storage_page};
+use node_api::metrics::{NodeHealth, Observable, Server, memory_page, storage_page};
 use node_docker_api::NodeState;
 use node_os::{background::supervise, thread::ActorThread};
 use protocol::wire::NodeRole;
@@ -30,7 +30,7 @@ impl Observable for ProcessLinks {
 
         let node_part = node.sources.page().await;
         let storage_part = storage_page(self.state.path().to_owned(), &self.audit).await;
-        node_part + &storage_part
+        node_part + &storage_part + &memory_page()
     }
 
     async fn health(&self) -> NodeHealth {
