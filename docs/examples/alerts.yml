@@ -154,6 +154,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The kernel of {{ $labels.instance }} has killed a process for lack of memory. `journalctl -k` names it."
+      - alert: SwarmNodeUnreachable
+        expr: >
+          max by (job, node) (swarm_node_condition{condition="unreachable"} == 1
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} is cut off from the containers of other nodes. Run `swarmctl node inspect` on it."
       - alert: SwarmSubnetNearlyFull
         expr: >
           max by (job, network) (swarm_network_used_addresses / swarm_network_addresses > 0.9

@@ -36,6 +36,8 @@ pub enum ConditionKind {
     VolumeDiskLow,
     /// The machine has little memory left, so the kernel may soon kill a task.
     MemoryLow,
+    /// No other machine answers through the tunnels of the overlay networks.
+    Unreachable,
 }
 
 impl ConditionKind {
@@ -49,6 +51,7 @@ impl ConditionKind {
         Self::EngineDiskLow,
         Self::VolumeDiskLow,
         Self::MemoryLow,
+        Self::Unreachable,
     ];
 
     /// Returns the name for programs, as in metrics.
@@ -62,6 +65,7 @@ impl ConditionKind {
             Self::EngineDiskLow => "engine_disk_low",
             Self::VolumeDiskLow => "volume_disk_low",
             Self::MemoryLow => "memory_low",
+            Self::Unreachable => "unreachable",
         }
     }
 
@@ -76,6 +80,7 @@ impl ConditionKind {
             Self::EngineDiskLow => "engine disk low",
             Self::VolumeDiskLow => "volume disk low",
             Self::MemoryLow => "memory low",
+            Self::Unreachable => "cut off from other nodes",
         }
     }
 
@@ -87,6 +92,7 @@ impl ConditionKind {
             Self::StateDiskFailed => "free or repair the disk of the state directory",
             Self::EngineDiskFull | Self::EngineDiskLow => "free space on the disk of the engine",
             Self::VolumeDiskFull | Self::VolumeDiskLow => "free space on the disk of the volumes",
+            Self::Unreachable => "check its advertised address, and run `swarmctl network check`",
             Self::MemoryLow => "give services memory limits, or move some to other nodes",
         }
     }
@@ -101,9 +107,12 @@ impl ConditionKind {
         self.is_engine_down() || self == Self::EngineDiskFull
     }
 
-    /// Whether everything still works, so that the condition only announces a fault.
+    /// Whether the node still counts as ready: the condition only announces a fault, or another node may be to blame.
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::EngineDiskLow | Self::VolumeDiskLow | Self::MemoryLow)
+        matches!(
+            self,
+            Self::EngineDiskLow | Self::VolumeDiskLow | Self::Unreachable | Self::MemoryLow
+        )
     }
 
     fn label(self) -> &'static str {
@@ -116,6 +125,7 @@ impl ConditionKind {
             Self::EngineDiskLow => "swarm.condition.engine_disk_low",
             Self::VolumeDiskLow => "swarm.condition.volume_disk_low",
             Self::MemoryLow => "swarm.condition.memory_low",
+            Self::Unreachable => "swarm.condition.unreachable",
         }
     }
 }

@@ -67,6 +67,7 @@ tests:
       - {series: 'swarm_node_condition{node="w2",condition="engine_hung"}', values: 1+0x70}
       - {series: 'swarm_node_condition{node="w2",condition="engine_disk_full"}', values: 1+0x70}
       - {series: 'swarm_node_condition{node="w2",condition="volume_disk_low"}', values: 1+0x70}
+      - {series: 'swarm_node_condition{node="w2",condition="unreachable"}', values: 1+0x70}
       - {series: 'swarm_node_condition{node="w2",condition="memory_low"}', values: 1+0x70}
       - {series: swarm_memory_kills_total, values: 0+1x70}
       - {series: 'swarm_network_used_addresses{network="n"}', values: 250+0x70}
@@ -99,6 +100,7 @@ tests:
           - {labels: '{alertname="SwarmEngineDown"}', value: 1}
           - {labels: '{alertname="SwarmNodeDiskFull"}', value: 1}
           - {labels: '{alertname="SwarmNodeDiskLow"}', value: 1}
+          - {labels: '{alertname="SwarmNodeUnreachable"}', value: 1}
           - {labels: '{alertname="SwarmNodeMemoryLow"}', value: 1}
           - {labels: '{alertname="SwarmOutOfMemory"}', value: 1}
           - {labels: '{alertname="SwarmSubnetNearlyFull"}', value: 1}

@@ -15,6 +15,7 @@ use actors_runtime::supervision::{Address, Tree};
 use ipnet::Ipv4Net;
 use node_os::background::supervise;
 use protocol::{
+    condition::NodeCondition,
     overlay::{DataPath, PRIVATE_ADDRESS_LABEL, SUBNETS_LABEL, key_label},
     stop,
     swarm::{OverlayEndpoint, overlay_endpoint::State},
@@ -27,6 +28,7 @@ use tokio::{
 use crate::{
     apply::AppliedNetworks,
     data_path::{self, AddressSources},
+    isolation_watch::watch_isolation,
     kernel::{
         conntrack, container,
         host::is_local,
@@ -112,6 +114,16 @@ impl NodeNetwork {
 
         let (data_path, polls) = (watch::Sender::default(), Arc::new(Semaphore::new(1)));
         Self { shared, programmer, data_path, first_subnets: Arc::default(), polls }
+    }
+
+    /// Starts a child of `tree` that checks whether other machines reach this one, and returns its conditions.
+    pub fn watch_isolation(&self, tree: &Tree) -> watch::Receiver<Vec<NodeCondition>> {
+        let (sender, conditions) = watch::channel(Vec::new());
+        let shared = self.shared.clone();
+        supervise(tree, "isolation-watcher", move || {
+            watch_isolation(shared.clone(), sender.clone())
+        });
+        conditions
     }
 
     /// Returns the channels for the agent.

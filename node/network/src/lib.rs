@@ -10,6 +10,7 @@
 mod apply;
 mod data_path;
 mod handle;
+mod isolation_watch;
 mod kernel;
 mod logic;
 mod machine;

@@ -50,7 +50,7 @@ pub(crate) async fn watch_peers(shared: Arc<SharedNetwork>) {
 }
 
 /// Pings each machine through the router with its VXLAN ID. A router that cannot send says nothing about its peers.
-fn silent_peers(node: &MachineNode, routers: &BTreeMap<u32, u32>) -> BTreeSet<u32> {
+pub(crate) fn silent_peers(node: &MachineNode, routers: &BTreeMap<u32, u32>) -> BTreeSet<u32> {
     let mut by_router = BTreeMap::<u32, Vec<u32>>::new();
     for (host, vxlan_id) in routers {
         by_router.entry(*vxlan_id).or_default().push(*host);

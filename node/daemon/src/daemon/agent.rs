@@ -346,6 +346,7 @@ fn node_executor(
         .with_volumes(volumes)
         .with_conditions(disks)
         .with_conditions(node_executor::watch_memory(tree))
+        .with_conditions(network.watch_isolation(tree))
         .with_network(network, engine);
     (executor, facilities)
 }

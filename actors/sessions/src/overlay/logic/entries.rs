@@ -84,12 +84,17 @@ impl RoutingNode {
     }
 }
 
+/// How many witnesses a network has. Only the loss of one of these changes its settings.
+const WITNESSES_MAX: usize = 4;
+
 /// The settings that all networks have in common.
 pub(super) struct CommonSettings {
     port: u32,
     link_mtu: u32,
     /// The machines that can route.
     hosts: Vec<u32>,
+    /// Those of them with a node that is not down.
+    live_hosts: BTreeSet<u32>,
     pub(super) machines: MachineSettings,
 }
 
@@ -167,6 +172,7 @@ impl CommonSettings {
             machines,
             port: port.filter(|port| *port != 0).unwrap_or(defaults::DATA_PATH_PORT),
             link_mtu: nodes.clone().map(|node| node.mtu).min().unwrap_or(1500),
+            live_hosts: nodes.clone().filter(|node| !node.is_down).map(|node| node.host).collect(),
             hosts: Vec::from_iter(BTreeSet::from_iter(nodes.map(|node| node.host))),
         }
     }
@@ -206,8 +212,12 @@ impl CommonSettings {
             Vec::new()
         };
 
+        let live = hosts.iter().copied().filter(|host| self.live_hosts.contains(host));
+        let witnesses = live.take(WITNESSES_MAX).collect();
+
         Some(OverlaySettings {
             encrypted,
+            witnesses,
             name: network.name().to_owned(),
             subnets: subnets.collect(),
             // One router serves all subnets of a network.

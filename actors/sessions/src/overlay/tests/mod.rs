@@ -425,3 +425,15 @@ fn canary_without_traffic_drains_and_has_a_canary_name_until_the_promotion() {
     assert_eq!(promoted.state(), State::Serving);
     assert!(!promoted.names.iter().any(is_canary_name));
 }
+
+#[test]
+fn machine_that_is_down_is_no_witness() {
+    let mut down = node("down", 9, 1500, None);
+    down.status.set_state(node_status::State::Down);
+
+    let rig = Rig::new([Object::from(task("t", "a", &["ingress"])), down.into()]);
+
+    let settings = rig.state("b").networks["ingress"].settings.clone().unwrap();
+    assert_eq!(settings.hosts.len(), 3);
+    assert_eq!(settings.witnesses, settings.hosts[..2]);
+}
