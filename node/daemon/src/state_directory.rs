@@ -3,7 +3,7 @@
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
     io::{self, Read, Seek, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     thread,
     time::Duration,
@@ -65,7 +65,7 @@ const FOREIGN: &[&str] = &[
 #[derive(Debug)]
 pub struct StateDirectory {
     path: PathBuf,
-    _lock: File,
+    lock: File,
 }
 
 /// Why a state directory cannot be used.
@@ -163,7 +163,7 @@ impl StateDirectory {
         lock.rewind().map_err(unwritable)?;
         lock.set_len(0).map_err(unwritable)?;
         writeln!(lock, "{}", std::process::id()).map_err(unwritable)?;
-        Ok(Self { path: path.to_owned(), _lock: lock })
+        Ok(Self { path: path.to_owned(), lock })
     }
 
     /// Returns a folder of the state directory. Creates it for its owner alone if it is missing.
@@ -171,6 +171,12 @@ impl StateDirectory {
         let path = self.path.join(name);
         make(&path).map_err(|source| Error::Unwritable { path: path.clone(), source })?;
         Ok(path)
+    }
+
+    /// Whether the path now leads to a state directory on another file system.
+    pub(crate) fn is_covered(&self) -> bool {
+        let Ok(own) = self.lock.metadata() else { return false };
+        fs::metadata(self.path.join(LOCK)).is_ok_and(|found| found.dev() != own.dev())
     }
 
     /// Returns the path of the directory.

@@ -70,6 +70,7 @@ mod seed;
 mod slow_disks;
 mod snapshots;
 mod stacks;
+mod surroundings;
 mod suspected_partition;
 mod swarm;
 mod tasks;

@@ -15,8 +15,9 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use prometheus::TEXT_FORMAT;
+use socket2::SockRef;
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     time::{sleep, timeout},
 };
 
@@ -80,7 +81,15 @@ impl Server {
     /// Binds an address.
     pub async fn bind(address: SocketAddr) -> Result<Self, Error> {
         let refused = |source| Error { address, source };
-        let listener = TcpListener::bind(address).await.map_err(refused)?;
+        let bound = match TcpListener::bind(address).await {
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                tracing::warn!(addr = %address, "metrics wait for their address to appear");
+                listen_in_advance(address)
+            }
+            bound => bound,
+        };
+
+        let listener = bound.map_err(refused)?;
         let address = listener.local_addr().map_err(refused)?;
         Ok(Self { listener, address })
     }
@@ -160,4 +169,17 @@ async fn answer<T>(request: &Request<T>, sources: &dyn Observable) -> Response<F
         headers.insert(ALLOW, HeaderValue::from_static("GET"));
     }
     response
+}
+
+/// Listens on an address that the machine does not have yet. A late private network must not keep the node from starting.
+fn listen_in_advance(address: SocketAddr) -> io::Result<TcpListener> {
+    const BACKLOG: u32 = 128;
+
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Linux applies this option to sockets of both families.
+    SockRef::from(&socket).set_freebind_v4(true)?;
+    socket.set_reuseaddr(true)?;
+
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }

@@ -205,6 +205,10 @@ impl Daemon {
         Ok(Self { node, manager, renewer, agent, threads, fatal_errors, role })
     }
 
+    pub(crate) fn configuration(&self) -> &Configuration {
+        &self.node.configuration
+    }
+
     /// Returns the ID and the role of this node.
     pub(crate) fn subject(&self) -> (String, watch::Receiver<NodeRole>) {
         (self.node.sources.node_id.to_string(), self.role.clone())

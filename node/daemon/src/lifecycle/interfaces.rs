@@ -1,4 +1,4 @@
-//! The network interfaces of this machine, and what becomes of an advertised address that one of them has lost.
+//! The network interfaces of this machine, and what becomes of an address that one of them has lost.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,18 +21,28 @@ impl Interfaces {
     /// Returns the name of the interface that has an advertised address.
     pub(super) fn with_advertised(&self, advertised: &str) -> Option<String> {
         let (ip, _port) = split(advertised)?;
+        self.with_ip(ip)
+    }
+
+    /// Returns the name of the interface that has an IP address.
+    pub(super) fn with_ip(&self, ip: IpAddr) -> Option<String> {
         let (interface, _) = self.0.iter().find(|(_, own)| *own == ip)?;
         Some(interface.clone())
     }
 
-    /// Returns the address to advertise if the machine has lost the advertised one, and its interface has another of
-    /// the same family. No other interface counts: a private one may only be late, and a public one must not stand in.
-    pub(super) fn successor(&self, interface: &str, advertised: &str) -> Option<String> {
-        if self.with_advertised(advertised).is_some() {
-            return None;
+    /// Returns a saved address if the machine still has it, or else the one of the same family that its interface has now.
+    /// No other interface counts: a private one may only be late, and a public one must not stand in.
+    pub(super) fn follow(&self, interface: Option<&str>, saved: IpAddr) -> Option<IpAddr> {
+        if self.with_ip(saved).is_some() {
+            return Some(saved);
         }
-        let (lost, port) = split(advertised)?;
-        let new = self.addresses(interface).find(|own| own.is_ipv4() == lost.is_ipv4())?;
+        self.addresses(interface?).find(|own| own.is_ipv4() == saved.is_ipv4())
+    }
+
+    /// Returns the address to advertise in place of one that the machine has lost.
+    pub(super) fn successor(&self, interface: &str, advertised: &str) -> Option<String> {
+        let (saved, port) = split(advertised)?;
+        let new = self.follow(Some(interface), saved).filter(|current| *current != saved)?;
 
         Some(match (new, port) {
             (ip, Some(port)) => SocketAddr::new(ip, port).to_string(),
@@ -46,11 +56,11 @@ impl Interfaces {
     }
 }
 
-/// Returns the IP address of an entry, unless it is an IPv6 address that is valid only on its link.
+/// Returns the IP address of an entry, unless it is valid only on its link, as while DHCP does not answer.
 fn ip_of(link: &InterfaceAddress) -> Option<IpAddr> {
     let address = link.address?;
     if let Some(ipv4) = address.as_sockaddr_in() {
-        return Some(ipv4.ip().into());
+        return (!ipv4.ip().is_link_local()).then_some(ipv4.ip().into());
     }
 
     let ipv6 = address.as_sockaddr_in6()?.ip();

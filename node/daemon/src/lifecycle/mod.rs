@@ -7,6 +7,7 @@ mod probes;
 mod service;
 mod settings;
 mod sockets;
+mod surroundings;
 
 use std::{fs, future::pending, io, os::unix::fs::OpenOptionsExt, pin::pin, time::Duration};
 
@@ -35,6 +36,7 @@ use self::{
     service::{ClusterChange, ClusterRequest, Reply},
     settings::ClusterSettings,
     sockets::{LOCKED, ProcessSockets},
+    surroundings::UsedAddresses,
 };
 use crate::{
     configuration::Configuration,
@@ -77,6 +79,7 @@ pub async fn run(
     let local_node = audited(service::local_node(sender, configuration.idle), links.audit.clone());
     let mut sockets = ProcessSockets::open(configuration, &mut links, local_node).await?;
 
+    let late_disk = surroundings::late_state_disk(links.state.clone());
     let mut node = NodeLifecycle { flags, links, requests, left: None };
     let mut failure = Ok(());
     let until = async {
@@ -84,6 +87,7 @@ pub async fn run(
             biased;
             () = shutdown => drop(sd_notify::notify(&[sd_notify::NotifyState::Stopping])),
             error = sockets.failure() => failure = Err(error),
+            error = late_disk => failure = Err(error),
         }
     };
     let outcome = Box::pin(node.run(until)).await;
@@ -132,7 +136,8 @@ fn refusal(error: &anyhow::Error) -> String {
 
 impl NodeLifecycle {
     async fn run(&mut self, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
-        let (mut shutdown, mut restart) = (pin!(shutdown), None);
+        let mut shutdown = pin!(shutdown);
+        let mut restart = None;
         loop {
             let started = tokio::select! {
                 biased;
@@ -152,20 +157,38 @@ impl NodeLifecycle {
                 force_once::mark_done(self.links.state.path())?;
             }
 
+            let mut has_moved = false;
+            let moved = Box::pin(self.watch_addresses(&daemon)?);
             let served = self.serve(&daemon, reply);
             let until = async {
                 tokio::select! {
                     biased;
                     () = &mut shutdown => {}
                     request = served => restart = Some(request),
+                    () = moved => has_moved = true,
                 }
             };
             match Box::pin(daemon.run(until)).await {
-                Ok(()) if restart.is_some() => {}
+                Ok(()) if restart.is_some() || has_moved => {}
                 Ok(()) => return Ok(()),
                 Err(error) => self.continue_if_removed(error)?,
             }
         }
+    }
+
+    /// Saves the interfaces of the addresses with which the node has started. The future resolves when they have others.
+    fn watch_addresses(&self, daemon: &Daemon) -> Result<impl Future<Output = ()> + use<>> {
+        let state = self.links.state.path();
+        let saved = ClusterSettings::load(state)?.unwrap_or_default();
+
+        let settings = saved.clone().with_interfaces();
+        if settings != saved {
+            // A worker also runs on a full disk, and its next start tries again.
+            settings.save(state).ok();
+        }
+
+        let used = UsedAddresses::of(daemon.configuration());
+        Ok(surroundings::address_change(used, settings, self.flags.clone()))
     }
 
     /// Decides whether the process goes on after its node has stopped with `error`, and returns the
@@ -219,6 +242,9 @@ impl NodeLifecycle {
             let saved = if has_cluster { ClusterSettings::load(state.path())? } else { None };
             let saved = saved.unwrap_or_default();
             if request.is_none() && (has_cluster || !self.flags.idle) {
+                if self.has_files(RAFT) {
+                    surroundings::await_listen_address(&saved, &self.flags).await;
+                }
                 return Ok((self.start_daemon(&saved, saved.apply(&self.flags)).await?, None));
             }
 

@@ -40,10 +40,15 @@ const ITEMS_MAX: usize = 64;
 #[serde(default)]
 pub(super) struct ClusterSettings {
     listen_remote_api: Option<SocketAddr>,
+    listen_interface: Option<String>,
     advertise_remote_api: Option<String>,
     /// The interface that had the advertised IP address. None for a host name, and behind NAT.
     advertised_interface: Option<String>,
     data_path_addr: Option<Ipv4Addr>,
+    data_path_interface: Option<String>,
+    /// What the founder has chosen to advertise, for lack of an address from the operator.
+    default_address: Option<IpAddr>,
+    default_interface: Option<String>,
     /// The manager through which the node has joined.
     pub(super) manager: Option<String>,
     /// Whether `init` has started the node.
@@ -110,12 +115,20 @@ impl ClusterSettings {
                 (IpAddr::V4(ip), None) => Some(ip),
                 _ => None,
             })?;
-        self.listen_remote_api = listen.or(self.listen_remote_api);
+
+        if let Some(address) = listen {
+            self.listen_remote_api = Some(address);
+            self.listen_interface = None;
+        }
         if let Some(address) = advertise {
             self.advertised_interface = Interfaces::read().with_advertised(&address);
             self.advertise_remote_api = Some(address);
         }
-        self.data_path_addr = data_path.or(self.data_path_addr);
+        if let Some(ip) = data_path {
+            self.data_path_addr = Some(ip);
+            self.data_path_interface = None;
+        }
+
         let checked = check_local_addresses(&self.apply(flags));
         checked.map(|()| self).map_err(|error| Status::invalid_argument(format!("{error:#}")))
     }
@@ -138,6 +151,7 @@ impl ClusterSettings {
             address_pools.push(defaults::ADDRESS_POOL.to_owned());
         }
         check_pools(&address_pools, subnet_size).map_err(Status::invalid_argument)?;
+
         Ok(Self {
             address_pools,
             subnet_size,
@@ -190,34 +204,79 @@ impl ClusterSettings {
         Ok((settings, request.managers.iter().map(address).collect::<Result<_, Status>>()?, token))
     }
 
+    /// Returns the configuration for the addresses that the machine has now.
     pub(super) fn apply(&self, flags: &Configuration) -> Configuration {
         let flags = flags.clone();
-        let listen_remote_api = self.listen_remote_api.unwrap_or(flags.listen_remote_api);
+        let interfaces = Interfaces::read();
+        let listen_remote_api = self.listen_address(&interfaces).unwrap_or(flags.listen_remote_api);
+
+        let mut advertise_remote_api =
+            self.advertised_address(&interfaces).or(flags.advertise_remote_api);
         // The command that others join with needs an address.
-        let needs_address = self.is_founder && listen_remote_api.ip().is_unspecified();
-        let current = || needs_address.then(|| AddressSources::default().address().to_string());
+        if self.is_founder && listen_remote_api.ip().is_unspecified() {
+            advertise_remote_api
+                .get_or_insert_with(|| self.founder_address(&interfaces).to_string());
+        }
+
         Configuration {
             listen_remote_api,
-            advertise_remote_api: self
-                .advertised_address()
-                .or(flags.advertise_remote_api)
-                .or_else(current),
-            data_path_addr: self.data_path_addr.or(flags.data_path_addr),
+            advertise_remote_api,
+            data_path_addr: self.data_path_address(&interfaces).or(flags.data_path_addr),
             join_addr: flags.join_addr.or(self.manager.clone()),
             ..flags
         }
     }
 
-    /// Returns the saved address, or the one that its interface has in its place.
-    fn advertised_address(&self) -> Option<String> {
+    fn listen_address(&self, interfaces: &Interfaces) -> Option<SocketAddr> {
+        let saved = self.listen_remote_api?;
+        let current = interfaces.follow(self.listen_interface.as_deref(), saved.ip());
+
+        Some(current.map_or(saved, |ip| SocketAddr::new(ip, saved.port())))
+    }
+
+    fn advertised_address(&self, interfaces: &Interfaces) -> Option<String> {
         let saved = self.advertise_remote_api.as_ref()?;
         let interface = self.advertised_interface.as_deref();
-        let Some(new) = interface.and_then(|name| Interfaces::read().successor(name, saved)) else {
-            return Some(saved.clone());
+
+        interface.and_then(|name| interfaces.successor(name, saved)).or(Some(saved.clone()))
+    }
+
+    fn data_path_address(&self, interfaces: &Interfaces) -> Option<Ipv4Addr> {
+        let saved = self.data_path_addr?;
+
+        match interfaces.follow(self.data_path_interface.as_deref(), saved.into()) {
+            Some(IpAddr::V4(current)) => Some(current),
+            Some(IpAddr::V6(_)) | None => Some(saved),
+        }
+    }
+
+    /// The first choice holds while its interface has an address, so that a VPN with a default route does not move the node.
+    fn founder_address(&self, interfaces: &Interfaces) -> IpAddr {
+        let interface = self.default_interface.as_deref();
+        let followed = self.default_address.and_then(|saved| interfaces.follow(interface, saved));
+
+        followed
+            .or_else(routed_address)
+            .or(self.default_address)
+            .unwrap_or(Ipv4Addr::LOCALHOST.into())
+    }
+
+    /// Adds the interfaces that are not known yet, as far as the machine has their addresses now.
+    pub(super) fn with_interfaces(mut self) -> Self {
+        let interfaces = Interfaces::read();
+        let complete = |interface: &mut Option<String>, ip: Option<IpAddr>| {
+            if interface.is_none() {
+                *interface = ip.and_then(|ip| interfaces.with_ip(ip));
+            }
         };
 
-        tracing::warn!(saved, new, interface, "advertised address follows its interface");
-        Some(new)
+        if self.is_founder {
+            self.default_address = self.default_address.or_else(routed_address);
+        }
+        complete(&mut self.default_interface, self.default_address);
+        complete(&mut self.listen_interface, self.listen_remote_api.map(|address| address.ip()));
+        complete(&mut self.data_path_interface, self.data_path_addr.map(IpAddr::from));
+        self
     }
 
     pub(super) fn initial_settings(&self) -> InitialSettings {
@@ -246,6 +305,12 @@ impl ClusterSettings {
         write_durable(state, SETTINGS, &text, MODE_PRIVATE)
             .context("cannot write the state directory")
     }
+}
+
+/// Returns the address from which this machine reaches others, if it has a network.
+fn routed_address() -> Option<IpAddr> {
+    let ip = AddressSources::default().address();
+    (!ip.is_loopback()).then_some(ip.into())
 }
 
 fn check_pools(pools: &[String], subnet_size: u32) -> Result<(), String> {
@@ -322,9 +387,10 @@ mod tests {
     }
 
     #[test]
-    fn default_address_is_not_saved() {
+    fn flag_overrides_the_default_address() {
         let settings =
             ClusterSettings::of_init(&Default::default(), &flags(), Default::default()).unwrap();
+        let settings = settings.with_interfaces();
         assert!(settings.apply(&flags()).advertise_remote_api.is_some());
         let moved = Configuration::parse_from(["swarmd", "--advertise-remote-api", "m1:4242"]);
         assert_eq!(settings.apply(&moved).advertise_remote_api, moved.advertise_remote_api);
