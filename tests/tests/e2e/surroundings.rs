@@ -4,8 +4,10 @@ use std::fs;
 
 use crate::{
     checks::require,
+    containers::project_machine::Machine,
     daemon::{Daemon, Place, eventually},
     disks::Mounted,
+    docker_engine::IMAGE,
     metrics::ask,
     network::{Network, within},
     volume_data::assert_has,
@@ -80,4 +82,24 @@ fn daemon_ends_when_its_real_state_appears() {
 
     assert!(!daemon.wait().success());
     assert_has(&daemon.log(), "another disk was mounted at the state directory");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn container_waits_for_the_disk_of_a_plain_bind_mount() {
+    let machine = Machine::start();
+    let source = machine.folder.path().join("disk");
+    let disk = Mounted::new(&source);
+    machine.run(&format!(
+        "service create --name db --wait --no-resolve-image --stop-signal SIGKILL \
+         --mount type=bind,source={},target=/data {IMAGE}",
+        source.display()
+    ));
+
+    drop(disk);
+    machine.run("service scale db=2");
+    await_output(&machine.manager, "service explain db", "waiting for the disk");
+
+    let _disk = Mounted::new(&source);
+    machine.manager.await_replicas("db", "2/2");
 }

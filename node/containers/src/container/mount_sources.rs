@@ -11,7 +11,7 @@ use std::{
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::Mount;
-use protocol::{compose_project::is_of_project, local_volume::is_system_path};
+use protocol::{compose_project::is_of_project, local_volume::is_system_path, wire::mount::Type};
 use tokio::task::spawn_blocking;
 
 use super::{TaskContainer, volume_fill::VolumeFiller};
@@ -67,6 +67,8 @@ impl TaskContainer {
         let source = mount.source.as_deref().unwrap_or_default();
         if self.creates_local_folder(mount) && !is_system_path(source) {
             self.await_restore(source)?;
+        }
+        if self.is_local_bind_of_spec(mount) && !is_system_path(source) {
             self.await_disk(Path::new(source)).await?;
         }
 
@@ -74,6 +76,17 @@ impl TaskContainer {
             self.check_not_vanished(source).await?;
         }
         Ok(())
+    }
+
+    /// Whether the user has asked for a path of this machine. The node also binds files of its own, such as secrets.
+    fn is_local_bind_of_spec(&self, mount: &Mount) -> bool {
+        let mut of_spec = self.task.container().into_iter().flat_map(|container| &container.mounts);
+        let is_named = of_spec.any(|named| {
+            named.r#type() == Type::Bind && mount.source.as_ref() == Some(&named.source)
+        });
+        let is_local = matches!(self.node.config.engine, EngineAddress::Unix(_));
+
+        self.creates_local_folder(mount) || (is_named && is_local)
     }
 
     /// Returns a temporary error while a source has yet to come from a backup.
