@@ -1,4 +1,4 @@
-//! Warns a new manager of the members that count for the quorum, but do not answer.
+//! Warns a new manager of the members that count for the quorum, but do not answer, and of being the second manager.
 //!
 //! A manager that leaves by force stays a member. If its machine joins again, the cluster has one
 //! more voter than machines.
@@ -12,7 +12,7 @@ use protocol::{
 use swarm_client::{Client, object::node::name};
 use tokio::time::timeout;
 
-use crate::text;
+use crate::{node::quorum::SECOND_MANAGER, text};
 
 /// How long a join, which has already succeeded, waits for the list of nodes.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,6 +44,9 @@ fn warnings(nodes: &[Node], own_id: &str) -> Vec<String> {
     let quorum = voters / 2 + 1;
 
     let mut warnings = Vec::new();
+    if voters == 2 {
+        warnings.push(SECOND_MANAGER.to_owned());
+    }
     for (node, status) in others {
         let absence = if own.is_some_and(|(_, own_status)| own_status.addr == status.addr) {
             "had the address of this node"
@@ -93,5 +96,13 @@ mod tests {
         assert_eq!(found.len(), 2, "{found:?}");
         assert!(found[0].contains("(silent) is unreachable"), "{found:?}");
         assert!(found[1].contains("3 of 4") && found[1].contains("demote former"), "{found:?}");
+    }
+
+    #[test]
+    fn second_manager_is_warned_and_the_third_is_not() {
+        let nodes = ["own", "a", "b"].map(|id| manager(id, id, Reachability::Reachable));
+
+        assert_eq!(warnings(&nodes[..2], "own"), [SECOND_MANAGER]);
+        assert!(warnings(&nodes, "own").is_empty());
     }
 }

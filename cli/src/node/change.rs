@@ -103,9 +103,15 @@ impl NodeUpdate {
 }
 
 impl Change {
-    /// Whether the change demotes a node that is a manager.
-    pub(super) fn asks_for_worker(&self) -> bool {
-        matches!(self, Self::Demote | Self::Update(NodeUpdate { role: Some(NodeRole::Worker), .. }))
+    /// Returns the role that the change gives a node.
+    pub(super) fn role(&self) -> Option<NodeRole> {
+        if let Self::Update(update) = self {
+            update.role
+        } else if matches!(self, Self::Promote) {
+            Some(NodeRole::Manager)
+        } else {
+            matches!(self, Self::Demote).then_some(NodeRole::Worker)
+        }
     }
 
     /// Returns the warning about the labels of a spec that `--label` drops.

@@ -3,7 +3,7 @@
 mod change;
 mod drain;
 mod page;
-mod quorum;
+pub(crate) mod quorum;
 mod remove;
 #[cfg(test)]
 mod tests;
@@ -14,7 +14,7 @@ use clap::Subcommand;
 use protocol::{
     finding::FindingCode,
     swarm::{Actor, ListActorsRequest},
-    wire::{ListNodesRequest, UpdateNodeRequest},
+    wire::{ListNodesRequest, NodeRole, UpdateNodeRequest},
 };
 use serde_json::Map;
 use swarm_client::{Client, Error, object::task::is_wanted, retry::retry_on_conflict};
@@ -150,7 +150,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
 }
 
 async fn change_all(client: &mut Client, names: &[String], change: &Change) -> Result<(), Error> {
-    let managers = if change.asks_for_worker() { Managers::read(client).await } else { None };
+    let managers = if change.role().is_some() { Managers::read(client).await } else { None };
 
     let mut changed_ids = BTreeSet::new();
     let outcome = for_each(names, async |name| {
@@ -160,7 +160,11 @@ async fn change_all(client: &mut Client, names: &[String], change: &Change) -> R
     })
     .await;
 
-    if let Some(warning) = managers.and_then(|managers| managers.warning_after(&changed_ids)) {
+    let warning = managers.and_then(|managers| match change.role()? {
+        NodeRole::Manager => managers.warning_after_promotion(&changed_ids),
+        NodeRole::Worker => managers.warning_after_demotion(&changed_ids),
+    });
+    if let Some(warning) = warning {
         text::findings::print(&[FindingCode::QuorumAtRisk.general(warning)]);
     }
     outcome

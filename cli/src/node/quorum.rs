@@ -1,4 +1,4 @@
-//! Warns of demotions that leave two managers. Both are needed for a majority, so such a cluster fails more often than
+//! Warns of changes that leave two managers. Both are needed for a majority, so such a cluster fails more often than
 //! one with a single manager.
 
 use std::collections::BTreeSet;
@@ -9,11 +9,14 @@ use swarm_client::Client;
 const TWO_REMAIN: &str = "two managers remain, and the cluster has no leader if either fails: add \
                           a third with `swarmctl node promote NODE`";
 
+pub(crate) const SECOND_MANAGER: &str = "two managers are less safe than one, because the cluster has no leader if either fails: \
+     add a third with `swarmctl node promote NODE`, or demote one";
+
 /// The IDs of the managers before a command. They are read first, because a demoted manager closes the connection.
 pub(super) struct Managers(BTreeSet<String>);
 
 impl Managers {
-    /// Returns `None` after an error: a missing warning is no reason to refuse a demotion.
+    /// Returns `None` after an error: a missing warning is no reason to refuse a change.
     pub(super) async fn read(client: &mut Client) -> Option<Self> {
         let listed = client.control.list_nodes(ListNodesRequest::default()).await.ok()?;
         let managers = listed.into_inner().nodes.into_iter().filter(is_meant_to_manage);
@@ -21,7 +24,19 @@ impl Managers {
         Some(Self(managers.map(|node| node.id).collect()))
     }
 
-    pub(super) fn warning_after(&self, demoted_ids: &BTreeSet<String>) -> Option<&'static str> {
+    pub(super) fn warning_after_promotion(
+        &self,
+        promoted_ids: &BTreeSet<String>,
+    ) -> Option<&'static str> {
+        let has_risen_to_two = self.0.union(promoted_ids).count() == 2 && self.0.len() < 2;
+
+        has_risen_to_two.then_some(SECOND_MANAGER)
+    }
+
+    pub(super) fn warning_after_demotion(
+        &self,
+        demoted_ids: &BTreeSet<String>,
+    ) -> Option<&'static str> {
         let remaining = self.0.difference(demoted_ids).count();
         let has_dropped_to_two = remaining == 2 && self.0.len() > 2;
 
@@ -40,7 +55,7 @@ mod tests {
     fn warning(managers: &[&str], demoted: &[&str]) -> Option<&'static str> {
         let to_set = |ids: &[&str]| ids.iter().map(ToString::to_string).collect();
 
-        Managers(to_set(managers)).warning_after(&to_set(demoted))
+        Managers(to_set(managers)).warning_after_demotion(&to_set(demoted))
     }
 
     #[test]

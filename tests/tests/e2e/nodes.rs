@@ -93,9 +93,8 @@ fn nodes_change_their_roles_and_leave_while_services_run() {
 
     let first = &swarm.managers[0];
     assert!(!one.socket().exists() && !one.state().join("raft").exists(), "it is a worker");
-    for name in ["w1", "w2"] {
-        first.swarmctl(&format!("node promote {name}"));
-    }
+    assert_has(&stderr_once_accepted(first, "node promote w1"), "less safe than one");
+    assert!(!stderr_once_accepted(first, "node promote w2").contains("less safe"));
     swarm.managers.extend([one, two]);
     swarm.await_reachable(3);
     let every = |swarm: &Swarm| {
