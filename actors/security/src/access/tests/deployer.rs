@@ -20,7 +20,7 @@ use protocol::{
     },
 };
 
-use crate::access::logic::deployer::check;
+use crate::access::logic::deployer::{DeployerLimits, check};
 
 type Change = fn(&mut TaskSpec, &mut ContainerSpec);
 
@@ -408,4 +408,25 @@ fn deployer_cannot_run_a_future_version_of_its_service() {
     let mut request = run_of("web");
     request.service_version += 1;
     assert!(!is_allowed("/StartRun", &request, &view()));
+}
+
+#[test]
+fn lockout_by_a_previous_spec_names_the_option_and_the_way_out() {
+    let mut current = spec(|_, container| container.mounts = volume("data", None));
+    current.annotations.get_or_insert_default().name = "db".into();
+    let mut previous = current.clone();
+    previous.container_mut().unwrap().options = vec!["privileged=true".into()];
+    let service = wire::Service {
+        id: "id".into(),
+        spec: Some(current.clone()),
+        previous_spec: Some(previous),
+        ..Default::default()
+    };
+    let mut tx = Transaction::begin(&View::default());
+    tx.create(Service::from(service)).unwrap();
+
+    let error = DeployerLimits::new(&tx).check_planned("id", current).unwrap_err().to_string();
+
+    assert!(error.contains("a rollback of service db would restore privileged"), "{error}");
+    assert!(error.contains("swarmctl service update db --force"), "{error}");
 }

@@ -26,6 +26,8 @@ use self::{
 /// The driver options of a network that a deployer may set.
 const NETWORK_OPTIONS: [&str; 2] = [MTU_OPTION, "encrypted"];
 
+const DENIAL: &str = "Permission denied: a deployer cannot";
+
 /// It changes nothing, but `stack deploy` asks it before the first change of a stack.
 const PLAN: &str = "/swarm.v1.Advisor/Plan";
 
@@ -186,7 +188,7 @@ impl<'v> DeployerLimits<'v> {
 
     /// Checks that a deployer may use all fields and HTTP routes of a spec.
     fn check_spec(&self, spec: &wire::ServiceSpec) -> Result<(), Error> {
-        let refuse = |forbidden| denied(&format!("use {forbidden}"));
+        let refuse = |forbidden| self.refusal(spec, "use", forbidden);
 
         check_service(spec, self.view, &self.volumes).map_err(refuse)?;
         spec::check_routes(spec, self.view, &self.volumes).map_err(refuse)
@@ -198,13 +200,34 @@ impl<'v> DeployerLimits<'v> {
         let service =
             self.view.service(&id.into()).ok_or_else(|| Error::not_found("service", id))?;
         let name = service.name();
-        let refuse =
-            |forbidden| denied(&format!("change or enter service {name}, which has {forbidden}"));
 
-        for spec in [&*service.spec].into_iter().chain(stable_spec(service)) {
-            check_service(spec, self.view, &self.volumes).map_err(refuse)?;
+        check_service(&service.spec, self.view, &self.volumes).map_err(|forbidden| {
+            self.refusal(
+                &service.spec,
+                &format!("change or enter service {name}, which has"),
+                forbidden,
+            )
+        })?;
+
+        if let Some(stable) = stable_spec(service)
+            && let Err(forbidden) = check_service(stable, self.view, &self.volumes)
+        {
+            return Err(denied(&format!(
+                "change or enter service {name} until an update of it has succeeded, because an \
+                 automatic rollback would restore {forbidden}"
+            )));
         }
         Ok(service)
+    }
+
+    /// Returns the error for something `forbidden` in a spec. `attempt` are the words that precede it.
+    fn refusal(&self, spec: &wire::ServiceSpec, attempt: &str, forbidden: &str) -> Error {
+        if forbidden == spec::SHARED_VOLUME
+            && let Some(explanation) = self.volumes.explain_former_access(spec)
+        {
+            return Error::PermissionDenied(format!("{DENIAL} {explanation}"));
+        }
+        denied(&format!("{attempt} {forbidden}"))
     }
 }
 
@@ -214,7 +237,7 @@ pub fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Error> {
 }
 
 fn denied(what: &str) -> Error {
-    Error::PermissionDenied(format!("Permission denied: a deployer cannot {what}: ask an admin"))
+    Error::PermissionDenied(format!("{DENIAL} {what}: ask an admin"))
 }
 
 fn refuse_unless(is_allowed: bool, what: &str) -> Result<(), Error> {

@@ -26,6 +26,8 @@ type Verdict = Result<(), &'static str>;
 
 pub(super) const OTHER_NETWORK: &str = "the host network, or another that is no overlay";
 
+pub(super) const SHARED_VOLUME: &str = "a volume of a service that only admins may change";
+
 /// Log drivers that write only to the engine's own files and to the journal.
 const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
 
@@ -36,7 +38,13 @@ const RESERVED_LABELS: [&str; 2] = ["swarm.", "com.docker.swarm."];
 /// path, and those services may run what is in it.
 pub(super) struct SharedVolumes<'a> {
     view: Option<&'a View>,
-    sources: OnceCell<Vec<&'a str>>,
+    sources: OnceCell<Vec<ReservedSource<'a>>>,
+}
+
+/// A source that a service mounts in a spec with access to its nodes.
+struct ReservedSource<'a> {
+    source: &'a str,
+    service: &'a Service,
 }
 
 impl<'a> SharedVolumes<'a> {
@@ -54,10 +62,16 @@ impl<'a> SharedVolumes<'a> {
     /// Whether a service with access to its nodes may use the volume with this name. A deployer must not
     /// mount such a volume, because that service might run what the deployer writes there.
     pub(super) fn contains(&self, name: &str) -> bool {
-        let Some(view) = self.view else { return false };
-        if owner_of_image_volume(name, view).is_some_and(|owner| has_node_access(&owner.spec, view))
+        !self.holders(name).is_empty()
+    }
+
+    /// Returns the services because of which a deployer may not mount a volume.
+    fn holders(&self, name: &str) -> Vec<&'a Service> {
+        let Some(view) = self.view else { return Vec::new() };
+        if let Some(owner) = owner_of_image_volume(name, view)
+            && has_node_access(&owner.spec, view)
         {
-            return true;
+            return vec![owner];
         }
 
         // A mount source is a name, a group of cluster volumes (`group:g`), or a template. A
@@ -65,13 +79,33 @@ impl<'a> SharedVolumes<'a> {
         let sources = self.sources.get_or_init(|| sources_with_node_access(view));
         let volume = view.named(Kind::Volume, name).and_then(|id| view.volume(&id.as_str().into()));
         let group = volume.and_then(|volume| volume.body.spec.as_ref()).map(|spec| &*spec.group);
-        sources.iter().any(|source| {
+        let matching = sources.iter().filter(|ReservedSource { source, .. }| {
             match (source.split_once("{{"), source.strip_prefix("group:")) {
                 (Some((start, _)), _) => name.starts_with(start),
                 (None, Some(shared)) => group == Some(shared),
                 (None, None) => name == *source,
             }
-        })
+        });
+        matching.map(|reserved| reserved.service).collect()
+    }
+
+    /// Says which service keeps deployers from a volume of a spec, if only its previous spec does that.
+    pub(super) fn explain_former_access(&self, spec: &ServiceSpec) -> Option<String> {
+        let view = self.view?;
+        let volume =
+            &spec.container()?.mounts.iter().find(|mount| self.contains(&mount.source))?.source;
+        let holders = self.holders(volume);
+        if holders.iter().any(|service| has_node_access(&service.spec, view)) {
+            return None;
+        }
+
+        let holder = holders.first()?;
+        let forbidden = check_service(holder.previous_spec.as_ref()?, view, &Self::none()).err()?;
+        let name = holder.name();
+        Some(format!(
+            "use volume {volume}, because a rollback of service {name} would restore {forbidden}: \
+             ask an admin to end that with `swarmctl service update {name} --force --wait`"
+        ))
     }
 }
 
@@ -92,19 +126,22 @@ fn owner_of_image_volume<'v>(name: &str, view: &'v View) -> Option<&'v Service> 
 /// Returns the sources of the volumes that services with access to their nodes mount, now or after
 /// a rollback. Bind mounts and anonymous volumes are left out, because they have no volume name
 /// that a deployer could mount.
-fn sources_with_node_access(view: &View) -> Vec<&str> {
-    let specs = view.services().flat_map(|service| {
-        let stable = service.stable_spec_copy();
-        [Some(&*service.spec), service.previous_spec.as_deref(), stable].into_iter().flatten()
-    });
+fn sources_with_node_access(view: &View) -> Vec<ReservedSource<'_>> {
+    let mut sources = Vec::new();
+    for service in view.services() {
+        let specs =
+            [Some(&*service.spec), service.previous_spec.as_deref(), service.stable_spec_copy()];
+        let mounts = specs
+            .into_iter()
+            .flatten()
+            .filter(|spec| has_node_access(spec, view))
+            .filter_map(ServiceSpec::container)
+            .flat_map(|container| &container.mounts)
+            .filter(|mount| mount.r#type() != Type::Bind && !mount.source.is_empty());
 
-    specs
-        .filter(|spec| has_node_access(spec, view))
-        .filter_map(ServiceSpec::container)
-        .flat_map(|container| &container.mounts)
-        .filter(|mount| mount.r#type() != Type::Bind && !mount.source.is_empty())
-        .map(|mount| &*mount.source)
-        .collect()
+        sources.extend(mounts.map(|mount| ReservedSource { source: &mount.source, service }));
+    }
+    sources
 }
 
 fn first_refused<const N: usize>(checks: [(bool, &'static str); N]) -> Verdict {
@@ -324,9 +361,6 @@ fn check_mount(mount: &Mount, volumes: &SharedVolumes<'_>) -> Verdict {
             has_no_reserved(labels.keys()),
             "volume labels that begin with swarm. or com.docker.swarm.",
         ),
-        (
-            source.is_empty() || !volumes.contains(source),
-            "a volume of a service that only admins may change",
-        ),
+        (source.is_empty() || !volumes.contains(source), SHARED_VOLUME),
     ])
 }
