@@ -5,6 +5,7 @@ use std::fmt::Write;
 use crate::{
     image::ImageReference,
     swarm::{Blob, StoredImage},
+    wire::Annotations,
 };
 
 /// The beginning of the name of a cluster image in a spec. No registry can have this host.
@@ -44,6 +45,18 @@ pub fn reference(image: &str) -> Option<ImageReference<'_>> {
         && reference.tag.is_none_or(is_tag)
         && reference.digest.is_none_or(|digest| hex(digest).is_some());
     is_valid.then_some(reference)
+}
+
+/// The label of a service with the name that its compose file gives the image.
+pub const NAME_LABEL: &str = "com.docker.stack.image";
+
+/// Returns what a compose file calls an image that `up` has sent to the cluster. The spec has it without its tag.
+pub fn name_in_files<'a>(image: &str, service: Option<&'a Annotations>) -> Option<&'a str> {
+    let named = service?.labels.get(NAME_LABEL)?;
+    let repository = image.strip_prefix(PREFIX)?.split(['@', ':']).next()?;
+
+    // `service update --image` leaves the label as it is. The port of a registry follows a hyphen in the cluster.
+    named.replace(':', "-").contains(repository).then_some(named)
 }
 
 /// The digits of a valid digest, which are safe as the name of a file.

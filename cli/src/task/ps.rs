@@ -161,14 +161,8 @@ fn table<'t>(
     table.align(Layout::PS)
 }
 
-/// Returns what a compose file calls an image that `up` has sent to the cluster. The spec has it without its tag.
 fn name_in_files(task: &Task) -> Option<&str> {
-    let named = task.service_annotations.as_ref()?.labels.get(rollout::compare::IMAGE_LABEL)?;
-    let sent = image(task.spec.as_ref()).strip_prefix(cluster_image::PREFIX)?;
-
-    // `service update --image` leaves the label as it is.
-    let repository = sent.split(['@', ':']).next()?;
-    named.contains(repository).then_some(named)
+    cluster_image::name_in_files(image(task.spec.as_ref()), task.service_annotations.as_ref())
 }
 
 /// Returns the column `CURRENT STATE` of a task. The last report of a lost task is not current.

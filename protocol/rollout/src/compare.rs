@@ -10,7 +10,7 @@ use protocol::{
 };
 
 /// The label with the image of a service as the file names it.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+pub const IMAGE_LABEL: &str = protocol::cluster_image::NAME_LABEL;
 
 /// The level of a client that knows no settings, and can give them only as labels.
 const LEVEL_WITHOUT_SETTINGS: u32 = 0;

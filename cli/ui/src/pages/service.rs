@@ -86,6 +86,7 @@ fn facts(service: &ServiceSummary) -> Markup {
             @if !service.stack.is_empty() { span { "stack " (link("stacks", &service.stack)) } }
             @if service.is_autoscaled() { span { "autoscale " (service.autoscale) } }
             span { "image " code { (service.image) } }
+            @if !service.image_in_files.is_empty() { span { "sent as " code { (service.image_in_files) } } }
             @for published in service.ports.iter().take(ITEMS_MAX) {
                 span.tag { (port(published)) }
             }

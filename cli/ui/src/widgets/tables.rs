@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use protocol::{
+    cluster_image,
     image::ImageReference,
     swarm::{GetUsageResponse, ServiceSummary, TaskSummary, UsageSample},
     wire::ServiceSpec,
@@ -37,19 +38,39 @@ pub(crate) fn task_counts(service: &ServiceSummary) -> String {
     }
 }
 
-/// Renders a row for each service. Images are shown without their digests, which would fill the
-/// column.
+/// Names the image of a service. A whole digest would fill the column, but its beginning is all that tells the builds of
+/// a stored image apart.
+fn image_version(service: &ServiceSummary) -> String {
+    let Some(stored) = cluster_image::reference(&service.image) else {
+        return human::shortened(
+            ImageReference::of(&service.image).without_digest,
+            IMAGE_CHARS_MAX,
+        );
+    };
+
+    let name = if service.image_in_files.is_empty() {
+        stored.without_digest
+    } else {
+        &service.image_in_files
+    };
+    let name = human::shortened(name, IMAGE_CHARS_MAX);
+    match stored.digest.and_then(cluster_image::hex) {
+        Some(digits) => format!("{name} ({digits:.12})"),
+        None => name,
+    }
+}
+
+/// Renders a row for each service.
 pub(crate) fn service_table(services: &[&ServiceSummary]) -> Markup {
     let rows = html! {
         @for service in services {
-            @let image = ImageReference::of(&service.image).without_digest;
             tr id=(service.id) {
                 th scope="row" { (link("services", &service.name)) }
                 td { (Health::of_service(service)) }
                 td { (task_counts(service)) @if service.is_global { " " span.tag { "global" } } }
                 td { (service.restarts) }
                 td { (link("stacks", &service.stack)) }
-                td { code { (human::shortened(image, IMAGE_CHARS_MAX)) } }
+                td { code { (image_version(service)) } }
                 td {
                     @for one in service.ports.iter().take(PORTS_MAX) { span.tag { (port(one)) } " " }
                     @if service.ports.len() > PORTS_MAX { "…" }
@@ -121,4 +142,20 @@ pub(crate) fn change_table(changes: &[FieldDiff]) -> Markup {
         }
     };
     html! { div.changes { (table(&["Field", "Before", "After"], rows)) } (more(changes.len(), CHANGES_MAX)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_image_has_its_tag_and_its_build() {
+        let service = ServiceSummary {
+            image: format!("swarm.invalid/app@sha256:{}", "ab".repeat(32)),
+            image_in_files: "app:1.2".to_owned(),
+            ..Default::default()
+        };
+
+        assert!(service_table(&[&service]).into_string().contains(">app:1.2 (abababababab)<"));
+    }
 }

@@ -10,6 +10,7 @@ use actors_loops::orchestrator::{
 use actors_state::{raft::Status, store::View};
 use protocol::{
     backup_due,
+    cluster_image::name_in_files,
     objects::{Node, Service, Task, TaskState},
     swarm::{ClusterSummary, JobRuns, MemberSummary, NodeSummary, RaftSummary, ServiceSummary},
     wire::{service_spec::Mode, task_spec::Runtime},
@@ -192,6 +193,9 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         id: service.id.to_string(),
         name: service.name().to_owned(),
         stack: stack.map(|name| shortened(name)).unwrap_or_default(),
+        image_in_files: name_in_files(&image, service.spec.annotations.as_ref())
+            .map(shortened)
+            .unwrap_or_default(),
         image,
         is_global: is_global(service),
         is_job: is_job(service),
