@@ -1,11 +1,11 @@
 //! The socket of the node's Docker API that a container gets in place of the engine's.
 
 use std::{
-    fs::{self, DirBuilder},
+    fs::{self, DirBuilder, Permissions},
     future::pending,
     io,
     os::unix::{
-        fs::{DirBuilderExt, MetadataExt, chown},
+        fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown},
         net::UnixListener,
     },
     path::{Path, PathBuf},
@@ -46,6 +46,15 @@ fn paths(config: &Config) -> Option<(&Path, &Path)> {
 pub(super) fn plugin(config: &Config) -> Option<wire::PluginDescription> {
     let (r#type, name) = (VIEWER_PLUGIN.0.to_owned(), VIEWER_PLUGIN.1.to_owned());
     paths(config).map(|_| wire::PluginDescription { r#type, name })
+}
+
+/// Lets every user of a container use the socket in `folder`: monitors such as Prometheus do not run as root. The
+/// container has the socket as a mount, while the users of the host would have to pass the folder above.
+fn open_to_container(folder: &Path) -> io::Result<()> {
+    let all_sockets = folder.parent().ok_or(io::ErrorKind::NotFound)?;
+
+    fs::set_permissions(all_sockets, Permissions::from_mode(0o700))?;
+    fs::set_permissions(folder.join(SOCKET), Permissions::from_mode(0o666))
 }
 
 /// Where a substitute for the socket of the engine is, and what it stands for.
@@ -184,6 +193,9 @@ impl SocketMount {
             let owned = chown(&path, Some(original.uid()), Some(original.gid()));
             owned.or_else(|_| chown(&path, None, Some(original.gid()))).ok();
             fs::set_permissions(&path, original.permissions())?;
+            if self.role == SocketRole::Viewer {
+                open_to_container(folder)?;
+            }
             socket_keeper::start(folder, &listener)?;
             socket_keeper::ask(folder).await?;
             io::Result::Ok(listener)
