@@ -29,7 +29,9 @@ impl PullProgress {
         let Some(id) = message["id"].as_str() else { return };
         let detail = |name: &str| message["progressDetail"][name].as_i64().unwrap_or_default();
         let layer = self.layers.entry(id.to_owned()).or_default();
-        layer.is_queued = message["status"] == "Waiting";
+        // The containerd store announces a layer, and then says nothing of it until its turn.
+        layer.is_queued =
+            matches!(message["status"].as_str(), Some("Waiting" | "Pulling fs layer"));
 
         let furthest = match message["status"].as_str() {
             Some("Downloading") => {
@@ -96,5 +98,16 @@ mod tests {
 
             assert_eq!(progress.advanced_at == Some(now), is_progress, "{status} {current}");
         }
+    }
+
+    #[test]
+    fn announced_layer_is_queued_until_its_download_begins() {
+        let mut progress = PullProgress::default();
+
+        progress.record(&json!({ "id": "a", "status": "Pulling fs layer" }), Instant::now());
+        assert!(progress.is_queued());
+
+        progress.record(&json!({ "id": "a", "status": "Downloading" }), Instant::now());
+        assert!(!progress.is_queued());
     }
 }
