@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::{
     answers::{self, items, text},
     engine::{Engine, EngineAddress},
-    engine_settings::EngineSettings,
+    engine_settings::{EngineSettings, engine_pid, socket_creator},
     read,
 };
 
@@ -19,6 +19,9 @@ const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1";
 
 const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 const CONTAINERD_ROOT: &str = "/var/lib/containerd";
+
+/// The folder below its data root that an engine gives to a containerd inside its own process.
+const EMBEDDED_ROOT: &str = "containerd/daemon";
 
 /// Where an engine stores its data.
 #[derive(Clone, Debug)]
@@ -37,7 +40,9 @@ impl EngineFolders {
 
         let has_containerd_store = items(&info["DriverStatus"]).any(|pair| pair[1] == SNAPSHOTTER);
         if has_containerd_store && let Some(socket) = containerd_socket(engine, &info).await {
-            return Some(Self { root, images: containerd_root(socket).await });
+            let images =
+                containerd_root(&EngineAddress::Unix(socket), engine.address(), &root).await;
+            return Some(Self { root, images });
         }
         Some(Self { images: root.clone(), root })
     }
@@ -52,9 +57,19 @@ async fn containerd_socket(engine: &Engine, info: &Value) -> Option<PathBuf> {
     EngineSettings::read(engine.address()).await.get("containerd").pop().map(PathBuf::from)
 }
 
-/// Returns the root folder of containerd, from its command line or its configuration file.
-async fn containerd_root(socket: PathBuf) -> PathBuf {
-    let flags = EngineSettings::read(&EngineAddress::Unix(socket)).await;
+/// Returns the root folder of containerd. A separate process has it on its command line or in its configuration file.
+async fn containerd_root(
+    containerd: &EngineAddress,
+    engine: &EngineAddress,
+    engine_root: &Path,
+) -> PathBuf {
+    if let Some(pid) = socket_creator(containerd).await
+        && Some(pid) == engine_pid(engine).await
+    {
+        return engine_root.join(EMBEDDED_ROOT);
+    }
+
+    let flags = EngineSettings::read(containerd).await;
     if let Some(root) = flags.get("root").pop() {
         return root.into();
     }
@@ -85,5 +100,18 @@ mod tests {
         ] {
             assert_eq!(configured_root(config), Path::new(root));
         }
+    }
+
+    #[tokio::test]
+    async fn embedded_containerd_has_its_data_below_that_of_the_engine() {
+        let folder = tempfile::tempdir().unwrap();
+        let sockets = ["containerd", "docker"].map(|name| folder.path().join(name));
+        let _listeners =
+            sockets.each_ref().map(|path| tokio::net::UnixListener::bind(path).unwrap());
+        let [containerd, engine] = sockets.map(EngineAddress::Unix);
+
+        let root = containerd_root(&containerd, &engine, Path::new("/data")).await;
+
+        assert_eq!(root, Path::new("/data/containerd/daemon"));
     }
 }

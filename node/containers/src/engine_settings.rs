@@ -84,7 +84,7 @@ pub(super) async fn engine_pid(address: &EngineAddress) -> Option<i32> {
 }
 
 /// Returns the process that has created the Unix socket of an engine.
-async fn socket_creator(address: &EngineAddress) -> Option<i32> {
+pub(super) async fn socket_creator(address: &EngineAddress) -> Option<i32> {
     let EngineAddress::Unix(path) = address else { return None };
     let connection = UnixStream::connect(path).await.ok()?;
     connection.peer_cred().ok()?.pid()
