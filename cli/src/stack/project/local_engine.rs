@@ -2,6 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::Read,
     process::Stdio,
     time::Duration,
 };
@@ -9,10 +11,14 @@ use std::{
 use futures_util::{StreamExt, stream};
 use protocol::image::is_host;
 use serde_json::Value;
-use tokio::{process::Command, time::timeout};
+use tokio::{process::Command, task::spawn_blocking, time::timeout};
 
 /// How many images are inspected at once.
 const INSPECTIONS_MAX: usize = 4;
+
+/// How long the engine may take to export an image, and how much of its index is read.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(300);
+const INDEX_BYTES_MAX: u64 = 1 << 20;
 
 /// Returns the inspections of the images that the engine has, by name; `None` if it has not answered in time.
 pub(super) async fn inspect_all(
@@ -34,4 +40,23 @@ async fn inspect(image: &str) -> Option<(String, Value)> {
     let output = command.output().await.ok()?;
     let mut inspections: Value = serde_json::from_slice(&output.stdout).ok()?;
     Some((image.to_owned(), inspections.get_mut(0)?.take()))
+}
+
+/// Returns the `index.json` that the engine exports with an image. It follows the layers, so this reads the whole image.
+pub(super) async fn exported_index(image: &str) -> Option<Value> {
+    let mut command = Command::new("docker");
+    command.args(["save", "--", image]).kill_on_drop(true);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+
+    let mut export = command.spawn().ok()?;
+    let archive = File::from(export.stdout.take()?.into_owned_fd().ok()?);
+    timeout(EXPORT_TIMEOUT, spawn_blocking(move || read_index(archive))).await.ok()?.ok()?
+}
+
+fn read_index(archive: File) -> Option<Value> {
+    let mut archive = tar::Archive::new(archive);
+    let mut entries = archive.entries().ok()?.map_while(Result::ok);
+
+    let index = entries.find(|entry| *entry.path_bytes() == *b"index.json")?;
+    serde_json::from_reader(index.take(INDEX_BYTES_MAX)).ok()
 }

@@ -36,7 +36,7 @@ pub(super) enum Origin {
     Built,
     /// It was pulled from the registry of its name, or pushed there.
     Registry,
-    /// The containerd store gives every image a digest, so only the registry can tell. `pinned` is `NAME@DIGEST`.
+    /// The containerd store gives every image a digest, so its inspection does not tell. `pinned` is `NAME@DIGEST`.
     Unknown { pinned: String },
 }
 
@@ -71,6 +71,26 @@ impl LocalImage {
     pub(super) fn is_newer_than(&self, pushed: &StoredImage) -> bool {
         self.named_at > pushed.pushed_at.unwrap_or_default().seconds
     }
+}
+
+/// The beginning of the annotations in which containerd records, for each registry, the repositories that have an image.
+const SOURCE_ANNOTATION: &str = "containerd.io/distribution.source.";
+
+/// Whether the exported index of an image says that it was pulled from the repository of its name, or pushed there.
+pub(super) fn is_from_registry(name: &str, index: &Value) -> bool {
+    let repository = ImageReference::of(name).name;
+    // containerd records a registry without its port.
+    let wanted = match repository.split_once(':').zip(repository.split_once('/')) {
+        Some(((host, _), (_, path))) => stored_name(&format!("{host}/{path}")),
+        None => stored_name(repository),
+    };
+
+    let mut annotations = index["manifests"][0]["annotations"].as_object().into_iter().flatten();
+    annotations.any(|(key, paths)| {
+        let Some(host) = key.strip_prefix(SOURCE_ANNOTATION) else { return false };
+        let mut paths = paths.as_str().unwrap_or_default().split(',');
+        paths.any(|path| stored_name(&format!("{host}/{path}")) == wanted)
+    })
 }
 
 /// What a service runs under the image name that the files have now.

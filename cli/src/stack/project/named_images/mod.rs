@@ -23,7 +23,6 @@ use swarm_client::{
     image::PinnedImage,
     object::{service::name, task::image},
 };
-use tonic::Code;
 
 use self::logic::{DeployedImage, ImageChoice, ImagePlan, LocalImage, Origin};
 use super::{builds::ProjectImages, local_engine};
@@ -187,7 +186,8 @@ impl ProjectImages<'_> {
         Some(local)
     }
 
-    /// Whether the registry lacks an image with a digest. If it cannot tell, a deployed digest of the registry stays.
+    /// Whether the registry lacks an image with a digest. If it does not confirm the image, it may merely be down, so the
+    /// records of the local engine decide.
     async fn is_absent_from_registry(
         &self,
         pinned: &str,
@@ -198,10 +198,18 @@ impl ProjectImages<'_> {
             return false;
         }
 
-        match self.client.resolve_image(pinned, pinning::credentials(spec)).await {
-            Ok(_) => false,
-            Err(error) if error.has_code(Code::NotFound) => true,
-            Err(_) => !matches!(deployed, DeployedImage::Registry { .. }),
+        if self.client.resolve_image(pinned, pinning::credentials(spec)).await.is_ok() {
+            return false;
+        }
+        // The service runs a build of this name, and an export would slow down each of its deployments.
+        if matches!(deployed, DeployedImage::Cluster(_)) {
+            return true;
+        }
+
+        let named = image(spec.task.as_ref());
+        match local_engine::exported_index(named).await {
+            Some(index) => !logic::is_from_registry(named, &index),
+            None => !matches!(deployed, DeployedImage::Registry { .. }),
         }
     }
 

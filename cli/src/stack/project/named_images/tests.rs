@@ -3,7 +3,9 @@
 use serde_json::json;
 use swarm_client::image::PinnedImage;
 
-use super::logic::{DeployedImage, ImageChoice, ImagePlan, LocalImage, Origin, choose};
+use super::logic::{
+    DeployedImage, ImageChoice, ImagePlan, LocalImage, Origin, choose, is_from_registry,
+};
 use crate::stack::images::ImageResolution::{Always, Changed, Never};
 
 /// Returns an image that was built at second 100.
@@ -92,4 +94,18 @@ fn unpinned_tasks_stay_only_if_all_run_since_the_build() {
     };
 
     assert_eq!([Some(101), Some(99), None].map(is_pushed), [false, true, true]);
+}
+
+#[test]
+fn export_tells_a_pulled_image_from_another_name_for_it() {
+    let annotations = json!({
+        "containerd.io/distribution.source.docker.io": "library/redis",
+        "containerd.io/distribution.source.example.com": "other,team/app",
+    });
+    let index = json!({ "manifests": [{ "annotations": annotations }] });
+
+    assert!(is_from_registry("redis:7", &index));
+    assert!(is_from_registry("example.com:5000/team/app:1", &index));
+    assert!(!is_from_registry("my-redis", &index));
+    assert!(!is_from_registry("redis:7", &json!({ "manifests": [{}] })));
 }
