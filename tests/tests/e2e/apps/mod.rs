@@ -3,6 +3,7 @@
 #![expect(clippy::print_stderr, reason = "a run reports its times, and the evidence for a failure")]
 
 mod client;
+mod monitoring;
 mod site;
 
 use std::env;

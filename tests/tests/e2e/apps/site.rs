@@ -32,7 +32,7 @@ pub(super) struct Site {
 }
 
 /// Returns the file system of the image. The first call has a script make it.
-fn archive(script: &str) -> PathBuf {
+pub(super) fn archive(script: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{script}.tar"));
     if !path.exists() {
         assert!(
