@@ -68,6 +68,11 @@ pub(crate) fn select(sources: &AddressSources) -> (Ipv4Addr, u32) {
     (address, uplink_mtu.min(USUAL_MTU))
 }
 
+/// Returns the source address of the default route, if the machine has one.
+pub fn default_source() -> Option<IpAddr> {
+    source_for(ELSEWHERE.into())
+}
+
 /// Returns the source address that the kernel selects for a destination. No packet is sent.
 pub(crate) fn source_for(destination: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;

@@ -21,7 +21,7 @@ pub mod resolver;
 mod surroundings;
 
 pub use self::{
-    data_path::AddressSources,
+    data_path::{AddressSources, default_source},
     handle::{NodeNetwork, NotRouted, RouterLink},
     kernel::{probe::probe, wireguard::probe_encryption},
     logic::{

@@ -40,12 +40,17 @@ fn await_log(daemon: &Daemon, text: &str) {
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn running_manager_follows_its_interface_and_keeps_its_task() {
     let network = Network::of(1);
-    let manager = found(&network, "");
+    let mut manager = found(&network, "");
     let tasks = manager.tasks();
 
     network.run(0, "ip addr flush dev cable");
-    network.run(0, "ip addr add 10.77.0.9/24 dev cable");
+    network.run(0, "ip link add virbr0 up type bridge");
+    network.run(0, "ip addr add 192.168.122.1/24 dev virbr0");
+    manager.kill();
+    manager.launch_with(&["--idle"]);
+    assert_has(&manager.swarmctl("cluster join-token worker"), "10.77.0.1:4242");
 
+    network.run(0, "ip addr add 10.77.0.9/24 dev cable");
     await_output(&manager, "node inspect m1", "10.77.0.9:4242");
     manager.await_replicas("web", "1/1");
     assert_eq!(manager.tasks(), tasks);

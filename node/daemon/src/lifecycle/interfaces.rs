@@ -31,12 +31,12 @@ impl Interfaces {
     }
 
     /// Returns a saved address if the machine still has it, or else the one of the same family that its interface has now.
-    /// No other interface counts: a private one may only be late, and a public one must not stand in.
+    /// No other interface counts, because this one may only be late.
     pub(super) fn follow(&self, interface: Option<&str>, saved: IpAddr) -> Option<IpAddr> {
         if self.with_ip(saved).is_some() {
             return Some(saved);
         }
-        self.addresses(interface?).find(|own| own.is_ipv4() == saved.is_ipv4())
+        self.addresses(interface?).find(|own| can_replace(*own, saved))
     }
 
     /// Returns the address to advertise in place of one that the machine has lost.
@@ -53,6 +53,15 @@ impl Interfaces {
 
     fn addresses(&self, interface: &str) -> impl Iterator<Item = IpAddr> {
         self.0.iter().filter(move |(name, _)| name == interface).map(|(_, ip)| *ip)
+    }
+}
+
+/// A public address never replaces a private one, which would open the ports of the node to the internet.
+fn can_replace(new: IpAddr, lost: IpAddr) -> bool {
+    match (new, lost) {
+        (IpAddr::V4(new), IpAddr::V4(lost)) => new.is_private() || !lost.is_private(),
+        (IpAddr::V6(new), IpAddr::V6(lost)) => new.is_unique_local() || !lost.is_unique_local(),
+        _ => false,
     }
 }
 
@@ -98,5 +107,10 @@ mod tests {
     #[test]
     fn address_of_an_absent_interface_stays() {
         assert_eq!(machine().successor("wg0", "10.8.0.1"), None);
+    }
+
+    #[test]
+    fn public_address_does_not_replace_a_private_one() {
+        assert_eq!(machine().successor("eth1", "10.8.0.1"), None);
     }
 }

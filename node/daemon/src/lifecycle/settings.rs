@@ -10,7 +10,8 @@ use std::{
 use actors_security::bootstrap::InitialSettings;
 use anyhow::{Context, Result};
 use ipnet::Ipv4Net;
-use network::AddressSources;
+use network::{AddressSources, default_source};
+use nix::net::if_::if_nametoindex;
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
 use node_transport::join::arguments::{DEFAULT_PORT, manager_address, trimmed};
 use protocol::{
@@ -158,6 +159,8 @@ impl ClusterSettings {
             data_path_port,
             availability,
             is_founder: true,
+            default_address: any_address(),
+            default_interface: None,
             ..settings
         })
     }
@@ -255,9 +258,14 @@ impl ClusterSettings {
         let interface = self.default_interface.as_deref();
         let followed = self.default_address.and_then(|saved| interfaces.follow(interface, saved));
 
+        // Without a default route, the interface is probably just late, and a local bridge must not stand in.
+        let has_interface = interface.is_some_and(|name| if_nametoindex(name).is_ok());
+        let awaited = self.default_address.filter(|_| has_interface);
+
         followed
-            .or_else(routed_address)
-            .or(self.default_address)
+            .or_else(default_source)
+            .or(awaited)
+            .or_else(any_address)
             .unwrap_or(Ipv4Addr::LOCALHOST.into())
     }
 
@@ -271,7 +279,7 @@ impl ClusterSettings {
         };
 
         if self.is_founder {
-            self.default_address = self.default_address.or_else(routed_address);
+            self.default_address = self.default_address.or_else(default_source);
         }
         complete(&mut self.default_interface, self.default_address);
         complete(&mut self.listen_interface, self.listen_remote_api.map(|address| address.ip()));
@@ -307,8 +315,8 @@ impl ClusterSettings {
     }
 }
 
-/// Returns the address from which this machine reaches others, if it has a network.
-fn routed_address() -> Option<IpAddr> {
+/// Returns the address of the default route, or else that of any network.
+fn any_address() -> Option<IpAddr> {
     let ip = AddressSources::default().address();
     (!ip.is_loopback()).then_some(ip.into())
 }
