@@ -21,7 +21,7 @@ use crate::{
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 
 /// How many machines one round asks, so that the pings do not grow with the square of the cluster's size.
-const WITNESSES_MAX: usize = 8;
+const PINGS_MAX: usize = 8;
 
 /// Publishes a condition while no other machine answers.
 pub(crate) async fn watch_isolation(
@@ -65,7 +65,7 @@ fn witnesses(networks: &NetworkUpdate) -> BTreeMap<u32, u32> {
 
     // Each machine asks those with the next addresses, which spreads the pings.
     let following = peers.split_off(&networks.host);
-    following.into_iter().chain(peers).take(WITNESSES_MAX).collect()
+    following.into_iter().chain(peers).take(PINGS_MAX).collect()
 }
 
 fn condition(address: Ipv4Addr) -> NodeCondition {
