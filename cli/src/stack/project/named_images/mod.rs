@@ -198,9 +198,13 @@ impl ProjectImages<'_> {
             return false;
         }
 
-        if self.client.resolve_image(pinned, pinning::credentials(spec)).await.is_ok() {
-            return false;
+        match self.client.resolve_image(pinned, pinning::credentials(spec)).await {
+            Ok(_) => return false,
+            // The registry answers, so it has deleted the image if it ever had it.
+            Err(error) if error.to_string().contains("manifest unknown") => return true,
+            Err(_) => {}
         }
+
         // The service runs a build of this name, and an export would slow down each of its deployments.
         if matches!(deployed, DeployedImage::Cluster(_)) {
             return true;
