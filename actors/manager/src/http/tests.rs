@@ -20,6 +20,7 @@ use super::{
         },
         records::{self, SignedBy},
     },
+    overview::renew,
     traits::{AcmeError, IssuedCertificate},
 };
 
@@ -235,9 +236,11 @@ fn new_certificate_delays_the_next_order_even_if_it_arrives_expired() {
 fn request_during_an_attempt_gives_exactly_one_further_attempt() {
     let refusal = AcmeError { ends_order: true, ..AcmeError::new("refused") };
     let order = AcmeOrder { challenge: "a.b".into(), is_alpn: true, ..Default::default() };
-    let mut stored =
-        HostCertificate { order: Some(order), is_attempt_requested: true, ..Default::default() };
+    let mut inputs =
+        PlanInputs::new().with_route("a", HostCertificate { order: Some(order), ..local() });
 
+    renew(&mut inputs.store, "a").unwrap();
+    let mut stored: HostCertificate = inputs.store.state("a").unwrap();
     records::record_failure(&mut stored, &refusal, NOW);
     assert_eq!(stored.next_attempt_at, NOW);
 

@@ -126,6 +126,7 @@ pub(in crate::http) fn record_failure(stored: &mut HostCertificate, error: &Acme
         // The requested attempt begins anew, with HTTP-01. Only the limits of the authority delay it.
         stored.is_attempt_requested = false;
         stored.continues_with_alpn = false;
+        stored.order = None;
         validations_allowed_at(stored, 1).max(now + error.retry_after.clamp(0, RETRY_AFTER_MAX))
     } else if stored.continues_with_alpn {
         now
