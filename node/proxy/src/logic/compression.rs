@@ -63,6 +63,9 @@ impl CodingRequest {
             self.describe_stored_response(headers);
             return BodyCoding::Unchanged;
         }
+        if status == StatusCode::PARTIAL_CONTENT && is_compressible(StatusCode::OK, headers) {
+            mark_as_negotiated(headers);
+        }
         if !is_compressible(status, headers) {
             return BodyCoding::Unchanged;
         }
@@ -78,6 +81,7 @@ impl CodingRequest {
 
     /// The headers of a 304 replace those of the stored response, so they must not undo what its compression has changed.
     fn describe_stored_response(&self, headers: &mut HeaderMap) {
+        // A new `Vary` would replace a stored one that the task has failed to repeat.
         if headers.contains_key(VARY) {
             mark_as_negotiated(headers);
         }
