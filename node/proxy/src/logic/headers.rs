@@ -219,6 +219,7 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Adds the headers that ask for a switch to `protocol`, or confirm it.
 pub(crate) fn add_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
+    headers.remove(TE);
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, protocol);
 }
