@@ -35,6 +35,14 @@ impl HttpTask {
         }
         u16::try_from(target).ok()
     }
+
+    /// Whether the task speaks TLS on its port for a route. An earlier target keeps its protocol.
+    pub fn speaks_tls(&self, route: &HttpRoute) -> bool {
+        match self.port(route).map(u32::from) {
+            Some(port) if port != route.target => self.earlier_tls_targets.contains(&port),
+            Some(_) | None => route.task_tls,
+        }
+    }
 }
 
 impl HttpTable {

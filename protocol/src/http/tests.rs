@@ -134,3 +134,17 @@ fn client_of_release_0_3_does_not_lift_a_restriction() {
     assert_eq!(route_after(2), WITH_OPTIONS);
     assert_eq!(route_after(3), "host=a.test,target=80,tls=local");
 }
+
+#[test]
+fn old_task_keeps_plain_http_when_its_route_moves_to_https() {
+    let route = "host=a,target=443,protocol=https".parse().unwrap();
+    let old = HttpTask {
+        targets: vec![80],
+        earlier_targets: [("a".into(), 80)].into(),
+        ..Default::default()
+    };
+    let new = HttpTask { targets: vec![443], ..Default::default() };
+
+    assert!(!old.speaks_tls(&route));
+    assert!(new.speaks_tls(&route));
+}

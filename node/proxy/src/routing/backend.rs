@@ -75,7 +75,10 @@ impl BackendKey {
             port,
             address,
             is_process: relay.is_some(),
-            protocol: TaskProtocol::of(route),
+            protocol: TaskProtocol {
+                tls_host: task.speaks_tls(route).then(|| route.host.clone()),
+                ..TaskProtocol::of(route)
+            },
             group: if task.is_canary { TaskGroup::Canary } else { TaskGroup::Old },
             version: task.version,
         })

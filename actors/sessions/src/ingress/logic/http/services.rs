@@ -113,10 +113,16 @@ pub fn serving_tasks(view: &View, service: &Service) -> BTreeMap<String, HttpTas
         let Some(address) = serving_address(view, task) else { continue };
         let container = task.spec.container();
         let known = versions.entry(container.map(ptr::from_ref));
+        let earlier = earlier_routes(service, task);
         let entry = HttpTask {
             address,
             targets: task.spec.http_targets.clone(),
-            earlier_targets: earlier_targets(service, task),
+            earlier_targets: earlier.iter().map(|route| (route.name(), route.target)).collect(),
+            earlier_tls_targets: earlier
+                .iter()
+                .filter(|route| route.task_tls)
+                .map(|route| route.target)
+                .collect(),
             is_canary: service.role_of(task) == TaskRole::Canary,
             version: *known.or_insert_with(|| version(service, container)),
         };
@@ -147,9 +153,9 @@ fn serving_address(view: &View, task: &Task) -> Option<String> {
     Some(ip.to_string())
 }
 
-/// Returns the target that each route had when an outdated task was created, so that the task keeps
-/// serving on its old ports during an update. The map is empty if the routes are the same.
-fn earlier_targets(service: &Service, task: &Task) -> BTreeMap<String, u32> {
+/// Returns the routes with which an outdated task was created, so that the task keeps
+/// serving on its old ports during an update. The list is empty if the routes are the same.
+fn earlier_routes<'s>(service: &'s Service, task: &Task) -> Vec<&'s HttpRoute> {
     // A task stores only its target ports, and not the routes. These are read from the newest spec with the
     // same ports.
     let has_targets_of_task = |spec: &&ServiceSpec| {
@@ -158,10 +164,9 @@ fn earlier_targets(service: &Service, task: &Task) -> BTreeMap<String, u32> {
 
     match specs_newest_first(service).find(has_targets_of_task) {
         Some(spec) if spec.http != service.spec.http => {
-            let forwarding = spec.http.iter().filter(|route| !route.is_redirect());
-            forwarding.map(|route| (route.name(), route.target)).collect()
+            spec.http.iter().filter(|route| !route.is_redirect()).collect()
         }
-        _ => BTreeMap::new(),
+        _ => Vec::new(),
     }
 }
 
