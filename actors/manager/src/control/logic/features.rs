@@ -57,6 +57,16 @@ pub(super) fn check_settings<S>(
     Ok(())
 }
 
+/// Refuses a new value of a known setting while a manager that could become the leader would not understand it.
+pub(crate) fn check_understood(view: &View, feature: &str, what: &str) -> Result<(), Error> {
+    let Some(node) = manager_without(view, feature) else { return Ok(()) };
+
+    Err(Error::FailedPrecondition(format!(
+        "manager {} does not know {what}: upgrade or demote it first",
+        node.id
+    )))
+}
+
 /// Refuses a node with these features as a new manager if it would lose the images of the cluster,
 /// or a setting that is in use.
 pub fn check_manager(view: &View, id: &str, features: &str) -> Result<(), Error> {

@@ -179,8 +179,10 @@ impl OverviewSources<'_> {
             }
             if !proxy.balancer_without_header.is_empty() {
                 warnings.push(format!(
-"HTTP on node {node}: {:.45} is refused, because it sends no PROXY header; turn \
-                     the protocol on there, also for its health checks", proxy.balancer_without_header));
+                    "HTTP on node {node}: {:.45} is refused, because it sends no PROXY header; turn \
+                     the protocol on there, also for its health checks",
+                    proxy.balancer_without_header
+                ));
             }
             if !proxy.untrusted_proxy.is_empty() {
                 warnings.push(format!(
@@ -222,6 +224,7 @@ impl OverviewSources<'_> {
     fn outdated_nodes(&self) -> Vec<String> {
         let routes = || self.view.services().flat_map(|service| &service.spec.http);
         let needs_options = routes().any(|route| route.is_restricted() || route.is_redirect());
+        let has_restrictions = routes().any(HttpRoute::is_restricted);
         let needs_task_tls = routes().any(|route| route.task_tls);
 
         let mut warnings = Vec::new();
@@ -237,6 +240,8 @@ impl OverviewSources<'_> {
                 "it cannot reach tasks with the protocol https or h2"
             } else if self.settings.requires_proxy_header() && lacks(TASK_TLS_FEATURE) {
                 "it does not require the PROXY header"
+            } else if has_restrictions && lacks(TASK_TLS_FEATURE) {
+                "it lets a CDN store restricted pages, and checks no SHA-2 passwords"
             } else {
                 continue;
             };
