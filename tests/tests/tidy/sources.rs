@@ -19,8 +19,8 @@ const NEEDS_ROOT: &str =
 const NEEDS_ENGINE: &str = r#"#[cfg_attr(not(feature = "engine"), ignore = "needs "#;
 
 /// What such a test may need. CI installs all of them.
-const PREREQUISITES: [&str; 6] =
-    ["a Docker Engine", "Chromium", "debhelper", "golang-cfssl", "promtool", "restic"];
+const PREREQUISITES: [&str; 7] =
+    ["a Docker Engine", "Chromium", "debhelper", "golang-cfssl", "nginx", "promtool", "restic"];
 
 /// A source file or page, with its path relative to the workspace.
 pub(crate) struct Source {
