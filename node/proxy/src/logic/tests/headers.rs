@@ -8,7 +8,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Version};
 use proptest::{collection::vec, prelude::*};
 
 use super::{header_map, request};
-use crate::logic::{answers::*, headers::*};
+use crate::logic::{
+    answers::*,
+    headers::{count_hop, *},
+};
 
 static CLIENT_ADDRESS: HeaderValue = HeaderValue::from_static("::1");
 
@@ -208,5 +211,15 @@ proptest! {
                 prop_assert_eq!(headers.get_all(name), sent.get_all(name));
             }
         }
+    }
+}
+
+#[test]
+fn malformed_hop_count_passes_unchanged() {
+    for count in ["-1", "many", "99999999999999999999999"] {
+        let mut head = request("OPTIONS", "/", &format!("max-forwards: {count}"));
+
+        assert_eq!(count_hop(&mut head), Ok(()));
+        assert_eq!(head.headers["max-forwards"], count);
     }
 }
