@@ -8,7 +8,7 @@ use bollard::{
     models::{ContainerUpdateBody, RestartPolicy, RestartPolicyNameEnum},
     query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder},
 };
-use node_task_inputs::values::{NODE_OUT_OF_MEMORY, OUT_OF_MEMORY};
+use node_task_inputs::values::out_of_memory;
 use protocol::{
     defaults,
     swarm::DeclaredVolumes,
@@ -285,7 +285,7 @@ fn exit(container: &Value) -> Result<(), ExecutorError> {
     // `OOMKilled` alone is no proof: the engine also sets it if the kernel has killed only a child process.
     let reason = if code == KILLED_CODE && state["OOMKilled"] == true {
         let has_limit = container["HostConfig"]["Memory"].as_i64().is_some_and(|bytes| bytes > 0);
-        Some(if has_limit { OUT_OF_MEMORY } else { NODE_OUT_OF_MEMORY })
+        Some(out_of_memory(has_limit))
     } else {
         state["Error"].as_str().filter(|error| !error.is_empty())
     };
@@ -482,6 +482,6 @@ mod tests {
     fn kill_without_a_limit_blames_the_node() {
         let container = json!({ "State": { "ExitCode": KILLED_CODE, "OOMKilled": true } });
 
-        assert!(exit(&container).unwrap_err().to_string().ends_with(NODE_OUT_OF_MEMORY));
+        assert!(exit(&container).unwrap_err().to_string().contains("its node ran out of memory"));
     }
 }

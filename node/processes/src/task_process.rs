@@ -19,7 +19,7 @@ use node_shim::{
     AttachedStreams, Cgroup, Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, Started,
     TaskDirectory, Ulimit, boot_id,
 };
-use node_task_inputs::values::{GRACE_PERIOD_MS, INTERRUPTED, NODE_OUT_OF_MEMORY, OUT_OF_MEMORY};
+use node_task_inputs::values::{GRACE_PERIOD_MS, INTERRUPTED, out_of_memory};
 use protocol::wire;
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit},
@@ -412,8 +412,7 @@ impl TaskProcess {
         let was_killed = code == SIGNALS + Signal::SIGKILL as i32;
         if was_killed && let Ok(Some(Exit { out_of_memory: true, .. })) = self.directory.read() {
             let has_limit = self.instructions.control_groups.iter().any(Cgroup::limits_memory);
-            let reason = if has_limit { OUT_OF_MEMORY } else { NODE_OUT_OF_MEMORY };
-            return ExecutorError::Exit { code, reason: Some(reason.to_owned()) };
+            return ExecutorError::Exit { code, reason: Some(out_of_memory(has_limit).to_owned()) };
         }
         let could_not_load = code == CANNOT_LOAD || code > SIGNALS;
         let reason = could_not_load.then(|| Ulimit::too_low(&self.instructions.ulimits)).flatten();

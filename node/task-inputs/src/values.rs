@@ -13,11 +13,20 @@ const RESOURCE: &str = "DOCKER_RESOURCE";
 /// The default stop grace period in milliseconds.
 pub const GRACE_PERIOD_MS: u64 = defaults::STOP_GRACE_PERIOD.as_secs() * 1_000;
 
-/// The error of a task that was killed at its memory limit.
-pub const OUT_OF_MEMORY: &str = "out of memory, killed at the memory limit";
+/// Converts a duration; negative ones become 0.
+pub fn milliseconds(period: &prost_types::Duration) -> u64 {
+    let nanos = i128::from(period.seconds) * 1_000_000_000 + i128::from(period.nanos);
+    u64::try_from(nanos.max(0) / 1_000_000).unwrap_or(u64::MAX)
+}
 
-/// The error of a task without a memory limit that the kernel has killed.
-pub const NODE_OUT_OF_MEMORY: &str = "killed because its node ran out of memory; it has no limit";
+/// Returns the error of a task that the kernel has killed for lack of memory.
+pub fn out_of_memory(has_limit: bool) -> &'static str {
+    if has_limit {
+        "out of memory, killed at the memory limit"
+    } else {
+        "killed because its node ran out of memory; it has no limit"
+    }
+}
 
 /// The error of a task that exited with 0 because its machine shut down.
 pub const INTERRUPTED: &str = "task: interrupted by a shutdown of its machine";
@@ -35,10 +44,4 @@ pub fn generic_resources(resources: &[wire::GenericResource]) -> impl Iterator<I
         kinds.entry(name).or_default().push(value);
     }
     kinds.into_iter().map(|(name, values)| format!("{name}={}", values.join(",")))
-}
-
-/// Converts a duration; negative ones become 0.
-pub fn milliseconds(period: &prost_types::Duration) -> u64 {
-    let nanos = i128::from(period.seconds) * 1_000_000_000 + i128::from(period.nanos);
-    u64::try_from(nanos.max(0) / 1_000_000).unwrap_or(u64::MAX)
 }
