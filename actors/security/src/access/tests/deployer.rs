@@ -249,8 +249,8 @@ fn spec_has_only_listed_fields() {
 fn services_with_access_to_their_nodes_cannot_be_changed_or_entered() {
     for (id, index, rollback, expected) in [
         ("agent", 7, 0, "service agent, which has volume drivers"),
-        ("pending", 7, 0, "service pending, which has"),
-        ("updating", 7, 0, "service updating, which has"),
+        ("pending", 7, 0, "service pending until an update"),
+        ("updating", 7, 0, "service updating until an update"),
         ("former", 7, 0, ""),
         ("moved", 7, 0, ""),
         ("former", 7, 1, "cannot use volume drivers"),
