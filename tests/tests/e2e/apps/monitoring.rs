@@ -80,7 +80,8 @@ fn start_cluster() -> Hosts {
         await_output(hosts.manager(), &format!("node inspect h{host}"), "READY");
     }
 
-    hosts.manager().swarmctl("node pause h0 h2");
+    hosts.manager().swarmctl("node pause h0");
+    hosts.manager().swarmctl("node pause h2");
     hosts
 }
 
