@@ -70,7 +70,8 @@ fn project_follows_the_commands_of_compose() {
     project.run("-p shop down --remove-orphans");
     project.assert_events("web-stops db-stops");
     assert!(!project.path("reports").exists(), "no command runs the scheduled job");
-    assert_has(&project.error_of("ps"), "project shop is not deployed");
+    assert_eq!(project.run("ps --quiet"), "");
+    assert_has(&project.error_of("restart"), "project shop is not deployed");
 }
 
 fn named_service_is_deployed_alone(project: &Project<'_>) {
