@@ -27,6 +27,7 @@ mod events;
 mod exact_output;
 mod exec;
 mod gateway;
+mod health_history;
 mod images;
 mod kind;
 mod log_rotation;
@@ -36,6 +37,7 @@ mod mount_check;
 mod network_step;
 mod networks;
 mod node_devices;
+mod observed_check;
 mod observed_container;
 mod overlay;
 mod packed_files;
@@ -85,6 +87,7 @@ use self::{
     engine::{Engine, EngineError},
     engine_report::{EngineReport, ask_description},
     events::ContainerEvents,
+    health_history::HealthHistory,
     images::Images,
     log_rotation::LogRotation,
     networks::EngineNetworks,
@@ -169,6 +172,7 @@ struct NodeEngine {
     engine: Rc<Engine>,
     events: Rc<ContainerEvents>,
     images: Images,
+    health: HealthHistory,
     log_rotation: LogRotation,
     /// Where the engine stores its data, once it has said so.
     folders: watch::Sender<Option<EngineFolders>>,
@@ -210,6 +214,7 @@ impl DockerExecutor {
         let node = NodeEngine {
             events: Rc::new(ContainerEvents::new(engine.clone())),
             images: Images::new(engine.clone(), config.images.clone(), pulled),
+            health: HealthHistory::default(),
             log_rotation: LogRotation::new(engine.clone(), &config.node_id),
             folders: watch::Sender::default(),
             engine,

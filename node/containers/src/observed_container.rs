@@ -25,6 +25,7 @@ use super::{
     answers::{self, items, text},
     engine::{Engine, EngineError},
     manual_changes::ChangeableSettings,
+    observed_check::ObservedCheck,
     plan::INGRESS_LABEL,
     read,
 };
@@ -59,6 +60,7 @@ pub(super) struct ObservedContainer {
     /// When it started and ended, in seconds since 1970.
     pub(super) lifetime: Option<RangeInclusive<i64>>,
     pub(super) has_health_check: bool,
+    pub(super) check: Option<Box<ObservedCheck>>,
     /// How long it had run at the end of its last health check, if that has failed.
     pub(super) age_at_failed_check: Option<Duration>,
     /// Whether it was created in the ingress network.
@@ -199,6 +201,7 @@ impl ObservedContainer {
             has_ingress: ingress.is_some(),
             phase: phase(container, failures),
             has_health_check: state["Health"].is_object(),
+            check: ObservedCheck::read(container).map(Box::new),
             age_at_failed_check: age_at_failed_check(state),
             grace_period: Duration::from_secs(grace_period),
             status: wire::ContainerStatus {

@@ -37,6 +37,7 @@ impl TaskContainer {
             match container.phase {
                 ContainerPhase::Running | ContainerPhase::Starting => {
                     self.search_hidden_listeners();
+                    Box::pin(self.record_health(&container)).await;
                     Box::pin(self.check_manual_changes(&container, until_running)).await?;
                     if until_running && container.phase == ContainerPhase::Running {
                         return Box::pin(self.await_route_target(&container)).await;
@@ -71,6 +72,7 @@ impl TaskContainer {
             let loss = tokio::select! {
                 biased;
                 _ = changed => continue,
+                () = Box::pin(self.early_pass(&container)), if until_running => continue,
                 () = Box::pin(self.change_of_routes(&container)), if !until_running => continue,
                 loss = self.lost_connection(&container) => loss,
             };

@@ -6,9 +6,9 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
-use bollard::{Docker, exec::StartExecResults, models::ExecConfig};
+use bollard::models::ExecConfig;
 use futures_util::{
-    FutureExt, StreamExt,
+    FutureExt,
     future::{LocalBoxFuture, Shared},
 };
 use protocol::{
@@ -20,13 +20,8 @@ use protocol::{
 use time::OffsetDateTime;
 use tokio::time::{Instant, timeout};
 
-use super::TaskContainer;
-use crate::{
-    CALL_TIMEOUT, engine::Engine, exec::await_state, observed_container::ObservedContainer,
-};
-
-/// How much of the end of a failed hook's output becomes part of the task's status.
-const OUTPUT_BYTES_MAX: usize = 300;
+use super::{TaskContainer, unattended::run_unattended};
+use crate::{engine::Engine, observed_container::ObservedContainer};
 
 /// The shortest time that `post_start` hooks get, whatever the progress deadline of their service is.
 const POST_START_TIMEOUT_MIN: Duration = Duration::from_secs(60);
@@ -134,8 +129,6 @@ async fn run_in_order(
 /// Runs one hook to its end. Unlike the command of a client, it may leave processes behind.
 async fn run(engine: &Engine, container_id: &str, hook: Hook) -> Result<(), ExecutorError> {
     let config = ExecConfig {
-        attach_stdout: Some(true),
-        attach_stderr: Some(true),
         cmd: Some(hook.command),
         env: Some(hook.env),
         user: hook.user,
@@ -143,31 +136,5 @@ async fn run(engine: &Engine, container_id: &str, hook: Hook) -> Result<(), Exec
         privileged: Some(hook.is_privileged),
         ..ExecConfig::default()
     };
-    let create = |docker: Docker| async move { docker.create_exec(container_id, config).await };
-    let id = &engine.call(CALL_TIMEOUT, create).await?.id;
-
-    let start = |docker: Docker| async move { docker.start_exec(id, None).await };
-    let mut last_output = Vec::new();
-    if let StartExecResults::Attached { mut output, input: _open } =
-        engine.call(CALL_TIMEOUT, start).await?
-    {
-        while let Some(Ok(frame)) = output.next().await {
-            last_output.extend(frame.into_bytes());
-            last_output.drain(..last_output.len().saturating_sub(OUTPUT_BYTES_MAX));
-        }
-    }
-
-    let ended =
-        await_state(engine, id, |state| state.running != Some(true) && state.exit_code.is_some())
-            .await?;
-    match ended.exit_code.unwrap_or_default() {
-        0 => Ok(()),
-        code => {
-            let output = String::from_utf8_lossy(&last_output);
-            Err(ExecutorError::Failed(format!(
-                "exit code {code}, with the output {:?}",
-                output.trim()
-            )))
-        }
-    }
+    run_unattended(engine, container_id, config).await
 }

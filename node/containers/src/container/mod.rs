@@ -3,6 +3,7 @@
 
 mod container_name;
 mod creation;
+mod early_checks;
 mod follow;
 mod hidden_listeners;
 mod hooks;
@@ -22,6 +23,7 @@ mod shutdown;
 mod start_failure;
 mod stray_writers;
 mod streams;
+mod unattended;
 mod volume_fill;
 
 use std::{
@@ -92,6 +94,7 @@ pub(super) struct TaskContainer {
     completion_deadline: Cell<Option<Instant>>,
     target_wait: route_target::TargetWait,
     runs: runs::ContainerRuns,
+    early_checks: early_checks::EarlyChecks,
     last_hooks: hooks::LastHooks,
     requested_stop: shutdown::RequestedStop,
     /// Looks for the listeners of the process with this ID.
@@ -112,6 +115,7 @@ impl TaskContainer {
             completion_deadline: Cell::default(),
             target_wait: route_target::TargetWait::default(),
             runs: runs::ContainerRuns::new(&task),
+            early_checks: early_checks::EarlyChecks::default(),
             last_hooks: hooks::LastHooks::default(),
             requested_stop: shutdown::RequestedStop::default(),
             listener_search: RefCell::default(),
@@ -239,6 +243,7 @@ impl TaskContainer {
             Box::pin(self.claim_name(&container)).await;
             Box::pin(self.write_hosts(&id, &plan.body)).await?;
             self.overlays().set_name_sources(None).await;
+            Box::pin(self.plan_early_checks(&container)).await;
 
             let networks = self.join_networks(&id, &plan).await?;
             self.send_start(id, networks).await?;
@@ -303,6 +308,9 @@ impl TaskContainer {
         let NodeEngine { engine, networks, config, records, .. } = &*self.node;
         // If the removal fails, the agent has the rest removed as that of an unknown task.
         self.node.forget(&self.task.id);
+        if let Some(status) = self.container_status() {
+            self.node.health.forget_early_pass(&status.container_id);
+        }
 
         // First, because the engine may need long. A container that still runs keeps its mounts.
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
@@ -416,6 +424,7 @@ impl TaskContainer {
         };
         let Some(id) = id else { return Ok(None) };
         let container = ObservedContainer::look(&self.node.engine, &id).await?;
+        let container = container.map(|found| self.node.health.with_early_pass(found));
         if container.is_some() {
             self.observed.borrow_mut().clone_from(&container);
         }

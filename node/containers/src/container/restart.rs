@@ -132,6 +132,7 @@ impl TaskContainer {
             Box::pin(self.restore_surroundings(container, &plan)).await?;
         }
 
+        Box::pin(self.plan_early_checks(container)).await;
         self.guard.take();
         self.forget_process();
         self.overlays().set_name_sources(None).await;

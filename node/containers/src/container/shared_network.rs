@@ -37,7 +37,7 @@ impl TaskContainer {
 
         if let Some(id) = running.first().map(|owner| text(&owner["Id"]))
             && let Some(owner) = ObservedContainer::look(&self.node.engine, id).await?
-            && owner.phase == ContainerPhase::Running
+            && self.node.health.with_early_pass(owner).phase == ContainerPhase::Running
         {
             plan.body.host_config.get_or_insert_default().network_mode =
                 Some(format!("container:{id}"));

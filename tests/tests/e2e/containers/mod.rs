@@ -1,5 +1,6 @@
 //! Services whose tasks are containers in a real Docker Engine.
 
+mod early_checks;
 mod ends;
 mod exec;
 mod faults;

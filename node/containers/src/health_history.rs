@@ -1,0 +1,156 @@
+//! Remembers with which data each service has been healthy on this node, and which containers have passed an early check.
+//!
+//! A database that initialises passes its check too soon, so only a service that has been healthy with the same data is
+//! checked early. Forgetting is safe: a new daemon waits for the checks of the engine.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use time::OffsetDateTime;
+
+use crate::observed_container::{ContainerPhase, ObservedContainer};
+
+/// How many combinations of a service and its data are remembered.
+const ENTRIES_MAX: usize = 10_000;
+
+/// Tells a folder from a later one at the same path, which often gets the same inode.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FolderIdentity {
+    path: PathBuf,
+    inode: u64,
+    created: Option<SystemTime>,
+}
+
+/// The folder at each target of a container.
+type Folders = BTreeMap<String, FolderIdentity>;
+
+/// The writable folders of a container.
+#[derive(Debug, Default)]
+pub(crate) struct ContainerData {
+    folders: Folders,
+    /// The targets whose folders are not empty.
+    filled: BTreeSet<String>,
+}
+
+impl ContainerData {
+    /// Examines the source of each target. Returns `None` if this daemon cannot see one of them. It can block.
+    pub(crate) fn examine(sources: &BTreeMap<String, PathBuf>) -> Option<Self> {
+        let mut data = Self::default();
+        for (target, path) in sources {
+            let metadata = fs::metadata(path).ok()?;
+            // Sockets and files such as `/etc/hosts` are new for each task.
+            if !metadata.is_dir() {
+                continue;
+            }
+
+            let identity = FolderIdentity {
+                path: path.clone(),
+                inode: metadata.ino(),
+                created: metadata.created().ok(),
+            };
+            data.folders.insert(target.clone(), identity);
+            if has_content(path)? {
+                data.filled.insert(target.clone());
+            }
+        }
+        Some(data)
+    }
+}
+
+/// Entries such as `.gitkeep` outlast the deletion of a database.
+fn has_content(folder: &Path) -> Option<bool> {
+    let mut names = fs::read_dir(folder).ok()?.flatten().map(|entry| entry.file_name());
+    Some(names.any(|name| name != "lost+found" && !name.as_encoded_bytes().starts_with(b".")))
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HealthHistory {
+    /// The filled targets, by the ID of the service and its folders.
+    healthy: RefCell<BTreeMap<(String, Folders), BTreeSet<String>>>,
+    /// By the ID of a container, the start of the run that has passed an early check.
+    early_passes: RefCell<BTreeMap<String, Option<OffsetDateTime>>>,
+}
+
+impl HealthHistory {
+    pub(crate) fn record_healthy(&self, service_id: &str, data: ContainerData) {
+        let mut healthy = self.healthy.borrow_mut();
+        if healthy.len() >= ENTRIES_MAX {
+            healthy.clear();
+        }
+
+        healthy.insert((service_id.to_owned(), data.folders), data.filled);
+    }
+
+    /// Whether a service has been healthy with these folders, and none of them has been emptied since.
+    pub(crate) fn was_healthy(&self, service_id: &str, data: ContainerData) -> bool {
+        let key = (service_id.to_owned(), data.folders);
+        self.healthy.borrow().get(&key).is_some_and(|filled| filled.is_subset(&data.filled))
+    }
+
+    pub(crate) fn record_early_pass(&self, container: &ObservedContainer) {
+        self.early_passes
+            .borrow_mut()
+            .insert(container.status.container_id.clone(), container.started);
+    }
+
+    pub(crate) fn forget_early_pass(&self, container_id: &str) {
+        self.early_passes.borrow_mut().remove(container_id);
+    }
+
+    /// Completes what the engine has said, which knows only its own checks.
+    pub(crate) fn with_early_pass(&self, mut container: ObservedContainer) -> ObservedContainer {
+        let has_passed = self.early_passes.borrow().get(&container.status.container_id)
+            == Some(&container.started);
+        if has_passed && container.phase == ContainerPhase::Starting {
+            container.phase = ContainerPhase::Running;
+        }
+        container
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+
+    fn database() -> TempDir {
+        let folder = TempDir::new().unwrap();
+        fs::write(folder.path().join("rows"), "").unwrap();
+        fs::write(folder.path().join(".gitkeep"), "").unwrap();
+        folder
+    }
+
+    fn data(folder: &TempDir) -> ContainerData {
+        ContainerData::examine(&[("/data".to_owned(), folder.path().to_owned())].into()).unwrap()
+    }
+
+    #[test]
+    fn health_counts_only_for_the_same_service_and_folder() {
+        let folder = database();
+        let history = HealthHistory::default();
+
+        history.record_healthy("db", data(&folder));
+
+        assert!(history.was_healthy("db", data(&folder)));
+        assert!(!history.was_healthy("other", data(&folder)));
+        assert!(!history.was_healthy("db", data(&database())));
+    }
+
+    #[test]
+    fn emptied_folder_is_other_data() {
+        let folder = database();
+        let history = HealthHistory::default();
+        history.record_healthy("db", data(&folder));
+
+        fs::remove_file(folder.path().join("rows")).unwrap();
+
+        assert!(!history.was_healthy("db", data(&folder)));
+    }
+}

@@ -1,0 +1,31 @@
+//! The health checks that a node runs before the first one of the engine.
+
+use super::project_machine::Machine;
+use crate::volume_data::assert_has;
+
+/// Writes a service whose check fails for a second after each start. One failed check of the engine makes it unhealthy.
+fn write_service(machine: &Machine, interval: &str) {
+    machine.write_services(&format!(
+        "db: {{<<: *quick, volumes: [data:/data], \
+         command: sh -c 'echo >/data/rows; sleep 1; echo >/ready; exec sleep 1000', \
+         healthcheck: {{test: test -e /ready, interval: {interval}, retries: 1}}}}"
+    ));
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn service_is_checked_early_only_with_the_data_that_it_was_healthy_with() {
+    let machine = Machine::start();
+    write_service(&machine, "2s");
+    machine.run("up");
+
+    write_service(&machine, "1h");
+    machine.run("up --wait-timeout 60");
+    let container = machine.engine.inspect(&machine.container("db"));
+    assert_eq!(container["State"]["Health"]["Status"], "starting");
+
+    machine.shell("db", "busybox rm /data/rows");
+    let error =
+        machine.try_run("up --force-recreate --wait-timeout 12").expect_err("it waits an hour");
+    assert_has(&error, "timed out");
+}
