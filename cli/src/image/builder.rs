@@ -151,6 +151,11 @@ impl Builder {
         run(self.command().args(inspect).args(["--", image]))
     }
 
+    /// Gives the local image with an ID a further name.
+    pub(crate) fn tag(self, id: &str, name: &str) -> io::Result<()> {
+        run(self.command().args(["tag", "--", id.trim_start_matches("sha256:"), name])).map(drop)
+    }
+
     /// Pushes a local image to the registry in its name.
     pub(crate) fn push(self, image: &str, is_quiet: bool) -> io::Result<()> {
         let progress = if is_quiet { Stdio::null() } else { text::raw::stderr_for_child() };

@@ -35,6 +35,8 @@ pub(crate) struct ProjectImages<'p> {
     pub(super) built: BTreeMap<StoredName, BuiltImage>,
     /// For which platform this command has last built each local image, including those that are only contexts.
     local_platforms: BTreeMap<String, String>,
+    /// What this command has stored, by the ID and the platform of the local image.
+    pushed: BTreeMap<(String, String), StoredImage>,
     /// The images of the cluster that services have got.
     pub(super) used: Vec<StoredImage>,
     pub(super) findings: Vec<Finding>,
@@ -45,6 +47,7 @@ pub(super) struct BuiltImage {
     build: Build,
     platform: Platform,
     pub(super) stored: StoredImage,
+    local_id: String,
 }
 
 impl<'p> ProjectImages<'p> {
@@ -55,6 +58,7 @@ impl<'p> ProjectImages<'p> {
             is_dry,
             built: BTreeMap::new(),
             local_platforms: BTreeMap::new(),
+            pushed: BTreeMap::new(),
             used: Vec::new(),
             findings: Vec::new(),
         }
@@ -103,19 +107,15 @@ impl<'p> ProjectImages<'p> {
             let name = stored_name(&build.image);
             let platform = self.platform(spec);
 
-            let is_same =
-                |earlier: &&BuiltImage| earlier.build == *build && earlier.platform == platform;
-            let stored = match self.built.get(&name).filter(is_same) {
-                Some(earlier) => earlier.stored.clone(),
-                None => {
-                    let built =
-                        Box::pin(self.build_one(builder, build.clone(), platform.clone(), output));
-                    built.await.map_err(|error| place.diagnostic(error))?
-                }
-            };
+            let built = Box::pin(self.build_or_reuse(builder, build, &platform, output)).await;
+            let local_id = built.map_err(|error| place.diagnostic(error))?;
+            let pushed =
+                self.push_local(builder, name.name.clone(), local_id.clone(), platform.clone());
+            let stored = Box::pin(pushed).await.map_err(|error| place.diagnostic(error))?;
 
             self.assign(&stored, spec);
-            self.built.insert(name, BuiltImage { build: build.clone(), platform, stored });
+            self.built
+                .insert(name, BuiltImage { build: build.clone(), platform, stored, local_id });
         }
         Ok(())
     }
@@ -132,16 +132,39 @@ impl<'p> ProjectImages<'p> {
         suitable.find_map(platform_of).unwrap_or(self.pusher.platform.clone())
     }
 
+    /// Returns the ID of the local image for a build. One that differs from an earlier build only in its name is not repeated.
+    async fn build_or_reuse(
+        &mut self,
+        builder: Builder,
+        build: &Build,
+        platform: &Platform,
+        output: BuildOutput,
+    ) -> Result<String, Error> {
+        let is_same = |earlier: &&BuiltImage| {
+            let renamed = Build { image: build.image.clone(), ..earlier.build.clone() };
+            renamed == *build && earlier.platform == *platform
+        };
+        let Some(earlier) = self.built.values().find(is_same) else {
+            return self.build_one(builder, build.clone(), platform, output).await;
+        };
+
+        if earlier.build.image != build.image {
+            builder.tag(&earlier.local_id, &build.image).map_err(|error| {
+                Error::Failed(format!("cannot name the image {}: {error}", build.image))
+            })?;
+        }
+        Ok(earlier.local_id.clone())
+    }
+
     async fn build_one(
         &mut self,
         builder: Builder,
         build: Build,
-        platform: Platform,
+        platform: &Platform,
         output: BuildOutput,
-    ) -> Result<StoredImage, Error> {
-        let name = stored_name(&build.image).name;
+    ) -> Result<String, Error> {
         let target = if build.platform.is_empty() {
-            platform_name(&platform)
+            platform_name(platform)
         } else {
             build.platform.clone()
         };
@@ -154,9 +177,7 @@ impl<'p> ProjectImages<'p> {
                 .and_then(|()| builder.build(&build, &target, output));
             built.map_err(|error| Error::Failed(format!("the build has failed ({error})")))
         };
-        let id = blocking(build).await?;
-
-        Box::pin(self.push_local(builder, name, id, platform)).await
+        blocking(build).await
     }
 
     /// Returns the builds that must precede one, in their order, and notes them all as done.
@@ -181,6 +202,38 @@ impl<'p> ProjectImages<'p> {
         id: String,
         platform: Platform,
     ) -> Result<StoredImage, Error> {
+        let key = (id.clone(), platform_name(&platform));
+        match self.pushed.get(&key) {
+            Some(earlier) if earlier.name == name => return Ok(earlier.clone()),
+            // The cluster has the layers, so another name needs no export.
+            Some(earlier) if !self.is_dry => {
+                let renamed = StoredImage { name: name.clone(), ..earlier.clone() };
+                if let Some(stored) = self.commit_again(renamed).await {
+                    return Ok(stored);
+                }
+            }
+            Some(_) | None => {}
+        }
+
+        let stored = Box::pin(self.export_unless_known(builder, name, id, platform)).await?;
+        self.pushed.insert(key, stored.clone());
+        Ok(stored)
+    }
+
+    /// Stores an image without reading its layers. Returns `None` if the cluster has lost one.
+    async fn commit_again(&self, known: StoredImage) -> Option<StoredImage> {
+        let untagged = StoredImage { tags: Vec::new(), ..known };
+        let stored = self.client.images().commit_push(untagged).await.ok()?;
+        Some(stored.into_inner())
+    }
+
+    async fn export_unless_known(
+        &mut self,
+        builder: Builder,
+        name: String,
+        id: String,
+        platform: Platform,
+    ) -> Result<StoredImage, Error> {
         let saved_images = SavedImages::of_user();
         let known = match saved_images.as_ref().and_then(|saved| saved.blobs(&id, &platform)) {
             Some(blobs) => self.with_blobs(&name, &blobs),
@@ -188,12 +241,10 @@ impl<'p> ProjectImages<'p> {
             None => self.known(&name, &id).filter(|image| image.is_from_admin),
         };
 
-        // Saving reads all layers. The commit saves that work, and fails if the cluster has lost a layer.
-        if let Some(known) = known.filter(|_| !self.is_dry) {
-            let untagged = StoredImage { tags: Vec::new(), ..known };
-            if let Ok(stored) = self.client.images().commit_push(untagged).await {
-                return Ok(stored.into_inner());
-            }
+        if let Some(known) = known.filter(|_| !self.is_dry)
+            && let Some(stored) = self.commit_again(known).await
+        {
+            return Ok(stored);
         }
 
         let save = move || {

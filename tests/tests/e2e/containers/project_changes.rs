@@ -18,6 +18,7 @@ fn project_follows_the_changes_of_its_user() {
     replaced_folder_and_namesake_are_noticed(&machine);
     undone_scaling_is_reported(&machine);
     run_can_have_the_image_that_was_just_built(&machine);
+    equal_builds_are_built_and_sent_once(&machine);
     new_folder_belongs_to_the_user_of_the_container(&machine);
     rollback_names_the_folder_that_it_leaves(&machine);
     failed_update_is_tried_again(&machine);
@@ -112,6 +113,19 @@ fn run_can_have_the_image_that_was_just_built(machine: &Machine) {
 
     machine.write("app/schema", "third schema");
     assert_has(&machine.run("run --build web cat /schema"), "third schema");
+}
+
+fn equal_builds_are_built_and_sent_once(machine: &Machine) {
+    machine
+        .write("twins.yml", "{name: twins, services: {web: {build: app}, worker: {build: app}}}");
+
+    let said = machine.run("-f twins.yml create");
+
+    assert_eq!(said.matches("Building twins-").count(), 1, "{said}");
+    assert_eq!(said.matches("Pushed twins-").count(), 1, "{said}");
+    assert_has(&machine.run("image ls"), "twins-worker");
+    assert_has(&machine.engine.docker("image ls"), "twins-worker");
+    machine.run("-f twins.yml down");
 }
 
 fn undone_scaling_is_reported(machine: &Machine) {
