@@ -17,6 +17,7 @@ pub mod image;
 pub mod json;
 pub mod listing;
 pub mod logs;
+pub mod pace;
 pub mod payload;
 pub mod plans;
 mod remote;

@@ -23,9 +23,13 @@ use protocol::{
 use swarm_client::{
     Client, Error,
     object::task::{created, state},
+    pace::poll_pause,
     retry::retry_on_conflict,
 };
-use tokio::{signal::unix::SignalKind, time::sleep};
+use tokio::{
+    signal::unix::SignalKind,
+    time::{Instant, sleep},
+};
 
 use super::run_output::{self, ShownOutput};
 use crate::{
@@ -43,8 +47,6 @@ const FAILURE_EXIT_CODES: RangeInclusive<i32> = 1..=255;
 
 /// The exit codes of a container whose program cannot be found or started.
 const NOT_STARTED_CODES: RangeInclusive<i32> = 126..=128;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args, Default)]
 #[command(
@@ -233,7 +235,9 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
     let mut followed_tasks = BTreeSet::new();
     let mut output_defect = None;
     let mut shown_reasons = BTreeSet::new();
+    let began = Instant::now();
     loop {
+        let poll_began = Instant::now();
         let run = read_run(client, started).await?;
         let tasks = client
             .until_answered(async |client| tasks_of(client, &started.job_id, run.number).await)
@@ -261,14 +265,16 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
                 (code, _) => Ok(code),
             };
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(poll_pause(began.elapsed(), poll_began.elapsed())).await;
     }
 }
 
 /// Waits until the command of a run has started, so that the next command of a script finds it.
 async fn await_start(client: &mut Client, started: &StartedRun) -> Result<(), Error> {
     let mut shown_reasons = BTreeSet::new();
+    let began = Instant::now();
     loop {
+        let poll_began = Instant::now();
         let run = read_run(client, started).await?;
         let tasks = tasks_of(client, &started.job_id, run.number).await?;
         if tasks.iter().any(|task| state(task) == TaskState::Running) {
@@ -284,7 +290,7 @@ async fn await_start(client: &mut Client, started: &StartedRun) -> Result<(), Er
         }
 
         text::findings::print(&new_waits(&tasks, StreamFlags::default(), &mut shown_reasons));
-        sleep(POLL_INTERVAL).await;
+        sleep(poll_pause(began.elapsed(), poll_began.elapsed())).await;
     }
 }
 

@@ -13,6 +13,7 @@ use protocol::{
 use swarm_client::{
     Client, Error, convergence,
     object::{service::name, task::state},
+    pace::poll_pause,
     payload::{PayloadKind, versions},
 };
 use tokio::time::{Instant, sleep};
@@ -239,7 +240,7 @@ pub(super) async fn await_stopped_within(
                 "task {id} has not stopped within {seconds} s: check its node {node}"
             )));
         }
-        sleep(POLL_INTERVAL.max(poll_start.elapsed())).await;
+        sleep(poll_pause(start.elapsed(), poll_start.elapsed())).await;
     }
 }
 

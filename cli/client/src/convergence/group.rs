@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use rollout::convergence::{ServiceWait, Slot, Stage, Step};
 use tokio::time::{Instant, sleep};
 
-use super::{REQUEST_INTERVAL, poll::ServicePoller};
-use crate::{connect::Client, error::Error};
+use super::poll::ServicePoller;
+use crate::{connect::Client, error::Error, pace::poll_pause};
 
 /// The wait for one service, and the poller that feeds it.
 struct AwaitedService {
@@ -92,8 +92,7 @@ impl ServiceWaits {
             }
         }
 
-        // Polls of many services are expensive for the manager, so the pause lasts at least as long.
-        self.next_poll = Instant::now() + REQUEST_INTERVAL.max(begin.elapsed());
+        self.next_poll = Instant::now() + poll_pause(self.start.elapsed(), begin.elapsed());
         outcome
     }
 
