@@ -7,7 +7,6 @@ use std::{
     io::{self, IsTerminal},
     ops::RangeInclusive,
     process,
-    time::Duration,
 };
 
 use clap::Args;
