@@ -84,6 +84,8 @@ pub(super) struct RolloutView {
     shown: BTreeSet<String>,
     waits: ServiceWaits,
     bars: ServiceBars,
+    /// Whether the user has yet to be told that the new version serves.
+    announces_serving: bool,
     /// Whether this process writes the services, so that the rollout ends with it.
     is_local: bool,
     /// During an automatic rollback, the beginning of the final error, which says why the revision has failed.
@@ -118,6 +120,7 @@ impl RolloutView {
             shown: BTreeSet::new(),
             waits: ServiceWaits::default(),
             bars: ServiceBars::new(manner.quiet),
+            announces_serving: !manner.quiet && manner.format != Format::Json,
             is_local: false,
             failure: None,
             findings: Vec::new(),
@@ -317,10 +320,25 @@ impl RolloutView {
             if self.waits.status().is_some() {
                 // These waits only feed the bars. The leader decides whether a service has failed.
                 self.waits.poll(client).await.ok();
+                if newest.is_written {
+                    self.announce_serving();
+                }
                 self.bars.draw(&self.waits);
             }
             stack =
                 client.until_answered(async |client| read_stack(client, &self.stack).await).await?;
+        }
+    }
+
+    /// Says once that an update has arrived, because its monitor period would look like an outage.
+    fn announce_serving(&mut self) {
+        let is_update =
+            self.failure.is_none() && self.steps.iter().any(|step| step.action() == Action::Update);
+
+        if self.announces_serving && is_update && self.waits.is_only_monitoring() {
+            self.announces_serving = false;
+            self.bars.erase();
+            text::report_line("The new version is serving; checking that it stays up");
         }
     }
 

@@ -53,6 +53,12 @@ impl ServiceWaits {
         Some(format!("{name}: {}", service.wait.status))
     }
 
+    /// Whether all tasks run, and the waits only go on to see whether they stay up.
+    pub fn is_only_monitoring(&self) -> bool {
+        let mut pending = self.waits.values().filter(|service| service.is_pending()).peekable();
+        pending.peek().is_some() && pending.all(|service| service.wait.reached == Stage::Running)
+    }
+
     /// Polls until every service has reached its goal. Fails if one cannot.
     pub async fn finish(&mut self, client: &mut Client) -> Result<(), Error> {
         while self.status().is_some() {
