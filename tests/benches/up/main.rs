@@ -1,12 +1,13 @@
 //! Compares `swarmctl up` on three hosts with `docker-compose up` on one, and pushes a large image.
 //! `cargo bench -p tests --bench up` prints the figures, or those of the parts that its arguments
-//! name: `edit`, `unchanged` and `large`. It needs root, Docker Engine and `docker-compose`.
+//! name: `daily`, `edit`, `unchanged` and `large`. It needs root, Docker Engine and `docker-compose`.
 
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
 mod common;
+mod daily;
 #[path = "../network/hosts.rs"]
 #[expect(dead_code, reason = "it enters no container")]
 mod hosts;
@@ -25,7 +26,7 @@ use std::{
 use common::binary;
 use hosts::{Hosts, IMAGE};
 
-const PARTS: [&str; 3] = ["edit", "unchanged", "large"];
+const PARTS: [&str; 4] = ["daily", "edit", "unchanged", "large"];
 
 const NODES: usize = 3;
 const ROUNDS: usize = 5;
@@ -122,7 +123,10 @@ fn compare(what: &str, time: impl Fn(&Tool) -> f64) {
     // The first round does not count, because it also builds and distributes the large layer.
     measure_round();
 
-    let mut rounds = Vec::from_iter((0..ROUNDS).map(|_| measure_round()));
+    print_median(what, (0..ROUNDS).map(|_| measure_round()).collect());
+}
+
+fn print_median(what: &str, mut rounds: Vec<Round>) {
     rounds.sort_by(|one, other| one.ratio().total_cmp(&other.ratio()));
     let median = &rounds[ROUNDS / 2];
     println!(
@@ -146,7 +150,7 @@ fn compare_unchanged(hosts: &Hosts) {
             hosts,
             tool.builder,
             folder,
-            "head -c 1G /dev/zero >base; docker build -q -t base .; rm base",
+            "head -c 1G /dev/urandom >base; docker build -q -t base .; rm base",
         );
     }
     fs::write(folder.join("Dockerfile"), "FROM base\nENV LINE=1").expect("a file");
@@ -192,6 +196,13 @@ fn main() {
     let parts = Vec::from_iter(env::args().skip(1).filter(|word| word != "--bench"));
     assert!(parts.iter().all(|part| PARTS.contains(&part.as_str())), "the parts are {PARTS:?}");
     let is_wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
+
+    if is_wanted("daily") {
+        daily::compare_steps();
+    }
+    if parts == ["daily"] {
+        return;
+    }
 
     let hosts = Hosts::start(NODES);
     let folder = tempfile::tempdir().expect("a folder");
