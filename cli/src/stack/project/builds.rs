@@ -141,7 +141,8 @@ impl<'p> ProjectImages<'p> {
         output: BuildOutput,
     ) -> Result<String, Error> {
         let is_same = |earlier: &&BuiltImage| {
-            let renamed = Build { image: build.image.clone(), ..earlier.build.clone() };
+            let mut renamed = earlier.build.clone();
+            renamed.image.clone_from(&build.image);
             renamed == *build && earlier.platform == *platform
         };
         let Some(earlier) = self.built.values().find(is_same) else {
