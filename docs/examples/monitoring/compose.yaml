@@ -1,4 +1,5 @@
 # Prometheus and Alertmanager for the nodes and services of this cluster. See docs/operate/alerts.md.
+# Deploy it with `swarmctl up --send-files`, so that any node can run it.
 name: monitoring
 
 services:
