@@ -43,7 +43,7 @@ fn alert_about_an_unreachable_node_is_delivered() {
     write_projects(&folder);
     let run = |line: &str| run_in(&folder, manager, line);
 
-    run("up -d --resolve-image never").expect("the example is valid");
+    run("up -d --send-files --resolve-image never").expect("the example is valid");
     run("-p shop -f shop.yaml up -d --resolve-image never").expect("the application is valid");
     eventually("the metrics of three nodes and two replicas", || {
         let targets = run("exec prometheus promtool query instant http://localhost:9090 up")?;
