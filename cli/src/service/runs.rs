@@ -234,7 +234,7 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
     let mut followed_tasks = BTreeSet::new();
     let mut output_defect = None;
     let mut shown_reasons = BTreeSet::new();
-    let began = Instant::now();
+    let mut began = Instant::now();
     loop {
         let poll_began = Instant::now();
         let run = read_run(client, started).await?;
@@ -253,6 +253,8 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
             if let ShownOutput::Unreliable(defect) = shown {
                 output_defect = Some(defect);
             }
+            // The end of the run is near now.
+            began = Instant::now();
             continue;
         }
 
