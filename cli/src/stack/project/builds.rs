@@ -154,6 +154,9 @@ impl<'p> ProjectImages<'p> {
                 Error::Failed(format!("cannot name the image {}: {error}", build.image))
             })?;
         }
+        if let Some(target) = self.local_platforms.get(&earlier.build.image).cloned() {
+            self.local_platforms.insert(build.image.clone(), target);
+        }
         Ok(earlier.local_id.clone())
     }
 
