@@ -66,22 +66,29 @@ impl TaskContainer {
         {
             sleep(PAUSE_MIN.max(since.elapsed() / PAUSE_DIVISOR)).await;
 
+            // The engine cannot end a command. So none follows one that hangs, or that this future abandons.
+            self.early_checks.since.take();
             let began = Instant::now();
             let config = ExecConfig { cmd: Some(check.command.clone()), ..ExecConfig::default() };
             let run = run_unattended(&self.node.engine, &container.status.container_id, config);
             match timeout(check.timeout, run).await {
                 Ok(Ok(())) => return self.node.health.record_early_pass(container),
-                Ok(Err(_)) => sleep(began.elapsed()).await,
-                // The engine cannot end the command, so further ones would pile up.
-                Err(_) => self.early_checks.since.set(None),
+                Ok(Err(_)) => self.early_checks.since.set(Some(since)),
+                Err(_) => break,
             }
+            sleep(began.elapsed()).await;
         }
         pending().await
     }
 
+    /// Returns `None` for a container that is never checked early.
     async fn examine_data(&self, container: &ObservedContainer) -> Option<ContainerData> {
         let check = container.check.as_ref()?;
-        if !self.is_of_project() || check.has_data_in_memory {
+        let requested = self.task.container()?.healthcheck.as_ref();
+        let has_own_pace = requested.is_some_and(|requested| requested.start_interval.is_some());
+
+        let is_left_to_engine = has_own_pace || check.has_data_in_memory || check.is_behind_traefik;
+        if !self.is_of_project() || is_left_to_engine {
             return None;
         }
 
