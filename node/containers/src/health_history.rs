@@ -19,6 +19,10 @@ use crate::observed_container::{ContainerPhase, ObservedContainer};
 /// How many combinations of a service and its data are remembered.
 const ENTRIES_MAX: usize = 10_000;
 
+/// How far below a mount, and in how many folders of each level, files are looked for.
+const DEPTH_MAX: usize = 3;
+const SUBFOLDERS_MAX: usize = 8;
+
 /// Tells a folder from a later one at the same path, which often gets the same inode.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct FolderIdentity {
@@ -34,8 +38,8 @@ type Folders = BTreeMap<String, FolderIdentity>;
 #[derive(Debug, Default)]
 pub(crate) struct ContainerData {
     folders: Folders,
-    /// The targets whose folders are not empty.
-    filled: BTreeSet<String>,
+    /// The topmost folders with files.
+    filled: BTreeSet<PathBuf>,
 }
 
 impl ContainerData {
@@ -49,30 +53,40 @@ impl ContainerData {
                 continue;
             }
 
+            fs::read_dir(path).ok()?;
             let identity = FolderIdentity {
                 path: path.clone(),
                 inode: metadata.ino(),
                 created: metadata.created().ok(),
             };
             data.folders.insert(target.clone(), identity);
-            if has_content(path)? {
-                data.filled.insert(target.clone());
-            }
+            data.filled.extend(filled_folders(path, DEPTH_MAX));
         }
         Some(data)
     }
 }
 
-/// Entries such as `.gitkeep` outlast the deletion of a database.
-fn has_content(folder: &Path) -> Option<bool> {
-    let mut names = fs::read_dir(folder).ok()?.flatten().map(|entry| entry.file_name());
-    Some(names.any(|name| name != "lost+found" && !name.as_encoded_bytes().starts_with(b".")))
+/// Returns the topmost folders with files. A database may be in a subfolder, which outlasts its deletion, as `.gitkeep` does.
+fn filled_folders(folder: &Path, depth: usize) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+
+    let mut subfolders = Vec::new();
+    for entry in visible {
+        let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
+        if !is_folder || depth == 0 || subfolders.len() == SUBFOLDERS_MAX {
+            return vec![folder.to_owned()];
+        }
+        subfolders.push(entry.path());
+    }
+
+    subfolders.iter().flat_map(|subfolder| filled_folders(subfolder, depth - 1)).collect()
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct HealthHistory {
-    /// The filled targets, by the ID of the service and its folders.
-    healthy: RefCell<BTreeMap<(String, Folders), BTreeSet<String>>>,
+    /// The filled folders, by the ID of the service and its folders.
+    healthy: RefCell<BTreeMap<(String, Folders), BTreeSet<PathBuf>>>,
     /// By the ID of a container, the start of the run that has passed an early check.
     early_passes: RefCell<BTreeMap<String, Option<OffsetDateTime>>>,
 }
@@ -87,10 +101,17 @@ impl HealthHistory {
         healthy.insert((service_id.to_owned(), data.folders), data.filled);
     }
 
-    /// Whether a service has been healthy with these folders, and none of them has been emptied since.
+    /// Whether a service has been healthy with these folders, and none of them has been emptied since. Emptied folders
+    /// are forgotten, because a failed initialisation can fill them again.
     pub(crate) fn was_healthy(&self, service_id: &str, data: ContainerData) -> bool {
         let key = (service_id.to_owned(), data.folders);
-        self.healthy.borrow().get(&key).is_some_and(|filled| filled.is_subset(&data.filled))
+        let mut healthy = self.healthy.borrow_mut();
+
+        let is_same = healthy.get(&key).is_some_and(|filled| filled.is_subset(&data.filled));
+        if !is_same {
+            healthy.remove(&key);
+        }
+        is_same
     }
 
     pub(crate) fn record_early_pass(&self, container: &ObservedContainer) {
@@ -122,8 +143,9 @@ mod tests {
 
     fn database() -> TempDir {
         let folder = TempDir::new().unwrap();
-        fs::write(folder.path().join("rows"), "").unwrap();
-        fs::write(folder.path().join(".gitkeep"), "").unwrap();
+        fs::create_dir(folder.path().join("pg")).unwrap();
+        fs::write(folder.path().join("pg/rows"), "").unwrap();
+        fs::write(folder.path().join("pg/.gitkeep"), "").unwrap();
         folder
     }
 
@@ -149,8 +171,11 @@ mod tests {
         let history = HealthHistory::default();
         history.record_healthy("db", data(&folder));
 
-        fs::remove_file(folder.path().join("rows")).unwrap();
+        fs::remove_file(folder.path().join("pg/rows")).unwrap();
 
+        assert!(!history.was_healthy("db", data(&folder)));
+
+        fs::write(folder.path().join("pg/rows"), "").unwrap();
         assert!(!history.was_healthy("db", data(&folder)));
     }
 }
