@@ -25,6 +25,8 @@ pub(crate) struct ObservedCheck {
     pub(crate) data_sources: BTreeMap<String, PathBuf>,
     /// Whether a tmpfs may hold data, which each start then initialises again.
     pub(crate) has_data_in_memory: bool,
+    /// Whether it has labels for Traefik, which sends no requests until the engine itself calls it healthy.
+    pub(crate) is_behind_traefik: bool,
 }
 
 impl ObservedCheck {
@@ -42,7 +44,9 @@ impl ObservedCheck {
             if mount["Type"] == "tmpfs" {
                 in_memory.push(target);
             } else {
-                data_sources.insert(target.to_owned(), text(&mount["Source"]).into());
+                let mut source = PathBuf::from(text(&mount["Source"]));
+                source.extend(Path::new(subpath(container, target)));
+                data_sources.insert(target.to_owned(), source);
             }
         }
 
@@ -51,6 +55,7 @@ impl ObservedCheck {
             timeout: nanoseconds.map_or(DEFAULT_TIMEOUT, Duration::from_nanos),
             data_sources,
             has_data_in_memory: !in_memory.into_iter().all(is_scratch),
+            is_behind_traefik: keys(&config["Labels"]).any(|key| key.starts_with("traefik.")),
         })
     }
 }
@@ -66,6 +71,12 @@ fn command(config: &Value) -> Option<Vec<String>> {
         _ => return None,
     };
     Some(interpreter.into_iter().chain(test).map(str::to_owned).collect())
+}
+
+fn subpath<'c>(container: &'c Value, target: &str) -> &'c str {
+    let requested =
+        items(&container["HostConfig"]["Mounts"]).find(|mount| mount["Target"] == target);
+    requested.map_or("", |mount| text(&mount["VolumeOptions"]["Subpath"]))
 }
 
 fn is_scratch(target: &str) -> bool {
