@@ -21,8 +21,9 @@ use crate::{
 const COMPOSE_HOST: usize = 1;
 const VISITOR_HOST: usize = 2;
 
-/// The pause between two requests to the site, and the time that each may take.
+/// The pause between two requests to the site, and the time that each may take to connect.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+const READ_TIMEOUT: Duration = Duration::from_millis(200);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The pause before each step, in which the previous one ends its work in the background.
@@ -63,6 +64,9 @@ pub(crate) fn compare_steps() {
         for ((_, step), of_step) in STEPS.iter().zip(&mut rounds) {
             of_step.push(Round { ours: ours.take(*step), compose: compose.take(*step) });
         }
+
+        ours.time("down --volumes --yes");
+        compose.time("down --volumes");
     }
 
     for ((name, _), of_step) in STEPS.iter().zip(rounds) {
@@ -125,7 +129,7 @@ impl Server<'_> {
     fn page(&self) -> io::Result<String> {
         let ip = self.hosts.network.host(self.host).parse().expect("an address");
         let mut site = TcpStream::connect_timeout(&SocketAddr::new(ip, 8080), PROBE_INTERVAL)?;
-        site.set_read_timeout(Some(PROBE_INTERVAL))?;
+        site.set_read_timeout(Some(READ_TIMEOUT))?;
         site.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
 
         let mut page = String::new();
