@@ -24,6 +24,12 @@ fn service_is_checked_early_only_with_the_data_that_it_was_healthy_with() {
     let container = machine.engine.inspect(&machine.container("db"));
     assert_eq!(container["State"]["Health"]["Status"], "starting");
 
+    machine.write("traefik.yml", "services: {db: {labels: [traefik.enable=true]}}");
+    let error = machine
+        .try_run("-f compose.yml -f traefik.yml up --wait-timeout 10")
+        .expect_err("Traefik would not use it yet");
+    assert_has(&error, "timed out");
+
     machine.shell("db", "busybox rm /data/rows");
     let error =
         machine.try_run("up --force-recreate --wait-timeout 12").expect_err("it waits an hour");
