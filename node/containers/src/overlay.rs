@@ -199,11 +199,24 @@ impl TaskOverlays<'_> {
         }
     }
 
-    /// Waits until a container has no connections and gets no new ones, for its grace period at most.
+    /// Waits until the clients of a container have gone to other tasks, if there are any, for its grace period at most.
     pub(super) async fn drain(&self, container: &ObservedContainer) {
-        if let Some((network, ..)) = self.running(container) {
-            network.drain(&self.task.id, container.grace_period).await;
+        let Some((network, ..)) = self.running(container) else { return };
+        let task_id = &self.task.id;
+
+        let aliases = Vec::from_iter(
+            self.task.networks.iter().flat_map(|attachment| attachment.aliases.clone()),
+        );
+
+        // The clients of a service's last task fail with or without its withdrawal, unless the proxy holds their requests.
+        let is_proxied = self.task.spec.as_ref().is_some_and(wire::TaskSpec::is_proxied_container);
+        tokio::select! {
+            biased;
+            () = network.await_withdrawal(task_id) => {}
+            () = network.await_end_of_service(task_id, &aliases), if !is_proxied => {}
         }
+
+        network.drain(task_id, container.grace_period).await;
     }
 }
 

@@ -35,7 +35,7 @@ use crate::{
         namespace::within,
         router::{self, boot_id, link_alias, link_name},
     },
-    logic::{container::ContainerSetup, router::has_outage},
+    logic::{container::ContainerSetup, router::has_outage, withdrawal::is_last_to_leave},
     machine::NameSources,
     peer_watch::watch_peers,
     programmer::{Config, LeaveMachine, NetworkProgrammer, SharedNetwork, blocking},
@@ -399,18 +399,31 @@ impl NodeNetwork {
     /// Takes a task out of its pools although the task should run, and waits for the other machines.
     pub async fn withdraw(&self, task_id: &str) {
         self.stop_traffic(task_id);
-        self.drain(task_id, Duration::ZERO).await;
+        self.await_withdrawal(task_id).await;
     }
 
-    /// Waits until no machine gives a task new connections, and then for the end of its open ones,
-    /// for `limit` at most. It waits for open connections only while another task serves, because
-    /// waiting would otherwise lengthen an outage.
-    pub async fn drain(&self, task_id: &str, limit: Duration) {
+    /// Waits until no machine gives a task new connections.
+    pub async fn await_withdrawal(&self, task_id: &str) {
         let mut applied = self.shared.applied.subscribe();
         let is_drained = |applied: &AppliedNetworks| {
             endpoints(applied, task_id).all(|endpoint| endpoint.state() == State::Drained)
         };
         timeout(stop::WITHDRAWAL_TIMEOUT, applied.wait_for(is_drained)).await.ok();
+    }
+
+    /// Waits until the leader says that no task takes the new clients of a task with these aliases.
+    pub async fn await_end_of_service(&self, task_id: &str, aliases: &[String]) {
+        let has_ended = |wanted: &WantedNetworks| match wanted {
+            WantedNetworks::Known(networks) => is_last_to_leave(networks, task_id, aliases),
+            WantedNetworks::Unknown | WantedNetworks::Unsupported => false,
+        };
+        self.shared.wanted.subscribe().wait_for(has_ended).await.ok();
+    }
+
+    /// Waits for the end of a task's open connections, for `limit` at most. It waits only while another task
+    /// serves, because waiting would otherwise lengthen an outage.
+    pub async fn drain(&self, task_id: &str, limit: Duration) {
+        let applied = self.shared.applied.subscribe();
 
         let is_service_down = |applied: &AppliedNetworks| {
             applied

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::swarm::{NetworkUpdate, overlay_endpoint::State};
+use protocol::swarm::{NetworkUpdate, Overlay, OverlayEndpoint, overlay_endpoint::State};
 
 /// After how many missed pings in a row a machine is unreachable, and after how many answers it is back.
 const MISSES_MAX: u32 = 5;
@@ -61,6 +61,31 @@ pub(crate) fn unreachable_tasks(
     dispensable.map(|(id, _)| id.clone()).collect()
 }
 
+/// Whether neither a task nor any other takes its new clients. Another service may share one of its `aliases`.
+pub(crate) fn is_last_to_leave(
+    networks: &NetworkUpdate,
+    task_id: &str,
+    aliases: &[String],
+) -> bool {
+    networks.networks.values().all(|overlay| match overlay.endpoints.get(task_id) {
+        Some(own) => !has_task_for_clients(overlay, &own.service_id, aliases),
+        None => true,
+    })
+}
+
+fn has_task_for_clients(overlay: &Overlay, service_id: &str, aliases: &[String]) -> bool {
+    let shares_alias = |task: &OverlayEndpoint| {
+        let service = overlay.services.get(&task.service_id);
+        service.is_some_and(|service| service.names.iter().any(|name| aliases.contains(name)))
+    };
+
+    let mut available = overlay
+        .endpoints
+        .values()
+        .filter(|task| task.state() == State::Serving || task.is_fallback);
+    available.any(|task| task.service_id == service_id || shares_alias(task))
+}
+
 /// Gives a task no new connections. It does not become `Drained`, because only the leader knows
 /// whether the other machines have followed.
 pub(crate) fn withdraw(networks: &mut NetworkUpdate, task_id: &str) {
@@ -75,7 +100,7 @@ pub(crate) fn withdraw(networks: &mut NetworkUpdate, task_id: &str) {
 
 #[cfg(test)]
 mod tests {
-    use protocol::swarm::{Overlay, OverlayEndpoint};
+    use protocol::swarm::OverlayService;
 
     use super::*;
 
@@ -128,5 +153,41 @@ mod tests {
 
         assert_eq!(unreachable_tasks(&update, &[], |host| host == 2), ["web.2".into()].into());
         assert_eq!(unreachable_tasks(&update, &["web.1".into()], |host| host == 2), [].into());
+    }
+
+    fn task_of(service: &str, state: State) -> OverlayEndpoint {
+        OverlayEndpoint { service_id: service.into(), state: state.into(), ..Default::default() }
+    }
+
+    /// Asks about a task of the removed service `blue`, which shares its alias with `green`.
+    fn is_last_beside(own: State, other: OverlayEndpoint) -> bool {
+        let aliases = ["web".to_owned()];
+        let green = OverlayService { names: aliases.to_vec(), ..Default::default() };
+        let overlay = Overlay {
+            endpoints: [("own".into(), task_of("blue", own)), ("other".into(), other)].into(),
+            services: [("green".into(), green)].into(),
+            ..Default::default()
+        };
+
+        let update =
+            NetworkUpdate { networks: [("n".into(), overlay)].into(), ..Default::default() };
+        is_last_to_leave(&update, "own", &aliases)
+    }
+
+    #[test]
+    fn task_is_the_last_to_leave_if_its_clients_have_no_other() {
+        assert!(is_last_beside(State::Draining, task_of("blue", State::Routed)));
+        assert!(is_last_beside(State::Draining, task_of("blue", State::Draining)));
+        assert!(is_last_beside(State::Draining, task_of("db", State::Serving)));
+    }
+
+    #[test]
+    fn task_is_not_the_last_to_leave_while_any_takes_its_clients() {
+        let starting = OverlayEndpoint { is_fallback: true, ..task_of("blue", State::Routed) };
+
+        assert!(!is_last_beside(State::Serving, task_of("blue", State::Routed)));
+        assert!(!is_last_beside(State::Draining, task_of("blue", State::Serving)));
+        assert!(!is_last_beside(State::Draining, task_of("green", State::Serving)));
+        assert!(!is_last_beside(State::Draining, starting));
     }
 }
