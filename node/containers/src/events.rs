@@ -97,6 +97,22 @@ impl ContainerEvents {
         EventSubscription { events: self.clone(), container: container.to_owned(), changes }
     }
 
+    /// Subscribes for a caller that is about to inspect the container, and so needs only later changes.
+    /// Returns `None` unless the stream is open.
+    pub(super) fn subscribe_before_look(
+        self: &Rc<Self>,
+        container: &str,
+    ) -> Option<EventSubscription> {
+        // Without subscriptions, the reader has stopped, and `is_open` is outdated.
+        if !self.is_open.get() || self.subscribed.borrow().is_empty() {
+            return None;
+        }
+
+        let mut subscription = self.subscribe(container);
+        subscription.changes.mark_unchanged();
+        Some(subscription)
+    }
+
     /// Reads events until the task is aborted.
     async fn read(self: Rc<Self>) {
         let mut failures = 0_u32;
@@ -193,8 +209,8 @@ impl EventSubscription {
     }
 
     /// Waits until the container may have changed since the last call: an event named it, or the
-    /// stream was interrupted and is back. The first call returns when the engine is reachable, and
-    /// the caller then misses no later change. Can be cancelled.
+    /// stream was interrupted and is back. After `subscribe`, the first call returns when the engine is
+    /// reachable, and the caller then misses no later change. Can be cancelled.
     pub(super) async fn changed(&mut self) {
         self.changes.changed().await.expect("the sender stays while there are subscriptions");
     }

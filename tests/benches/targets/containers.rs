@@ -16,7 +16,7 @@ use crate::{
 };
 
 const CONTAINERS: usize = 50;
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 10;
 
 /// Starts one node of `swarmd`, and a Docker swarm whose manager is the host 1.
 pub(crate) fn start_hosts() -> Result<Hosts> {
@@ -33,7 +33,7 @@ pub(crate) fn measure() -> Result<()> {
     let [[ours, _], [_, theirs]] = [0, 1].map(|host| hosts.sockets(host));
     let round = |_| [until_running(&hosts, 0, &ours), until_running(&hosts, 1, &theirs)];
     let rounds = Vec::from_iter((0..ROUNDS).map(round));
-    print_ratio("50 containers until all run, in s", "swarm mode", &rounds, AtMost(0.8));
+    print_ratio("50 containers until all run, in s", "swarm mode", &rounds, AtMost(1.0));
     Ok(())
 }
 

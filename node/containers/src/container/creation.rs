@@ -51,9 +51,12 @@ impl TaskContainer {
         Box::pin(self.node.log_rotation.apply(&mut body)).await?;
 
         let options = CreateContainerOptionsBuilder::new().name(&plan.name).build();
+        let created_id = self.created_id.clone();
         let create = move |docker: Docker| async move {
             let created = docker.create_container(Some(options), *body).await;
             drop(networks);
+            let id = created.as_ref().ok().map(|answer| answer.id.clone());
+            created_id.set(id.filter(|id| !id.is_empty()));
             accepted(created)
         };
         self.unfinished.send(&self.node.engine, create).await

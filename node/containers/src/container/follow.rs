@@ -24,7 +24,10 @@ const ENGINE_STOPPED: &str = "task: interrupted by a stop of its Docker engine";
 impl TaskContainer {
     /// Waits until the container has ended or, if `until_running`, until it runs and is ready.
     pub(super) async fn follow(&self, until_running: bool) -> Result<(), ExecutorError> {
-        let mut events = None;
+        let known = self.container_status();
+        let mut events =
+            known.and_then(|status| self.node.events.subscribe_before_look(&status.container_id));
+
         loop {
             let container = self.look().await?.ok_or_else(destroyed)?;
             if Box::pin(self.observe_run(&container)).await? == RunOrigin::Outside {

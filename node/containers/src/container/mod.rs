@@ -13,6 +13,7 @@ mod liveness;
 mod mount_sources;
 mod name_files;
 mod operations;
+mod preparation;
 mod project_volumes;
 mod restart;
 mod route_target;
@@ -33,16 +34,14 @@ use std::{
 };
 
 use actors_agent::agent::traits::{ExecutorError, LogLine, LogOptions, Payloads};
-use bollard::Docker;
 use futures_util::stream::LocalBoxStream;
 use network::GATEWAY;
 use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
-use protocol::{cluster_image, wire};
+use protocol::wire;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 use super::{
     NodeEngine,
-    answers::accepted,
     api_socket::SocketMount,
     cdi,
     cleanup::{containers_of_task, remove_container},
@@ -51,14 +50,13 @@ use super::{
     devices::pass_block_volumes,
     engine::EngineError,
     events::EventSubscription,
-    images::is_present,
     logs::read_logs,
     observed_container::{ContainerPhase, ObservedContainer},
     overlay::TaskOverlays,
     packed_files,
-    plan::{ContainerPlan, Routers, container_plan, payload_mounts},
+    plan::{ContainerPlan, Routers, container_plan},
     stop_guard::StopGuard,
-    unfinished_request::{CHANGE_TIMEOUT, UnfinishedRequest},
+    unfinished_request::UnfinishedRequest,
 };
 
 pub use self::mount_sources::create_folder;
@@ -70,12 +68,14 @@ pub(super) struct TaskContainer {
     payloads: Payloads,
     /// The container at the last look.
     observed: RefCell<Option<ObservedContainer>>,
+    /// The ID that the engine has given to the container, until the first look.
+    created_id: Rc<Cell<Option<String>>>,
     /// Whether a look has found that the container has started. Followed logs wait for it.
     has_started: watch::Sender<bool>,
     unfinished: UnfinishedRequest,
     /// Whether a shutdown has waited for the connections.
     is_drained: Cell<bool>,
-    /// Whether `pull` has succeeded.
+    /// Whether `pull` has succeeded, and the engine has not missed the image since.
     is_pulled: Cell<bool>,
     /// How the engine confines the container, once a step has asked.
     confinement: RefCell<Option<Confinement>>,
@@ -111,6 +111,7 @@ impl TaskContainer {
         Self {
             process: watch::Sender::new(process),
             history: RefCell::default(),
+            created_id: Rc::default(),
             folder_remarks: RefCell::default(),
             completion_deadline: Cell::default(),
             target_wait: route_target::TargetWait::default(),
@@ -146,74 +147,6 @@ impl TaskContainer {
         Box::pin(self.mounted_images()).await?;
         self.is_pulled.set(true);
         Ok(())
-    }
-
-    /// Creates the container and what it needs. Its image is known to declare volumes at `volume_paths`.
-    async fn prepare_container(&self, volume_paths: &[String]) -> Result<(), ExecutorError> {
-        self.unfinished.finish().await;
-        if self.look().await?.is_some() {
-            return Err(ExecutorError::AlreadyPrepared);
-        }
-
-        let routers = self.overlays().routers(None).await?;
-        let mut plan = self.plan(&routers).await?;
-        let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
-        // The previous task has stopped, so nothing waits for the registry again.
-        if !(self.is_pulled.get() && is_present(engine, &plan.image).await?) {
-            images.ensure(&plan.image, &plan.registry_auth).await?;
-        }
-
-        self.write_files(&plan).await?;
-        records.insert(&self.task.id)?;
-        for volume in plan.volumes.clone() {
-            let create =
-                |docker: Docker| async move { accepted(docker.create_volume(volume).await) };
-            engine.call(CHANGE_TIMEOUT, create).await?;
-        }
-        Box::pin(self.create_mount_sources(&plan)).await?;
-        Box::pin(self.create_project_volumes()).await?;
-
-        let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
-            // The engine may have another network with the name or the subnet of the ingress network.
-            Err(ExecutorError::Failed(error))
-                if !routers.is_empty() && self.overlays().gives_up_ingress(&error) =>
-            {
-                plan = self.plan(&Routers::new()).await?;
-                networks.ensure(engine, &config.node_id, &plan.networks).await?
-            }
-            ensured => ensured?,
-        };
-
-        Box::pin(self.mount_own_files(&mut plan)).await?;
-        Box::pin(self.name_image_volumes(&mut plan, volume_paths)).await?;
-        Box::pin(self.label_bind_mounts(&mut plan)).await?;
-        Box::pin(self.provide_parts(&mut plan)).await?;
-        Box::pin(self.mount_images(&mut plan)).await?;
-        Box::pin(self.share_network(&mut plan)).await?;
-
-        match self.create(&plan, networks).await {
-            // An image of the cluster leaves the engine with its last task, which may have been
-            // removed since the pull. The next attempt fetches the image again.
-            Err(error) if error.is_not_found() && plan.image.starts_with(cluster_image::PREFIX) => {
-                Err(ExecutorError::Temporary(error.to_string()))
-            }
-            Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
-            created => Ok(created?),
-        }
-    }
-
-    /// Adds the mounts of the files that this daemon writes for the container: its secrets and
-    /// configs, `resolv.conf` and `hosts`.
-    async fn mount_own_files(&self, plan: &mut ContainerPlan) -> Result<(), ExecutorError> {
-        let folder = self.node.config.payload_folder.join(&self.task.id);
-        let mut mounts = payload_mounts(&folder, &plan.payloads);
-        packed_files::redirect(&self.task, &mut mounts);
-        mounts.extend(self.name_file_mounts(plan).await?);
-
-        if mounts.is_empty() {
-            return Ok(());
-        }
-        self.confinement().await?.mount_files(&mut plan.body, mounts)
     }
 
     /// Starts the container, and waits until it is healthy if it has a health check.
@@ -414,11 +347,11 @@ impl TaskContainer {
         );
     }
 
-    /// Looks at the container. Finds it by its labels the first time, since its name may be that of
-    /// another version of this daemon.
+    /// Looks at the container. One whose ID is unknown is found by its labels, since its name may be
+    /// that of another version of this daemon.
     async fn look(&self) -> Result<Option<ObservedContainer>, EngineError> {
         let known = self.observed.borrow().as_ref().map(|seen| seen.status.container_id.clone());
-        let id = match known {
+        let id = match known.or(self.created_id.take()) {
             Some(id) => Some(id),
             None => containers_of_task(&self.node, &self.task.id).await?.pop(),
         };

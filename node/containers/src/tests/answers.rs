@@ -56,6 +56,9 @@ fn answer_that_is_no_list_does_not_mean_that_a_container_is_gone() {
         let controller = node.controller(&task("t"));
         assert_eq!(controller.prepare().await, Ok(()));
         node.fake.set_answer("GET /containers/json", json!({}));
+
+        // A new controller knows no ID, as after a restart of the daemon.
+        let controller = node.controller(&task("t"));
         assert!(matches!(controller.start().await, Err(ExecutorError::Temporary(_))));
     });
 }

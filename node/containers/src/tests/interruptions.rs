@@ -275,3 +275,17 @@ fn late_answer_of_a_slow_engine_describes_it() {
         assert_eq!(node.executor.describe().await.unwrap().hostname, "engine");
     });
 }
+
+#[test]
+fn image_that_is_pruned_after_its_pull_is_pulled_again() {
+    run_node(async |node| {
+        let controller = node.controller(&task("t"));
+        controller.pull().await.unwrap();
+        sleep(HOUR).await;
+        node.fake.fail_next("/containers/create", 404, "No such image: redis");
+
+        assert_eq!(controller.prepare().await, Ok(()));
+
+        assert_eq!(node.count("POST /images/create"), 2);
+    });
+}

@@ -1,0 +1,120 @@
+//! Prepares a task: makes sure of its image, and creates its container with all that it mounts and joins.
+
+use actors_agent::agent::traits::ExecutorError;
+use bollard::Docker;
+use protocol::cluster_image;
+
+use super::TaskContainer;
+use crate::{
+    NodeEngine,
+    answers::accepted,
+    engine::EngineError,
+    images::is_present,
+    packed_files,
+    plan::{ContainerPlan, Routers, payload_mounts},
+    unfinished_request::CHANGE_TIMEOUT,
+};
+
+impl TaskContainer {
+    /// Creates the container and what it needs. Its image is known to declare volumes at `volume_paths`.
+    pub(super) async fn prepare_container(
+        &self,
+        volume_paths: &[String],
+    ) -> Result<(), ExecutorError> {
+        self.unfinished.finish().await;
+        if self.look().await?.is_some() {
+            return Err(ExecutorError::AlreadyPrepared);
+        }
+
+        let routers = self.overlays().routers(None).await?;
+        let plan = self.plan(&routers).await?;
+        let create = || Box::pin(self.create_with_inputs(plan.clone(), &routers, volume_paths));
+
+        // The previous task has stopped, so nothing waits for the registry again, unless the image is gone.
+        if self.is_pulled.get() {
+            let created = create().await;
+            let is_image_gone = match &created {
+                Ok(()) | Err(ExecutorError::AlreadyPrepared) => false,
+                Err(_) => {
+                    !self.is_pulled.get()
+                        || is_present(&self.node.engine, &plan.image).await == Ok(false)
+                }
+            };
+            if !is_image_gone {
+                return created;
+            }
+            self.is_pulled.set(false);
+        }
+
+        self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
+        create().await
+    }
+
+    /// Creates the files, volumes and networks of the container, and then the container.
+    async fn create_with_inputs(
+        &self,
+        mut plan: ContainerPlan,
+        routers: &Routers,
+        volume_paths: &[String],
+    ) -> Result<(), ExecutorError> {
+        let NodeEngine { config, engine, networks, records, .. } = &*self.node;
+
+        self.write_files(&plan).await?;
+        records.insert(&self.task.id)?;
+        for volume in plan.volumes.clone() {
+            let create =
+                |docker: Docker| async move { accepted(docker.create_volume(volume).await) };
+            engine.call(CHANGE_TIMEOUT, create).await?;
+        }
+        Box::pin(self.create_mount_sources(&plan)).await?;
+        Box::pin(self.create_project_volumes()).await?;
+
+        let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
+            // The engine may have another network with the name or the subnet of the ingress network.
+            Err(ExecutorError::Failed(error))
+                if !routers.is_empty() && self.overlays().gives_up_ingress(&error) =>
+            {
+                plan = self.plan(&Routers::new()).await?;
+                networks.ensure(engine, &config.node_id, &plan.networks).await?
+            }
+            ensured => ensured?,
+        };
+
+        Box::pin(self.mount_own_files(&mut plan)).await?;
+        Box::pin(self.name_image_volumes(&mut plan, volume_paths)).await?;
+        Box::pin(self.label_bind_mounts(&mut plan)).await?;
+        Box::pin(self.provide_parts(&mut plan)).await?;
+        Box::pin(self.mount_images(&mut plan)).await?;
+        Box::pin(self.share_network(&mut plan)).await?;
+
+        let created = self.create(&plan, networks).await;
+        if created.as_ref().is_err_and(EngineError::is_not_found) {
+            // Another task may pull the image again before anyone looks for it.
+            self.is_pulled.set(false);
+        }
+
+        match created {
+            // An image of the cluster leaves the engine with its last task, which may have been
+            // removed since the pull. The next attempt fetches the image again.
+            Err(error) if error.is_not_found() && plan.image.starts_with(cluster_image::PREFIX) => {
+                Err(ExecutorError::Temporary(error.to_string()))
+            }
+            Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
+            created => Ok(created?),
+        }
+    }
+
+    /// Adds the mounts of the files that this daemon writes for the container: its secrets and
+    /// configs, `resolv.conf` and `hosts`.
+    async fn mount_own_files(&self, plan: &mut ContainerPlan) -> Result<(), ExecutorError> {
+        let folder = self.node.config.payload_folder.join(&self.task.id);
+        let mut mounts = payload_mounts(&folder, &plan.payloads);
+        packed_files::redirect(&self.task, &mut mounts);
+        mounts.extend(self.name_file_mounts(plan).await?);
+
+        if mounts.is_empty() {
+            return Ok(());
+        }
+        self.confinement().await?.mount_files(&mut plan.body, mounts)
+    }
+}
