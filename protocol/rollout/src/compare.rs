@@ -25,6 +25,10 @@ pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
 pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
     postpone_compose_labels(running, &mut wanted);
+    if *running == wanted {
+        return None;
+    }
+
     let before = canonical(running);
     let after = canonical(&wanted);
     if before == after {
@@ -35,9 +39,8 @@ pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<Service
         wanted.endpoint.clone_from(&running.endpoint);
     }
 
-    if has_same_tasks(running, &wanted) {
-        let new_credentials =
-            after.container().and_then(|container| container.pull_options.clone());
+    let new_credentials = after.container().and_then(|container| container.pull_options.clone());
+    if task_without_credentials(before) == task_without_credentials(after) {
         wanted.task.clone_from(&running.task);
         if let Some(container) = wanted.container_mut() {
             container.pull_options = new_credentials;
@@ -91,14 +94,14 @@ fn postpone_compose_labels(running: &ServiceSpec, wanted: &mut ServiceSpec) {
 
 /// Whether two specs describe the same tasks. A change of registry credentials alone replaces no running task.
 pub fn has_same_tasks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let [one, other] = [one, other].map(|spec| {
-        let mut spec = canonical(spec);
-        if let Some(container) = spec.container_mut() {
-            container.pull_options = None;
-        }
-        spec.task
-    });
-    one == other
+    task_without_credentials(canonical(one)) == task_without_credentials(canonical(other))
+}
+
+fn task_without_credentials(mut spec: ServiceSpec) -> Option<TaskSpec> {
+    if let Some(container) = spec.container_mut() {
+        container.pull_options = None;
+    }
+    spec.task
 }
 
 /// Whether `running` is the image `wanted` pinned to a digest, as `nginx:1@sha256:HEX` is for `nginx:1` and for itself.

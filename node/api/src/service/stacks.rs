@@ -120,7 +120,7 @@ impl StackCalls {
             // After a mere check, the client can still create the objects that the services refer to.
             let needs_objects = mode == SubmitMode::Deploy;
             let verdict = submission.check(&view, needs_objects, &mut OsRng);
-            Ok((verdict.map(|()| (submission.outline(&view), submission)), turn))
+            Ok((verdict.map(|()| (submission.outline(), submission)), turn))
         });
         let (verdict, _turn) = prepared.await?.into_inner();
         let (plan, submission) = verdict.map_err(deployment_refusal)?;
@@ -268,7 +268,7 @@ impl Stacks for StackCalls {
             let submission = Submission::rollback(&view, request, author(&view, &caller)?, now)?;
             let needs_objects = true;
             let verdict = submission.check(&view, needs_objects, &mut OsRng);
-            Ok((verdict.map(|()| (submission.outline(&view), submission)), turn))
+            Ok((verdict.map(|()| (submission.outline(), submission)), turn))
         });
         let (verdict, _turn) = prepared.await?.into_inner();
         let (plan, submission) = verdict.map_err(rollback_refusal)?;

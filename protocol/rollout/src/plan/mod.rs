@@ -50,6 +50,8 @@ pub struct Plan {
     /// The record that replaces the one in the snapshot.
     pub mounted_files: MountedFiles,
     pub data: data::DataPlan,
+    /// The steps from the services that ran when the plan was made.
+    pub planned_steps: Vec<RolloutStep>,
     /// Why services get new tasks apart from their specs, by name.
     causes: BTreeMap<String, ReplaceCause>,
     pruning: Pruning,
@@ -167,6 +169,7 @@ impl Plan {
         self.findings.append(&mut self.data.findings);
         self.findings.extend(succession::findings(&steps, &self.planner, &cluster.running));
         self.findings.extend(consequences::of_steps(&steps, &self.planner, cluster, occasion));
+        self.planned_steps = steps;
         self
     }
 

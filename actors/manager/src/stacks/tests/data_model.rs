@@ -231,7 +231,7 @@ impl DataModel {
 
     /// Checks DATA-7: the database finds its rows, or a finding names their place. Returns the findings about data.
     fn roll_out(&mut self, submission: Submission) -> Result<Vec<Finding>, TestCaseError> {
-        let mut findings = submission.outline(&self.rig.view).findings;
+        let mut findings = submission.outline().findings;
         self.rig.write(|tx, _| submission.commit(tx)).unwrap();
 
         let now = PlanTime { wall: NOW, instant: tokio::time::Instant::now().into_std() };

@@ -83,7 +83,7 @@ impl Submission {
         }
 
         let running = cluster.running;
-        let steps = submission.plan.steps(&running);
+        let steps = submission.plan.planned_steps.clone();
         let mut services = mem::take(&mut submission.plan.services);
 
         // The revision also has the services that it leaves alone, so that a rollback can restore

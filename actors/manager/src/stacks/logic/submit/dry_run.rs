@@ -34,7 +34,7 @@ pub struct ServiceRefusal {
 }
 
 impl Submission {
-    /// Tries every write of the rollout on a copy of the view, and returns the first refusal.
+    /// Tries every write of the rollout on a copy of the view from which it was planned, and returns the first refusal.
     ///
     /// `needs_objects` says whether the networks and TLS secrets of the specs must exist already. It is false for the
     /// check that a client requests before it creates these objects.
@@ -44,9 +44,9 @@ impl Submission {
         needs_objects: bool,
         random: &mut impl RngCore,
     ) -> Result<(), ServiceRefusal> {
-        let steps = self.steps(view);
+        let steps = &self.plan.planned_steps;
         let rights = AuthorRights::new(view, &self.author());
-        let mut copy = self.copy_with_ports_released(view, &steps);
+        let mut copy = self.copy_with_ports_released(view, steps);
 
         for step in steps.iter().filter(|step| is_change(step)) {
             let refusal = |error| ServiceRefusal {

@@ -102,14 +102,12 @@ impl Submission {
         self.revision.author.clone().unwrap_or_default()
     }
 
-    /// Returns what the rollout would do if it began in this view.
-    pub fn outline(&self, view: &View) -> DeploymentPlan {
-        DeploymentPlan { steps: self.steps(view), findings: self.plan.findings.clone() }
-    }
-
-    /// Returns the steps that lead from the running services to this revision.
-    fn steps(&self, view: &View) -> Vec<RolloutStep> {
-        self.plan.steps(&observe::running(view, &self.name))
+    /// Returns what the rollout would do in the view from which it was planned.
+    pub fn outline(&self) -> DeploymentPlan {
+        DeploymentPlan {
+            steps: self.plan.planned_steps.clone(),
+            findings: self.plan.findings.clone(),
+        }
     }
 
     /// Stores the revision, unless it is stored already or changes nothing. The ticket and the places are stored even
@@ -139,7 +137,7 @@ impl Submission {
         stack.pruned = None;
 
         // The steps are planned again, because an older rollout may have written more services.
-        let steps = self.steps(tx);
+        let steps = self.plan.steps(&observe::running(tx, &self.name));
         let changes_services = steps.iter().any(is_change);
         if changes_services
             || self.plan.chores.is_preparing
