@@ -52,14 +52,28 @@ impl fmt::Display for ChangeAction {
     }
 }
 
+/// The specs of a service that is updated. Naming their differences is slow, and most deployments print none.
+struct SpecUpdate {
+    before: ServiceSpec,
+    after: ServiceSpec,
+}
+
+impl SpecUpdate {
+    /// Compares the specs in canonical form, so that two spellings of one setting are no change.
+    fn fields(&self) -> Vec<FieldDiff> {
+        let comparable = |spec| json::of("ServiceSpec", &canonical(spec));
+        diff(&comparable(&self.before), &comparable(&self.after))
+    }
+}
+
 /// What happens to one object.
 #[derive(Serialize)]
 pub(super) struct ObjectChange {
     pub(super) action: ChangeAction,
     kind: &'static str,
     pub(super) name: String,
-    /// The differences in the spec of a service that is updated.
-    pub(super) fields: Vec<FieldDiff>,
+    #[serde(rename = "fields", serialize_with = "changed_fields")]
+    update: Option<Box<SpecUpdate>>,
     /// Why a service gets new tasks.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "cause_name")]
     cause: Option<ReplaceCause>,
@@ -67,7 +81,7 @@ pub(super) struct ObjectChange {
 
 impl ObjectChange {
     pub(super) fn new(action: ChangeAction, kind: &'static str, name: &str) -> Self {
-        Self { action, kind, name: name.to_owned(), fields: Vec::new(), cause: None }
+        Self { action, kind, name: name.to_owned(), update: None, cause: None }
     }
 
     /// Adds the cause that the step of a service has.
@@ -76,6 +90,11 @@ impl ObjectChange {
             return self;
         }
         Self { action: ChangeAction::Update, cause: Some(cause), ..self }
+    }
+
+    /// Returns the differences in the spec of a service that is updated.
+    pub(super) fn fields(&self) -> Vec<FieldDiff> {
+        self.update.as_deref().map(SpecUpdate::fields).unwrap_or_default()
     }
 
     /// Whether this creates, updates or removes the service with a name.
@@ -87,19 +106,17 @@ impl ObjectChange {
     pub(super) fn changes_layout(&self) -> bool {
         let is_of_layout =
             |field: &FieldDiff| LAYOUT_FIELDS.iter().any(|name| field.field.contains(name));
-        self.action == ChangeAction::Create || self.fields.iter().any(is_of_layout)
+        self.action == ChangeAction::Create || self.fields().iter().any(is_of_layout)
     }
 
-    /// Describes how a service gets from one spec to another. `None` means that the service does not exist. Specs
-    /// are compared in canonical form, so that two spellings of one setting are no change.
+    /// Describes how a service gets from one spec to another. `None` means that the service does not exist.
     pub(super) fn of_service(before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) -> Self {
         let name = before.or(after).map_or("", ServiceSpec::name);
         let Some(before) = before else { return Self::new(ChangeAction::Create, "service", name) };
         let Some(after) = after else { return Self::new(ChangeAction::Remove, "service", name) };
 
-        let comparable = |spec| json::of("ServiceSpec", &canonical(spec));
-        let fields = diff(&comparable(before), &comparable(after));
-        Self { fields, ..Self::new(ChangeAction::Update, "service", name) }
+        let update = SpecUpdate { before: before.clone(), after: after.clone() };
+        Self { update: Some(Box::new(update)), ..Self::new(ChangeAction::Update, "service", name) }
     }
 }
 
@@ -143,6 +160,13 @@ fn service_change(service: &PlannedService, cause: ReplaceCause) -> ObjectChange
     change.with_cause(cause)
 }
 
+fn changed_fields<S: serde::Serializer>(
+    update: &Option<Box<SpecUpdate>>,
+    output: S,
+) -> Result<S::Ok, S::Error> {
+    output.collect_seq(update.iter().flat_map(|update| update.fields()))
+}
+
 fn cause_name<S: serde::Serializer>(
     cause: &Option<ReplaceCause>,
     output: S,
@@ -162,9 +186,10 @@ pub(super) fn print(
         );
     }
     let mut page = Page::default();
-    for ObjectChange { action, kind, name, fields, .. } in changes {
+    for change in changes {
+        let ObjectChange { action, kind, name, .. } = change;
         page.line(format!("{action} {kind} {name}"));
-        for field in fields {
+        for field in change.fields() {
             page.line(format!("  {field}"));
         }
     }

@@ -169,13 +169,14 @@ fn difference_lines(differences: &[ObjectChange]) -> Page {
     }
 
     let mut lines = Page::of_lines(["Differences (revision -> cluster):"]);
-    for ObjectChange { action, name, fields, .. } in differences {
-        lines.line(match action {
+    for difference in differences {
+        let name = &difference.name;
+        lines.line(match difference.action {
             ChangeAction::Create => format!("  service {name} is not in the revision"),
             ChangeAction::Remove => format!("  service {name} is missing"),
             ChangeAction::Update | ChangeAction::Keep => format!("  service {name} differs"),
         });
-        for field in fields {
+        for field in difference.fields() {
             lines.line(format!("    {field}"));
         }
     }
