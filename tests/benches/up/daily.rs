@@ -18,6 +18,11 @@ use crate::{
     MANAGER, ROUNDS, Round, common::now, hosts::Hosts, machines::within, print_median, run,
 };
 
+/// The override files of the two projects. Compose opens the port of a site before its health check passes, and we after.
+pub(crate) const PLAIN_SITE: &str = "services: {}";
+pub(crate) const CHECKED_SITE: &str =
+    "services: {web: {healthcheck: {test: busybox wget -qO- 127.0.0.1, interval: 5s}}}";
+
 const COMPOSE_HOST: usize = 1;
 const VISITOR_HOST: usize = 2;
 
@@ -39,7 +44,7 @@ const STEPS: [(&str, Step); 7] = [
     ("crash, until the site answers", |server| server.time_recovery(2)),
     ("restart", |server| server.time("restart web")),
     ("update with a check every 30 s, until up returns", |server| {
-        server.set_variables(3, "30s");
+        server.set_variables(2, "30s");
         server.time("up -d --wait")
     }),
     ("down", |server| server.time("down")),
@@ -52,10 +57,12 @@ struct Server<'a> {
     folder: &'a Path,
 }
 
-pub(crate) fn compare_steps() {
+/// Compares the steps. `overrides` is the text of an override file.
+pub(crate) fn compare_steps(overrides: &str) {
     let hosts = Hosts::start(1);
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("compose.yml"), include_str!("daily.yml")).expect("a file");
+    fs::write(folder.path().join("compose.override.yml"), overrides).expect("a file");
     let ours = Server { hosts: &hosts, host: MANAGER, program: "swarmctl", folder: folder.path() };
     let compose = Server { host: COMPOSE_HOST, program: "docker-compose", ..ours };
 

@@ -1,6 +1,6 @@
 //! Compares `swarmctl up` on three hosts with `docker-compose up` on one, and pushes a large image.
 //! `cargo bench -p tests --bench up` prints the figures, or those of the parts that its arguments
-//! name: `daily`, `edit`, `unchanged` and `large`. It needs root, Docker Engine and `docker-compose`.
+//! name: `daily`, `daily-checked`, `edit`, `unchanged` and `large`. It needs root, Docker Engine and `docker-compose`.
 
 #![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
@@ -26,7 +26,7 @@ use std::{
 use common::binary;
 use hosts::{Hosts, IMAGE};
 
-const PARTS: [&str; 4] = ["daily", "edit", "unchanged", "large"];
+const PARTS: [&str; 5] = ["daily", "daily-checked", "edit", "unchanged", "large"];
 
 const NODES: usize = 3;
 const ROUNDS: usize = 5;
@@ -198,9 +198,13 @@ fn main() {
     let is_wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
 
     if is_wanted("daily") {
-        daily::compare_steps();
+        daily::compare_steps(daily::PLAIN_SITE);
     }
-    if parts == ["daily"] {
+    if is_wanted("daily-checked") {
+        println!("With a health check of the site:");
+        daily::compare_steps(daily::CHECKED_SITE);
+    }
+    if !["edit", "unchanged", "large"].into_iter().any(is_wanted) {
         return;
     }
 
