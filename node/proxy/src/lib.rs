@@ -26,6 +26,8 @@ mod response;
 mod routing;
 mod search;
 mod state;
+#[cfg(test)]
+mod tests;
 mod tls;
 mod traffic;
 mod transport;

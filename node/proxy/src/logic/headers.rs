@@ -214,6 +214,8 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     if is_length_overridden {
         headers.remove(CONTENT_LENGTH);
     }
+    // `Connection` is usually the only hop-by-hop header, and the search for others then allocates nothing.
+    headers.remove(CONNECTION);
     remove_where(headers, is_hop_by_hop);
 }
 
