@@ -76,15 +76,15 @@ macro_rules! changes {
                     $(
                         (Some(Object::$kind(before)), Some(Object::$kind(after))) => {
                             let id = before.id.clone();
-                            merge_change(&mut self.$table, id, written(Some(before), Some(after)));
+                            merge_change(self.$table.entry(id), written(Some(before), Some(after)));
                         }
                         (Some(Object::$kind(before)), None) => {
                             let id = before.id.clone();
-                            merge_change(&mut self.$table, id, written(Some(before), None));
+                            merge_change(self.$table.entry(id), written(Some(before), None));
                         }
                         (None, Some(Object::$kind(after))) => {
                             let id = after.id.clone();
-                            merge_change(&mut self.$table, id, written(None, Some(after)));
+                            merge_change(self.$table.entry(id), written(None, Some(after)));
                         }
                     )*
                     (None, None) => {}
@@ -140,9 +140,9 @@ macro_rules! changes {
             /// Adds the changes that follow these.
             pub fn then(&mut self, next: &Self) {
                 $(for (id, change) in &next.$table {
-                    let is_merged = change.is_merged || self.$table.contains_key(id);
-                    let change = ObjectChange { is_merged, ..change.clone() };
-                    merge_change(&mut self.$table, id.clone(), change);
+                    let entry = self.$table.entry(id.clone());
+                    let is_merged = change.is_merged || matches!(entry, Entry::Occupied(_));
+                    merge_change(entry, ObjectChange { is_merged, ..change.clone() });
                 })*
             }
         }
@@ -174,8 +174,8 @@ fn written<T>(before: Option<Arc<T>>, after: Option<Arc<T>>) -> ObjectChange<T> 
     ObjectChange { before, after, is_merged: false }
 }
 
-fn merge_change<I: Ord, T>(table: &mut BTreeMap<I, ObjectChange<T>>, id: I, next: ObjectChange<T>) {
-    match table.entry(id) {
+fn merge_change<I: Ord, T>(entry: Entry<'_, I, ObjectChange<T>>, next: ObjectChange<T>) {
+    match entry {
         Entry::Occupied(first) if first.get().before.is_none() && next.after.is_none() => {
             first.remove();
         }
