@@ -1,5 +1,5 @@
 //! Generic resources in the syntax of the command line: `fpga=2,gpu=UUID1,gpu=UUID2`
-//! (`docs/internals/compatibility/scheduling.md`).
+//! (`docs/reference/swarmd.md`).
 
 use std::{collections::BTreeMap, str::FromStr};
 

@@ -44,7 +44,7 @@ pub fn free_bytes(service: &Service) -> usize {
 }
 
 /// Whether a task is outdated and must be replaced. The rules are in
-/// `docs/internals/compatibility/orchestration.md`, section Updates.
+/// `docs/internals/design/updater.md#outdated-tasks`.
 pub fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> bool {
     if task.spec_version.is_some() && task.spec_version == service.spec_version {
         return false;

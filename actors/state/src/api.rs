@@ -41,7 +41,7 @@ impl Caller {
     }
 }
 
-/// Why a call fails, by gRPC code: see `docs/internals/compatibility/validation.md`. Clients show the texts
+/// Why a call fails, by gRPC code. Clients show the texts
 /// unchanged, so each text tells the user what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

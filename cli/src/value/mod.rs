@@ -1,5 +1,5 @@
 //! Parsers for the values of flags: lists, sizes, CPUs, durations, ports, labels, mounts and references.
-//! `docs/internals/compatibility/swarmctl.md` describes their syntax and errors.
+//! `docs/reference/swarmctl.md` describes their syntax.
 
 mod constraint;
 mod duration;

@@ -1,4 +1,4 @@
-//! The flags of `swarmd` and their defaults: `docs/internals/compatibility/swarmctl.md`.
+//! The flags of `swarmd` and their defaults: `docs/reference/swarmd-flags.md`.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},

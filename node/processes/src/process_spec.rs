@@ -1,5 +1,5 @@
 //! Translates the spec of a task into a process, without access to the machine.
-//! `docs/internals/compatibility/executor.md` lists the effect of each field.
+//! `docs/internals/design/process-executor.md` lists the effect of each field.
 
 use node_shim::ProcessSpec;
 use node_task_inputs::values::{GRACE_PERIOD_MS, milliseconds};

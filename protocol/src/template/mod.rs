@@ -1,5 +1,5 @@
 //! Templates in container specs, secrets and configs: text with placeholders in double braces
-//! (`docs/internals/compatibility/executor.md`).
+//! (`docs/internals/design/templates.md`).
 //!
 //! The language is that of Go's `text/template`. Existing crates for it cannot limit the work of a
 //! template. Here all templates of a task draw on one budget of steps and bytes.

@@ -1,5 +1,5 @@
 //! The back-off between dispatcher sessions: at most 100 ms plus twice the previous limit, and
-//! never more than 8 s (`docs/internals/compatibility/dispatcher.md`).
+//! never more than 8 s (`docs/internals/design/agent.md#sessions`).
 
 use std::time::Duration;
 

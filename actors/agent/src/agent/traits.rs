@@ -104,7 +104,7 @@ pub enum SessionUpdate {
 }
 
 /// A connection to one manager, authenticated with this node's certificate.
-/// `docs/internals/compatibility/dispatcher.md` describes the calls.
+/// `docs/internals/design/dispatcher.md` describes the calls.
 pub trait Manager: Send + Sync + 'static {
     /// Whether the connection uses a certificate that the node has replaced since. The manager
     /// would close it when that certificate expires.

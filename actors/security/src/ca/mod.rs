@@ -1,6 +1,6 @@
 //! The certificate authority: who gets a certificate, what it contains and when it is renewed, and the actors
 //! that sign the requests of nodes and rotate the root. `node-transport` makes keys and signatures, behind a
-//! trait. The rules are in `docs/internals/compatibility/security.md`.
+//! trait. The rules are in `docs/internals/design/ca.md`.
 
 pub mod logic;
 mod root_change;

@@ -1,4 +1,4 @@
-//! Errors of the dispatcher. Agents receive the texts: `docs/internals/compatibility/dispatcher.md`.
+//! Errors of the dispatcher. Agents receive the texts.
 
 use protocol::id::NodeId;
 

@@ -1,4 +1,4 @@
-//! Errors of refused writes. Clients compare the texts: `docs/internals/compatibility/store.md`.
+//! Errors of refused writes. Clients compare the texts.
 
 /// Why the store refuses a write. A refused write changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! Renews this node's certificate before it expires. `docs/internals/compatibility/security.md` lists the times and
+//! Renews this node's certificate before it expires. `docs/internals/design/identity.md#renewal` lists the times and
 //! delays.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};

@@ -1,6 +1,6 @@
 //! Joining a cluster: a node verifies the root certificate with its token and requests a
 //! certificate. A manager then joins the raft group. The rules are in
-//! `docs/internals/compatibility/security.md` and `docs/internals/compatibility/raft.md`.
+//! `docs/internals/design/network.md#joining`.
 
 pub mod arguments;
 mod clock_skew;

@@ -1,5 +1,5 @@
 //! The managers that this node knows. Their weights are kept in memory, their addresses also in `state.json`:
-//! see `docs/internals/compatibility/dispatcher.md`.
+//! see `docs/internals/design/adapters.md`.
 
 use std::{
     fs::File,

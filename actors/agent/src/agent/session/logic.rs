@@ -1,5 +1,5 @@
 //! The state machine of a node's sessions, of which one exists at a time
-//! (`docs/internals/compatibility/dispatcher.md`).
+//! (`docs/internals/design/agent.md#sessions`).
 
 use std::time::Duration;
 

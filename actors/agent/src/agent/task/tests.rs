@@ -1,5 +1,5 @@
 //! Every operation and every resulting status of a task, as listed in
-//! `docs/internals/compatibility/executor.md`, and then whole lifecycles.
+//! `docs/internals/design/agent.md#task-states`, and then whole lifecycles.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The filters and the order of list responses: see `docs/internals/compatibility/validation.md`.
+//! The filters and the order of list responses.
 //!
 //! An object must match every filter, and one matching value per filter is enough. The ordering filter is the
 //! first one that a request sets of names, name prefixes and ID prefixes.

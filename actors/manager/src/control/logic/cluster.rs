@@ -1,4 +1,4 @@
-//! Updates of the cluster settings, and the response that shows them: see `docs/internals/compatibility/validation.md`.
+//! Updates of the cluster settings, and the response that shows them: see `docs/internals/design/control.md`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Updates, demotion and removal of nodes, and the response that shows them: see
-//! `docs/internals/compatibility/validation.md`.
+//! `docs/internals/design/control.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Creates, updates, rolls back and removes services: see `docs/internals/compatibility/validation.md`.
+//! Creates, updates, rolls back and removes services: see `docs/internals/design/control.md`.
 
 use std::sync::Arc;
 

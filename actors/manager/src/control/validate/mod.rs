@@ -1,4 +1,4 @@
-//! Checks of requests, in the order and with the texts of `docs/internals/compatibility/validation.md`.
+//! Checks of requests, in a fixed order and with SwarmKit's texts.
 //!
 //! A checked spec has its own type, so code that receives one does not check it again.
 

@@ -71,7 +71,7 @@ impl ValidService {
 impl TryFrom<Option<ServiceSpec>> for ValidService {
     type Error = Error;
 
-    /// Runs the checks in the order of `docs/internals/compatibility/validation.md`. For a spec with several mistakes,
+    /// Runs the checks in a fixed order. For a spec with several mistakes,
     /// clients always get the same error.
     fn try_from(spec: Option<ServiceSpec>) -> Result<Self, Error> {
         let mut spec = spec.ok_or_else(Error::incomplete)?;

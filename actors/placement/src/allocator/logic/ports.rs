@@ -1,4 +1,4 @@
-//! Allocation of published ports. The rules are in `docs/internals/compatibility/allocation.md`.
+//! Allocation of published ports. The rules are in `docs/internals/design/allocator.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -1,5 +1,5 @@
 //! One pass: evaluates nodes and tasks until its budget is used up. The rules are in
-//! `docs/internals/compatibility/scheduling.md`.
+//! `docs/internals/design/scheduler.md`.
 
 use std::{sync::Arc, time::Instant};
 

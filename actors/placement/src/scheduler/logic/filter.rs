@@ -1,5 +1,5 @@
-//! The filters, which decide whether a node can run a task, and their texts. Both are documented in
-//! `docs/internals/compatibility/scheduling.md`.
+//! The filters, which decide whether a node can run a task, and their texts. Further rules are in
+//! `docs/internals/design/scheduler.md`.
 
 use protocol::{
     condition::{ConditionKind, NodeCondition},

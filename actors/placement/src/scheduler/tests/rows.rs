@@ -1,5 +1,5 @@
-//! Rules of `docs/internals/compatibility/scheduling.md` that no other test covers, and intended differences
-//! from SwarmKit, which `docs/internals/design/scheduler.md` lists.
+//! Rules of `docs/internals/design/scheduler.md` that no other test covers, and intended differences
+//! from SwarmKit, which that page lists.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The calls of the gRPC services `CA` and `NodeCA`: see `docs/internals/compatibility/security.md`.
+//! The calls of the gRPC services `CA` and `NodeCA`: see `docs/internals/design/ca.md`.
 
 use std::sync::Arc;
 

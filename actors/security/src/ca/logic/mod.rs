@@ -1,4 +1,4 @@
-//! The content and the validity of certificates: see `docs/internals/compatibility/security.md`.
+//! The content and the validity of certificates: see `docs/internals/design/ca.md`.
 
 pub mod calls;
 pub(super) mod issuance;

@@ -1,4 +1,4 @@
-//! What an update of the cluster does to its root: see `docs/internals/compatibility/security.md`.
+//! What an update of the cluster does to its root: see `docs/internals/design/ca.md`.
 
 use actors_state::api::Error;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The calls of the gRPC services `CA` and `NodeCA`, by the rules of `docs/internals/compatibility/security.md`.
+//! The calls of the gRPC services `CA` and `NodeCA`, by the rules of `docs/internals/design/ca.md`.
 
 use actors_manager::control::{Error, logic::cluster::update, validate::ValidCluster};
 use actors_state::store::{Transaction, View};

@@ -1,5 +1,5 @@
 //! The assignment stream of one node: all of its tasks at first, with the secrets, configs and
-//! volumes that they need, then changes. The rules are in `docs/internals/compatibility/dispatcher.md`.
+//! volumes that they need, then changes. The rules are in `docs/internals/design/dispatcher.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,5 +1,5 @@
 //! Reports of nodes that are not written yet, and the rules for writing them. Which reports are accepted is
-//! in `docs/internals/compatibility/dispatcher.md`.
+//! in `docs/internals/design/dispatcher.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

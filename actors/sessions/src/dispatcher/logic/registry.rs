@@ -1,5 +1,5 @@
 //! The registry of nodes: their sessions, their deadlines, and what follows from missing heartbeats. Agents
-//! rely on the rules in `docs/internals/compatibility/dispatcher.md`.
+//! rely on the rules in `docs/internals/design/dispatcher.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

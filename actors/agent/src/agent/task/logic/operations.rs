@@ -1,5 +1,5 @@
 //! Selects the next operation of a task, and derives the task's status from the result
-//! (`docs/internals/compatibility/executor.md`). Runs nothing.
+//! (`docs/internals/design/agent.md#task-states`). Runs nothing.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The checks of `docs/internals/compatibility/validation.md` as tables. Each row breaks one part of a valid request
+//! The checks of the control API as tables. Each row breaks one part of a valid request
 //! and has one expected error. If two parts are broken, the error is that of the earlier row.
 
 mod cluster;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// One row of the table of kinds in `docs/internals/compatibility/store.md`.
+/// What the tests expect of one kind of object.
 struct Row {
     kind: Kind,
     /// The field of a `StoreSnapshot`.

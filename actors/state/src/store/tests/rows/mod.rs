@@ -1,4 +1,4 @@
-//! The rules of `docs/internals/compatibility/store.md`. A test whose name starts with `differs` covers an
+//! The rules of the store. A test whose name starts with `differs` covers an
 //! intended difference from SwarmKit, which `docs/internals/design/store.md` explains.
 
 mod events;
