@@ -1,4 +1,4 @@
-# Prometheus and Alertmanager for the nodes and services of this cluster. See docs/operate/alerts.md.
+# Prometheus and Alertmanager for the nodes and services of this cluster. See docs/operate/monitoring.md#set-up-metrics-and-alerts.
 # Deploy it with `swarmctl up --send-files`, so that any node can run it.
 name: monitoring
 

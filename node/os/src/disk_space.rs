@@ -1,4 +1,4 @@
-//! Tells how full a file system is, in bytes or in inodes (`docs/operate/disk-space.md`).
+//! Tells how full a file system is, in bytes or in inodes (`docs/operate/node-health.md#disk-space`).
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
 //! Remembers which images this node has pulled from registries, so that only these are removed when space is short
-//! (`docs/operate/disk-space.md`). In any doubt, an image counts as the user's.
+//! (`docs/operate/node-health.md#disk-space`). In any doubt, an image counts as the user's.
 
 mod collector;
 mod logic;
