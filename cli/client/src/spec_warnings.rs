@@ -17,7 +17,7 @@ use protocol::{
 };
 
 use crate::{
-    Client,
+    Client, exposure,
     object::node,
     writers::{guarded_mounts, overlap_warning},
 };
@@ -47,6 +47,7 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
         .chain(shared_target(spec))
         .chain(overlap_warning(spec))
         .chain(workload_warnings(spec))
+        .chain(exposure::warnings(spec))
         .collect()
 }
 
