@@ -22,7 +22,6 @@ const FOR_CONTAINERS: &[&str] = &[
     "init",
     "log-driver",
     "log-opt",
-    "memory-swap",
     "memory-swappiness",
     "oom-score-adj",
     "open-stdin",
