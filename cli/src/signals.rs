@@ -1,6 +1,6 @@
 //! The signals that a command catches, so that it can pass them on and restore the terminal.
 
-use std::{fs, future::poll_fn, io, task::Poll};
+use std::{fs, future::poll_fn, io, process::Command, task::Poll};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -19,14 +19,18 @@ pub(crate) struct Signals(Vec<(Signal, CaughtSignal)>);
 impl Signals {
     pub(crate) fn catch() -> io::Result<Self> {
         let mut signals = vec![(signal(SignalKind::window_change())?, CaughtSignal::Resized)];
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let status = fs::read_to_string("/proc/self/status").ok();
         for kind in [
             SignalKind::hangup(),
             SignalKind::interrupt(),
             SignalKind::quit(),
             SignalKind::terminate(),
         ] {
-            if !is_ignored(&status, kind) {
+            let is_left_alone = match &status {
+                Some(status) => is_ignored(status, kind),
+                None => kind == SignalKind::hangup() && survives_hangup(Command::new("sh")),
+            };
+            if !is_left_alone {
                 signals.push((signal(kind)?, CaughtSignal::Ending(kind.as_raw_value())));
             }
         }
@@ -61,6 +65,11 @@ fn is_ignored(status: &str, kind: SignalKind) -> bool {
     mask.is_some_and(|mask| mask >> (kind.as_raw_value() - 1) & 1 == 1)
 }
 
+/// Recognizes `nohup` on a system without `/proc`, such as macOS. A child inherits which signals are ignored.
+fn survives_hangup(mut shell: Command) -> bool {
+    shell.args(["-c", "kill -HUP $$"]).output().is_ok_and(|output| output.status.success())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,5 +80,18 @@ mod tests {
         assert!(is_ignored(status, SignalKind::hangup()));
         assert!(!is_ignored(status, SignalKind::interrupt()));
         assert!(!is_ignored("", SignalKind::hangup()));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn ignored_hangup_is_recognized_without_proc() {
+        let shell_with = |flag: &str| {
+            let mut command = Command::new("env");
+            command.args([flag, "sh"]);
+            command
+        };
+
+        assert!(survives_hangup(shell_with("--ignore-signal=HUP")));
+        assert!(!survives_hangup(shell_with("--default-signal=HUP")));
     }
 }
