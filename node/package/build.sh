@@ -33,6 +33,7 @@ install --strip "$binaries/sim" "$tree/bin/swarm-sim"
 install node/package/swarm-backup.sh "$tree/bin/swarm-backup"
 install -D -m 644 -t "$tree/share/doc/swarmd/examples" docs/examples/*.yml
 install -D -m 644 -t "$tree/share/doc/swarmd/examples/monitoring" docs/examples/monitoring/*
+install -D -m 644 -t "$tree/share/doc/swarmd/examples/database" docs/examples/database/*
 # Not below share/doc, where Debian compresses large files.
 install -D -m 755 -t "$tree/share/swarmd" docs/examples/*.sh
 install -m 644 LICENSE "$tree/share/doc/swarmd/copyright"
