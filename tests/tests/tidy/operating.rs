@@ -1,9 +1,12 @@
-//! `docs/reference/messages.md` lists every error that ends a daemon, with its exact text, and no text that the daemon
+//! The manual lists every error that ends a daemon, with its exact text, and no error or log line that the daemon
 //! does not print.
 
 use std::fs;
 
 use crate::{assert_none, root, sources::sources};
+
+const ERRORS_PAGE: &str = "docs/reference/daemon-errors.md";
+const LOG_PAGE: &str = "docs/reference/messages.md";
 
 /// The files that define these errors.
 const FILES: &[&str] = &[
@@ -60,10 +63,14 @@ fn constant(text: &str) -> impl Iterator<Item = &str> {
         .filter(|part| part.len() > 3)
 }
 
+fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).expect("a file of the project")
+}
+
 #[test]
 fn every_error_of_a_daemon_is_explained() {
-    let read = |path: &str| fs::read_to_string(root().join(path)).expect("a file of the project");
-    let page = read("docs/reference/messages.md");
+    // The daemon survives some of these errors, and only logs them.
+    let page = read(ERRORS_PAGE) + &read(LOG_PAGE);
     let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut complaints = Vec::new();
     for file in FILES {
@@ -75,27 +82,26 @@ fn every_error_of_a_daemon_is_explained() {
             }
         }
     }
-    assert_none("errors that docs/reference/messages.md does not explain", &complaints);
+    assert_none(&format!("errors that {ERRORS_PAGE} does not explain"), &complaints);
 }
 
-/// Returns the texts in the first column of all tables in a section.
-fn quoted<'p>(page: &'p str, heading: &str) -> Vec<&'p str> {
-    let below = page.split(heading).nth(1).unwrap_or_else(|| panic!("no heading {heading:?}"));
-    let section = below.split("\n## ").next().unwrap_or_default();
-    let cells = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
+/// Returns the texts in the first column of all tables of a page.
+fn quoted(page: &str) -> Vec<&str> {
+    let cells = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
     cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
 }
 
 #[test]
 fn every_explained_text_is_printed() {
-    let page = fs::read_to_string(root().join("docs/reference/messages.md")).expect("it exists");
+    let log_page = read(LOG_PAGE);
+    let errors_page = read(ERRORS_PAGE);
     let said: String = sources()
         .iter()
         .filter(|source| !source.path.starts_with("tests/"))
         .map(|source| joined(&source.text))
         .collect();
-    let log = quoted(&page, "\n## The log\n");
-    let errors = quoted(&page, "\n## When it does not start, or ends\n");
+    let log = quoted(&log_page);
+    let errors = quoted(&errors_page);
     assert!(log.len() > 10 && errors.len() > 30, "too few were found: the search is wrong");
     let parts = |text: &&str| text.split('…').all(|part| said.contains(part.trim()));
     let unknown: Vec<_> = log.into_iter().chain(errors).filter(|text| !parts(text)).collect();
