@@ -1,8 +1,11 @@
-//! Warns of published ports that give strangers more than their user expects.
+//! Warns of ports and sockets that give more access than their user expects.
 
-use protocol::wire::{
-    PortConfig, ServiceSpec,
-    port_config::{Protocol, PublishMode},
+use protocol::{
+    docker_api::{ROLE_LABEL, is_engine_socket},
+    wire::{
+        PortConfig, ServiceSpec,
+        port_config::{Protocol, PublishMode},
+    },
 };
 
 /// The usual ports of servers that are rarely meant for the internet.
@@ -16,16 +19,30 @@ const DATABASE_PORTS: [(u32, &str); 7] = [
     (27017, "MongoDB"),
 ];
 
-/// Returns the warnings about the ports that are open on every node. Host mode is left out, because `up` uses it for
-/// ports on loopback.
 pub(crate) fn warnings(spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(socket_without_role(spec));
+
+    // Host mode is left out, because `up` uses it for ports on loopback.
     for port in spec.ports() {
         if port.publish_mode() == PublishMode::Ingress && port.protocol() == Protocol::Tcp {
             warnings.extend(bypassed_restriction(spec, port).or_else(|| open_database(port)));
         }
     }
     warnings
+}
+
+/// Under Compose, the socket gives control of one machine only.
+fn socket_without_role(spec: &ServiceSpec) -> Option<String> {
+    if spec.label(ROLE_LABEL).is_some() {
+        return None;
+    }
+    let socket = spec.container()?.mounts.iter().find(|mount| is_engine_socket(mount))?;
+
+    Some(format!(
+        "{} lets a task control its node and, on a manager, the whole cluster: set the service \
+         label {ROLE_LABEL} to viewer if the task only reads, or to full",
+        socket.source
+    ))
 }
 
 fn bypassed_restriction(spec: &ServiceSpec, port: &PortConfig) -> Option<String> {

@@ -19,7 +19,7 @@ use protocol::{
 use crate::{
     Client, exposure,
     object::node,
-    writers::{guarded_mounts, overlap_warning},
+    writers::{guarded_mounts, network_volume_warning, overlap_warning},
 };
 
 /// The names of signals without `SIG`. Real-time signals begin with `RTMIN` or `RTMAX`.
@@ -46,6 +46,7 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     reasons
         .chain(shared_target(spec))
         .chain(overlap_warning(spec))
+        .chain(network_volume_warning(spec))
         .chain(workload_warnings(spec))
         .chain(exposure::warnings(spec))
         .collect()

@@ -185,12 +185,17 @@ pub(super) fn print(
             &json!({ "changes": changes, "findings": text::findings::to_json(findings) }),
         );
     }
+
+    // Pipelines set this variable, and more people read their logs than know their passwords.
+    let hides_values = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+
     let mut page = Page::default();
     for change in changes {
         let ObjectChange { action, kind, name, .. } = change;
         page.line(format!("{action} {kind} {name}"));
         for field in change.fields() {
-            page.line(format!("  {field}"));
+            let shown = if hides_values { field.redacted() } else { field };
+            page.line(format!("  {shown}"));
         }
     }
     text::print(&page)

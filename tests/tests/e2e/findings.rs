@@ -1,4 +1,4 @@
-//! Commands name the services that they stop, and the restrictions that they remove.
+//! Commands name the services that they stop, and the data and access that they put at risk.
 
 use crate::{
     daemon::{Daemon, binary, swarmctl},
@@ -64,4 +64,51 @@ fn automatic_rollback_names_the_restriction_that_it_keeps() {
     let failed = deploy("false", ",allow=10.0.0.0/8");
 
     assert_has(&String::from_utf8_lossy(&failed.stderr), "keeps the restrictions of a.test");
+}
+
+#[test]
+fn writer_on_nfs_is_told_to_be_a_singleton() {
+    let manager = Daemon::start();
+    let warns_with = |options: &str| {
+        let mount = "source=data,target=/data,volume-opt=type=nfs";
+        let command = format!("service create --dry-run --name db --mount {mount}{options} db");
+        said(&manager, &command).contains("add --singleton")
+    };
+
+    assert!(warns_with(""));
+
+    assert!(!warns_with(",readonly"));
+    assert!(!warns_with(" --singleton"));
+    assert!(!warns_with(" --replicas 2"));
+}
+
+#[test]
+fn mounted_docker_socket_is_reported_until_it_has_a_role() {
+    let manager = Daemon::start();
+    let warns_with = |flags: &str| {
+        let bind = "--bind /run/docker.sock:/run/docker.sock";
+        let command = format!("service create --dry-run --name proxy {bind}{flags} proxy");
+        said(&manager, &command).contains("the whole cluster")
+    };
+
+    assert!(warns_with(""));
+    assert!(!warns_with(" --label swarm.docker-api=full"));
+}
+
+#[test]
+fn dry_run_in_a_pipeline_hides_the_values_of_variables() {
+    let manager = Daemon::start();
+    let file = manager.state().with_file_name("stack.yml");
+    let web = "{image: host, command: 'true', deploy: {replicas: 0}, environment: [PASSWORD]}";
+    std::fs::write(&file, format!("services: {{web: {web}}}")).expect("a file");
+    manager.swarmctl(&format!("stack deploy a --wait -c {}", file.display()));
+
+    let plan_with = |ci: &str| {
+        let mut command = swarmctl(&manager.socket(), &["stack", "deploy", "a", "--dry-run", "-c"]);
+        command.arg(&file).env("PASSWORD", "sesame").env("CI", ci);
+        String::from_utf8(command.output().expect("it starts").stdout).expect("a text")
+    };
+
+    assert_has(&plan_with(""), "PASSWORD=sesame");
+    assert_has(&plan_with("true"), "PASSWORD=(hidden)");
 }
