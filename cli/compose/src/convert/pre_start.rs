@@ -1,7 +1,9 @@
 //! Turns each `pre_start` hook into a job for which its service waits. The plan of a deployment runs such a job only if
 //! the service is about to start.
 
-use protocol::{compose_project::PRE_START_LABEL, local_volume::SLOT_SUFFIX};
+use protocol::{
+    compose_project::PRE_START_LABEL, docker_api::ROLE_LABEL, local_volume::SLOT_SUFFIX,
+};
 
 use super::{rewrite::section_mut, scope::project_service_name};
 use crate::{
@@ -96,7 +98,13 @@ fn job_like(service: &Node, hook: &Node) -> Node {
     let mut job = hook.with_fields([]);
     copy_keys(service, &INHERITED_KEYS, &mut job);
     if let Some(deploy) = service.get("deploy") {
-        copy_keys(deploy, &["placement"], section_mut(&mut job, "deploy"));
+        let job_deploy = section_mut(&mut job, "deploy");
+        copy_keys(deploy, &["placement"], job_deploy);
+
+        // The job inherits a mounted Docker socket, and must not get more rights with it.
+        if let Some(labels) = deploy.get("labels") {
+            copy_keys(labels, &[ROLE_LABEL], section_mut(job_deploy, "labels"));
+        }
     }
     job.insert("healthcheck", hook.with_fields([("disable", "true")]));
 
@@ -113,9 +121,8 @@ fn job_like(service: &Node, hook: &Node) -> Node {
 
 /// Labels a job as a hook of the service with a key, and lets both share one build.
 fn link_to_service(job: &mut Node, stack: &str, key: &str) {
-    let owner = project_service_name(stack, key);
-    let labels = job.with_fields([(PRE_START_LABEL, owner.as_str())]);
-    section_mut(job, "deploy").insert("labels", labels);
+    let owner = job.with_text(project_service_name(stack, key));
+    section_mut(section_mut(job, "deploy"), "labels").insert(PRE_START_LABEL, owner);
 
     if job.get("image").is_none() {
         job.insert("image", job.with_text(super::build::default_image(stack, key)));

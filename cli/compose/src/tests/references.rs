@@ -59,3 +59,14 @@ fn default_is_no_group() {
 
     assert_eq!(stack.services[0].spec.label(GROUP_LABEL), None);
 }
+
+#[test]
+fn hook_has_the_role_of_its_service_at_the_docker_socket() {
+    let deploy = "{labels: [swarm.docker-api=viewer]}";
+    let web = format!("web: {{image: a, deploy: {deploy}, pre_start: [{{command: one}}]}}");
+
+    let stack = stack(&web).unwrap();
+
+    let hook = stack.service("p_web-pre-start-1").unwrap();
+    assert_eq!(hook.spec.label("swarm.docker-api"), Some("viewer"));
+}
