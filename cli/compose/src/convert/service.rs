@@ -16,8 +16,8 @@ use crate::{
 };
 
 /// The keys that only containers obey.
-const FOR_CONTAINERS: [&str; 7] =
-    ["init", "labels", "logging", "mem_swappiness", "memswap_limit", "oom_score_adj", "stdin_open"];
+const FOR_CONTAINERS: [&str; 6] =
+    ["init", "labels", "logging", "mem_swappiness", "oom_score_adj", "stdin_open"];
 
 /// Converts the service with a key. `is_awaited_job` says that another one waits for its completion.
 pub(super) fn convert(
