@@ -28,6 +28,9 @@ use crate::image::archive::{ImageArchive, scratch_file};
 /// The permission for all users to read a file.
 const READ_BY_ALL: u32 = 0o004;
 
+/// macOS writes this file when a user only looks at a folder, which must not replace any task.
+const FINDER_SETTINGS: &str = ".DS_Store";
+
 /// What a folder contains, as a node compares it with a volume.
 pub(super) struct FolderContent {
     pub(super) digest: String,
@@ -45,12 +48,17 @@ pub(super) struct SecretFile {
     pub(super) private_path: Option<PathBuf>,
 }
 
+/// Whether some users may not read a file. Linux ignores the mode of a link, to which macOS applies the umask.
+fn is_private(found: &Metadata) -> bool {
+    found.mode() & READ_BY_ALL == 0 && !found.is_symlink()
+}
+
 /// The owner and the mode of something read-only. They differ between checkouts, and count only if not everyone can read.
 fn access(found: &Metadata) -> [u32; 3] {
-    match found.mode() & READ_BY_ALL {
-        0 => [found.uid(), found.gid(), found.mode() & 0o750],
-        _ => [0, 0, if found.mode() & 0o100 == 0 { 0o644 } else { 0o755 }],
+    if is_private(found) {
+        return [found.uid(), found.gid(), found.mode() & 0o750];
     }
+    [0, 0, if found.mode() & 0o100 == 0 { 0o644 } else { 0o755 }]
 }
 
 fn too_large() -> io::Error {
@@ -104,7 +112,7 @@ fn first_private_path(top: &Path, mount_points: &[PathBuf]) -> io::Result<Option
 
     let mut first = None;
     walk(top, mount_points, |entry| {
-        if entry.metadata.mode() & READ_BY_ALL == 0 && entry.metadata.uid() == own_id {
+        if is_private(&entry.metadata) && entry.metadata.uid() == own_id {
             first.get_or_insert_with(|| entry.path.clone());
         }
         Ok(())
@@ -266,7 +274,10 @@ fn names_in(entry: &WalkedEntry) -> io::Result<Vec<PathBuf>> {
     let mut names = Vec::new();
     if entry.metadata.is_dir() {
         for inner in entry.path.read_dir()? {
-            names.push(inner?.file_name().into());
+            let name = inner?.file_name();
+            if name != FINDER_SETTINGS {
+                names.push(name.into());
+            }
         }
     }
     names.sort();
@@ -285,5 +296,15 @@ mod tests {
         let error = secret(file.path(), &[]).err().unwrap();
 
         assert!(error.to_string().contains("at most 500 KiB"), "{error}");
+    }
+
+    #[test]
+    fn settings_of_the_finder_do_not_change_a_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        let before = secret(folder.path(), &[]).unwrap().data;
+
+        fs::write(folder.path().join(".DS_Store"), "icons").unwrap();
+
+        assert_eq!(secret(folder.path(), &[]).unwrap().data, before);
     }
 }

@@ -52,6 +52,8 @@ pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Resul
 
     let mut archive = tar::Archive::new(file);
     archive.set_preserve_ownerships(owners == Owners::OfArchive);
+    // Where case is ignored, as on macOS, `A` would silently replace `a`.
+    archive.set_overwrite(false);
     archive.unpack(&unpacked)?;
 
     merge(&unpacked.join(top), target)
