@@ -2,10 +2,8 @@
 
 use protocol::{
     docker_api::{ROLE_LABEL, is_engine_socket},
-    wire::{
-        PortConfig, ServiceSpec,
-        port_config::{Protocol, PublishMode},
-    },
+    image::is_host,
+    wire::{PortConfig, ServiceSpec, port_config::Protocol},
 };
 
 /// The usual ports of servers that are rarely meant for the internet.
@@ -22,32 +20,35 @@ const DATABASE_PORTS: [(u32, &str); 7] = [
 pub(crate) fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::from_iter(socket_without_role(spec));
 
-    // Host mode is left out, because `up` uses it for ports on loopback.
     for port in spec.ports() {
-        if port.publish_mode() == PublishMode::Ingress && port.protocol() == Protocol::Tcp {
+        let address = spec.task.as_ref().and_then(|task| task.instructions().address_of(port));
+        let is_on_all_addresses = address.is_none();
+        if is_on_all_addresses && port.protocol() == Protocol::Tcp {
             warnings.extend(bypassed_restriction(spec, port).or_else(|| open_database(port)));
         }
     }
     warnings
 }
 
-/// Under Compose, the socket gives control of one machine only.
+/// Warns of a mounted Docker socket without a role. Under Compose, that socket gives control of one machine only.
 fn socket_without_role(spec: &ServiceSpec) -> Option<String> {
-    if spec.label(ROLE_LABEL).is_some() {
+    let container = spec.container()?;
+    if spec.label(ROLE_LABEL).is_some() || is_host(&container.image) {
         return None;
     }
-    let socket = spec.container()?.mounts.iter().find(|mount| is_engine_socket(mount))?;
+    let socket = container.mounts.iter().find(|mount| is_engine_socket(mount))?;
 
     Some(format!(
-        "{} lets a task control its node and, on a manager, the whole cluster: set the service \
-         label {ROLE_LABEL} to viewer if the task only reads, or to full",
+        "by default, {} lets a task on a manager control the whole cluster: set {ROLE_LABEL} to \
+         viewer, engine or full, with --label or under deploy.labels",
         socket.source
     ))
 }
 
 fn bypassed_restriction(spec: &ServiceSpec, port: &PortConfig) -> Option<String> {
     let target = port.target_port;
-    let route = spec.http.iter().find(|route| route.target == target && route.is_restricted())?;
+    let mut forwarded = spec.http.iter().filter(|route| !route.is_redirect());
+    let route = forwarded.find(|route| route.target == target && route.is_restricted())?;
 
     Some(format!(
         "the target {target} is also a published port, whose clients bypass the restriction of \
@@ -60,14 +61,18 @@ fn open_database(port: &PortConfig) -> Option<String> {
     let (target, database) = DATABASE_PORTS.iter().find(|(usual, _)| *usual == port.target_port)?;
 
     Some(format!(
-        "a published port opens the target {target}, which is usual for {database}, on every \
-         node: remove that port, or limit its clients in a firewall"
+        "the target {target}, which is usual for {database}, is published on all addresses, and \
+         ufw does not block the ports of containers: remove that port, or with `up`, publish it \
+         as 127.0.0.1:{target}:{target}"
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::{swarm::HttpRoute, wire::EndpointSpec};
+    use protocol::{
+        swarm::HttpRoute,
+        wire::{EndpointSpec, port_config::PublishMode},
+    };
 
     use super::*;
 
@@ -78,10 +83,10 @@ mod tests {
     }
 
     #[test]
-    fn database_on_every_node_is_reported() {
+    fn database_on_all_addresses_is_reported() {
         assert!(warnings(&publishing(5432, PublishMode::Ingress))[0].contains("PostgreSQL"));
+        assert!(warnings(&publishing(5432, PublishMode::Host))[0].contains("PostgreSQL"));
 
-        assert!(warnings(&publishing(5432, PublishMode::Host)).is_empty());
         assert!(warnings(&publishing(80, PublishMode::Ingress)).is_empty());
     }
 

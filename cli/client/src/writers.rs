@@ -127,7 +127,8 @@ pub(crate) fn network_volume_warning(spec: &ServiceSpec) -> Option<String> {
 
     Some(format!(
         "if its node becomes unreachable, a second task starts while the first may still write to \
-         volume {}: for a database, add --singleton, or singleton: true under x-swarm",
+         volume {}: for a database, use the order stop-first and add --singleton, or \
+         singleton: true under x-swarm",
         volume.source
     ))
 }
