@@ -24,6 +24,7 @@ mod node;
 mod output;
 mod payload;
 mod permissions;
+mod pipeline;
 mod resource;
 mod routes;
 mod service;

@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use protocol::container_option::without_confidential_values;
 use serde::Serialize;
 use serde_json::Value;
 
 /// A field that differs. A missing value is null.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct FieldDiff {
     /// The path of the field, separated by dots.
     pub field: String,
@@ -52,6 +53,9 @@ fn redact(field: &str, value: &mut Value) {
         }
         Value::String(text) if field.contains(".options.") || field.contains(".payload.") => {
             HIDDEN.clone_into(text)
+        }
+        Value::String(text) if field.ends_with(".options") => {
+            *text = without_confidential_values(text);
         }
         Value::String(text) if field.ends_with(".env") => {
             if let Some((name, _)) = text.split_once('=') {
@@ -126,5 +130,14 @@ mod tests {
             r#"t.m: [{"options":{"o":"(hidden)"}}] -> [{"options":{"o":"(hidden)"}}]"#,
         ];
         assert_eq!(Vec::from_iter(changes), expected);
+    }
+
+    #[test]
+    fn confidential_container_options_are_redacted() {
+        let spec = json!({ "container": { "options": ["annotation=key=sesame"] } });
+
+        let change = diff(&json!({}), &spec).remove(0).redacted();
+
+        assert_eq!(change.after, json!(["annotation=key="]));
     }
 }

@@ -14,6 +14,7 @@ use swarm_client::{diff::FieldDiff, resolve::NodeNames};
 
 use crate::{
     output::workload,
+    pipeline,
     text::{
         self, Page, human,
         table::{Layout, Table},
@@ -212,7 +213,7 @@ pub(super) fn plan(
     let mut page = Page::default();
     page.line("Changes:");
     for change in changes {
-        page.line(format!("  {change}"));
+        page.line(format!("  {}", pipeline::printable(change)));
     }
     page.line(format!("Tasks that stay: {}", plan.kept));
     plan.notes.iter().for_each(|note| page.line(format!("Note: {note}")));

@@ -24,6 +24,7 @@ use swarm_client::{
 use crate::{
     annotations,
     output::{Format, json},
+    pipeline,
     text::{self, Page},
 };
 
@@ -186,16 +187,12 @@ pub(super) fn print(
         );
     }
 
-    // Pipelines set this variable, and more people read their logs than know their passwords.
-    let hides_values = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
-
     let mut page = Page::default();
     for change in changes {
         let ObjectChange { action, kind, name, .. } = change;
         page.line(format!("{action} {kind} {name}"));
         for field in change.fields() {
-            let shown = if hides_values { field.redacted() } else { field };
-            page.line(format!("  {shown}"));
+            page.line(format!("  {}", pipeline::printable(&field)));
         }
     }
     text::print(&page)

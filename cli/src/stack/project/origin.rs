@@ -1,9 +1,11 @@
 //! Describes the folder of a project, so that the leader recognises it after a move, and tells it from a namesake.
 
-use std::{env, os::unix::fs::MetadataExt, path::Path, process::Command, time::UNIX_EPOCH};
+use std::{os::unix::fs::MetadataExt, path::Path, process::Command, time::UNIX_EPOCH};
 
 use protocol::swarm::ProjectOrigin;
 use ring::digest::{SHA256, digest};
+
+use crate::pipeline;
 
 pub(super) fn of_folder(folder: &Path) -> ProjectOrigin {
     let folder = folder.canonicalize().unwrap_or(folder.to_owned());
@@ -60,7 +62,7 @@ pub(super) fn has_namesake(project: &str, last: &ProjectOrigin, present: &Projec
     let exists = identity(Path::new(&last.folder)).as_ref() == Some(&last.folder_identity);
     let is_other = last.folder_identity != present.folder_identity;
 
-    exists && is_other && is_named_after(project, &last.folder) && env::var_os("CI").is_none()
+    exists && is_other && is_named_after(project, &last.folder) && !pipeline::is_ci()
 }
 
 /// Returns the name under which the record has a compose file. Inside a repository, it is the same in every clone.
