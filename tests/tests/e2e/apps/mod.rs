@@ -22,6 +22,8 @@ struct Application {
     client: &'static str,
     /// Whether it must take writes while any one server is off.
     is_replicated: bool,
+    /// Whether it breaks if its containers swap addresses, as they can in an update under Compose.
+    remembers_addresses: bool,
 }
 
 const PATRONI: Application = Application {
@@ -29,6 +31,7 @@ const PATRONI: Application = Application {
     files: &[("compose.yaml", PATRONI_PROJECT), ("patroni.yml", PATRONI_SETTINGS)],
     client: include_str!("files/patroni.sh"),
     is_replicated: true,
+    remembers_addresses: false,
 };
 
 const REDIS: Application = Application {
@@ -36,6 +39,7 @@ const REDIS: Application = Application {
     files: &[("compose.yaml", include_str!("files/redis.yaml"))],
     client: include_str!("files/redis.sh"),
     is_replicated: true,
+    remembers_addresses: true,
 };
 
 const RABBITMQ: Application = Application {
@@ -43,6 +47,7 @@ const RABBITMQ: Application = Application {
     files: &[("compose.yaml", include_str!("files/rabbitmq.yaml"))],
     client: include_str!("files/rabbitmq.sh"),
     is_replicated: true,
+    remembers_addresses: false,
 };
 
 const WORDPRESS: Application = Application {
@@ -50,6 +55,7 @@ const WORDPRESS: Application = Application {
     files: &[("compose.yaml", include_str!("files/wordpress.yaml"))],
     client: include_str!("files/wordpress.sh"),
     is_replicated: false,
+    remembers_addresses: false,
 };
 
 /// Runs the applications that `SWARM_APPS` names, or else one short case.
@@ -118,7 +124,9 @@ fn run_under_compose(site: &Site, application: &Application) {
     eprintln!("== {} under Compose", application.name);
     site.write_project(application.files);
     let mut client = Client::new(application.client);
-    for zone in ["UTC", "CET"] {
+
+    let zones: &[&str] = if application.remembers_addresses { &["UTC"] } else { &["UTC", "CET"] };
+    for zone in zones {
         site.set_time_zone(zone);
         site.compose("up --wait");
         client.check(site, &format!("Compose has deployed {zone}"));
