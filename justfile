@@ -1,6 +1,6 @@
 # The recipes that people use. CI runs `.ci/run`, which installs what it needs.
 
-# The build that `just bench` measures: `just profile=release bench` begins sooner.
+# The build that `just bench` measures and `just package` packs: `just profile=release bench` begins sooner.
 profile := 'dist'
 
 # The last release, with which `api-check` and `bench` compare.
@@ -110,16 +110,34 @@ released release=last_release:
 reference:
     UPDATE_EXPECT=1 cargo test --workspace --lib --bins flag_reference_is_current
 
-# A Debian package and a tarball in target/package. Needs debhelper.
-package:
-    cargo build --locked --profile dist -p swarmd -p swarmctl
+# A Debian package and a tarball in target/package: `just package`, `just package arm64`. Needs debhelper.
+package architecture='':
+    #!/usr/bin/env bash
+    set -euo pipefail
+    architecture={{quote(architecture)}}
+    target=${CARGO_TARGET_DIR:-target}
+    if [[ -n $architecture && $architecture != "$(dpkg --print-architecture)" ]]; then
+        if [[ $architecture != arm64 ]]; then
+            echo "only arm64 can be built on another architecture: run \`just package\` on such a machine" >&2
+            exit 1
+        fi
+        if ! hash aarch64-linux-gnu-gcc qemu-aarch64-static; then
+            echo "install gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user-static" >&2
+            exit 1
+        fi
+        export CARGO_BUILD_TARGET=aarch64-unknown-linux-gnu
+        export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+        target+=/$CARGO_BUILD_TARGET
+    fi
+
+    cargo build --locked --profile {{profile}} -p swarmd -p swarmctl
     # Built alone, so that the other programs do not get its features for tests.
-    cargo build --locked --profile dist -p tests --bin sim
-    node/package/build.sh "${CARGO_TARGET_DIR:-target}/dist" target/package
+    cargo build --locked --profile {{profile}} -p tests --bin sim
+    node/package/build.sh "$target/{{profile}}" target/package "$architecture"
 
 # The package on an emulated server: reboots, firewalls, encryption. Needs root and QEMU (tests/servers/machine.sh).
 server-test: package
-    tests/servers/run.sh "$(ls -t target/package/*.deb | head -1)" target/server
+    tests/servers/run.sh "$(ls -t target/package/*_amd64.deb | head -1)" target/server
 
 # The speed targets, against etcd, Docker and the last release: `just bench`, `just bench writes`, `just bench size`.
 bench *parts:

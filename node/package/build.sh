@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes a Debian package, a tarball and their checksums. Needs Debian's debhelper.
-# Usage: build.sh FOLDER_WITH_BINARIES OUTPUT_FOLDER
+# Usage: build.sh FOLDER_WITH_BINARIES OUTPUT_FOLDER [DEBIAN_ARCHITECTURE]
 set -euo pipefail
 umask 022
 
@@ -13,23 +13,40 @@ mkdir -p "${2:?name the output folder}"
 output=$(realpath "$2")
 cd "$(dirname "$0")/../.."
 
+architecture=${3:-$(dpkg --print-architecture)}
+gnu_type=$(dpkg-architecture --host-arch "$architecture" --query DEB_HOST_GNU_TYPE 2>/dev/null)
+processor=${gnu_type%%-*}
+
+# Runs one of the binaries, which write their own manuals and completions.
+run() {
+    if [[ $architecture == "$(dpkg --print-architecture)" ]]; then
+        "$binaries/$1" "${@:2}"
+    else
+        "qemu-$processor-static" -L "/usr/$gnu_type" "$binaries/$1" "${@:2}"
+    fi
+}
+
+install_stripped() {
+    install -D --strip --strip-program="$gnu_type-strip" "$@"
+}
+
 # The time of the commit lets a later build upgrade an earlier one.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
-version=$("$binaries/swarmd" --version | cut -d' ' -f2)+$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)
-name=swarmd-$version-linux-$(uname -m)
+version=$(run swarmd --version | cut -d' ' -f2)+$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)
+name=swarmd-$version-linux-$processor
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 tree=$work/$name
 
 mkdir -p "$tree"/share/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 for program in swarmd swarmctl; do
-    install -D --strip "$binaries/$program" "$tree/bin/$program"
-    "$binaries/$program" man "$tree/share/man/man1"
-    "$binaries/$program" completion bash >"$tree/share/bash-completion/completions/$program"
-    "$binaries/$program" completion zsh >"$tree/share/zsh/vendor-completions/_$program"
-    "$binaries/$program" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
+    install_stripped "$binaries/$program" "$tree/bin/$program"
+    run "$program" man "$tree/share/man/man1"
+    run "$program" completion bash >"$tree/share/bash-completion/completions/$program"
+    run "$program" completion zsh >"$tree/share/zsh/vendor-completions/_$program"
+    run "$program" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
 done
-install --strip "$binaries/sim" "$tree/bin/swarm-sim"
+install_stripped "$binaries/sim" "$tree/bin/swarm-sim"
 install node/package/swarm-backup.sh "$tree/bin/swarm-backup"
 install -D -m 644 -t "$tree/share/doc/swarmd/examples" docs/examples/*.yml
 install -D -m 644 -t "$tree/share/doc/swarmd/examples/monitoring" docs/examples/monitoring/*
@@ -41,7 +58,7 @@ install -m 644 CHANGELOG.md "$tree/share/doc/swarmd/"
 install -D -m 644 -t "$tree/systemd" node/package/debian/*.{service,timer,default}
 chmod 600 "$tree/systemd/swarm-backup.default"
 sed -i 's|/usr/bin/|/usr/local/bin/|' "$tree"/systemd/*.service
-glibc=$(objdump -p "$tree"/bin/{swarmd,swarmctl,swarm-sim} | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -1)
+glibc=$("$gnu_type-objdump" -p "$tree"/bin/{swarmd,swarmctl,swarm-sim} | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -1)
 echo "These binaries need glibc $glibc or newer." | tee "$tree/REQUIREMENTS"
 tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -czf "$work/$name.tar.gz" "$name"
 
@@ -55,8 +72,11 @@ swarmd ($version) stable; urgency=medium
 
  -- $(sed -n 's/^Maintainer: //p' debian/control)  $(date -u -R -d "@$SOURCE_DATE_EPOCH")
 END
-DEB_BUILD_OPTIONS=noautodbgsym dpkg-buildpackage --build=binary --no-sign --no-check-builddeps >/dev/null
+DEB_BUILD_OPTIONS=noautodbgsym dpkg-buildpackage --host-arch "$architecture" --build=binary --no-sign --no-check-builddeps >/dev/null
 
 cd "$work"
-sha256sum -- *.deb *.tar.gz | tee SHA256SUMS
-mv -- *.deb *.tar.gz SHA256SUMS "$output"
+mv -- *.deb *.tar.gz "$output"
+
+# The folder may also have this version for another architecture.
+cd "$output"
+sha256sum -- *"$version"*.{deb,tar.gz} | tee SHA256SUMS
