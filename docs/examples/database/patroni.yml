@@ -22,7 +22,7 @@ bootstrap:
 
 postgresql:
   listen: 0.0.0.0:5432
-  bin_dir: /usr/lib/postgresql/15/bin
+  bin_dir: /usr/lib/postgresql/17/bin
   data_dir: /var/lib/postgresql/data
   parameters:
     unix_socket_directories: /tmp

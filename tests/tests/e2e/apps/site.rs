@@ -31,18 +31,15 @@ pub(super) struct Site {
     dark: Vec<usize>,
 }
 
-/// Returns the file system of the image. The first call has a script make it.
+/// Returns the file system of the image. A script makes it, unless it is newer than that script.
 pub(super) fn archive(script: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{script}.tar"));
-    if !path.exists() {
-        assert!(
-            Command::new("sh")
-                .arg(format!("{FILES}/{script}.sh"))
-                .arg(&path)
-                .status()
-                .expect("sh starts")
-                .success()
-        );
+    let script_path = Path::new(FILES).join(format!("{script}.sh"));
+
+    let modified = |file: &Path| file.metadata().and_then(|found| found.modified()).ok();
+    if modified(&path) < modified(&script_path) {
+        let status = Command::new("sh").arg(&script_path).arg(&path).status().expect("sh starts");
+        assert!(status.success());
     }
     path
 }

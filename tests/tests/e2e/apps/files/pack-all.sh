@@ -1,5 +1,5 @@
 #!/bin/sh
-# Writes the file system of the image with all applications to the archive $1, from the packages of Debian 12.
+# Writes the file system of the image with all applications to the archive $1, from the packages of Debian 13.
 set -eu
 
 packages="
@@ -7,5 +7,5 @@ packages="
     redis-server rabbitmq-server
     wordpress wordpress-theme-twentytwentythree apache2 libapache2-mod-php mariadb-server
     curl"
-mmdebstrap --variant=apt --format=tar --include="$packages" bookworm "$1.new"
+mmdebstrap --variant=apt --format=tar --include="$packages" trixie "$1.new"
 mv "$1.new" "$1"
