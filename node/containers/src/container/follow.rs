@@ -30,6 +30,16 @@ impl TaskContainer {
 
         loop {
             let container = self.look().await?.ok_or_else(destroyed)?;
+
+            // The next steps can wait or return, and a `docker stop` during them must not look like a crash.
+            let subscribe = || self.node.events.subscribe(&container.status.container_id);
+            if container.is_running() {
+                self.history
+                    .borrow_mut()
+                    .get_or_insert_with(subscribe)
+                    .record_running(container.has_ended_before);
+            }
+
             if Box::pin(self.observe_run(&container)).await? == RunOrigin::Outside {
                 let error = ExecutorError::Failed(
                     "the container was restarted outside of swarmd".to_owned(),
@@ -66,11 +76,6 @@ impl TaskContainer {
                 ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
             }
 
-            let subscribe = || self.node.events.subscribe(&container.status.container_id);
-            self.history
-                .borrow_mut()
-                .get_or_insert_with(subscribe)
-                .record_running(container.has_ended_before);
             let changed = timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed());
             let loss = tokio::select! {
                 biased;
