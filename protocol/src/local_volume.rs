@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::{
     swarm::{ArchivePart, Sticky},
-    wire::{Mount, TaskSpec, mount::Type},
+    wire::{Driver, Mount, TaskSpec, mount::Type},
 };
 
 /// The metadata key of a warning in the response to `RemoveLocalVolume`, in UTF-8. The message itself was released as
@@ -28,8 +28,10 @@ pub const PART_BYTES_MAX: usize = 64 << 10;
 
 const NAME_BYTES_MAX: usize = 255;
 
-/// The file systems whose data is on a server or in memory, and so not on the disk of a node.
-const FILE_SYSTEMS_ELSEWHERE: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs", "ramfs"];
+/// The file systems whose data is on a server, so that several nodes can mount it at once.
+const NETWORK_FILE_SYSTEMS: [&str; 5] = ["nfs", "nfs4", "cifs", "smb3", "ceph"];
+
+const MEMORY_FILE_SYSTEMS: [&str; 2] = ["tmpfs", "ramfs"];
 
 /// The placeholders that give each node or each task a volume of its own.
 const PER_NODE_OR_TASK: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
@@ -57,11 +59,15 @@ pub fn is_name(name: &str) -> bool {
 /// Whether a volume with this driver and these options keeps data on its node.
 pub fn is_on_node(driver: &str, options: &BTreeMap<String, String>) -> bool {
     let has_local_driver = driver.is_empty() || driver == "local";
-    let file_system = options.get("type");
-    let is_elsewhere =
-        file_system.is_some_and(|name| FILE_SYSTEMS_ELSEWHERE.contains(&name.as_str()));
+    let is_elsewhere = has_file_system(options, &NETWORK_FILE_SYSTEMS)
+        || has_file_system(options, &MEMORY_FILE_SYSTEMS);
 
     has_local_driver && !is_elsewhere
+}
+
+/// Whether the options of a volume's driver name one of these file systems.
+fn has_file_system(options: &BTreeMap<String, String>, names: &[&str]) -> bool {
+    options.get("type").is_some_and(|name| names.contains(&name.as_str()))
 }
 
 impl Mount {
@@ -73,9 +79,7 @@ impl Mount {
             return false;
         }
 
-        let driver =
-            self.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-        if driver.is_some_and(|driver| !is_on_node(&driver.name, &driver.options)) {
+        if self.driver().is_some_and(|driver| !is_on_node(&driver.name, &driver.options)) {
             return false;
         }
 
@@ -86,9 +90,12 @@ impl Mount {
 
     /// Whether the volume only stands for a device or a folder of its node, whose data outlasts the volume.
     pub fn is_device_volume(&self) -> bool {
-        let driver =
-            self.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-        driver.is_some_and(|driver| driver.options.contains_key("device"))
+        self.driver().is_some_and(|driver| driver.options.contains_key("device"))
+    }
+
+    /// Whether the volume's data is on a file server, such as one for NFS.
+    pub fn is_network_volume(&self) -> bool {
+        self.driver().is_some_and(|driver| has_file_system(&driver.options, &NETWORK_FILE_SYSTEMS))
     }
 
     /// Whether each slot has a volume of its own.
@@ -104,13 +111,15 @@ impl Mount {
 
     /// Whether the volume stands for a folder of its node, as with the driver options `o: bind` and `device`.
     pub fn is_folder_volume(&self) -> bool {
-        let driver =
-            self.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-        let flags = driver.and_then(|driver| driver.options.get("o"));
+        let flags = self.driver().and_then(|driver| driver.options.get("o"));
         let is_bound_folder = flags
             .is_some_and(|flags| flags.split(',').any(|flag| flag == "bind" || flag == "rbind"));
 
         is_bound_folder && self.is_device_volume()
+    }
+
+    fn driver(&self) -> Option<&Driver> {
+        self.volume_options.as_ref()?.driver_config.as_ref()
     }
 
     /// Whether the source of the mount is a template that mentions this placeholder.
@@ -167,7 +176,7 @@ impl ArchiveChecksum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::{Driver, mount::VolumeOptions};
+    use crate::wire::mount::VolumeOptions;
 
     /// Returns the mount of a volume whose driver has a file system as its option `type`.
     fn volume(source: &str, driver: &str, file_system: &str) -> Mount {

@@ -10,9 +10,6 @@ use rollout::second_writer::{WriterChange, continuously_written, sharing_finding
 
 use crate::{Client, Error};
 
-/// The file systems that several nodes can mount at once.
-const NETWORK_FILE_SYSTEMS: [&str; 5] = ["nfs", "nfs4", "cifs", "smb3", "ceph"];
-
 impl Client {
     /// Whether the cluster makes `sticky: require` the default. False if its settings cannot be read.
     pub async fn is_required_by_default(&mut self) -> bool {
@@ -123,7 +120,7 @@ pub(crate) fn network_volume_warning(spec: &ServiceSpec) -> Option<String> {
     }
 
     let mut written = task.container()?.mounts.iter().filter(|mount| !mount.readonly);
-    let volume = written.find(|mount| is_network_volume(mount))?;
+    let volume = written.find(|mount| mount.is_network_volume())?;
 
     Some(format!(
         "if its node becomes unreachable, a second task starts while the first may still write to \
@@ -131,11 +128,4 @@ pub(crate) fn network_volume_warning(spec: &ServiceSpec) -> Option<String> {
          singleton: true under x-swarm",
         volume.source
     ))
-}
-
-fn is_network_volume(mount: &Mount) -> bool {
-    let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-    let file_system = driver.and_then(|driver| driver.options.get("type"));
-
-    file_system.is_some_and(|name| NETWORK_FILE_SYSTEMS.contains(&name.as_str()))
 }
