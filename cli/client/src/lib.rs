@@ -12,7 +12,6 @@ pub mod diff;
 pub mod drain;
 pub mod error;
 pub mod events;
-mod exposure;
 pub mod human;
 pub mod image;
 pub mod json;

@@ -17,7 +17,7 @@ const DATABASE_PORTS: [(u32, &str); 7] = [
     (27017, "MongoDB"),
 ];
 
-pub(crate) fn warnings(spec: &ServiceSpec) -> Vec<String> {
+pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::from_iter(socket_without_role(spec));
 
     for port in spec.ports() {
@@ -70,8 +70,9 @@ fn open_database(port: &PortConfig) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use protocol::{
+        container_option::Instruction,
         swarm::HttpRoute,
-        wire::{EndpointSpec, port_config::PublishMode},
+        wire::{ContainerSpec, EndpointSpec, port_config::PublishMode, task_spec::Runtime},
     };
 
     use super::*;
@@ -105,5 +106,16 @@ mod tests {
 
         assert!(warnings_with(&restricted, 22).is_empty());
         assert!(warnings_with(&public, 80).is_empty());
+    }
+
+    #[test]
+    fn database_on_loopback_is_not_reported() {
+        let mut spec = publishing(5432, PublishMode::Host);
+        let mut container = ContainerSpec::default();
+        let loopback = Instruction::PortAddress { port: &spec.ports()[0], address: "127.0.0.1" };
+        container.add_instruction(loopback).unwrap();
+        spec.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
+
+        assert_eq!(warnings(&spec), [""; 0]);
     }
 }
