@@ -232,6 +232,37 @@ fn data_does_not_follow_the_link_to_the_current_release() {
 }
 
 #[test]
+fn absolute_path_through_a_link_causes_a_warning_where_files_are_sent() {
+    let links = TempDir::new().unwrap();
+    let link = links.path().join("project");
+    let project = checkout(&format!("volumes: ['{}/dir:/a']", link.display()));
+    symlink(project.path(), &link).unwrap();
+
+    let folder = project.path().canonicalize().unwrap();
+    let warns_from = |machine| {
+        let plan = Cluster::default().plan(&folder, machine).unwrap().plan;
+        plan.warnings.concat().contains("write ./dir")
+    };
+
+    assert!(warns_from(LAPTOP));
+    assert!(!warns_from(N1));
+}
+
+#[test]
+fn folder_with_two_names_causes_a_warning_where_files_are_sent() {
+    let project = checkout("volumes: [./dir:/a, ./alias:/b]");
+    symlink("dir", project.path().join("alias")).unwrap();
+
+    let warns_from = |machine| {
+        let plan = Cluster::default().plan(project.path(), machine).unwrap().plan;
+        plan.warnings.concat().contains("./alias and ./dir are one folder")
+    };
+
+    assert!(warns_from(LAPTOP));
+    assert!(!warns_from(N1));
+}
+
+#[test]
 fn link_in_a_place_of_an_earlier_release_causes_a_warning_and_no_new_task() {
     let release = checkout("volumes: [./dir:/a, ./compose.yml:/b:ro]");
     let current = release.path().join("current");

@@ -174,6 +174,8 @@ pub fn plan_with_findings(
     }
     planner.find_sources_inside_volumes();
     planner.find_sources_apart_from_their_data();
+    planner.find_unsent_paths_behind_links();
+    planner.find_folders_with_two_names();
 
     let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));
     planner.find_services_apart_from_traefik(&planned);

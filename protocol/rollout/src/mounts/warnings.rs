@@ -1,6 +1,6 @@
 //! Warns where services will not get what the user expects: their files, their machine, or the protection of Traefik.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use protocol::{finding::FindingCode, wire::ServiceSpec};
 
@@ -77,6 +77,52 @@ impl MountPlanner<'_> {
                     let finding = FindingCode::MountElsewhere.about(outer_key, message);
                     self.findings.push(finding.with_remedy(remedy));
                 }
+            }
+        }
+    }
+
+    /// Warns of a path that is not sent, because it leads into the project only through a link. `${PWD}/data` can do that.
+    pub(super) fn find_unsent_paths_behind_links(&mut self) {
+        let is_in_root_folder = self.project.path.parent().is_none();
+        if self.cluster.local_node.is_some() || is_in_root_folder {
+            return;
+        }
+
+        let node_paths = self.sources.keys.iter().filter(|(_, key)| key.starts_with('/'));
+        for (source, key) in node_paths {
+            let Some(facts) = self.project.files.get(source) else { continue };
+
+            if let Ok(inner) = Path::new(&facts.resolved).strip_prefix(self.project.path) {
+                let message = format!(
+                    "{key} counts as a path of the node, because it leads into this project only \
+                     through a symbolic link"
+                );
+                let remedy =
+                    format!("to send the files of this machine, write ./{}", inner.display());
+                self.findings
+                    .push(FindingCode::MountElsewhere.about(key, message).with_remedy(remedy));
+            }
+        }
+    }
+
+    /// Warns if one folder becomes two volumes. It has a second name through a link, or where case is ignored, as on macOS.
+    pub(super) fn find_folders_with_two_names(&mut self) {
+        let mut keys_by_real_path = BTreeMap::new();
+
+        for folder in self.plan.fills.values() {
+            let source = folder.source.display().to_string();
+            let Some(facts) = self.project.files.get(&source) else { continue };
+
+            let key = &folder.key;
+            let first_key = *keys_by_real_path.entry(&facts.resolved).or_insert(key);
+            if first_key != key {
+                let message = format!(
+                    "{first_key} and {key} are one folder on this machine, but separate volumes \
+                     in the cluster"
+                );
+                let remedy = "to share the files, use one name in all mounts";
+                self.findings
+                    .push(FindingCode::MountElsewhere.about(key, message).with_remedy(remedy));
             }
         }
     }
