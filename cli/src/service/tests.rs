@@ -220,6 +220,7 @@ fn flags_without_effect_and_endless_restarts_cause_warnings() {
           --oom-score-adj, --open-stdin"]
     );
     assert_eq!(warned(&format!("{flags} --image redis")), [""; 0], "containers obey them");
+    assert_eq!(warned("--memory-limit 64m --memory-swap 32m"), [""; 0], "processes obey them");
     let flags = "--mount target=/a --read-only --dns 10.0.0.1 --cap-drop ALL --tty=false";
     assert_eq!(
         warned(flags),

@@ -41,6 +41,15 @@ fn keys_of_compose_mean_the_same_as_those_of_docker() {
 }
 
 #[test]
+fn swap_limit_of_a_process_causes_no_warning() {
+    let process = "{image: host, command: a, mem_limit: 8m, memswap_limit: 12m}";
+
+    let stack = Folder::of(format!("services: {{a: {process}}}")).stack();
+
+    assert!(stack.warnings.is_empty(), "{:?}", stack.warnings);
+}
+
+#[test]
 fn keys_that_a_spec_can_express_are_honoured() {
     let folder = service(
         "restart: 'no'\ngroup_add: [mail]\ndns_opt: [use-vc]\noom_score_adj: -5\nplatform: linux/arm64\n\

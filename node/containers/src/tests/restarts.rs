@@ -46,6 +46,26 @@ fn only_a_recent_signal_makes_an_exit_the_stop_of_an_operator() {
 }
 
 #[test]
+fn stop_right_after_the_start_of_the_daemon_is_no_crash() {
+    run_node(async |mut node| {
+        drop(running(&node).await);
+        node.restart_daemon();
+
+        let controller = node.controller(&permitted_task());
+        let first_look = timeout(HOUR, controller.wait()).await;
+        assert!(matches!(first_look, Ok(Err(ExecutorError::InProgress(_)))), "{first_look:?}");
+        sleep(Duration::from_secs(1)).await;
+
+        node.fake.emit(CONTAINER, "kill");
+        node.fake.exit(CONTAINER, 1);
+        sleep(Duration::from_secs(1)).await;
+
+        controller.wait().await.expect_err("it has ended");
+        assert_eq!(controller.exit_cause(), None);
+    });
+}
+
+#[test]
 fn exit_before_the_start_of_the_daemon_is_unobserved() {
     run_node(async |mut node| {
         drop(running(&node).await);

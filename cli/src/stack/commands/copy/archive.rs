@@ -108,4 +108,22 @@ mod tests {
 
         assert!(unpack(file, &target, Owners::ThisUser).is_err());
     }
+
+    /// A file system that ignores case sees `a` and `A` in this way.
+    #[test]
+    fn two_files_with_one_name_are_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let [source, target] = ["source", "target"].map(|name| root.path().join(name));
+        fs::write(&source, "").unwrap();
+
+        let mut archive = tar::Builder::new(scratch_file().unwrap());
+        archive.append_dir("top", root.path()).unwrap();
+        archive.append_path_with_name(&source, "top/a").unwrap();
+        archive.append_path_with_name(&source, "top/a").unwrap();
+        let mut file = archive.into_inner().unwrap();
+        file.rewind().unwrap();
+
+        assert!(unpack(file, &target, Owners::ThisUser).is_err());
+        assert!(!target.exists());
+    }
 }
