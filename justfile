@@ -80,7 +80,7 @@ bug-seeds:
 # The long runs: 200 fixed seeds of each setup and 50 of each story, then a busy worker and many kills.
 soak: && busy (churn '20')
     for setup in '' --loops --swarm --networks; do {{checked_sim}} --seeds 200 $setup || exit; done
-    for story in data writers copies engines automation images deployments; do {{checked_sim}} --seeds 50 --story $story || exit; done
+    for story in data writers copies engines automation images deployments restarts; do {{checked_sim}} --seeds 50 --story $story || exit; done
 
 # What breaks programs that use the public crates of the last release. Needs cargo-semver-checks.
 api-check release=last_release:
