@@ -109,6 +109,11 @@ impl Cluster {
         words.join(" ")
     }
 
+    /// Deploys a folder, and returns the text of its warnings.
+    fn warnings(&mut self, folder: &Path, from: Option<&str>) -> String {
+        self.plan(folder, from).unwrap().plan.warnings.concat()
+    }
+
     /// Deploys a folder on `n1`, and returns the source of the service's first mount.
     fn mounted_source(&mut self, folder: &Path) -> String {
         let stack = self.plan(folder, N1).unwrap().stack;
@@ -239,27 +244,24 @@ fn absolute_path_through_a_link_causes_a_warning_where_files_are_sent() {
     symlink(project.path(), &link).unwrap();
 
     let folder = project.path().canonicalize().unwrap();
-    let warns_from = |machine| {
-        let plan = Cluster::default().plan(&folder, machine).unwrap().plan;
-        plan.warnings.concat().contains("write ./dir")
-    };
+    let mut cluster = Cluster::default();
 
-    assert!(warns_from(LAPTOP));
-    assert!(!warns_from(N1));
+    assert!(cluster.warnings(&folder, LAPTOP).contains("write ./dir"));
+    assert_eq!(cluster.warnings(&folder, LAPTOP), "", "the node may have data by now");
+    assert_eq!(Cluster::default().warnings(&folder, N1), "");
 }
 
 #[test]
-fn folder_with_two_names_causes_a_warning_where_files_are_sent() {
+fn second_name_of_a_sent_folder_causes_a_warning_that_keeps_the_first() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("volumes: [./dir:/a]", LAPTOP);
+
     let project = checkout("volumes: [./dir:/a, ./alias:/b]");
     symlink("dir", project.path().join("alias")).unwrap();
 
-    let warns_from = |machine| {
-        let plan = Cluster::default().plan(project.path(), machine).unwrap().plan;
-        plan.warnings.concat().contains("./alias and ./dir are one folder")
-    };
-
-    assert!(warns_from(LAPTOP));
-    assert!(!warns_from(N1));
+    assert!(cluster.warnings(project.path(), LAPTOP).contains("write ./dir in all mounts"));
+    assert_eq!(cluster.warnings(project.path(), LAPTOP), "", "both may have data by now");
+    assert_eq!(Cluster::default().warnings(project.path(), N1), "");
 }
 
 #[test]

@@ -163,6 +163,7 @@ pub fn plan_with_findings(
 
     for spec in wanted {
         planner.adopt_folders(spec);
+        planner.find_unsent_paths_behind_links(spec);
     }
     for spec in &mut specs {
         let service = spec.name().to_owned();
@@ -174,7 +175,6 @@ pub fn plan_with_findings(
     }
     planner.find_sources_inside_volumes();
     planner.find_sources_apart_from_their_data();
-    planner.find_unsent_paths_behind_links();
     planner.find_folders_with_two_names();
 
     let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));

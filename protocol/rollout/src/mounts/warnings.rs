@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use protocol::{finding::FindingCode, wire::ServiceSpec};
 
-use super::{MountPlanner, home::is_global};
+use super::{MountPlanner, bind_mounts, home::is_global};
 
 impl MountPlanner<'_> {
     /// Warns if a service calls the machine that it runs on, and could run on any.
@@ -81,49 +81,62 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Warns of a path that is not sent, because it leads into the project only through a link. `${PWD}/data` can do that.
-    pub(super) fn find_unsent_paths_behind_links(&mut self) {
+    /// Warns of a new path that is not sent, because it leads into the project only through a link.
+    /// `${PWD}/data` can do that.
+    pub(super) fn find_unsent_paths_behind_links(&mut self, spec: &ServiceSpec) {
+        // Every path leads into the root folder.
         let is_in_root_folder = self.project.path.parent().is_none();
         if self.cluster.local_node.is_some() || is_in_root_folder {
             return;
         }
 
-        let node_paths = self.sources.keys.iter().filter(|(_, key)| key.starts_with('/'));
-        for (source, key) in node_paths {
-            let Some(facts) = self.project.files.get(source) else { continue };
+        for mount in bind_mounts(spec) {
+            let key = self.sources.key(mount);
+            if !self.sources.is_of_node(mount) || !self.is_new_source(key) {
+                continue;
+            }
 
+            let Some(facts) = self.project.files.get(&mount.source) else { continue };
             if let Ok(inner) = Path::new(&facts.resolved).strip_prefix(self.project.path) {
-                let message = format!(
-                    "{key} counts as a path of the node, because it leads into this project only \
-                     through a symbolic link"
+                let statement = format!(
+                    "{key} is a path of the node and is not sent, because it leads into this \
+                     project only through a symbolic link"
                 );
-                let remedy =
-                    format!("to send the files of this machine, write ./{}", inner.display());
-                self.findings
-                    .push(FindingCode::MountElsewhere.about(key, message).with_remedy(remedy));
+                let remedy = format!("unless the node has your files, write ./{}", inner.display());
+                let finding = FindingCode::MountElsewhere.of_service(spec.name(), statement);
+                self.findings.push(finding.with_remedy(remedy));
             }
         }
     }
 
-    /// Warns if one folder becomes two volumes. It has a second name through a link, or where case is ignored, as on macOS.
+    /// Warns if a folder gets a second volume, because it has a second name: through a link, or where
+    /// case is ignored, as on macOS.
     pub(super) fn find_folders_with_two_names(&mut self) {
-        let mut keys_by_real_path = BTreeMap::new();
+        // A deployed name comes first, so that the remedy keeps its data.
+        let mut folders = Vec::from_iter(self.plan.fills.values());
+        folders.sort_by_key(|folder| self.is_new_source(&folder.key));
 
-        for folder in self.plan.fills.values() {
+        let mut keys_by_real_path = BTreeMap::new();
+        for folder in folders {
             let source = folder.source.display().to_string();
             let Some(facts) = self.project.files.get(&source) else { continue };
 
             let key = &folder.key;
             let first_key = *keys_by_real_path.entry(&facts.resolved).or_insert(key);
-            if first_key != key {
+            if first_key != key && self.is_new_source(key) {
                 let message = format!(
                     "{first_key} and {key} are one folder on this machine, but separate volumes \
                      in the cluster"
                 );
-                let remedy = "to share the files, use one name in all mounts";
-                self.findings
-                    .push(FindingCode::MountElsewhere.about(key, message).with_remedy(remedy));
+                let remedy = format!("to share the files, write {first_key} in all mounts");
+                let finding = FindingCode::MountElsewhere.about(key, message);
+                self.findings.push(finding.with_remedy(remedy));
             }
         }
+    }
+
+    /// Whether the cluster has no place for a source yet. Renaming any other could leave data behind.
+    fn is_new_source(&self, key: &str) -> bool {
+        !self.cluster.places.paths.contains_key(key)
     }
 }
