@@ -114,21 +114,30 @@ const METHODS_WITH_DEFAULTS: &[(&str, &str)] = &[
 /// Messages that were `Eq` and `Hash` in a release, and the messages that they now contain. prost no longer derives
 /// these traits once a message contains a map or a list of messages.
 const HASHABLE_MESSAGES: &[&str] = &[
+    ".docker.swarmkit.v1.ContainerStatus",
     ".swarm.v1.BackupPart",
     ".swarm.v1.CompareFolderRequest",
+    ".swarm.v1.ContainerRestarts",
     ".swarm.v1.ExecInput",
     ".swarm.v1.FolderRules",
     ".swarm.v1.HostCertificate",
+    ".swarm.v1.ListLocalVolumesRequest",
     ".swarm.v1.LocalVolume",
     ".swarm.v1.SavedGroup",
     ".swarm.v1.SavedVolume",
+    ".swarm.v1.StartRunRequest",
     ".swarm.v1.VolumeCatalog",
+    ".swarm.v1.VolumeMove",
     ".swarm.v1.VolumePart",
     ".swarm.v1.VolumeTransfer",
 ];
 
-/// The `oneof` fields of the `HASHABLE_MESSAGES` that lack the traits for the same reason.
-const HASHABLE_ONEOFS: &[&str] = &[".swarm.v1.ExecInput.input", ".swarm.v1.VolumePart.content"];
+/// The `oneof` fields that lack the traits for the same reason.
+const HASHABLE_ONEOFS: &[&str] = &[
+    ".docker.swarmkit.v1.TaskStatus.runtime_status",
+    ".swarm.v1.ExecInput.input",
+    ".swarm.v1.VolumePart.content",
+];
 
 const DEFAULT_BODY: &str = r#" {
             drop(request);
@@ -200,10 +209,6 @@ fn configure() -> tonic_prost_build::Builder {
     for oneof in HASHABLE_ONEOFS {
         builder = builder.enum_attribute(oneof, traits);
     }
-
-    // It was released with these traits, which prost does not derive for a message with a list of messages.
-    let builder =
-        builder.message_attribute(".swarm.v1.ListLocalVolumesRequest", "#[derive(Eq, Hash)]");
 
     // Few services and tasks have these fields. Unboxed, the fields would make all of them larger.
     builder

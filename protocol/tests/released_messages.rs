@@ -3,7 +3,13 @@
 
 use std::hash::{BuildHasher, Hash, RandomState};
 
-use protocol::swarm::{BackupPart, ExecInput, HostCertificate, RemoveLocalVolumeResponse};
+use protocol::{
+    swarm::{
+        BackupPart, ExecInput, HostCertificate, RemoveLocalVolumeResponse, StartRunRequest,
+        VolumeMove,
+    },
+    wire::{ContainerStatus, task_status::RuntimeStatus},
+};
 
 fn assert_hashable<T: Default + Eq + Hash>() {
     let hasher = RandomState::new();
@@ -16,6 +22,10 @@ fn messages_that_have_grown_are_still_hashable() {
     assert_hashable::<BackupPart>();
     assert_hashable::<ExecInput>();
     assert_hashable::<HostCertificate>();
+    assert_hashable::<StartRunRequest>();
+    assert_hashable::<VolumeMove>();
+    assert_hashable::<ContainerStatus>();
+    assert_hashable::<Option<RuntimeStatus>>();
 }
 
 #[test]
