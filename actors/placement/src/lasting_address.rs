@@ -91,8 +91,13 @@ pub fn claimants<'v>(view: &'v View, task: &Task) -> Vec<&'v Arc<Task>> {
 /// successor that has come this far keeps the address if the lost node returns.
 pub fn is_held_by_other(view: &View, task: &Task) -> bool {
     let mut candidates = claimants(view, task);
-    candidates.retain(|claimant| should_run(claimant) || !is_lost(view, claimant));
     candidates.sort_by_key(|claimant| claimant.created_index);
+
+    // If all are lost and replaced, one of them must still be the only holder.
+    let is_abandoned = |claimant: &Task| !should_run(claimant) && is_lost(view, claimant);
+    if !candidates.iter().all(|claimant| is_abandoned(claimant)) {
+        candidates.retain(|claimant| !is_abandoned(claimant));
+    }
 
     let newest_prepared =
         candidates.iter().rfind(|claimant| claimant.status.state >= TaskState::READY);

@@ -45,6 +45,11 @@ fn project_survives_crashes_and_reboots() {
 }
 
 #[test]
+fn address_has_one_holder_after_all_its_tasks_are_lost() {
+    assert_eq!(Story::Restarts.failure(18), None);
+}
+
+#[test]
 fn only_a_singleton_needs_a_manager_to_restart() {
     for is_singleton in [false, true] {
         with_world(1, async |world| {
