@@ -48,6 +48,8 @@ pub struct World {
     /// The results that the clients received.
     pub oracle: Oracle,
     pub(crate) checkers: Checkers,
+    /// The index of the store after the last request of an operator.
+    pub(crate) acknowledged_index: u64,
     writes: u32,
     clients: Vec<JoinHandle<()>>,
 }
@@ -79,6 +81,7 @@ impl World {
             cluster,
             oracle: Oracle::default(),
             checkers: Checkers::default(),
+            acknowledged_index: 0,
             writes: 0,
             clients: Vec::new(),
         }

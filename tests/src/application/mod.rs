@@ -125,7 +125,10 @@ impl World {
                 Err(TransactError::NotWritten(_) | TransactError::OutcomeUnknown) => {
                     self.watch(POLL_INTERVAL).await
                 }
-                outcome => return outcome.map_err(|error| error.to_string()),
+                outcome => {
+                    self.acknowledged_index = self.view().index();
+                    return outcome.map_err(|error| error.to_string());
+                }
             }
         }
 
@@ -166,6 +169,12 @@ impl World {
     pub async fn rolled_out(&mut self, stack: &str) -> Result<(), String> {
         let end = Instant::now() + ROLLOUT_TIMEOUT;
         while Instant::now() < end {
+            // After a crash of the leader, the other members may not have applied the newest revision yet.
+            if self.view().index() < self.acknowledged_index {
+                self.watch(POLL_INTERVAL).await;
+                continue;
+            }
+
             let newest =
                 self.revisions(stack).into_iter().next().ok_or("the stack has no revision")?;
             match newest.state() {

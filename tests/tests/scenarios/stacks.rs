@@ -330,7 +330,7 @@ fn first_user_of_a_volume_goes_where_a_later_one_may_run() {
 
 #[test]
 fn rename_needs_no_client_and_a_broken_route_fails_the_rollout() {
-    for seed in [1, 5, 12] {
+    for seed in [1, 5, 12, 16] {
         assert_eq!(Story::Deployments.failure(seed), None, "seed {seed}");
     }
 }
