@@ -116,8 +116,10 @@ not() {
     ! "$@" &>/dev/null
 }
 
+# Repeats a check until it passes. The wait includes all the work of `swarmctl up -d`, for several
+# cases on one engine, beside other tests.
 eventually() {
-    local deadline=$((SECONDS + ${CASE_PATIENCE:-20}))
+    local deadline=$((SECONDS + ${CASE_PATIENCE:-120}))
     until "$@" &>"$SCRATCH/try"; do
         if ((SECONDS >= deadline)); then
             cat "$SCRATCH/try" >&2

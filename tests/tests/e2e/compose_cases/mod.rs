@@ -73,7 +73,7 @@ fn commands_have_the_effects_that_they_have_under_compose() {
     sides.push(swarmctl("context", LAPTOP).with("SWARM_CONTEXT", keys.path().join("admin")));
 
     let failures = Vec::from_iter(sides.iter().flat_map(|side| check(side, &cases, &exceptions)));
-    assert!(failures.is_empty(), "{} cases failed:\n\n{}", failures.len(), failures.join("\n"));
+    assert!(failures.is_empty(), "{} cases failed: {}", failures.len(), failures.join("\n"));
 }
 
 #[test]

@@ -18,7 +18,8 @@
 set -euo pipefail
 
 here=$(dirname "$(realpath "$0")")
-time_limit=${CASE_TIME_LIMIT:-150}
+# Keep it below ten minutes: some cases show that a tool does not wait for a period of that length.
+time_limit=${CASE_TIME_LIMIT:-450}
 : "${1:?usage: run-case.sh --list | --prepare | NAME}"
 
 # Nothing listens on this port, so every pull fails at once.

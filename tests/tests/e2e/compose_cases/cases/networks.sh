@@ -100,7 +100,7 @@ END
     mentions "$SUBNET."
 
     SUBNET=$OTHER_SUBNET compose up -d
-    restarted app
+    CASE_PATIENCE=20 restarted app
     compose exec app hostname -i
     mentions "$OTHER_SUBNET."
 }
@@ -137,7 +137,8 @@ END
     TONE=warm compose up -d
     running app
     TONE=cold compose --progress=plain up -d
-    eventually gives cold server network inspect --format '{{.Labels.tone}}' "${PROJECT}_back"
+    CASE_PATIENCE=20 eventually gives cold \
+        server network inspect --format '{{.Labels.tone}}' "${PROJECT}_back"
     running app
 }
 

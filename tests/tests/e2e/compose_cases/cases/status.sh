@@ -97,6 +97,9 @@ END
     running early late endless
 }
 
+# Compose fails if a service has ended before `wait` begins, so leave time for a busy machine.
+seconds_for_wait=15
+
 end_after_seconds() {
     inside "$1" sh -c "echo $2 >/tmp/next; mv /tmp/next /tmp/delay"
 }
@@ -104,7 +107,7 @@ end_after_seconds() {
 # TestWaitOnFaster
 case_wait_returns_when_its_service_ends() {
     start_sleepers
-    end_after_seconds early 4
+    end_after_seconds early "$seconds_for_wait"
     compose wait early
     CASE_PATIENCE=1 stopped early
     running late endless
@@ -114,7 +117,7 @@ case_wait_returns_when_its_service_ends() {
 case_wait_outlasts_other_services() {
     start_sleepers
     end_after_seconds early 2
-    end_after_seconds late 6
+    end_after_seconds late "$seconds_for_wait"
     compose wait late
     CASE_PATIENCE=1 stopped late early
     running endless
@@ -135,7 +138,7 @@ case_wait_blocks_while_its_service_runs() {
 # TestWaitAndDrop
 case_wait_can_take_the_project_down() {
     start_sleepers
-    end_after_seconds early 4
+    end_after_seconds early "$seconds_for_wait"
     compose wait --down-project early
     absent early late endless
 }

@@ -122,7 +122,7 @@ END
 case_up_fails_after_the_wait_timeout() {
     write compose.yaml <<'END'
 services:
-  app: {image: $IMAGE, healthcheck: {test: [CMD, "false"], interval: 1s, start_period: 5m}}
+  app: {image: $IMAGE, healthcheck: {test: [CMD, "false"], interval: 1s, start_period: 1h}}
 END
     fails up --wait --wait-timeout 3 -d
     running app
