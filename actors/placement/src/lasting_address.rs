@@ -88,12 +88,12 @@ pub fn claimants<'v>(view: &'v View, task: &Task) -> Vec<&'v Arc<Task>> {
 /// Whether the routers must not learn of a task, because another task holds its address (LAST-3).
 ///
 /// The oldest task holds the address until it has ended, or is lost and replaced. Only a holder can become READY, so a
-/// successor that has come this far keeps the address if the lost node returns.
+/// successor that has come this far keeps the address if the lost node returns. If all tasks are lost and replaced,
+/// one of them is still the only holder.
 pub fn is_held_by_other(view: &View, task: &Task) -> bool {
     let mut candidates = claimants(view, task);
     candidates.sort_by_key(|claimant| claimant.created_index);
 
-    // If all are lost and replaced, one of them must still be the only holder.
     let is_abandoned = |claimant: &Task| !should_run(claimant) && is_lost(view, claimant);
     if !candidates.iter().all(|claimant| is_abandoned(claimant)) {
         candidates.retain(|claimant| !is_abandoned(claimant));

@@ -45,8 +45,32 @@ fn project_survives_crashes_and_reboots() {
 }
 
 #[test]
-fn address_has_one_holder_after_all_its_tasks_are_lost() {
-    assert_eq!(Story::Restarts.failure(18), None);
+fn address_has_no_second_holder_after_all_its_tasks_are_lost() {
+    with_world(1, async |world| {
+        // Only w3 survives. While time passes, the world checks the addresses that its router gets (LAST-3).
+        world.add_network().await;
+        world.apply("services: {client: {image: c, deploy: {mode: global}}}").await.unwrap();
+        deploy(world, "x-swarm: {group: g}", "placement: {constraints: [node.id != w3]}").await;
+
+        let first = newest_task(world);
+        world.kill(first.node_id.as_str());
+        world.watch(60).await;
+
+        let second = newest_task(world);
+        assert_ne!(second.node_id, first.node_id);
+        assert_eq!(address(&second), address(&first));
+
+        world.kill(second.node_id.as_str());
+        world.watch(60).await;
+        deploy(world, "x-swarm: {group: g}", "replicas: 0").await;
+
+        let view = world.view();
+        for id in [&first.id, &second.id] {
+            let lost = view.task(id).expect("its node has not reported its end");
+            assert_eq!(lost.status.state, TaskState::RUNNING);
+            assert!(lost.desired_state > TaskState::RUNNING);
+        }
+    });
 }
 
 #[test]
