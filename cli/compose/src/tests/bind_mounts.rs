@@ -252,6 +252,30 @@ fn absolute_path_through_a_link_causes_a_warning_where_files_are_sent() {
 }
 
 #[test]
+fn path_through_a_link_keeps_its_name_if_stack_deploy_has_used_it() {
+    let links = TempDir::new().unwrap();
+    let link = links.path().join("project");
+    let project = checkout(&format!("volumes: ['{}/dir:/data']", link.display()));
+    symlink(project.path(), &link).unwrap();
+
+    let folder = project.path().canonicalize().unwrap();
+    let warnings = Cluster::with_earlier_mount(Type::Bind).warnings(&folder, LAPTOP);
+
+    assert!(!warnings.contains("write ./dir"), "{warnings}");
+}
+
+#[test]
+fn system_path_that_leads_into_the_project_causes_no_warning() {
+    let project = checkout("");
+    let folder = project.path().canonicalize().unwrap();
+    let mount = format!("/proc/self/root{}/dir:/a", folder.display());
+    let file = format!("services: {{a: {{image: a, volumes: ['{mount}']}}}}");
+    fs::write(folder.join("compose.yml"), file).unwrap();
+
+    assert_eq!(Cluster::default().warnings(&folder, LAPTOP), "");
+}
+
+#[test]
 fn second_name_of_a_sent_folder_causes_a_warning_that_keeps_the_first() {
     let mut cluster = Cluster::default();
     cluster.deploy("volumes: [./dir:/a]", LAPTOP);

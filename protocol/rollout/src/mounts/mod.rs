@@ -161,8 +161,10 @@ pub fn plan_with_findings(
         findings: Vec::new(),
     };
 
-    for spec in wanted {
+    for spec in &wanted {
         planner.adopt_folders(spec);
+    }
+    for spec in wanted {
         planner.find_unsent_paths_behind_links(spec);
     }
     for spec in &mut specs {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use protocol::{finding::FindingCode, wire::ServiceSpec};
+use protocol::{finding::FindingCode, local_volume::is_system_path, wire::ServiceSpec};
 
 use super::{MountPlanner, bind_mounts, home::is_global};
 
@@ -82,7 +82,7 @@ impl MountPlanner<'_> {
     }
 
     /// Warns of a new path that is not sent, because it leads into the project only through a link.
-    /// `${PWD}/data` can do that.
+    /// `${PWD}/data` can do that. Call it after folders are adopted, and before new paths get their places.
     pub(super) fn find_unsent_paths_behind_links(&mut self, spec: &ServiceSpec) {
         // Every path leads into the root folder.
         let is_in_root_folder = self.project.path.parent().is_none();
@@ -92,7 +92,9 @@ impl MountPlanner<'_> {
 
         for mount in bind_mounts(spec) {
             let key = self.sources.key(mount);
-            if !self.sources.is_of_node(mount) || !self.is_new_source(key) {
+            let is_data_of_node = self.sources.is_of_node(mount) && !is_system_path(key);
+            let has_place = self.plan.places.paths.contains_key(key);
+            if !is_data_of_node || has_place {
                 continue;
             }
 
