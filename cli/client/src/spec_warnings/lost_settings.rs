@@ -2,31 +2,36 @@
 
 use protocol::{
     features,
-    settings::{RELEASED_LEVEL, Setting},
+    settings::{RELEASED_LEVEL, SERVICE_PARTS, Setting},
     wire::{ListNodesRequest, Node, NodeDescription, NodeRole, ServiceSpec, list_nodes_request},
 };
 
-use crate::{Client, object::node};
+use crate::{Client, Error, object::node};
 
 /// Warns if a spec in `after` has one of swarmd's own settings (`table`) that `before` lacks, while a manager is
-/// Docker or an older swarmd. Such a manager drops the settings that it does not know. Only the first new setting
-/// is checked, and `list_nodes` is called only then, so that other changes cost no request.
-pub async fn lost_setting<S, F: Future<Output = Option<Vec<Node>>>>(
+/// Docker or an older swarmd. Such a manager drops the settings that it does not know. The warning names the first.
+/// `list_nodes` is called only if there is a new setting, so that other changes cost no request.
+pub async fn lost_setting<S, E, F: Future<Output = Result<Vec<Node>, E>>>(
     table: &[Setting<S>],
     before: &S,
     after: &[&S],
     list_nodes: impl FnOnce(ListNodesRequest) -> F,
-) -> Option<String> {
-    let new_setting = table.iter().find(|setting| {
+) -> Result<Option<String>, E> {
+    let new_settings = Vec::from_iter(table.iter().filter(|setting| {
         setting.get(before).is_none() && after.iter().any(|spec| setting.get(spec).is_some())
-    })?;
+    }));
+    if new_settings.is_empty() {
+        return Ok(None);
+    }
 
     let filters =
         list_nodes_request::Filters { roles: vec![NodeRole::Manager.into()], ..Default::default() };
     let managers = list_nodes(ListNodesRequest { filters: Some(filters) }).await?;
 
-    older_manager_warning(new_setting, &managers)
-        .or_else(|| docker_manager_warning(new_setting, &managers))
+    Ok(new_settings.into_iter().find_map(|setting| {
+        older_manager_warning(setting, &managers)
+            .or_else(|| docker_manager_warning(setting, &managers))
+    }))
 }
 
 /// Warns of a manager whose swarmd is older than a setting.
@@ -72,22 +77,73 @@ impl Client {
         before: &S,
         after: &[&S],
     ) -> Option<String> {
-        let list = async |request| {
-            Some(self.control.clone().list_nodes(request).await.ok()?.into_inner().nodes)
-        };
-        Box::pin(lost_setting(table, before, after, list)).await
+        let list = |request| list_nodes(self, request);
+        Box::pin(lost_setting(table, before, after, list)).await.unwrap_or_default()
     }
 }
 
 /// Fails if a manager would drop the options of routes, and so serve a restricted route to everyone. A leader of this
-/// release refuses that itself.
-pub async fn check_route_options(
-    client: &Client,
+/// release refuses that itself. It also fails if there are such options and the managers cannot be listed.
+pub async fn check_route_options(client: &Client, specs: &[&ServiceSpec]) -> Result<(), Error> {
+    Box::pin(check_route_options_with(specs, |request| list_nodes(client, request))).await
+}
+
+async fn check_route_options_with<F: Future<Output = Result<Vec<Node>, Error>>>(
     specs: &[&ServiceSpec],
-) -> Result<(), crate::Error> {
-    let parts = protocol::settings::SERVICE_PARTS;
-    match client.lost_setting(parts, &ServiceSpec::default(), specs).await {
-        Some(reason) => Err(crate::Error::Failed(reason)),
+    list_nodes: impl FnOnce(ListNodesRequest) -> F,
+) -> Result<(), Error> {
+    match lost_setting(SERVICE_PARTS, &ServiceSpec::default(), specs, list_nodes).await? {
+        Some(reason) => Err(Error::Failed(reason)),
         None => Ok(()),
+    }
+}
+
+async fn list_nodes(client: &Client, request: ListNodesRequest) -> Result<Vec<Node>, Error> {
+    let response = client.control.clone().list_nodes(request).await?;
+    Ok(response.into_inner().nodes)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        http::{OPTIONS_FEATURE, TASK_TLS_FEATURE},
+        swarm::HttpRoute,
+        wire::{EngineDescription, PluginDescription},
+    };
+
+    use super::*;
+
+    fn with_route(route: HttpRoute) -> ServiceSpec {
+        ServiceSpec { http: vec![route], ..Default::default() }
+    }
+
+    fn manager_that_knows(feature: &str) -> Node {
+        let engine = EngineDescription {
+            labels: [("swarm.features".into(), feature.into())].into(),
+            plugins: vec![PluginDescription { r#type: "Runtime".into(), name: "docker".into() }],
+            ..Default::default()
+        };
+        let description = NodeDescription { engine: Some(engine), ..Default::default() };
+        Node { description: Some(description), ..Default::default() }
+    }
+
+    #[tokio::test]
+    async fn known_option_does_not_hide_an_unknown_one() {
+        let spec = with_route(HttpRoute { compress: true, task_tls: true, ..Default::default() });
+        let list = |_| async { Ok(vec![manager_that_knows(OPTIONS_FEATURE)]) };
+
+        let error = check_route_options_with(&[&spec], list).await.unwrap_err();
+
+        assert!(error.to_string().contains(TASK_TLS_FEATURE), "{error}");
+    }
+
+    #[tokio::test]
+    async fn only_a_route_with_options_needs_the_list_of_managers() {
+        let plain = with_route(HttpRoute::default());
+        let with_option = with_route(HttpRoute { compress: true, ..Default::default() });
+        let failing_list = |_| async { Err(Error::Failed("no leader".into())) };
+
+        assert!(check_route_options_with(&[&plain], failing_list).await.is_ok());
+        assert!(check_route_options_with(&[&with_option], failing_list).await.is_err());
     }
 }

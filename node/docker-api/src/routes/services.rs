@@ -127,10 +127,10 @@ async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpe
     }
 
     // A manager of an earlier release, or a Docker engine, would drop the settings that it does not know.
-    let list_managers = async |request| Some(control.list::<Node>(request).await.ok()?.collect());
+    let list_managers = async |request| control.list::<Node>(request).await.map(Vec::from_iter);
     let lost_setting =
         spec_warnings::lost_setting(settings::SERVICE, before, &[after], list_managers).await;
-    warnings.extend(lost_setting);
+    warnings.extend(lost_setting.unwrap_or_default());
     warnings
 }
 
