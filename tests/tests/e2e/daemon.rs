@@ -387,7 +387,7 @@ impl Daemon {
     pub(crate) fn shims(&self) -> Vec<i32> {
         let state = self.state();
         processes(|command| match command {
-            ["task-shim", directory] => Path::new(directory).starts_with(&state),
+            ["task-shim", directory, ..] => Path::new(directory).starts_with(&state),
             _ => false,
         })
     }

@@ -15,7 +15,7 @@ use nix::{
 };
 
 use crate::{
-    daemon::{Daemon, Place, binary},
+    daemon::{Daemon, Place, binary, eventually, processes_with},
     monitoring,
     volume_data::assert_has,
     volumes::await_output,
@@ -175,6 +175,13 @@ fn run_has_the_output_and_the_code_of_its_command_and_stops_only_for_ctrl_c() {
     assert_eq!(daemon.processes(RUN_SLEEP_ARGUMENT).len(), 1, "the run outlasts its client");
 
     run_needs_exec_and_a_command(&daemon);
+
+    // A leftover process would be mistaken for the run when this test is repeated.
+    drop(daemon);
+    eventually("the end of the run", || match processes_with(RUN_SLEEP_ARGUMENT).as_slice() {
+        [] => Ok(()),
+        leftovers => Err(format!("{leftovers:?}")),
+    });
 }
 
 fn run_passes_on_variables_outputs_and_exit_code(daemon: &Daemon) {

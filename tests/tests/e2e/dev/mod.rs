@@ -394,7 +394,7 @@ fn second_interrupt_ends_it_at_once_and_reports_remaining_tasks() {
     let kept = format!("Error: tasks may still run; their folder {} is kept: ", folder.display());
     assert!(said.lines().any(|line| line.starts_with(&kept)), "{said}");
     let shims = processes(|command| match command {
-        ["task-shim", directory] => Path::new(directory).starts_with(&folder),
+        ["task-shim", directory, ..] => Path::new(directory).starts_with(&folder),
         _ => false,
     });
     assert_eq!(shims.len(), 1, "the end did not wait for the task");
