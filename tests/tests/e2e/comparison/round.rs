@@ -24,7 +24,7 @@ const WORKER: usize = 1;
 const COMPOSE_HOST: usize = 2;
 
 /// How long the sides may differ after a command. A server needs a moment to listen, and a port to reach it.
-const SETTLING_TIME: Duration = Duration::from_secs(60);
+const SETTLING_TIME: Duration = Duration::from_secs(20);
 
 /// Describes how the sides differ.
 type Comparison = Result<(), String>;
