@@ -100,6 +100,7 @@ END
     mentions "$SUBNET."
 
     SUBNET=$OTHER_SUBNET compose up -d
+    # This wait runs out under swarmctl (exceptions.tsv), so it is short.
     CASE_PATIENCE=20 restarted app
     compose exec app hostname -i
     mentions "$OTHER_SUBNET."
@@ -137,6 +138,7 @@ END
     TONE=warm compose up -d
     running app
     TONE=cold compose --progress=plain up -d
+    # This wait runs out under swarmctl (exceptions.tsv), so it is short.
     CASE_PATIENCE=20 eventually gives cold \
         server network inspect --format '{{.Labels.tone}}' "${PROJECT}_back"
     running app
