@@ -4,7 +4,7 @@
 profile := 'dist'
 
 # The last release, with which `api-check` and `bench` compare.
-last_release := '8d703e65'
+last_release := 'e50676cc'
 
 # The crates whose Rust interfaces stay compatible.
 public_crates := '-p backup -p logins -p protocol -p rollout -p tests'
