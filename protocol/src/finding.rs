@@ -176,6 +176,8 @@ finding_codes! {
     ServiceStops = "service-stops", Danger;
     /// A route loses its password or its `allow` list.
     RestrictionRemoved = "restriction-removed", Danger;
+    /// A deployment lifts the protection of a project's data.
+    ProtectionLifted = "protection-lifted", Danger;
 }
 
 impl FindingCode {

@@ -8,7 +8,7 @@ mod uses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    finding::Finding,
+    finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     swarm::{DataFacts, DataUse, ImagePaths, ProjectData, data_use::Kind},
     wire::ServiceSpec,
@@ -124,7 +124,22 @@ pub fn plan_data(
         plan.add_left_data(one, facts, cluster);
     }
     origin::check(&mut plan, facts, cluster);
+
+    if before.is_protected && !plan.record.is_protected {
+        plan.findings.push(lifted_protection(&cluster.project));
+    }
     plan
+}
+
+fn lifted_protection(project: &str) -> Finding {
+    let message = format!(
+        "this deployment lifts the protection of the project {project}, so `down -v` can delete \
+         its data"
+    );
+    let remedy = "to protect it, deploy it with `x-swarm: {protect: true}`; a rollback does not \
+                  restore the protection";
+
+    FindingCode::ProtectionLifted.about(project, message).with_remedy(remedy)
 }
 
 /// Returns the deployed services that none of the compose files of a deployment has defined.
