@@ -56,6 +56,12 @@ pub(crate) struct Context<'r> {
     /// The data of secrets and configs, by the place of their key `environment`. It stays out of the
     /// tree, which `stack config` prints.
     pub(crate) payload_variables: BTreeMap<Place, String>,
+    /// The positions of the values that aliases refer to.
+    aliased: BTreeSet<Place>,
+    /// The first warning about something that looks like `protect: true`, and has no effect.
+    pub(crate) unread_protection: Option<Diagnostic>,
+    /// Where a file that `extends` names has `protect: true`.
+    pub(crate) protection_of_extended_file: Option<Place>,
 }
 
 impl<'r> Context<'r> {
@@ -71,11 +77,30 @@ impl<'r> Context<'r> {
             bytes: 0,
             warnings: BTreeSet::new(),
             payload_variables: BTreeMap::new(),
+            aliased: BTreeSet::new(),
+            unread_protection: None,
+            protection_of_extended_file: None,
         }
     }
 
     pub(crate) fn warn(&mut self, place: &Place, text: impl Display) {
         self.warnings.insert(place.diagnostic(text));
+    }
+
+    pub(crate) fn warn_of_unread_protection(&mut self, place: &Place, text: impl Display) {
+        let warning = place.diagnostic(text);
+
+        self.warnings.insert(warning.clone());
+        self.unread_protection.get_or_insert(warning);
+    }
+
+    /// Records that an alias refers to the value at a place.
+    pub(crate) fn note_alias_of(&mut self, place: &Place) {
+        self.aliased.insert(place.without_key());
+    }
+
+    pub(crate) fn is_aliased(&self, place: &Place) -> bool {
+        self.aliased.contains(&place.without_key())
     }
 
     /// Counts values and bytes before they are created. Fails past the limits.

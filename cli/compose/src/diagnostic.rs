@@ -41,6 +41,11 @@ impl Place {
         Self { line, column, ..self.clone() }
     }
 
+    /// The position alone. Values get their keys only after a file is parsed.
+    pub(crate) fn without_key(&self) -> Self {
+        Self::file(&self.file).at(self.line, self.column)
+    }
+
     /// Returns an error or a warning about this place.
     pub fn diagnostic(&self, text: impl fmt::Display) -> Diagnostic {
         let mut text = text.to_string();

@@ -11,6 +11,7 @@ mod context;
 mod convert;
 mod diagnostic;
 mod encoding;
+mod extension;
 mod load;
 pub mod notation;
 mod outline;

@@ -8,7 +8,8 @@ use std::{
 use super::Declared;
 use crate::{
     context::absolute,
-    diagnostic::Result,
+    diagnostic::{Diagnostic, Result},
+    extension::{EXTENSION_KEY, PROJECT_KEYS},
     tree::{Field, Node},
 };
 
@@ -18,7 +19,9 @@ pub struct DataSettings {
     /// The entries of `files`, by their absolute paths.
     pub files: BTreeMap<PathBuf, Declared<FileRole>>,
     /// `None` leaves the project as it is.
-    pub protect: Option<bool>,
+    pub protect: Option<Declared<bool>>,
+    /// The warning about something that looks like `protect: true`, but is misspelt or misplaced.
+    pub unread_protection: Option<Diagnostic>,
 }
 
 /// Who owns the content of a file or folder that is sent.
@@ -31,14 +34,19 @@ pub enum FileRole {
 }
 
 /// Reads the settings. Only a Compose project has a `folder`.
-pub(super) fn read(root: &Node, folder: Option<&Path>) -> Result<DataSettings> {
-    let Some(extension) = root.get("x-swarm") else { return Ok(DataSettings::default()) };
-    let folder = folder.ok_or_else(|| extension.error("these settings need `swarmctl up`"))?;
-    let [files, protect] = extension.fields(["files", "protect"])?;
+pub(super) fn read(
+    root: &Node,
+    folder: Option<&Path>,
+    unread_protection: Option<Diagnostic>,
+) -> Result<DataSettings> {
+    let mut settings = DataSettings { unread_protection, ..DataSettings::default() };
 
-    let mut settings = DataSettings::default();
-    if protect.0.is_some() {
-        settings.protect = Some(protect.flag()?);
+    let Some(extension) = root.get(EXTENSION_KEY) else { return Ok(settings) };
+    let folder = folder.ok_or_else(|| extension.error("these settings need `swarmctl up`"))?;
+    let [files, protect] = extension.fields(PROJECT_KEYS)?;
+
+    if let Some(protect) = protect.0 {
+        settings.protect = Some(Declared { place: protect.place.clone(), value: protect.flag()? });
     }
 
     for (path, role) in files.entries()? {

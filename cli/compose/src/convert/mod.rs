@@ -155,6 +155,9 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let configs = payloads::definitions("configs", &mut scope)?;
     mounts::check_definitions(&mut scope)?;
 
+    let unread_protection = scope.context.unread_protection.take();
+    let data = data_settings::read(&root, project_folder.as_deref(), unread_protection)?;
+
     Ok(Stack {
         name: name.to_owned(),
         networks,
@@ -165,7 +168,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         inactive_services: names_with_hooks(&inactive, &scope),
         unselected: Vec::new(),
         external_volumes: scope.external_volumes,
-        data: data_settings::read(&root, project_folder.as_deref())?,
+        data,
         project_folder,
         builds: scope.builds,
         pulled_always: scope.pulled_always,

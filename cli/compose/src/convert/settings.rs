@@ -11,13 +11,9 @@ use protocol::{
 use super::scope::StackScope;
 use crate::{
     diagnostic::{Diagnostic, Result, suggestion},
+    extension::{EXTENSION_KEY, GROUP_KEY, names_protection, protection_advice, service_keys},
     tree::{Mapping, Node},
 };
-
-const KEY: &str = "x-swarm";
-
-/// The key of a service's group. It becomes a label, so that a change replaces no task.
-const GROUP_KEY: &str = "group";
 
 /// Adds the settings under `x-swarm` to a spec, and then the settings that its labels stand for.
 pub(super) fn add(
@@ -26,11 +22,11 @@ pub(super) fn add(
     scope: &mut StackScope<'_, '_>,
 ) -> Result<()> {
     let deploy_key = |key| service.get("deploy")?.get(key);
-    if let Some(misplaced) = deploy_key(KEY) {
+    if let Some(misplaced) = deploy_key(EXTENSION_KEY) {
         return Err(misplaced.error("move this key out of `deploy`, beside `image`"));
     }
 
-    if let Some(extension) = service.get(KEY) {
+    if let Some(extension) = service.get(EXTENSION_KEY) {
         for (key, node) in extension.unless_null().entries()? {
             add_setting(key, node, spec, scope)?;
         }
@@ -105,9 +101,11 @@ fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
 
 /// Returns the error for a key that names no setting. It suggests the nearest key, or lists all.
 fn unknown_key(key: &str, node: &Node) -> Diagnostic {
-    let names = SERVICE.iter().flat_map(|setting| setting.names()).chain([GROUP_KEY]);
-    let known: Vec<_> = names.map(|name| name.replace('-', "_")).collect();
+    if names_protection(key) {
+        return node.error(format!("unknown key: {}", protection_advice(key)));
+    }
 
+    let known = service_keys();
     let otherwise = format!("use one of {}", known.join(", "));
     let advice = suggestion(key, known.iter().map(String::as_str), &otherwise);
     node.error(format!("unknown key: {advice}"))

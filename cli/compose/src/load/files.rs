@@ -9,12 +9,13 @@ use std::{
 use super::{
     dotenv::{self, Presence},
     long_form::LongForm,
-    merge,
+    merge, unread_settings,
     variables::{Variables, interpolate_tree},
 };
 use crate::{
     context::{Context, NESTING_MAX, absolute},
     diagnostic::{Place, Result, suggestion},
+    extension::EXTENSION_KEY,
     tree::{Field, Mapping, Node, Value},
     yaml,
 };
@@ -116,7 +117,7 @@ impl FileScope {
         let scope = Self { depth: self.depth + 1, ..scope };
         let Some(mut included) = scope.read_all(&files, context)? else { return Ok(()) };
         merge::remove_reset(&mut included);
-        if let Some(settings) = included.get("x-swarm") {
+        if let Some(settings) = included.get(EXTENSION_KEY) {
             return Err(settings.error("move these settings to the file that includes this one"));
         }
 
@@ -162,12 +163,15 @@ fn read(
 ) -> Result<Node> {
     let (text, file) = (context.text(path, asker, true)?, context.place_of(path));
     let mut root = yaml::parse(&text, &file, context)?;
+    root.assign_keys();
+    unread_settings::check_file(&root, context);
+
     let Some(keys) = root.as_map_mut() else {
         return Err(root.error("this is not a compose file: it must be a mapping with `services`"));
     };
     // Extensions hold anchors, whose values are interpolated where they are used.
     keys.retain(|key, value| {
-        !key.starts_with("x-") || (key == "x-swarm" && has_project_settings(value))
+        !key.starts_with("x-") || (key == EXTENSION_KEY && has_project_settings(value))
     });
     interpolate_tree(&mut root, &|name| variables.get(name).map(str::to_owned), context)?;
     let [.., models] = root.fields([
@@ -183,7 +187,7 @@ fn read(
 }
 
 /// Whether a top-level `x-swarm` is more than an anchor for the settings of services. Near misses such as `protected` count,
-/// so that they get an error.
+/// so that they get an error. Other unknown keys only get a warning, because files with them must stay deployable.
 fn has_project_settings(extension: &Node) -> bool {
     let mut keys = extension.as_map().into_iter().flat_map(Mapping::keys);
     keys.any(|key| ["file", "protect", "."].iter().any(|start| key.starts_with(start)))
@@ -238,6 +242,12 @@ impl BaseFiles<'_, '_> {
             return Ok(services.clone());
         }
         let mut root = read(path, asker, &absolute(path, ".."), self.variables, self.context)?;
+        if let Some(protect) = unread_settings::protect_setting(&root)
+            && protect.flag() != Ok(false)
+        {
+            self.context.protection_of_extended_file = Some(protect.place.clone());
+        }
+
         let services =
             root.remove("services").ok_or_else(|| root.error("add the key `services`"))?;
         Ok(self.files.entry(path.to_owned()).or_insert(Rc::new(services)).clone())

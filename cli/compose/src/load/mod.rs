@@ -8,6 +8,7 @@ mod files;
 mod long_form;
 mod merge;
 mod short_syntax;
+mod unread_settings;
 pub(crate) mod variables;
 
 use std::{
@@ -135,6 +136,7 @@ fn read<'r>(
     let root = scope.read_all(&files, &mut context)?;
     let mut root = root.ok_or_else(|| Place::file("--compose-file").diagnostic("name a file"))?;
     merge::remove_reset(&mut root);
+    unread_settings::check_extended_files(&root, &mut context);
     if let Some(name) = name {
         root.insert("name", root.with_text(name));
     }

@@ -8,9 +8,6 @@ use crate::{
     tree::{Node, Value},
 };
 
-/// The maximum length of the key that a message shows. Deeper values show that of their parent.
-const KEY_BYTES_MAX: usize = 200;
-
 /// The variables that a file can use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Variables {
@@ -38,32 +35,24 @@ impl Variables {
 /// Returns the value of a variable.
 pub(super) type Lookup<'l> = &'l dyn Fn(&str) -> Option<String>;
 
-/// Interpolates all values of a tree, and gives each the key that messages show.
+/// Interpolates all values of a tree.
 pub(super) fn interpolate_tree(
     node: &mut Node,
     lookup: Lookup<'_>,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let parent = node.place.key.clone();
-    let key = |step: String| match parent.len() + step.len() > KEY_BYTES_MAX {
-        true => parent.clone(),
-        false => format!("{parent}{step}").into(),
-    };
     match &mut node.value {
         Value::Scalar { text, is_plain } if text.contains('$') && !context.keeps_variables => {
             *text = interpolate(text, lookup, &node.place, context)?;
             *is_plain = false;
         }
         Value::List(items) => {
-            for (index, item) in items.iter_mut().enumerate() {
-                item.place.key = key(format!("[{index}]"));
+            for item in items {
                 interpolate_tree(item, lookup, context)?;
             }
         }
         Value::Map(entries) => {
-            for (name, child) in entries {
-                child.place.key =
-                    key(format!("{}{name}", if parent.is_empty() { "" } else { "." }));
+            for child in entries.values_mut() {
                 interpolate_tree(child, lookup, context)?;
             }
         }

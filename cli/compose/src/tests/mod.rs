@@ -10,6 +10,7 @@ mod projects;
 mod random;
 mod references;
 mod selection;
+mod unread_settings;
 mod variables;
 
 use std::{io, path::Path};

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::Node;
-use crate::diagnostic::{Result, suggestion};
+use crate::{
+    diagnostic::{Result, suggestion},
+    extension::advice_for_key,
+};
 
 /// The value of a key that may be absent.
 #[derive(Clone, Copy, Debug)]
@@ -115,10 +118,11 @@ impl<'n> Keys<'n> {
         let Some((key, node)) = self.node.map()?.iter().find(|(key, _)| is_unknown(key)) else {
             return Ok(());
         };
-        let otherwise = match self.known.len() {
+        let general_advice = match self.known.len() {
             ..=12 => format!("use one of {}", self.known.join(", ")),
             _ => "check its indentation, or begin it with `x-` to have it ignored".to_owned(),
         };
+        let otherwise = advice_for_key(key).unwrap_or(general_advice);
         Err(node.error(format!("unknown key: {}", suggestion(key, self.known, &otherwise))))
     }
 }

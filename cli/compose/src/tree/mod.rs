@@ -14,6 +14,9 @@ pub(crate) const DEFAULT_CONTEXT_KEY: &str = "x-folder";
 /// The key that loading adds to a bind mount: its relative source, as the file has it.
 pub(crate) const RELATIVE_SOURCE_KEY: &str = "x-relative";
 
+/// The maximum length of the key that a message shows. Deeper values show that of their parent.
+const KEY_BYTES_MAX: usize = 200;
+
 pub(crate) type Mapping = BTreeMap<String, Node>;
 
 #[derive(Clone, Debug)]
@@ -147,6 +150,34 @@ impl Node {
     /// The text of a key, or an empty one.
     pub(crate) fn text_of(&self, key: &str) -> &str {
         self.get(key).and_then(Self::as_text).unwrap_or_default()
+    }
+
+    /// Gives each value below this one the key that messages show, such as `services.web.ports[0]`.
+    pub(crate) fn assign_keys(&mut self) {
+        let parent = self.place.key.clone();
+        let separator = if parent.is_empty() { "" } else { "." };
+        let key_after = |step: String| {
+            if parent.len() + step.len() > KEY_BYTES_MAX {
+                return parent.clone();
+            }
+            format!("{parent}{step}").into()
+        };
+
+        match &mut self.value {
+            Value::List(items) => {
+                for (index, item) in items.iter_mut().enumerate() {
+                    item.place.key = key_after(format!("[{index}]"));
+                    item.assign_keys();
+                }
+            }
+            Value::Map(entries) => {
+                for (name, child) in entries {
+                    child.place.key = key_after(format!("{separator}{name}"));
+                    child.assign_keys();
+                }
+            }
+            Value::Null | Value::Scalar { .. } | Value::Fault(_) => {}
+        }
     }
 
     pub(crate) fn extent(&self) -> Extent {

@@ -27,7 +27,14 @@ pub(crate) fn parse(text: &str, file: &Place, context: &mut Context<'_>) -> Resu
 
 fn build(text: &str, file: &Place, context: &mut Context<'_>) -> Result<Node> {
     let parser = Parser::new_from_str(text);
-    let mut builder = TreeBuilder { parser, text, file, context, anchors: BTreeMap::new() };
+    let mut builder = TreeBuilder {
+        parser,
+        text,
+        file,
+        context,
+        anchors: BTreeMap::new(),
+        keys_of_anchors: BTreeMap::new(),
+    };
     let mut document = None;
     loop {
         let (event, place) = builder.next()?;
@@ -50,6 +57,8 @@ struct TreeBuilder<'b, 'r> {
     file: &'b Place,
     context: &'b mut Context<'r>,
     anchors: BTreeMap<usize, (Node, Extent)>,
+    /// The places of the keys whose values have anchors. In the tree, a value has the place of its key.
+    keys_of_anchors: BTreeMap<usize, Place>,
 }
 
 impl<'b> TreeBuilder<'b, '_> {
@@ -125,6 +134,7 @@ impl<'b> TreeBuilder<'b, '_> {
             return Err(too_deep(&place));
         }
         self.context.count(&place, extent.values, extent.bytes)?;
+        self.context.note_alias_of(self.keys_of_anchors.get(&anchor).unwrap_or(&node.place));
         Ok(Node { place, ..node.clone() })
     }
 
@@ -153,6 +163,9 @@ impl<'b> TreeBuilder<'b, '_> {
                 return Err(place.diagnostic("a key must be a string: put the text in quotes"));
             };
             let (event, value_place) = self.next()?;
+            if let Some(anchor) = anchor_of(&event) {
+                self.keys_of_anchors.insert(anchor, place.clone());
+            }
             let value = Node { place, ..self.node(event, value_place, depth + 1)? };
             if is_merge {
                 merged.push(value);
@@ -171,6 +184,17 @@ impl<'b> TreeBuilder<'b, '_> {
         }
         Ok(entries)
     }
+}
+
+/// Returns the anchor of the value that begins with an event, if it has one.
+fn anchor_of(event: &Event<'_>) -> Option<usize> {
+    let (Event::Scalar(_, _, anchor, _)
+    | Event::SequenceStart(anchor, _)
+    | Event::MappingStart(anchor, _)) = event
+    else {
+        return None;
+    };
+    (*anchor != 0).then_some(*anchor)
 }
 
 fn too_deep(place: &Place) -> Diagnostic {

@@ -95,7 +95,7 @@ impl LocalData {
             has_namesake_folder: last
                 .is_some_and(|last| origin::has_namesake(project, last, &self.origin)),
             origin: Some(self.origin),
-            protects: stack.data.protect,
+            protects: stack.data.protect.as_ref().map(|protect| protect.value),
             is_disposable: options.is_disposable,
             leaving_services: options.leave.service_names(project),
             resets_mounts: options.mounts.reset_mounts,
