@@ -52,25 +52,40 @@ struct ListFormat {
 
 impl ListFormat {
     /// Prints rows. The names of the columns are also the fields of JSON and of templates.
-    fn print<const N: usize>(&self, columns: [&str; N], rows: &[[String; N]]) -> Result<(), Error> {
+    fn print<const N: usize>(
+        &self,
+        columns: [&str; N],
+        rows: &[[impl Clone + Into<Value>; N]],
+    ) -> Result<(), Error> {
+        let rows = rows.iter().map(|row| row.clone().map(Into::<Value>::into));
         if self.quiet {
-            return text::print(&Page::of_lines(BTreeSet::from_iter(
-                rows.iter().map(|row| &row[0]),
-            )));
+            let names = BTreeSet::from_iter(rows.map(|row| cell_text(&row[0])));
+            return text::print(&Page::of_lines(names));
         }
 
-        let objects = rows.iter().map(|row| Value::from_iter(columns.into_iter().zip(row.clone())));
+        let objects = rows.clone().map(|row| Value::from_iter(columns.into_iter().zip(row)));
         match self.format {
             Format::Json => json::print(&Vec::from_iter(objects)),
             Format::Template(template) => template.print(objects),
             Format::Table => {
                 let mut table = Table::new(&columns);
                 for row in rows {
-                    table.row(&row.each_ref().map(String::as_str));
+                    let cells = row.each_ref().map(cell_text);
+                    table.row(&cells.each_ref().map(String::as_str));
                 }
                 text::print(&table.align(Layout::LIST))
             }
         }
+    }
+}
+
+/// Returns a value as a table shows it.
+fn cell_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Bool(true) => "yes".to_owned(),
+        Value::Bool(false) => "no".to_owned(),
+        Value::Null | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
     }
 }
 
@@ -107,16 +122,19 @@ pub(super) async fn projects(flags: ListProjects, connection: &Connection) -> Re
     let mut rows = Vec::new();
     for (project, services) in by_project {
         let tasks = objects::tasks(client, &services).await?;
-        if services.iter().any(|service| is_active(service, &tasks)) {
-            rows.push([
-                project,
-                format!("running({})", tasks.iter().filter(|task| is_running(task)).count()),
-            ]);
+        let status = if services.iter().any(|service| is_active(service, &tasks)) {
+            format!("running({})", tasks.iter().filter(|task| is_running(task)).count())
         } else if flags.all {
-            rows.push([project, format!("exited({})", services.len())]);
-        }
+            format!("exited({})", services.len())
+        } else {
+            continue;
+        };
+
+        let record = objects::stored_stack(client, &project).await?.data;
+        let is_protected = record.is_some_and(|record| record.is_protected);
+        rows.push([Value::from(project), Value::from(status), Value::from(is_protected)]);
     }
-    flags.format.print(["Name", "Status"], &rows)
+    flags.format.print(["Name", "Status", "Protected"], &rows)
 }
 
 /// `swarmctl images` and `volumes`.
