@@ -13,6 +13,7 @@ mod logs;
 mod order;
 mod own_volumes;
 mod processes;
+mod protection;
 mod ps;
 mod run;
 mod scope;

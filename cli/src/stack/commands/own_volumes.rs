@@ -13,17 +13,6 @@ use swarm_client::{Error, object::service::name};
 /// The label in which Docker Compose records the project that created a volume.
 const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 
-pub(super) fn check_unprotected(project: &str, record: &ProjectData) -> Result<(), Error> {
-    if !record.is_protected {
-        return Ok(());
-    }
-
-    Err(Error::Failed(format!(
-        "nothing was removed, because the project {project} is protected: run `down` without \
-         --volumes, or first have an admin deploy it with `x-swarm: {{protect: false}}`"
-    )))
-}
-
 /// Names the recorded places of a project that are of no kind which `down --volumes` deletes, and that none of the
 /// `others` mounts.
 pub(super) fn kept_places(

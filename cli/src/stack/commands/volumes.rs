@@ -16,9 +16,8 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::{
-    own_volumes::{
-        check_no_active_run, check_unprotected, deletable, ended_runs, is_own, kept_places,
-    },
+    own_volumes::{check_no_active_run, deletable, ended_runs, is_own, kept_places},
+    protection,
     target::DeployedProject,
 };
 use crate::{image::push::blocking, permissions, stack::files::ProjectFiles, text};
@@ -48,7 +47,7 @@ impl ProjectVolumes {
         record: &ProjectData,
         findings: &mut Vec<Finding>,
     ) -> Result<Self, Error> {
-        check_unprotected(&project.name, record)?;
+        protection::check_record(&project.name, record)?;
         if files.outline()?.is_none() {
             return Err(Error::Failed(
                 "nothing was removed, because --volumes needs the compose files: name them with \
@@ -62,6 +61,8 @@ impl ProjectVolumes {
             Some(part) => stack_around(part, files)?,
             None => files.stack_without_warnings()?,
         };
+        protection::check_files(&project.name, &stack.data)?;
+
         let is_left_out = |service: &mut StackService| {
             part.is_some_and(|part| part.iter().all(|one| name(one) != service.spec.name()))
         };

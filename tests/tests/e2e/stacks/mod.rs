@@ -4,6 +4,7 @@ mod commands;
 mod docker;
 mod objects;
 mod one_writer;
+mod protection;
 mod revisions;
 mod waits;
 
