@@ -3,6 +3,7 @@
 use actors_state::store::{self, Transaction, View};
 use prost::Message;
 use protocol::{
+    finding::FindingCode,
     swarm::{ProjectData, Stack},
     wire::ServiceSpec,
     writers::COMPOSE_LABEL,
@@ -16,7 +17,7 @@ use super::{chores, data_snapshot, observe};
 use crate::control::Error;
 
 /// The largest encoded record. That is room for about 2,000 mounts.
-const RECORD_BYTES_MAX: usize = 256 << 10;
+pub(in crate::stacks) const RECORD_BYTES_MAX: usize = 256 << 10;
 
 /// How many projects can have a record.
 const PROJECTS_MAX: usize = 10_000;
@@ -34,27 +35,71 @@ pub(super) fn is_kept<'s>(
         || specs.any(|spec| spec.label(COMPOSE_LABEL).is_some())
 }
 
+/// Refuses a record that the managers have no room for.
 pub(super) fn check_limits(view: &View, project: &str, record: &ProjectData) -> Result<(), Error> {
     let is_new = view.state_version::<ProjectData>(project).is_none();
-    let is_one_too_many = is_new && view.states::<ProjectData>("").count() >= PROJECTS_MAX;
-    if record.encoded_len() <= RECORD_BYTES_MAX && !is_one_too_many {
-        return Ok(());
+    if is_new && view.states::<ProjectData>("").count() >= PROJECTS_MAX {
+        return Err(Error::invalid(format!(
+            "the cluster already records the data of {PROJECTS_MAX} projects: delete the volumes \
+             of removed projects"
+        )));
     }
 
-    Err(Error::invalid(format!(
-        "managers remember {} KiB of mounts for each of {PROJECTS_MAX} projects: split the \
-         project, or delete unused volumes",
-        RECORD_BYTES_MAX >> 10
-    )))
+    match describe_excess(view, project, record) {
+        Some(excess) => Err(Error::invalid(excess)),
+        None => Ok(()),
+    }
 }
 
-/// Writes a record if it has changed. One that has outgrown its limit stays as it was.
+/// Says by how much a record is too large, if it is. A move of folders can leave the stored record above the limit, so
+/// any change that does not enlarge it is allowed.
+fn describe_excess(view: &View, project: &str, record: &ProjectData) -> Option<String> {
+    let bytes = record.encoded_len();
+    let stored_bytes = || view.state::<ProjectData>(project).unwrap_or_default().encoded_len();
+    if bytes <= RECORD_BYTES_MAX || bytes <= stored_bytes() {
+        return None;
+    }
+
+    Some(format!(
+        "the record of the mounts of project {project} needs {} KiB, and the limit is {} KiB: \
+         split the project, or delete its unused volumes",
+        bytes.div_ceil(1 << 10),
+        RECORD_BYTES_MAX >> 10
+    ))
+}
+
+/// Writes the record that a request leads to, or refuses the request.
 pub(super) fn store(
     tx: &mut Transaction,
     project: &str,
     record: &ProjectData,
+) -> Result<(), Error> {
+    check_limits(tx, project, record)?;
+    Ok(write_if_changed(tx, project, record)?)
+}
+
+/// Writes the record for a rollout or a removal, which a refusal would keep from ever ending. If it is too large, the
+/// stored record stays with its protection, and the result is a warning, which is also logged.
+fn store_or_warn(
+    tx: &mut Transaction,
+    project: &str,
+    record: &ProjectData,
+) -> Result<Option<String>, store::Error> {
+    let Some(excess) = describe_excess(tx, project, record) else {
+        write_if_changed(tx, project, record)?;
+        return Ok(None);
+    };
+
+    tracing::warn!(project, reason = excess, "newest mounts of a project not recorded");
+    Ok(Some(format!("the newest mounts are not recorded or protected, because {excess}")))
+}
+
+fn write_if_changed(
+    tx: &mut Transaction,
+    project: &str,
+    record: &ProjectData,
 ) -> Result<(), store::Error> {
-    if tx.state(project).as_ref() == Some(record) || record.encoded_len() > RECORD_BYTES_MAX {
+    if tx.state(project).as_ref() == Some(record) {
         return Ok(());
     }
     tx.put_state(project, record)
@@ -69,7 +114,11 @@ pub(super) fn review(tx: &mut Transaction, stack: &mut Stack) -> Result<(), stor
     let plan =
         review_data(&observe::running(tx, &stack.name), &data_snapshot::take(tx, &stack.name));
     chores::add_findings(stack, plan.findings);
-    store(tx, &stack.name, &plan.record)
+
+    if let Some(warning) = store_or_warn(tx, &stack.name, &plan.record)? {
+        chores::add_findings(stack, [FindingCode::DataAtRisk.about("", warning)]);
+    }
+    Ok(())
 }
 
 /// Records where the services of a project leave their data, before they are removed.
@@ -104,7 +153,7 @@ fn store_remains(
     running: &Running,
 ) -> Result<(), store::Error> {
     match record_after_removal(running, &data_snapshot::take(tx, project)) {
-        Some(record) => store(tx, project, &record),
+        Some(record) => store_or_warn(tx, project, &record).map(drop),
         None => tx.remove_state::<ProjectData>(project),
     }
 }

@@ -10,6 +10,7 @@ mod data_model;
 mod handover;
 mod new_nodes;
 mod protection;
+mod record_limit;
 mod reruns;
 mod rollbacks;
 mod unused;

@@ -8,7 +8,7 @@ use rollout::plan::Plan;
 use super::{Submission, has_revision_for};
 use crate::{
     control::Error,
-    stacks::logic::{cluster_snapshot, read, revisions},
+    stacks::logic::{cluster_snapshot, data_record, read, revisions},
 };
 
 /// The number by which a request asks for the last revision that has worked.
@@ -46,6 +46,9 @@ impl Submission {
 
         // A rollback only returns to volumes, so it makes the project the owner of none.
         submission.plan.data.record.own_volumes = cluster.data.record.own_volumes;
+        if data_record::is_kept(view, &stack.name, submission.plan.planner.specs().iter()) {
+            data_record::check_limits(view, &stack.name, &submission.plan.data.record)?;
+        }
 
         submission.revision.set_kind(RevisionKind::Rollback);
         submission.revision.options = request.options;
