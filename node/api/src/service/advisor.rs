@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use actors_manager::control::{
     Error,
-    logic::{explain, plan, viewer::Redact},
+    logic::{explain, plan, viewer},
 };
 use actors_runtime::environment::Clock;
 use protocol::operator::OperatorRole;
@@ -55,11 +55,8 @@ impl advisor_server::Advisor for Advisor {
         let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
         let is_viewer = operator_role(request.extensions()) == Some(OperatorRole::Viewer);
 
-        let mut answer = run_blocking(move || explain::answer(&view, request.get_ref())).await?;
-        if is_viewer {
-            answer.get_mut().redact();
-        }
-        Ok(answer)
+        let explain = if is_viewer { viewer::explain } else { explain::answer };
+        run_blocking(move || explain(&view, request.get_ref())).await
     }
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {

@@ -1,5 +1,6 @@
 //! The layer that every call passes before a service answers it. It identifies the caller, forwards
-//! leader-only calls to the leader, checks the access of all others, and writes the audit log.
+//! leader-only calls to the leader, checks the access of all others, filters what viewers read, and writes the
+//! audit log.
 
 use std::{
     convert::Infallible,
@@ -7,6 +8,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use actors_security::access::logic::visibility;
 use actors_state::raft::NotLeader;
 use futures_util::{
     FutureExt,
@@ -16,12 +18,12 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use node_os::audit::{AuditClient, AuditLog};
 use node_transport::{remote::peer::Peer, socket::ControlClient};
-use protocol::rpc;
+use protocol::rpc::{self, Rpc};
 use tonic::{Code, body::Body, service::Routes};
 use tower::{Layer, Service, ServiceExt, util::BoxCloneSyncService};
 
 use super::{
-    access::{Access, IncomingCall},
+    access::{Access, IncomingCall, operator_role},
     audit::{
         CallRecord, WatchesCluster, code_of, is_audited, is_watch, local_client, reveals_tokens,
     },
@@ -29,6 +31,7 @@ use super::{
     proxy::{Proxy, ProxyOutcome},
     status::not_leader,
     status_limit::limit_status,
+    visible_responses,
 };
 use crate::metrics::latency;
 
@@ -180,8 +183,7 @@ impl ApiState {
             let response = if kept.is_some() && (self.access.view)().default_cluster().is_none() {
                 not_leader(NotLeader).into_http()
             } else {
-                services.ready().await?;
-                services.call(request).await?
+                call_service(&mut services, arrival.rpc, request).await?
             };
             let (Some(proxy), Some(kept)) = (proxy, kept) else { return Ok(response) };
             outcome = match proxy.retry(arrival, kept, response).await {
@@ -190,6 +192,22 @@ impl ApiState {
             };
         }
     }
+}
+
+/// Returns the response of a service to an authorized request, as its caller may read it.
+async fn call_service<S>(
+    services: &mut S,
+    rpc: &'static Rpc,
+    request: Request<Body>,
+) -> Result<Response<Body>, S::Error>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+{
+    let is_filtered = visibility::is_filtered(rpc, operator_role(request.extensions()));
+    services.ready().await?;
+    let response = services.call(request).await?;
+
+    Ok(if is_filtered { visible_responses::filtered(rpc, response) } else { response })
 }
 
 impl<S> Layer<S> for ApiLayer {

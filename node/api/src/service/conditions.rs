@@ -1,18 +1,10 @@
 //! `swarm.v1.Conditions`: tells a waiting client how a service is doing.
 
-use actors_manager::control::logic::{observation::observe, service, viewer::Redact};
-use protocol::{
-    operator::OperatorRole,
-    swarm::{ObserveServiceRequest, ServiceObservation, conditions_server::Conditions},
-};
+use actors_manager::control::logic::{observation::observe, service};
+use protocol::swarm::{ObserveServiceRequest, ServiceObservation, conditions_server::Conditions};
 use tonic::{Request, Response, Status};
 
-use super::{
-    Control,
-    access::{caller, operator_role},
-    advisor::run_blocking,
-    operator_turns::OperatorTurns,
-};
+use super::{Control, access::caller, advisor::run_blocking, operator_turns::OperatorTurns};
 
 /// Serves the observations of one listener. Each reads all tasks of a service, so an operator gets one at a time.
 pub(super) struct ConditionService {
@@ -32,18 +24,12 @@ impl Conditions for ConditionService {
         &self,
         request: Request<ObserveServiceRequest>,
     ) -> Result<Response<ServiceObservation>, Status> {
-        let is_viewer = operator_role(request.extensions()) == Some(OperatorRole::Viewer);
         let turn = self.turns.take(Some(&caller(&request)?)).await?;
         let view = self.control.read().await?;
 
         run_blocking(move || {
             let _turn = turn;
-            let mut observation =
-                observe(&view, service::get(&view, &request.get_ref().service_id)?);
-            if is_viewer {
-                observation.redact();
-            }
-            Ok(observation)
+            Ok(observe(&view, service::get(&view, &request.get_ref().service_id)?))
         })
         .await
     }

@@ -45,6 +45,7 @@ mod task_list;
 mod tests;
 mod updates;
 mod viewer;
+mod visible_responses;
 mod volume_backups;
 mod watch;
 

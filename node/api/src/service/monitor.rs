@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 
-use actors_manager::{
-    control::logic::viewer::redact_error,
-    monitor::{
-        SharedRestarts,
-        logic::{summary, tasks},
-    },
+use actors_manager::monitor::{
+    SharedRestarts,
+    logic::{summary, tasks},
 };
 use actors_runtime::environment::Clock;
 use actors_sessions::node_calls::NodeCalls;
@@ -84,12 +81,6 @@ impl MonitorService {
     }
 }
 
-fn redact<'e>(role: Option<OperatorRole>, errors: impl Iterator<Item = &'e mut String>) {
-    if role == Some(OperatorRole::Viewer) {
-        errors.for_each(redact_error);
-    }
-}
-
 #[tonic::async_trait]
 impl Summaries for MonitorService {
     async fn get_summary(
@@ -111,7 +102,6 @@ impl Summaries for MonitorService {
             service.set_condition(service_condition(service));
         }
 
-        redact(role, cluster.services.iter_mut().map(|service| &mut service.error));
         Ok(Response::new(cluster))
     }
 
@@ -120,7 +110,7 @@ impl Summaries for MonitorService {
         request: Request<ListTaskSummariesRequest>,
     ) -> Result<Response<ListTaskSummariesResponse>, Status> {
         let _own_turn = self.table_turns.take(request.extensions().get()).await?;
-        let (role, request) = (operator_role(request.extensions()), request.into_inner());
+        let request = request.into_inner();
         let ListTaskSummariesRequest { service_id, node_ids, limit, .. } = &request;
         let has_one_subject =
             service_id.is_empty() != node_ids.is_empty() && !node_ids.iter().any(String::is_empty);
@@ -131,9 +121,8 @@ impl Summaries for MonitorService {
         }
 
         let (view, restarts) = (self.raft.store.view(), self.restarts.load_full());
-        let mut response =
+        let response =
             Self::scan(&self.table_scans, move || tasks::list(&view, &restarts, &request)).await?;
-        redact(role, response.tasks.iter_mut().map(|task| &mut task.error));
         Ok(Response::new(response))
     }
 }
@@ -145,7 +134,7 @@ impl Usage for MonitorService {
         request: Request<GetUsageRequest>,
     ) -> Result<Response<GetUsageResponse>, Status> {
         let _own_turn = self.usage_turns.take(request.extensions().get()).await?;
-        let (role, request) = (operator_role(request.extensions()), request.into_inner());
+        let request = request.into_inner();
         if request.limit > TASKS_MAX {
             return Err(Status::invalid_argument(format!("the limit must be at most {TASKS_MAX}")));
         }
@@ -162,14 +151,10 @@ impl Usage for MonitorService {
             self.node_calls.usage(&view, nodes, &request).await.map_err(exec::status)?;
 
         let restarts = self.restarts.load_full();
-        let mut response = Self::scan(&self.usage_scans, move || {
+        let response = Self::scan(&self.usage_scans, move || {
             tasks::rank(&view, &restarts, &request, selected, usage)
         })
         .await?;
-        redact(
-            role,
-            response.tasks.iter_mut().flat_map(|row| &mut row.task).map(|task| &mut task.error),
-        );
         Ok(Response::new(GetUsageResponse { warnings, ..response }))
     }
 }

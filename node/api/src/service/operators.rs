@@ -1,5 +1,4 @@
-//! What the role of an operator changes about a call that it may make: responses without confidential values,
-//! and the limits of deployers.
+//! Checks the requests of deployers against their limits.
 
 use std::{future::ready, time::Duration};
 
@@ -9,10 +8,7 @@ use futures_util::{StreamExt, stream};
 use http::Request;
 use http_body::Frame;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
-use protocol::{
-    operator::OperatorRole,
-    rpc::{self, Rpc},
-};
+use protocol::{operator::OperatorRole, rpc::Rpc};
 use tokio::time::timeout;
 use tonic::{Status, body::Body};
 
@@ -25,32 +21,20 @@ use super::{
 /// How long the first message of a deployer may take to arrive.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-const CONTROL: &str = "/docker.swarmkit.v1.Control/";
-
-/// The reads whose responses contain the join tokens.
-const WITH_TOKENS: [&str; 2] = ["GetCluster", "ListClusters"];
-
 /// Returns an authorized request as a service gets it.
 pub(super) async fn restrict(
     access: &Access,
     rpc: &Rpc,
-    mut request: Request<Body>,
+    request: Request<Body>,
 ) -> Result<Request<Body>, Status> {
-    let role = operator_role(request.extensions()).filter(|role| *role < OperatorRole::Admin);
-    let Some(role) = role else { return Ok(request) };
-    if deployer::is_checked(rpc) {
-        let late = |_| Status::deadline_exceeded("the request was not sent in time");
-        return timeout(READ_TIMEOUT, check_deployer(access, rpc, request)).await.map_err(late)?;
+    let is_limited =
+        operator_role(request.extensions()).is_some_and(|role| role < OperatorRole::Admin);
+    if !is_limited || !deployer::is_checked(rpc) {
+        return Ok(request);
     }
-    if let Some(method) = rpc.path.strip_prefix(CONTROL)
-        && (role == OperatorRole::Viewer || WITH_TOKENS.contains(&method))
-    {
-        let redacted = rpc::find(&format!("/swarm.v1.Viewer/{method}"));
-        let redacted =
-            redacted.ok_or_else(|| Status::internal("this read has no redacted form"))?;
-        *request.uri_mut() = http::Uri::from_static(redacted.path);
-    }
-    Ok(request)
+
+    let late = |_| Status::deadline_exceeded("the request was not sent in time");
+    timeout(READ_TIMEOUT, check_deployer(access, rpc, request)).await.map_err(late)?
 }
 
 async fn check_deployer(

@@ -7,10 +7,7 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use actors_manager::{
-    control::{
-        Error,
-        logic::{plan::node_change, viewer::Redact},
-    },
+    control::{Error, logic::plan::node_change},
     stacks::logic::{
         read,
         rights::author,
@@ -22,15 +19,11 @@ use actors_state::{
     store::{Transaction, View},
 };
 use prost::Message;
-use protocol::{
-    operator::OperatorRole,
-    swarm::{
-        CheckStackResponse, DeployStackRequest, DeployStackResponse, DeploymentPlan,
-        DeploymentTicket, ForgetStackRequest, ForgetStackResponse, GetStackRequest,
-        GetStackResponse, ListUnusedRequest, ListUnusedResponse, PlanNodeChangeRequest,
-        PlanNodeChangeResponse, RollbackStackRequest, Stack, plans_server::Plans,
-        stacks_server::Stacks,
-    },
+use protocol::swarm::{
+    CheckStackResponse, DeployStackRequest, DeployStackResponse, DeploymentPlan, DeploymentTicket,
+    ForgetStackRequest, ForgetStackResponse, GetStackRequest, GetStackResponse, ListUnusedRequest,
+    ListUnusedResponse, PlanNodeChangeRequest, PlanNodeChangeResponse, RollbackStackRequest, Stack,
+    plans_server::Plans, stacks_server::Stacks,
 };
 use rand::rngs::OsRng;
 use rollout::{CONTENT_BYTES_MAX, SERVICE_KEY, SERVICES_MAX};
@@ -42,7 +35,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     Control,
-    access::{caller, operator_role},
+    access::caller,
     advisor::run_blocking,
     control::{checked, settings_level},
     operator_turns::OperatorTurns,
@@ -209,10 +202,8 @@ async fn collect(mut stream: Streaming<DeployStackRequest>) -> Result<DeployStac
 
 #[tonic::async_trait]
 impl Stacks for StackCalls {
-    /// Returns a stack, with a new ticket for the client's next deployment. Viewers get no
-    /// confidential values.
+    /// Returns a stack, with a new ticket for the client's next deployment.
     async fn get(&self, request: Request<GetStackRequest>) -> StackResult<GetStackResponse> {
-        let is_viewer = operator_role(request.extensions()) == Some(OperatorRole::Viewer);
         let turn = if request.get_ref().with_specs {
             Some(self.turn(&caller(&request)?).await?)
         } else {
@@ -223,10 +214,7 @@ impl Stacks for StackCalls {
         let now = self.control.now();
         run_blocking(move || {
             let _turn = turn;
-            let mut answer = read::get(&view, request.get_ref())?;
-            if is_viewer {
-                answer.redact();
-            }
+            let answer = read::get(&view, request.get_ref())?;
             Ok(GetStackResponse { ticket: Some(read::ticket(&view, now, &mut OsRng)), ..answer })
         })
         .await

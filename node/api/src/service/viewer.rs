@@ -1,9 +1,9 @@
-//! `swarm.v1.Viewer`: the reads of `Control` and `Watch`, without confidential values.
+//! `swarm.v1.Viewer`: the reads of `Control` and `Watch` for the nodes of tasks with the role `viewer`.
+//! The API layer removes the confidential values from every response of this service.
 
-use actors_manager::control::logic::viewer::Redact;
-use actors_security::access::logic::may_view;
+use actors_security::access::logic::{may_view, visibility::select_for_task};
 use futures_util::{
-    StreamExt,
+    StreamExt, TryStreamExt,
     future::{BoxFuture, ready},
     stream::BoxStream,
 };
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Control, RaftReader, Watch, access::calling_node};
 
-/// Answers the nodes of tasks with the role `viewer`, and the reads of operators that are redacted.
+/// Answers the nodes of tasks with the role `viewer`.
 #[derive(Clone)]
 pub(super) struct ViewerService {
     pub(super) control: Control,
@@ -23,9 +23,9 @@ pub(super) struct ViewerService {
     pub(super) leadership: RaftReader,
 }
 
-/// Generates methods that redact the response of the method of `Control` with the same name, in the form
+/// Generates methods that call the method of `Control` with the same name, in the form
 /// that the attribute on the `impl` gives to an `async fn`.
-macro_rules! redacted_calls {
+macro_rules! calls_of_control {
     ($($method:ident($request:ident) -> $response:ident;)*) => {$(
         fn $method<'call, 'future>(
             &'call self,
@@ -34,14 +34,9 @@ macro_rules! redacted_calls {
         where
             'call: 'future,
         {
-            Box::pin(async move { Ok(self.control.$method(request).await?.map(redacted)) })
+            self.control.$method(request)
         }
     )*};
-}
-
-fn redacted<T: Redact>(mut message: T) -> T {
-    message.redact();
-    message
 }
 
 #[tonic::async_trait]
@@ -56,10 +51,15 @@ impl Viewer for ViewerService {
         let (node, store) = (calling_node(&request)?, self.leadership.store.clone());
         let changes = self.watch.watch(request).await?.into_inner();
         let changes = changes.take_while(move |_| ready(may_view(&node, &store.view())));
-        Ok(Response::new(changes.map(|message| message.map(redacted)).boxed()))
+
+        let selected = changes.map_ok(|mut message| {
+            select_for_task(&mut message);
+            message
+        });
+        Ok(Response::new(selected.boxed()))
     }
 
-    redacted_calls! {
+    calls_of_control! {
         get_cluster(GetClusterRequest) -> GetClusterResponse;
         get_config(GetConfigRequest) -> GetConfigResponse;
         get_network(GetNetworkRequest) -> GetNetworkResponse;

@@ -6,8 +6,8 @@ use std::{
     task::{Context, Poll},
 };
 
-use actors_manager::control::logic::viewer::redact_changes;
 use actors_runtime::supervision::Recipient;
+use actors_security::access::logic::visibility::select_for_operator;
 use actors_state::{
     raft::ReadCommitted,
     store::Store,
@@ -93,7 +93,7 @@ impl NamedService for Watch {
     const NAME: &'static str = watch_server::SERVICE_NAME;
 }
 
-/// Serves the only method. The messages of operators are redacted, so they cannot be encoded beforehand.
+/// Serves the only method. The messages of operators depend on their roles, so they cannot be encoded beforehand.
 impl Service<http::Request<Body>> for Watch {
     type Response = http::Response<Body>;
     type Error = Infallible;
@@ -129,7 +129,9 @@ impl watch_server::Watch for Watch {
         let first = watch.first_message();
         let changes = stream::try_unfold(watch, move |mut watch| async move {
             let mut message = watch.next().await.map_err(status)?;
-            role.into_iter().for_each(|role| redact_changes(&mut message, role));
+            if let Some(role) = role {
+                select_for_operator(&mut message, role);
+            }
             Ok(Some((message, watch)))
         });
         Ok(self.respond(request.get_ref(), first, changes))

@@ -22,6 +22,7 @@ mod spec;
 mod status;
 mod templates;
 mod updates;
+mod viewer;
 mod volume;
 
 use actors_state::store::{Transaction, View};

@@ -4,6 +4,7 @@ pub mod deployer;
 pub mod operator;
 mod revocation;
 mod viewer;
+pub mod visibility;
 
 use actors_state::store::View;
 use prost_types::Timestamp;

@@ -330,8 +330,7 @@ impl control_server::Control for Control {
         answer(found, wire::Task::from, |task| wire::GetTaskResponse { task })
     }
 
-    /// Lists tasks for viewers, whose answer is redacted afterwards. `task_list.rs` answers all
-    /// other clients.
+    /// Lists tasks for the service `Viewer`. `task_list.rs` answers all other clients.
     async fn list_tasks(
         &self,
         request: Request<wire::ListTasksRequest>,

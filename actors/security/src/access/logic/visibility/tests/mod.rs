@@ -1,0 +1,2 @@
+mod responses;
+mod table;
