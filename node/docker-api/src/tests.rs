@@ -217,9 +217,10 @@ async fn objects_of_an_engine_that_is_down_are_not_missing() {
 async fn viewer_gets_a_fixed_list_of_reads() {
     let rig = Rig::start(true, true);
     rig.check(&[
-        ("GET /containers/web/json", "", 200, r#""Env":["A="]"#),
+        ("GET /containers/web/json", "", 200, r#"{"Config":{"Env":["A="]}}"#),
         ("GET /containers/web%2Flogs%3F/json", "", 404, "no such container"),
-        ("GET /containers/json", "", 200, "Request"),
+        // No key of the fake engine's answer is allowed in a list.
+        ("GET /containers/json", "", 200, "{}"),
     ])
     .await;
     for line in [

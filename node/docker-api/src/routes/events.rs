@@ -15,7 +15,7 @@ use serde_json::Value;
 use swarm_client::time::now;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{container_view::engine_target, networks::is_helper};
+use super::{container_view::engine_target, networks::is_helper, viewer::visible_event};
 use crate::{
     call::Call,
     engine::escaped,
@@ -164,14 +164,11 @@ impl EngineEvents {
                     continue;
                 }
                 self.show_carried_network(&mut event, network_id);
-                return Some(format!("{event}\n").into());
-            }
-
-            if !self.call.socket.is_viewer {
+            } else if !self.call.socket.is_viewer {
                 return Some(line.into());
             }
-            super::viewer::redact_event(&mut event);
-            return Some(format!("{event}\n").into());
+
+            return Some(format!("{}\n", visible_event(&self.call, event)).into());
         }
     }
 

@@ -71,10 +71,10 @@ fn reading() -> Router {
 
 static FOR_VIEWERS: LazyLock<Router> = LazyLock::new(|| {
     reading()
-        .route("/containers/json", get(viewer::read))
-        .route("/containers/{id}/json", get(viewer::read))
+        .route("/containers/json", get(viewer::containers))
+        .route("/containers/{id}/json", get(viewer::container))
         .route("/containers/{id}/stats", get(viewer::stats))
-        .route("/images/json", get(viewer::read))
+        .route("/images/json", get(viewer::images))
         .method_not_allowed_fallback(viewer::refuse)
         .fallback(viewer::refuse)
 });

@@ -12,6 +12,7 @@ use protocol::wire::{ListNodesRequest, Node};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::viewer::visible_info;
 use crate::{
     call::{Call, VERSION_MAX, VERSION_MIN},
     cluster::ControlApi,
@@ -81,7 +82,8 @@ pub(super) async fn info(call: Call) -> Result<Response> {
         })
     };
     let (engine, swarm) = tokio::join!(call.engine().get_if_present(call.version, "/info"), swarm);
-    let mut answer = engine?.filter(Value::is_object).unwrap_or_else(|| {
+    let engine = engine?.filter(Value::is_object).map(|info| visible_info(&call, info));
+    let mut answer = engine.unwrap_or_else(|| {
         let [name, kernel] = machine();
         json!({
             "ID": swarm["NodeID"], "Name": name, "KernelVersion": kernel, "ServerVersion": VERSION,

@@ -11,7 +11,7 @@ use protocol::wire::{
 };
 use serde_json::{Value, json};
 
-use super::{check_is_create, viewer::redact_volume};
+use super::{check_is_create, viewer::visible_volume};
 use crate::{
     call::{Call, JsonBody},
     cluster::ControlApi,
@@ -39,13 +39,6 @@ fn matches(volume: &Volume, filters: &Filters) -> bool {
         && filters.has_labels("label", &own.labels)
 }
 
-fn shown(call: &Call, mut volume: Value) -> Value {
-    if call.socket.is_viewer {
-        redact_volume(&mut volume);
-    }
-    volume
-}
-
 pub(super) async fn list(call: Call) -> Result<Response> {
     let filters = call.filters()?.only(&["dangling", "driver", "label", "name"])?;
     let local =
@@ -60,7 +53,7 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         Ok::<_, Error>(())
     };
     warnings.extend(shared.await.err().map(|error| error.message.into()));
-    let volumes = Vec::from_iter(volumes.into_iter().map(|volume| shown(&call, volume)));
+    let volumes = Vec::from_iter(volumes.into_iter().map(|volume| visible_volume(&call, volume)));
     Ok(response::value(StatusCode::OK, &json!({ "Volumes": volumes, "Warnings": warnings })))
 }
 
@@ -87,7 +80,7 @@ fn missing(call: &Call) -> Error {
 
 pub(super) async fn inspect(call: Call) -> Result<Response> {
     if let Some(volume) = find_local(&call).await? {
-        return Ok(response::value(StatusCode::OK, &shown(&call, volume)));
+        return Ok(response::value(StatusCode::OK, &visible_volume(&call, volume)));
     }
     Ok(response::object(find_shared(&call).await?.ok_or_else(|| missing(&call))?.1))
 }

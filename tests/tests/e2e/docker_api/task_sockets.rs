@@ -10,6 +10,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use serde_json::Value;
 
 use super::{Hosts, await_status, get, request};
 use crate::{
@@ -88,6 +89,7 @@ fn tasks_get_the_api_in_their_role_across_restarts() {
     hosts.nodes[0].docker("service update --detach --label-add swarm.docker-api=viewer agent");
     let viewer = socket(&hosts, "agent", 1, &agent);
     check_viewer(&hosts, &viewer);
+    check_keys_of_the_engine(&hosts, &viewer);
     let folder = hosts.engines[1].socket().with_file_name("");
     let mount = format!("--mount type=bind,src={},dst=/host,readonly", folder.display());
     create(&hosts, "wide", 1, &format!("--label swarm.docker-api=viewer {mount}"));
@@ -149,6 +151,40 @@ fn check_viewer(hosts: &Hosts, viewer: &Path) {
     });
     await_status(viewer, "GET /services/agent/logs?stdout=1", 403);
     await_status(viewer, "DELETE /services/admin", 403);
+}
+
+/// A viewer gets only listed keys, so a key that a newer engine adds needs a decision.
+fn check_keys_of_the_engine(hosts: &Hosts, viewer: &Path) {
+    let engine = &hosts.engines[1];
+    let name = engine.running("agent").expect("it answers").remove(0);
+    let container = format!("/containers/{name}/json");
+
+    for path in [&container, "/containers/json", "/images/json", "/networks/host", "/info"] {
+        let mut whole = get(&engine.socket(), path);
+        // The API has its own description of the cluster.
+        if let Some(swarm) = whole.get_mut("Swarm") {
+            swarm.take();
+        }
+
+        let missing = missing_keys(&whole, &get(viewer, path));
+        assert!(missing.is_empty(), "decide in viewer/allowed.rs on {missing:?} of {path}");
+    }
+}
+
+/// Returns the keys of `whole` that `visible` lacks, at any depth. The first item of a list stands for all.
+fn missing_keys(whole: &Value, visible: &Value) -> Vec<String> {
+    if let (Some(whole), Some(visible)) = (whole.get(0), visible.get(0)) {
+        return missing_keys(whole, visible);
+    }
+
+    let mut missing = Vec::new();
+    for (key, value) in whole.as_object().into_iter().flatten() {
+        match visible.get(key) {
+            Some(visible) => missing.extend(missing_keys(value, visible)),
+            None => missing.push(key.clone()),
+        }
+    }
+    missing
 }
 
 #[expect(clippy::disallowed_methods, reason = "these tests run in real time")]

@@ -1,0 +1,141 @@
+//! The keys that a viewer gets of the engine's objects, from API version 1.24 on.
+
+use super::filter::{
+    Fields,
+    Rule::{EachValue, Emptied, Filtered, Keys, Names, Summary, WithoutCommand},
+};
+
+/// One container.
+pub(super) const CONTAINER: Fields = Fields {
+    shown: "Id Created Path Args Image ResolvConfPath HostnamePath HostsPath LogPath Name \
+        RestartCount Driver Platform ImageManifestDescriptor MountLabel ProcessLabel \
+        AppArmorProfile ExecIDs GraphDriver Storage SizeRw SizeRootFs",
+    restricted: &[
+        ("State", Filtered(&STATE)),
+        ("Config", Filtered(&CONFIG)),
+        ("HostConfig", Filtered(&HOST_CONFIG)),
+        ("Mounts", Filtered(&MOUNT_POINT)),
+        ("NetworkSettings", Filtered(&NETWORK_SETTINGS)),
+    ],
+};
+
+/// A container in a list.
+pub(super) const LISTED_CONTAINER: Fields = Fields {
+    shown: "Id Names Image ImageID ImageManifestDescriptor Command Created Ports SizeRw SizeRootFs \
+        Labels State Status",
+    restricted: &[
+        ("Health", Filtered(&HEALTH)),
+        ("HostConfig", Filtered(&HOST_CONFIG)),
+        ("Mounts", Filtered(&MOUNT_POINT)),
+        ("NetworkSettings", Filtered(&NETWORK_SETTINGS)),
+    ],
+};
+
+const STATE: Fields = Fields {
+    shown: "Status Running Paused Restarting OOMKilled Dead Pid ExitCode StartedAt FinishedAt",
+    restricted: &[("Error", Summary), ("Health", Filtered(&HEALTH))],
+};
+
+/// The log has the output of the checks.
+const HEALTH: Fields = Fields { shown: "Status FailingStreak", restricted: &[("Log", Emptied)] };
+
+const CONFIG: Fields = Fields {
+    shown: "Hostname Domainname User AttachStdin AttachStdout AttachStderr ExposedPorts Tty \
+        OpenStdin StdinOnce Cmd Healthcheck ArgsEscaped Image Volumes WorkingDir Entrypoint \
+        NetworkDisabled MacAddress OnBuild Labels StopSignal StopTimeout Shell",
+    restricted: &[("Env", Names)],
+};
+
+const HOST_CONFIG: Fields = Fields {
+    shown: "AutoRemove Binds BlkioDeviceReadBps BlkioDeviceReadIOps BlkioDeviceWriteBps \
+        BlkioDeviceWriteIOps BlkioWeight BlkioWeightDevice CapAdd CapDrop Capabilities Cgroup \
+        CgroupParent CgroupnsMode ConsoleSize ContainerIDFile CpuCount CpuPercent CpuPeriod \
+        CpuQuota CpuRealtimePeriod CpuRealtimeRuntime CpuShares CpusetCpus CpusetMems \
+        DeviceCgroupRules Devices DiskQuota Dns DnsOptions DnsSearch ExtraHosts GroupAdd \
+        IOMaximumBandwidth IOMaximumIOps Init IpcMode Isolation KernelMemory KernelMemoryTCP Links \
+        MaskedPaths Memory MemoryReservation MemorySwap MemorySwappiness NanoCpus NetworkMode \
+        OomKillDisable OomScoreAdj PidMode PidsLimit PortBindings Privileged PublishAllPorts \
+        ReadonlyPaths ReadonlyRootfs RestartPolicy Runtime SecurityOpt ShmSize Sysctls Tmpfs \
+        UTSMode Ulimits UsernsMode VolumeDriver VolumesFrom",
+    restricted: &[
+        ("Annotations", Keys),
+        ("StorageOpt", Keys),
+        ("DeviceRequests", Filtered(&DEVICE_REQUEST)),
+        ("LogConfig", Filtered(&LOG_CONFIG)),
+        ("Mounts", Filtered(&MOUNT)),
+    ],
+};
+
+const DEVICE_REQUEST: Fields =
+    Fields { shown: "Driver Count DeviceIDs Capabilities", restricted: &[("Options", Keys)] };
+
+const LOG_CONFIG: Fields = Fields { shown: "Type", restricted: &[("Config", Keys)] };
+
+const MOUNT: Fields = Fields {
+    shown: "Type Source Target ReadOnly Consistency BindOptions ImageOptions TmpfsOptions",
+    restricted: &[("VolumeOptions", Filtered(&VOLUME_OPTIONS))],
+};
+
+const VOLUME_OPTIONS: Fields =
+    Fields { shown: "NoCopy Labels Subpath", restricted: &[("DriverConfig", Filtered(&DRIVER))] };
+
+const DRIVER: Fields = Fields { shown: "Name", restricted: &[("Options", Keys)] };
+
+const MOUNT_POINT: Fields =
+    Fields { shown: "Type Name Source Destination Driver Mode RW Propagation", restricted: &[] };
+
+const NETWORK_SETTINGS: Fields = Fields {
+    shown: "Bridge SandboxID SandboxKey HairpinMode LinkLocalIPv6Address LinkLocalIPv6PrefixLen \
+        Ports SecondaryIPAddresses SecondaryIPv6Addresses EndpointID Gateway GlobalIPv6Address \
+        GlobalIPv6PrefixLen IPAddress IPPrefixLen IPv6Gateway MacAddress",
+    restricted: &[("Networks", EachValue(&ENDPOINT))],
+};
+
+const ENDPOINT: Fields = Fields {
+    shown: "IPAMConfig Links MacAddress Aliases GwPriority NetworkID EndpointID Gateway IPAddress \
+        IPPrefixLen IPv6Gateway GlobalIPv6Address GlobalIPv6PrefixLen DNSNames",
+    restricted: &[("DriverOpts", Keys)],
+};
+
+/// An image in a list.
+pub(super) const LISTED_IMAGE: Fields = Fields {
+    shown: "Id ParentId RepoTags RepoDigests Created Size SharedSize VirtualSize Labels Containers \
+        Manifests Descriptor",
+    restricted: &[],
+};
+
+/// A volume of the engine or of the cluster. The manager has filtered `ClusterVolume`.
+pub(super) const VOLUME: Fields = Fields {
+    shown: "Name Driver Mountpoint CreatedAt Labels Scope UsageData ClusterVolume",
+    restricted: &[("Options", Keys), ("Status", Keys)],
+};
+
+/// A network of the engine or of the cluster.
+pub(super) const NETWORK: Fields = Fields {
+    shown: "Name Id Created Scope Driver EnableIPv4 EnableIPv6 Internal Attachable Ingress \
+        ConfigFrom ConfigOnly Labels Peers Containers Services Status",
+    restricted: &[("Options", Keys), ("IPAM", Filtered(&IPAM))],
+};
+
+const IPAM: Fields = Fields { shown: "Driver Config", restricted: &[("Options", Keys)] };
+
+/// An event of the engine.
+pub(super) const EVENT: Fields = Fields {
+    shown: "Type Actor scope time timeNano id from",
+    restricted: &[("Action", WithoutCommand), ("status", WithoutCommand)],
+};
+
+/// The description of the engine. `Swarm` is added afterwards.
+pub(super) const INFO: Fields = Fields {
+    shown: "ID Name Labels ServerVersion Containers ContainersRunning ContainersPaused \
+        ContainersStopped Images Driver DriverStatus DockerRootDir SystemStatus Plugins \
+        MemoryLimit SwapLimit KernelMemory KernelMemoryTCP CpuCfsPeriod CpuCfsQuota CPUShares \
+        CPUSet PidsLimit OomKillDisable IPv4Forwarding BridgeNfIptables BridgeNfIp6tables Debug \
+        NFd NGoroutines SystemTime LoggingDriver CgroupDriver CgroupVersion NEventsListener \
+        KernelVersion OperatingSystem OSVersion OSType Architecture NCPU MemTotal \
+        IndexServerAddress RegistryConfig GenericResources HttpProxy HttpsProxy NoProxy \
+        ExperimentalBuild ClusterStore ClusterAdvertise Runtimes DefaultRuntime LiveRestoreEnabled \
+        Isolation InitBinary ContainerdCommit RuncCommit InitCommit SecurityOptions ProductLicense \
+        DefaultAddressPools FirewallBackend DiscoveredDevices NRI Warnings CDISpecDirs Containerd",
+    restricted: &[],
+};
