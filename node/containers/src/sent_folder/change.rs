@@ -117,11 +117,18 @@ impl VolumeFolder {
         wanted: &FolderListing,
     ) -> io::Result<FolderComparison> {
         let mut locked = self.lock()?;
-        let record = &mut locked.record;
-        record.rules = request.rules.as_deref().cloned();
+        let rules = request.rules.as_deref().cloned();
+        let record = &SentFolderRecord { rules, ..locked.record.clone() };
 
         let request = MergeRequest { record, wanted, overwrites: request.overwrites };
         let merge = Merge::plan(request, &VolumeFiles::open(&self.data)?)?;
+
+        // No merge follows if all changes are withheld, so the data that was found is remembered here.
+        if !merge.is_needed(record) {
+            locked.record.data_folders.clone_from(&merge.data_folders);
+            // The files still show it, so a full disk does not fail a preview.
+            locked.save().ok();
+        }
 
         Ok(summary::comparison(&merge, record, wanted))
     }

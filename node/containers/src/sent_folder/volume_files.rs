@@ -194,6 +194,16 @@ impl VolumeFiles {
         }
         Ok(NamedEntry { folder, name })
     }
+
+    /// Opens a folder of the volume. The empty path is the volume itself.
+    fn open_folder(&self, path: &[u8]) -> Result<File, Errno> {
+        if path.is_empty() {
+            return openat(&self.directory, ".", FOLDER_FLAGS, Mode::empty()).map(File::from);
+        }
+
+        let entry = self.entry(path)?;
+        openat(&entry.folder, entry.name, FOLDER_FLAGS, Mode::empty()).map(File::from)
+    }
 }
 
 impl NodeFiles for VolumeFiles {
@@ -226,9 +236,30 @@ impl NodeFiles for VolumeFiles {
         self.open_files.get_or_init(OpenFiles::list).contains(entry.name, &file)
     }
 
+    fn has_file_directly_in(
+        &self,
+        folder: &[u8],
+        counts: &dyn Fn(&Path) -> bool,
+    ) -> io::Result<bool> {
+        let handle = match self.open_folder(folder) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => {
+                return Ok(false);
+            }
+            handle => handle?,
+        };
+
+        for entry in fs::read_dir(path_of(&handle))? {
+            let entry = entry?;
+            let is_file = entry.file_type().is_ok_and(|kind| kind.is_file());
+            if is_file && counts(&as_path(folder).join(entry.file_name())) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn paths_below(&self, folder: &[u8]) -> io::Result<Vec<Bytes>> {
-        let entry = self.entry(folder)?;
-        let handle = File::from(openat(&entry.folder, entry.name, FOLDER_FLAGS, Mode::empty())?);
+        let handle = self.open_folder(folder)?;
         let top = path_of(&handle);
 
         let mut paths = Vec::new();

@@ -19,6 +19,25 @@ fn sent_files_follow_their_folder_and_data_stays() {
     user_of_the_container_reads_private_files(&machine);
 }
 
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn local_files_stay_out_of_a_folder_that_tasks_have_filled() {
+    let machine = Machine::start();
+    machine.write_services("web: {<<: *quick, volumes: ['.:/code']}");
+    machine.write(".gitignore", "data/db\n");
+    machine.write("app", "one");
+    machine.run(UP);
+    machine.shell("web", "mkdir -p /code/data/db; echo rows >/code/data/db/table");
+
+    machine.write("app", "two");
+    machine.write("data/db/table", "my rows");
+    machine.write("data/db/table_map", "my map");
+    let output = machine.run(UP);
+
+    assert_eq!(machine.shell("web", "cat /code/app /code/data/db/*"), "tworows");
+    assert_has(&output, "./data/db/table_map are not sent");
+}
+
 fn changes_arrive_and_roll_back(machine: &Machine) {
     machine.write_services("web: {<<: *quick, volumes: [./code:/code]}");
     machine.write("code/app", "one");

@@ -1,6 +1,7 @@
 //! Compares what was sent, what the client has now, and what the volume has, and decides about each file. It changes
 //! nothing. `docs/reference/bind-mounts.md` gives the rules.
 
+mod filled_folders;
 mod hints;
 #[cfg(test)]
 mod model;
@@ -10,12 +11,14 @@ mod survey;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    path::Path,
 };
 
 use bytes::Bytes;
 use protocol::swarm::{FolderListing, ListedEntry, SentFolderRecord};
 
 use self::{
+    filled_folders::FilledFolders,
     hints::ProjectHints,
     rules::{MergeJudge, MergeRule, Ruling},
     survey::{Survey, with_journals},
@@ -43,6 +46,9 @@ pub(super) struct Merge {
     /// The ignored files that stay although the client lacks them.
     pub(super) missing: BTreeSet<Bytes>,
     pub(super) contested: BTreeSet<Bytes>,
+    /// What the record remembers afterwards, in its fields of these names.
+    pub(super) data_folders: Vec<Bytes>,
+    former_source_folders: Vec<Bytes>,
 }
 
 /// The change of one path.
@@ -80,6 +86,7 @@ impl Merge {
             rules,
             survey: Survey::new(files, &record.versions, wanted),
             hints: ProjectHints::new(&of_project),
+            filled_folders: FilledFolders::new(files, record),
             paths: &paths,
             began_empty: record.began_empty,
             overwrites,
@@ -134,6 +141,8 @@ impl Merge {
         record.updated_paths =
             updated.into_iter().filter(|path| self.sent.get(path).is_some()).cloned().collect();
         record.versions = vec![self.sent.clone()];
+        record.data_folders.clone_from(&self.data_folders);
+        record.former_source_folders.clone_from(&self.former_source_folders);
         record.is_partial = !self.withheld.is_empty();
     }
 }
@@ -227,8 +236,21 @@ impl MergeDraft<'_> {
         for path in self.judge.paths {
             entries.extend(self.entry_afterwards(path)?);
         }
+        let sent = FolderListing::new(entries);
 
-        Ok(Merge { sent: FolderListing::new(entries), ..self.merge })
+        let data_folders = self.judge.filled_folders.data_after(&sent);
+        let former_source_folders = self.former_source_folders(&sent)?;
+        Ok(Merge { sent, data_folders, former_source_folders, ..self.merge })
+    }
+
+    /// After `--overwrite`, nothing says any more that a folder without sent files is source.
+    fn former_source_folders(&self, sent: &FolderListing) -> io::Result<Vec<Bytes>> {
+        if self.judge.overwrites {
+            return Ok(Vec::new());
+        }
+
+        let is_deleted = |file: &Path| self.merge.steps.contains_key(&to_bytes(file));
+        self.judge.filled_folders.former_source_after(sent, is_deleted)
     }
 
     /// Creates the folders around a path that tasks have deleted. A file or a link in their place is contested.

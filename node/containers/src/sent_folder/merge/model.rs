@@ -1,7 +1,7 @@
 //! Runs random sequences of edits, clones, writes, deployments and rollbacks over disks that are maps. The model knows
 //! which files are really data, and judges only by the disk. `SWARM_MODEL_SEQUENCES` sets the number of sequences.
 
-use std::{collections::BTreeMap, env, io};
+use std::{collections::BTreeMap, env, io, path::Path};
 
 use bytes::Bytes;
 use proptest::{
@@ -11,16 +11,23 @@ use proptest::{
 };
 use protocol::swarm::{FolderListing, FolderRules, ListedEntry, SentFolderRecord};
 
-use super::{FileAction, FoundEntry, Merge, MergeRequest, NodeFiles, rules::MergeRule};
+use super::{FileAction, FoundEntry, Merge, MergeRequest, NodeFiles, as_path, rules::MergeRule};
 
-const GITIGNORE: &str = "*.sqlite3*\n*.jpg\npg/*\ndist/";
+const GITIGNORE: &str = "*.sqlite3*\n*.jpg\npg/*\ndist/\nlive/";
 
 /// The files that only the user changes.
 const SOURCE: [&str; 3] = ["app", "lib/util", "dist/bundle"];
 
 /// The files of each database. They are readable only together. The first database is committed.
-const DATABASES: [[&str; 2]; 3] =
-    [["shop.db", "shop.db-wal"], ["own.sqlite3", "own.sqlite3-wal"], ["pg/table", "pg/log"]];
+const DATABASES: [[&str; 2]; 4] = [
+    ["shop.db", "shop.db-wal"],
+    ["own.sqlite3", "own.sqlite3-wal"],
+    ["pg/table", "pg/log"],
+    LIVE_DATABASE,
+];
+
+/// The database that the first checkout lacks, so that tasks create it.
+const LIVE_DATABASE: [&str; 2] = ["live/table", "live/log"];
 
 /// An ignored file that only the first checkout has.
 const PHOTO: &str = "cat.jpg";
@@ -59,6 +66,15 @@ impl NodeFiles for ModelDisk {
 
     fn is_open_for_writing(&self, _: &[u8]) -> bool {
         false
+    }
+
+    fn has_file_directly_in(
+        &self,
+        folder: &[u8],
+        counts: &dyn Fn(&Path) -> bool,
+    ) -> io::Result<bool> {
+        let mut files = self.0.keys().map(Path::new);
+        Ok(files.any(|file| file.parent() == Some(as_path(folder)) && counts(file)))
     }
 
     fn paths_below(&self, _: &[u8]) -> io::Result<Vec<Bytes>> {
@@ -121,7 +137,8 @@ struct FolderModel<'r> {
 
 impl<'r> FolderModel<'r> {
     fn new(rules: &'r [MergeRule], start: ModelStart) -> Self {
-        let paths = SOURCE.into_iter().chain(DATABASES.map(|[main, _]| main));
+        let databases = DATABASES.into_iter().filter(|files| *files != LIVE_DATABASE);
+        let paths = SOURCE.into_iter().chain(databases.map(|[main, _]| main));
         let local =
             ModelDisk(paths.chain(["pg/log", "readme", PHOTO, LOCK_FILE]).zip(1..).collect());
         let node = if start == ModelStart::Sent { local.clone() } else { ModelDisk::default() };
@@ -173,6 +190,10 @@ impl<'r> FolderModel<'r> {
 
     /// A database creates its main file before its log, and PostgreSQL writes only to files that exist here.
     fn write_as_task(&mut self, path: &'static str) {
+        if LIVE_DATABASE.contains(&path) {
+            return self.write_live_database();
+        }
+
         let database = DATABASES.iter().find(|files| files.contains(&path));
         let needed = database.map(|[main, _]| if main.starts_with("pg/") { path } else { main });
         if needed.is_some_and(|needed| !self.node.0.contains_key(needed)) {
@@ -181,6 +202,20 @@ impl<'r> FolderModel<'r> {
 
         self.node.0.insert(path, self.last_token);
         if database.is_some() {
+            self.precious.copy_from(&self.node, path);
+        }
+    }
+
+    /// Writes to all files that the database has, or creates its main file.
+    fn write_live_database(&mut self) {
+        let mut paths = Vec::from(LIVE_DATABASE);
+        paths.retain(|path| self.node.0.contains_key(path));
+        if paths.is_empty() {
+            paths.push(LIVE_DATABASE[0]);
+        }
+
+        for path in paths {
+            self.node.0.insert(path, self.last_token);
             self.precious.copy_from(&self.node, path);
         }
     }
@@ -290,7 +325,7 @@ impl<'r> FolderModel<'r> {
 }
 
 fn is_ignored(path: &str) -> bool {
-    path == PHOTO || ["own.", "pg/", "dist/"].iter().any(|start| path.starts_with(start))
+    path == PHOTO || ["own.", "pg/", "dist/", "live/"].iter().any(|start| path.starts_with(start))
 }
 
 /// Returns a failing sequence, if the seeded search finds one.

@@ -3,12 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    path::Path,
 };
 
 use bytes::Bytes;
 
 use super::{
-    hints::{Declaration, ProjectHints},
+    filled_folders::FilledFolders,
+    hints::{Declaration, ProjectHints, as_path},
     survey::{FoundEntry, Survey},
 };
 
@@ -19,6 +21,8 @@ pub(super) enum MergeRule {
     /// The node does not know what was sent, as after an import.
     UnknownContent,
     DeclaredSource,
+    /// Tasks have filled a folder that holds no sent file.
+    FilledByTasks,
     AlreadyEqual,
     BeganEmpty,
     /// Tasks write to an ignored file or folder.
@@ -29,11 +33,12 @@ pub(super) enum MergeRule {
 }
 
 impl MergeRule {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::DeclaredData,
         Self::Overwrite,
         Self::UnknownContent,
         Self::DeclaredSource,
+        Self::FilledByTasks,
         Self::AlreadyEqual,
         Self::BeganEmpty,
         Self::IgnoredData,
@@ -62,6 +67,7 @@ pub(super) struct MergeJudge<'j> {
     pub(super) rules: &'j [MergeRule],
     pub(super) survey: Survey<'j>,
     pub(super) hints: ProjectHints<'j>,
+    pub(super) filled_folders: FilledFolders<'j>,
     /// The paths of all versions.
     pub(super) paths: &'j BTreeSet<Bytes>,
     pub(super) began_empty: bool,
@@ -95,6 +101,7 @@ impl MergeJudge<'_> {
             MergeRule::Overwrite => Some(Ruling::Force),
             MergeRule::UnknownContent => self.survey.sent.is_empty().then_some(Ruling::Withhold),
             MergeRule::DeclaredSource => self.is_source(main)?.then_some(Ruling::Force),
+            MergeRule::FilledByTasks => self.ruling_if_in_filled_folder(path)?,
             MergeRule::AlreadyEqual => self.ruling_if_equal(path)?,
             MergeRule::BeganEmpty => self.began_empty.then_some(Ruling::Withhold),
             MergeRule::IgnoredData => self.is_ignored_data(main)?.then_some(Ruling::Withhold),
@@ -121,6 +128,25 @@ impl MergeJudge<'_> {
             }
             Some(Declaration::Data) | None => false,
         })
+    }
+
+    /// Decides about a folder that tasks have filled, and about what is in it.
+    fn ruling_if_in_filled_folder(&mut self, path: &Bytes) -> io::Result<Option<Ruling>> {
+        let folder = if self.survey.is_folder(path) {
+            as_path(path)
+        } else if self.survey.was_sent(path) {
+            // The only sent files there are dotfiles. One such as `.htaccess` stays the user's to edit.
+            return Ok(None);
+        } else {
+            as_path(path).parent().unwrap_or(Path::new(""))
+        };
+        if !self.filled_folders.cover(folder)? {
+            return Ok(None);
+        }
+
+        let wanted = self.survey.wanted.get(path);
+        let is_equal = self.survey.find(path)?.equals(wanted);
+        Ok(Some(if is_equal { Ruling::Leave } else { Ruling::Withhold }))
     }
 
     /// Decides about a path at which the volume has the wanted content. A file of a task does not become a sent one

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    path::Path,
 };
 
 use bytes::Bytes;
@@ -17,6 +18,13 @@ pub(crate) trait NodeFiles {
     fn find(&self, path: &[u8]) -> io::Result<FoundEntry>;
 
     fn is_open_for_writing(&self, path: &[u8]) -> bool;
+
+    /// Whether a folder itself contains a regular file whose path counts. False if there is no such folder.
+    fn has_file_directly_in(
+        &self,
+        folder: &[u8],
+        counts: &dyn Fn(&Path) -> bool,
+    ) -> io::Result<bool>;
 
     /// Returns the paths of all that a folder contains.
     fn paths_below(&self, folder: &[u8]) -> io::Result<Vec<Bytes>>;

@@ -9,7 +9,7 @@ use super::*;
 use crate::sent_folder::client_listing;
 
 impl TestVolume {
-    fn set_rules(&self, rules: FolderRules) {
+    pub(super) fn set_rules(&self, rules: FolderRules) {
         let request = CompareFolderRequest { rules: Some(rules.into()), ..Default::default() };
         self.folder.compare(&request, NOW).unwrap();
     }

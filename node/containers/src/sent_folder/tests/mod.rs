@@ -2,6 +2,7 @@
 //! them, and is also the name of its image.
 
 mod databases;
+mod filled_folders;
 
 use std::{
     collections::BTreeSet,
