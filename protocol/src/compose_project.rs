@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::{
     container_option::Instruction,
     image::is_host,
-    wire::{Annotations, ServiceSpec},
+    wire::{Annotations, Mount, ServiceSpec, mount::Type},
     writers::COMPOSE_LABEL,
 };
 
@@ -51,6 +51,13 @@ const FIRST_HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Whether the service with these annotations is from `swarmctl up`.
 pub fn is_of_project(service: &Annotations) -> bool {
     service.labels.contains_key(COMPOSE_LABEL)
+}
+
+impl Mount {
+    /// Whether what a container writes here outlasts it.
+    pub fn holds_data(&self) -> bool {
+        !self.readonly && self.r#type() != Type::Tmpfs
+    }
 }
 
 /// Returns the names of the services whose new tasks give this one new tasks too.

@@ -7,7 +7,7 @@ use prost_types::Timestamp;
 use crate::{
     objects::{Task, TaskState, unix_nanos},
     swarm::{ContainerExit, ContainerRestarts, container_restarts::Phase},
-    wire::{self, task_status::RuntimeStatus},
+    wire,
 };
 
 /// How the error of a task begins in the phases `Waiting` and `Started`. Summaries and older clients have only the text.
@@ -40,11 +40,16 @@ impl ContainerRestarts {
     pub fn error_with(&self, detail: &str) -> String {
         let count = self.count;
         let code = self.last_exit.as_ref().map_or(0, |exit| exit.code);
-        let summary = match self.phase() {
+        let mut summary = match self.phase() {
             Phase::Ready => return detail.to_owned(),
             Phase::Waiting => format!("{RESTARTING}{count}), exit {code}"),
             Phase::Started => format!("{RESTARTED}{count}), not ready yet"),
         };
+
+        let stop_reason = self.last_exit.as_ref().map(ContainerExit::stop_reason);
+        if let Some(stop) = stop_reason.unwrap_or_default().describe_past_stop() {
+            summary = format!("{summary}, {stop}");
+        }
 
         if detail.is_empty() { summary } else { format!("{summary}{DETAIL_SEPARATOR}{detail}") }
     }
@@ -79,8 +84,7 @@ impl ContainerExit {
 impl wire::TaskStatus {
     /// Returns the record of a task whose node may restart it.
     pub fn restarts(&self) -> Option<&ContainerRestarts> {
-        let RuntimeStatus::Container(container) = self.runtime_status.as_ref()?;
-        container.restarts.as_deref()
+        self.container()?.restarts.as_deref()
     }
 
     /// Whether the task goes on although its container has ended, and is not ready again.
@@ -133,8 +137,10 @@ impl Task {
         after_restart.as_ref().map_or(self.running_since, unix_nanos)
     }
 
-    /// Whether the task is RUNNING, and not in the middle of a restart.
+    /// Whether the task is RUNNING, and its node is neither stopping nor restarting the container.
     pub fn is_running(&self) -> bool {
-        self.status.state == TaskState::RUNNING && !self.is_restarting()
+        self.status.state == TaskState::RUNNING
+            && !self.is_restarting()
+            && !self.is_stopped_by_node()
     }
 }

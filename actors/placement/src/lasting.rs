@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use actors_state::store::{Changes, View};
+use actors_state::store::{Changes, ObjectChange, View};
 use protocol::{
-    compose_project::is_of_project,
+    compose_project::{GROUP_LABEL, is_of_project},
     features::{self, LASTING_CONTAINERS},
-    objects::{Node, Task, TaskState},
+    objects::{Node, Service, Task, TaskState},
     swarm::RestartPermit,
-    wire::{Mount, NodeRole, mount::Type},
+    wire::{Mount, NodeRole, TaskSpec, mount::Type},
 };
 
 use crate::{attempts, pull::needs_image, singleton::is_singleton};
@@ -46,12 +46,32 @@ pub fn permit(view: &View, task: &Task) -> Option<RestartPermit> {
         return None;
     }
 
+    let service = view.service(&task.service_id)?;
     let mut mounts = task.spec.container()?.mounts.iter();
     Some(RestartPermit {
         other_attempts: other_attempts(view, task),
         needs_confirmations: is_singleton(view, task) || mounts.any(writes_shared_storage),
         confirmed_request: confirmation_request(task),
+        is_group_member: is_group_member(service),
+        is_only_replica: has_one_replica(service),
     })
+}
+
+/// Whether a change of a service may alter the permits of the tasks that it does not replace.
+pub fn changes_permits(change: &ObjectChange<Service>) -> bool {
+    change.may_have_changed(|service| service.task_spec().map(TaskSpec::is_singleton))
+        || change.may_have_changed(is_group_member)
+        || change.may_have_changed(has_one_replica)
+}
+
+pub(crate) fn is_group_member(service: &Service) -> bool {
+    service.spec.label(GROUP_LABEL).is_some()
+}
+
+/// Whether a service has at most one replica, and does not scale by itself.
+pub(crate) fn has_one_replica(service: &Service) -> bool {
+    let spec = &service.spec;
+    spec.replicas().is_some_and(|replicas| replicas <= 1) && !spec.is_autoscaled()
 }
 
 /// Returns the last request of a task's node for a confirmation.

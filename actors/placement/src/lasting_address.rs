@@ -4,12 +4,17 @@ use std::sync::Arc;
 
 use actors_state::store::View;
 use protocol::{
-    compose_project::{GROUP_LABEL, is_of_project},
+    compose_project::is_of_project,
     objects::{Service, Task, TaskState},
-    wire::{Mount, endpoint::VirtualIp, mount::Type},
+    wire::{Mount, endpoint::VirtualIp},
 };
 
-use crate::{lasting::is_too_old, lost::is_lost, pull::needs_image, singleton::is_live};
+use crate::{
+    lasting::{has_one_replica, is_group_member, is_too_old},
+    lost::is_lost,
+    pull::needs_image,
+    singleton::is_live,
+};
 
 /// Whether a service of a project is a server with data or peers, and runs one task at a time.
 pub fn qualifies(service: &Service) -> bool {
@@ -18,17 +23,11 @@ pub fn qualifies(service: &Service) -> bool {
         return false;
     }
 
-    let has_one_replica =
-        spec.replicas().is_some_and(|replicas| replicas <= 1) && !spec.is_autoscaled();
     let tasks_overlap = spec.has_start_first_order() || spec.uses_canaries();
     let has_data =
-        spec.container().is_some_and(|container| container.mounts.iter().any(holds_data));
+        spec.container().is_some_and(|container| container.mounts.iter().any(Mount::holds_data));
 
-    has_one_replica && !tasks_overlap && (has_data || spec.label(GROUP_LABEL).is_some())
-}
-
-fn holds_data(mount: &Mount) -> bool {
-    !mount.readonly && mount.r#type() != Type::Tmpfs
+    has_one_replica(service) && !tasks_overlap && (has_data || is_group_member(service))
 }
 
 /// Whether all nodes can deal with two tasks that have one address.

@@ -86,6 +86,9 @@ pub(super) fn task(task: &TaskExplanation, node: &str, nearest: &str) -> Page {
     if let Some(end) = &task.last_end {
         page.append(&end_lines(task, end));
     }
+    if !task.last_stop.is_empty() {
+        page.field("Last run", &task.last_stop);
+    }
     if let Some(restarts) = restarts(task) {
         page.field("Restarts", restarts);
     }

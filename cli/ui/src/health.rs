@@ -33,7 +33,7 @@ impl Health {
         Self(severity, label)
     }
 
-    /// Returns the health of a task. The label is the task's state, except for a task that is lost, is being stopped
+    /// Returns the health of a task. The label is the task's state, except for a task that is lost, is unhealthy, is being stopped
     /// ("stopping") or is starting in place of a failed task ("restarting").
     pub(crate) fn of_task(task: &TaskSummary) -> Self {
         let state = task.state();
@@ -44,6 +44,8 @@ impl Health {
             _ if task.desired_state() >= TaskState::Shutdown => {
                 return Self(Severity::Off, "stopping");
             }
+            _ if task.is_stopped_by_node => return Self(Severity::Bad, "stopping"),
+            _ if task.is_unhealthy => return Self(Severity::Bad, "unhealthy"),
             _ if TaskCondition::of_status(state, &task.error).is_serving() => Severity::Good,
             TaskState::Running => return Self(Severity::Bad, "not serving"),
             _ if task.follows_failure => return Self(Severity::Bad, "restarting"),

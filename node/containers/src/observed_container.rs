@@ -63,6 +63,8 @@ pub(super) struct ObservedContainer {
     pub(super) check: Option<Box<ObservedCheck>>,
     /// How long it had run at the end of its last health check, if that has failed.
     pub(super) age_at_failed_check: Option<Duration>,
+    /// The error of its health checks, if too many in a row have failed. It outlasts the end of the container.
+    pub(super) failed_checks: Option<ExecutorError>,
     /// Whether it was created in the ingress network.
     pub(super) has_ingress: bool,
     /// How long it may take to stop before the engine kills it.
@@ -203,13 +205,14 @@ impl ObservedContainer {
             has_health_check: state["Health"].is_object(),
             check: ObservedCheck::read(container).map(Box::new),
             age_at_failed_check: age_at_failed_check(state),
+            failed_checks: unhealthy(state, failures),
             grace_period: Duration::from_secs(grace_period),
             status: wire::ContainerStatus {
                 container_id: text(&container["Id"]).to_owned(),
                 pid: number("Pid").unwrap_or_default(),
                 exit_code: number("ExitCode").unwrap_or_default(),
                 image_volumes: Some(Box::new(declared_volumes(container))),
-                restarts: None,
+                ..Default::default()
             },
             ports,
             settings: ChangeableSettings::new(container),
@@ -253,10 +256,7 @@ fn phase(container: &Value, failures: i64) -> ContainerPhase {
     let unhealthy = unhealthy(state, failures);
     match text(&state["Status"]) {
         "created" => ContainerPhase::Created,
-        // It has been stopped for that, perhaps by an earlier daemon.
-        "exited" | "dead" | "stopped" => {
-            ContainerPhase::Ended(unhealthy.map_or_else(|| exit(container), Err))
-        }
+        "exited" | "dead" | "stopped" => ContainerPhase::Ended(exit(container)),
         "removing" => ContainerPhase::Removing,
         "running" => unhealthy.map_or_else(|| health(state), ContainerPhase::Unhealthy),
         _ => ContainerPhase::Running,
@@ -408,7 +408,7 @@ mod tests {
             (running(json!({ "Status": "healthy" })), ContainerPhase::Running),
             (
                 running(json!({ "Status": "unhealthy", "FailingStreak": 2, "Log": log })),
-                ContainerPhase::Unhealthy(unhealthy.clone()),
+                ContainerPhase::Unhealthy(unhealthy),
             ),
             // It was paused.
             (running(json!({ "Status": "unhealthy" })), ContainerPhase::Starting),
@@ -427,11 +427,6 @@ mod tests {
             (
                 json!({ "Status": "exited", "Health": { "Status": "unhealthy" } }),
                 ContainerPhase::Ended(Ok(())),
-            ),
-            // It was stopped because it was unhealthy.
-            (
-                json!({ "Status": "exited", "Health": { "FailingStreak": 2, "Log": log } }),
-                ContainerPhase::Ended(Err(unhealthy)),
             ),
             (
                 json!({ "Status": "running", "FinishedAt": "0001-01-01T00:00:00Z" }),

@@ -273,8 +273,7 @@ impl TaskProcess {
             container_id: self.instructions.task_id.clone(),
             pid: started.and_then(|started| started.main).map_or(0, |main| main.pid),
             exit_code,
-            image_volumes: None,
-            restarts: None,
+            ..Default::default()
         }
     }
 

@@ -1,7 +1,7 @@
 //! What this executor refuses in a task, because a process cannot have it.
 
 use node_task_inputs::payloads::InvalidOwner;
-use protocol::{image::is_host, template::InvalidSpec, wire};
+use protocol::{image::is_host, swarm::UnhealthyPolicy, template::InvalidSpec, wire};
 
 /// The maximum length of a file name in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -67,6 +67,9 @@ pub(super) fn refuse_unsupported(
     }
     if let Some(part) = unsupported(container) {
         return Err(UnsupportedSpec::Unsupported(part));
+    }
+    if task.spec.as_ref().is_some_and(|spec| spec.unhealthy() == UnhealthyPolicy::Keep) {
+        return Err(UnsupportedSpec::Unsupported("keeping an unhealthy task"));
     }
     match unsupported_network(task) {
         Some(network) => Err(UnsupportedSpec::Network(network)),

@@ -108,6 +108,8 @@ fn status() -> impl Strategy<Value = wire::TaskStatus> {
             exit_code,
             image_volumes: None,
             restarts: None,
+            is_unhealthy: false,
+            stop_reason: 0,
         };
         wire::task_status::RuntimeStatus::Container(container)
     });

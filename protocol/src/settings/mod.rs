@@ -36,6 +36,9 @@ const LEVEL_OF_0_4: u32 = 3;
 /// The level of the settings that release 0.5 has added.
 const LEVEL_OF_0_5: u32 = 4;
 
+/// The level of the settings that release 0.6 has added.
+const LEVEL_OF_0_6: u32 = 5;
+
 /// The text in a user agent that precedes the highest level which the client knows.
 const LEVEL_PREFIX: &str = "swarm-settings/";
 

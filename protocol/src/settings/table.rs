@@ -1,8 +1,11 @@
 //! The declaration of every setting.
 
 use super::{
-    DEFAULT, LEVEL_OF_0_3, LEVEL_OF_0_4, LEVEL_OF_0_5, RELEASED_LEVEL, Setting,
-    values::{count, deadline, non_empty, sticky, strategy, strategy_name, switch, switch_text},
+    DEFAULT, LEVEL_OF_0_3, LEVEL_OF_0_4, LEVEL_OF_0_5, LEVEL_OF_0_6, RELEASED_LEVEL, Setting,
+    values::{
+        count, deadline, non_empty, sticky, strategy, strategy_name, switch, switch_text,
+        unhealthy_policy, unhealthy_policy_name,
+    },
 };
 use crate::{
     container_option,
@@ -73,6 +76,21 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         get: |spec| switch_text(spec.task.as_ref()?.allows_overlap()),
         set: |spec, text| {
             placement(spec).allow_overlap = switch(text)?.unwrap_or_default();
+            Ok(())
+        },
+    },
+    Setting {
+        name: "unhealthy",
+        aliases: &[],
+        heading: "Health checks",
+        help: "What happens to a container whose health checks fail: restart, keep (it runs on, \
+               with its traffic) or default",
+        level: LEVEL_OF_0_6,
+        needs_node: true,
+        get: |spec| unhealthy_policy_name(spec.task.as_ref()?.unhealthy()),
+        set: |spec, text| {
+            let policy = unhealthy_policy(text)?;
+            spec.task.get_or_insert_default().set_unhealthy(policy);
             Ok(())
         },
     },

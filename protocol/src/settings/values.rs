@@ -5,7 +5,7 @@ use prost_types::Duration;
 use super::DEFAULT;
 use crate::{
     duration,
-    swarm::{PlacementStrategy, Sticky},
+    swarm::{PlacementStrategy, Sticky, UnhealthyPolicy},
 };
 
 /// Parses a placement strategy.
@@ -33,6 +33,25 @@ pub(super) fn sticky(text: &str) -> Result<Sticky, &'static str> {
         "require" => Ok(Sticky::Require),
         DEFAULT => Ok(Sticky::Default),
         _ => Err("must be prefer, require or default"),
+    }
+}
+
+/// Parses what happens to a container whose health checks fail.
+pub(super) fn unhealthy_policy(text: &str) -> Result<UnhealthyPolicy, &'static str> {
+    match text {
+        "restart" => Ok(UnhealthyPolicy::Restart),
+        "keep" => Ok(UnhealthyPolicy::Keep),
+        DEFAULT => Ok(UnhealthyPolicy::Default),
+        _ => Err("must be restart, keep or default"),
+    }
+}
+
+/// Returns the name of such a policy; `None` for the default, which counts as not set.
+pub(super) fn unhealthy_policy_name(policy: UnhealthyPolicy) -> Option<String> {
+    match policy {
+        UnhealthyPolicy::Default => None,
+        UnhealthyPolicy::Restart => Some("restart".to_owned()),
+        UnhealthyPolicy::Keep => Some("keep".to_owned()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use protocol::{
     image::{ImageReference, is_host},
+    swarm::UnhealthyPolicy,
     wire::{ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, task_spec::Runtime},
 };
 use rollout::compare::IMAGE_LABEL;
@@ -83,6 +84,9 @@ pub(super) fn convert(
     spec.endpoint = Some(endpoint);
     spec.annotations = Some(annotations);
     settings::add(node, &mut spec, scope)?;
+    if is_process {
+        check_process_settings(node, &spec, scope);
+    }
     if scope.context.is_compose { project::complete(key, node, spec, scope) } else { Ok(spec) }
 }
 
@@ -145,6 +149,15 @@ fn tagged(image: &str) -> String {
 
     let has_tag_or_digest = ImageReference::of(name).name != name;
     if has_tag_or_digest { name.to_owned() } else { format!("{name}:latest") }
+}
+
+/// Refuses the settings under `x-swarm` that a process cannot have.
+fn check_process_settings(service: &Node, spec: &ServiceSpec, scope: &mut StackScope<'_, '_>) {
+    if spec.task.as_ref().is_some_and(|task| task.unhealthy() == UnhealthyPolicy::Keep) {
+        let text =
+            "a process (`image: host`) cannot have `unhealthy: keep`: remove it, or name an image";
+        scope.refuse(&service.place, text);
+    }
 }
 
 /// Names the keys that a process cannot have, and those that have no effect on it.

@@ -183,6 +183,7 @@ fn process_has_no_network_and_is_refused_what_only_containers_have() {
     assert_has(&process("networks: [default]").warnings()[0], "on the network of its machine");
     assert_has(&process("init: true").warnings()[0], "no effect on a process");
     assert_has(&process("ports: [53/udp]").warnings()[0], "only TCP");
+    assert_has(&process("x-swarm: {unhealthy: keep}").error(), "cannot have `unhealthy: keep`");
     assert_has(&process("read_only: true").error(), "read_only: a process (`image: host`) cannot");
     assert_has(&process("volumes: ['/a:/a']").error(), "only named volumes");
     assert_has(&Folder::of("services: {a: {image: host}}").error(), "needs a `command`");

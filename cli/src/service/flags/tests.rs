@@ -99,6 +99,7 @@ const FIELDS: &[(&str, &str, &str)] = &[
     ("--shm-size 1k", "task/container/options/0", r#""shm-size=1024""#),
     ("--container-options uts=host", "task/container/options/0", r#""uts=host""#),
     ("--allow-overlap", "task/placement/allow_overlap", "true"),
+    ("--unhealthy keep", "task/unhealthy", r#""UNHEALTHY_POLICY_KEEP""#),
     ("--singleton", "task/placement/singleton", "true"),
     ("--strategy binpack", "task/placement/strategy", r#""BINPACK""#),
     ("--memory-limit 4m", "task/resources/limits/memory_bytes", "4194304"),

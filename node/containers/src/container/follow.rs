@@ -5,7 +5,9 @@ use std::time::Duration;
 use actors_agent::agent::traits::ExecutorError;
 use node_task_inputs::values::INTERRUPTED;
 use protocol::{
-    compose_project::first_health_timeout, reason::NOT_HEALTHY_YET, swarm::container_exit::Cause,
+    compose_project::first_health_timeout,
+    reason::NOT_HEALTHY_YET,
+    swarm::{StopReason, container_exit::Cause},
 };
 use tokio::time::timeout;
 
@@ -44,11 +46,12 @@ impl TaskContainer {
                 let error = ExecutorError::Failed(
                     "the container was restarted outside of swarmd".to_owned(),
                 );
-                return self.fail(&container, error).await;
+                return self.announce_stop(&container, StopReason::OutsideStart, error).await;
             }
 
             match container.phase {
                 ContainerPhase::Running | ContainerPhase::Starting => {
+                    self.unhealthy.clear();
                     self.search_hidden_listeners();
                     Box::pin(self.record_health(&container)).await;
                     Box::pin(self.check_manual_changes(&container, until_running)).await?;
@@ -56,22 +59,14 @@ impl TaskContainer {
                         return Box::pin(self.await_route_target(&container)).await;
                     }
                 }
-                // The status of the task shows the failure, and the agent repeats this step.
-                ContainerPhase::Unhealthy(ref error)
-                    if until_running && self.may_still_become_healthy(&container) =>
-                {
-                    return Err(ExecutorError::Temporary(format!("{NOT_HEALTHY_YET}: {error}")));
-                }
                 ContainerPhase::Unhealthy(ref error) => {
-                    self.runs.set_exit_cause(Cause::Crash);
-                    return self.fail(&container, error.clone()).await;
+                    Box::pin(self.handle_failed_checks(&container, error, until_running)).await?;
                 }
                 // With nothing to wait for, it has been running.
                 ContainerPhase::Ended(_) if until_running && !self.must_get_ready(&container) => {
                     return Ok(());
                 }
-                ContainerPhase::Ended(Ok(())) => return self.check_completion(&container),
-                ContainerPhase::Ended(ref result) => return result.clone(),
+                ContainerPhase::Ended(ref result) => return self.result_of_run(&container, result),
                 // An engine that crashes can forget that it has started a container.
                 ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
             }
@@ -87,9 +82,34 @@ impl TaskContainer {
 
             // An engine also removes the interfaces of a container that has ended.
             if self.look().await?.is_some_and(|now| now.status.pid != 0) {
-                return self.fail(&container, loss).await;
+                return self.announce_stop(&container, StopReason::Disconnected, loss).await;
             }
         }
+    }
+
+    /// Stops or keeps a container whose health checks fail. Succeeds if it runs on, and its status already says so.
+    /// After a temporary error, the status shows that error, and the agent repeats the step.
+    async fn handle_failed_checks(
+        &self,
+        container: &ObservedContainer,
+        error: &ExecutorError,
+        is_starting: bool,
+    ) -> Result<(), ExecutorError> {
+        if is_starting && self.may_still_become_healthy(container) {
+            return Err(ExecutorError::Temporary(format!("{NOT_HEALTHY_YET}: {error}")));
+        }
+
+        if !self.unhealthy.keeps(container) {
+            self.runs.set_exit_cause(Cause::Crash);
+            return self.announce_stop(container, StopReason::Unhealthy, error.clone()).await;
+        }
+
+        let remark = self.unhealthy.record_failure(error);
+        if is_starting {
+            return Err(ExecutorError::Temporary(remark));
+        }
+        self.search_hidden_listeners();
+        self.check_manual_changes(container, is_starting).await
     }
 
     /// Waits until the container has lost one of its networks or its API socket, and returns the error.
@@ -112,6 +132,23 @@ impl TaskContainer {
     fn may_still_become_healthy(&self, container: &ObservedContainer) -> bool {
         let Some(service) = &self.task.service_annotations else { return false };
         container.age_at_failed_check.is_some_and(|age| age < first_health_timeout(service))
+    }
+
+    /// Returns how a container has ended, given the result of its program.
+    fn result_of_run(
+        &self,
+        container: &ObservedContainer,
+        exit: &Result<(), ExecutorError>,
+    ) -> Result<(), ExecutorError> {
+        // It has been stopped for its failed checks, perhaps by an earlier daemon.
+        if let Some(error) = &container.failed_checks
+            && !self.unhealthy.keeps(container)
+        {
+            return Err(error.clone());
+        }
+
+        exit.clone()?;
+        self.check_completion(container)
     }
 
     /// Fails for a container that has exited with 0 only because its machine or its engine stopped.
@@ -140,7 +177,7 @@ impl TaskContainer {
     ) -> Result<(), ExecutorError> {
         let (settings, has_ingress) = (&container.settings, container.has_ingress);
         if let Some(error) = settings.disconnection(&self.task, has_ingress) {
-            return self.fail(container, error).await;
+            return self.announce_stop(container, StopReason::Disconnected, error).await;
         }
         self.overlays().set_name_sources(Some(container)).await;
         container.remove_restart_policy(&self.node.engine).await;
@@ -152,6 +189,7 @@ impl TaskContainer {
         let node = self.node.description().await.unwrap_or_default();
         // The obstacle comes first, because managers recognize it by the beginning of the error.
         let mut remarks = Vec::from_iter(Box::pin(self.known_route_obstacle(container)).await);
+        remarks.extend(self.unhealthy.remark());
         remarks.push(settings.describe(&self.task, &node, has_ingress));
         remarks.extend(name_remark);
         remarks.extend(self.folder_remarks.borrow().iter().cloned());
@@ -162,15 +200,5 @@ impl TaskContainer {
             Some(shown) if shown == changes => Ok(()),
             Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),
         }
-    }
-
-    /// Stops a container that runs and does not work, and returns the error.
-    pub(super) async fn fail(
-        &self,
-        container: &ObservedContainer,
-        error: ExecutorError,
-    ) -> Result<(), ExecutorError> {
-        self.overlays().withdraw(container).await;
-        self.stop().await.and(Err(error))
     }
 }

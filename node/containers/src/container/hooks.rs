@@ -15,7 +15,7 @@ use protocol::{
     compose_project::first_health_timeout,
     container_option::{Hook, HookPhase},
     stop,
-    swarm::container_exit::Cause,
+    swarm::{StopReason, container_exit::Cause},
 };
 use time::OffsetDateTime;
 use tokio::time::{Instant, timeout};
@@ -51,7 +51,7 @@ impl TaskContainer {
         };
 
         self.runs.set_exit_cause(Cause::Crash);
-        self.fail(&container, error).await
+        self.announce_stop(&container, StopReason::HookFailed, error).await
     }
 
     /// Runs the hooks before a stop.

@@ -42,6 +42,8 @@ impl TaskContainer {
     /// so that other statuses stay small.
     pub(crate) fn container_status(&self) -> Option<ContainerStatus> {
         let mut status = self.observed.borrow().as_ref()?.status.clone();
+        status.is_unhealthy = self.unhealthy.remark().is_some();
+        status.set_stop_reason(self.own_stop.reason());
 
         let is_of_project = Writer::of_assignment(&self.task).is_some_and(Writer::is_of_project);
         if !is_of_project && !self.task.instructions().keeps_image_volumes() {

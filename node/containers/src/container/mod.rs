@@ -13,6 +13,7 @@ mod liveness;
 mod mount_sources;
 mod name_files;
 mod operations;
+mod own_stop;
 mod preparation;
 mod project_volumes;
 mod restart;
@@ -25,6 +26,7 @@ mod start_failure;
 mod stray_writers;
 mod streams;
 mod unattended;
+mod unhealthy;
 mod volume_fill;
 
 use std::{
@@ -97,6 +99,8 @@ pub(super) struct TaskContainer {
     early_checks: early_checks::EarlyChecks,
     last_hooks: hooks::LastHooks,
     requested_stop: shutdown::RequestedStop,
+    own_stop: own_stop::OwnStop,
+    unhealthy: unhealthy::UnhealthyState,
     /// Looks for the listeners of the process with this ID.
     listener_search: RefCell<Option<(i32, JoinSet<()>)>>,
     /// The sources of writable bind mounts that did not exist before this container.
@@ -119,6 +123,8 @@ impl TaskContainer {
             early_checks: early_checks::EarlyChecks::default(),
             last_hooks: hooks::LastHooks::default(),
             requested_stop: shutdown::RequestedStop::default(),
+            own_stop: own_stop::OwnStop::default(),
+            unhealthy: unhealthy::UnhealthyState::new(&task),
             listener_search: RefCell::default(),
             new_folders: RefCell::default(),
             api_socket: SocketMount::new(&node.config, &task),
@@ -156,6 +162,8 @@ impl TaskContainer {
                 "the container was started outside of swarmd".into(),
             ));
         }
+
+        Box::pin(self.finish_announced_stop()).await?;
 
         self.shown.replace(Some(String::new()));
         self.unfinished.finish().await;
@@ -195,8 +203,11 @@ impl TaskContainer {
     /// Waits for the end of the container, or for a manual change that the task's status must show.
     /// While the engine is unreachable, the container may run.
     async fn wait_on_engine(&self) -> Result<(), ExecutorError> {
+        self.end_on_failure(Box::pin(self.finish_announced_stop()).await)?;
+
         loop {
             match self.follow(false).await {
+                announcement if self.own_stop.is_pending() => return announcement,
                 Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
                 // The status shows a temporary error until the next report of progress.
                 Err(progress @ ExecutorError::InProgress(_)) => {
@@ -337,6 +348,7 @@ impl TaskContainer {
     /// Takes a container that has ended out of the traffic, and kills it if anything else starts it.
     pub(super) fn keep_stopped(&self) {
         self.overlays().stop_traffic();
+        self.unhealthy.clear();
         self.listener_search.take();
         self.history.take();
 

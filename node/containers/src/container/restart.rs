@@ -28,6 +28,7 @@ pub(super) enum RunOrigin {
 impl TaskContainer {
     pub(crate) fn set_permit(&self, task: &wire::Task) {
         self.runs.has_permit.set(task.restart_permit.is_some());
+        self.unhealthy.update(task);
     }
 
     pub(crate) fn exit_cause(&self) -> Option<Cause> {
@@ -108,6 +109,7 @@ impl TaskContainer {
         }
 
         self.target_wait.reset();
+        self.own_stop.reset();
         self.runs.record_restart();
         Ok(())
     }

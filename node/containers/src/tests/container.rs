@@ -127,13 +127,15 @@ fn unhealthy_container_is_stopped() {
             node.fake.emit(NAME, "health_status: unhealthy");
         };
         let (result, ()) = tokio::join!(controller.start(), fail);
-        assert_eq!(result, failed("dockerexec: unhealthy container"));
+        assert!(matches!(result, Err(ExecutorError::Temporary(_))), "{result:?}");
+
+        assert_eq!(controller.start().await, failed("dockerexec: unhealthy container"));
         assert_eq!(node.state(NAME), "exited");
     });
 }
 
 /// Starts a container of a Compose project whose third health check in a row has failed at a time. The container
-/// has started at 12:00.
+/// has started at 12:00. As the agent does, it repeats the step after a temporary error.
 async fn start_with_check_failed_at(node: &DockerNode, time: &str) -> Result<(), ExecutorError> {
     let mut task = checked_task();
     let labels = &mut task.service_annotations.get_or_insert_default().labels;
@@ -148,7 +150,10 @@ async fn start_with_check_failed_at(node: &DockerNode, time: &str) -> Result<(),
         node.fake.set_state(NAME, json!({ "StartedAt": "2026-01-01T12:00:00Z", "Health": health }));
         node.fake.emit(NAME, "health_status: unhealthy");
     };
-    tokio::join!(controller.start(), fail).0
+    let (first_result, ()) = tokio::join!(controller.start(), fail);
+    assert!(matches!(first_result, Err(ExecutorError::Temporary(_))), "{first_result:?}");
+
+    controller.start().await
 }
 
 #[test]

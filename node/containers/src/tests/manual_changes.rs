@@ -1,5 +1,6 @@
 //! What an operator does to containers with Docker's own commands.
 
+use protocol::swarm::StopReason;
 use serde_json::{Value, json};
 
 use super::{
@@ -38,6 +39,13 @@ fn restarted_container_fails_its_task_also_if_no_daemon_saw_its_end() {
             }
             node.fake.exit(NAME, 143);
             node.fake.start_container(NAME);
+
+            controller.wait().await.expect_err("the stop is announced");
+            assert_eq!(
+                controller.container_status().unwrap().stop_reason(),
+                StopReason::OutsideStart
+            );
+
             let restarted = "the container was restarted outside of swarmd".to_owned();
             assert_eq!(controller.wait().await, Err(ExecutorError::Failed(restarted)));
             assert_eq!(node.state(NAME), "exited");
@@ -149,8 +157,15 @@ fn container_that_is_disconnected_from_a_network_fails() {
             let controller = started(&node, &task).await;
             let disconnect =
                 || node.fake.change(NAME, "disconnect", &["NetworkSettings", "Networks"], left);
+
+            wait_during(&controller, disconnect).await;
+            assert_eq!(
+                controller.container_status().unwrap().stop_reason(),
+                StopReason::Disconnected
+            );
+
             let error = format!("the container has lost its interface to the network {lost}");
-            assert_eq!(wait_during(&controller, disconnect).await, ExecutorError::Failed(error));
+            assert_eq!(controller.wait().await, Err(ExecutorError::Failed(error)));
             assert_eq!(node.state(NAME), "exited");
         });
     }

@@ -56,6 +56,7 @@ fn with_hidden_fields(stored: ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec
 /// Copies the fields that Docker's JSON cannot express into a task spec that a client has changed.
 fn keep_hidden_task_fields(sent: &mut TaskSpec, stored: TaskSpec) {
     sent.http_targets = stored.http_targets;
+    sent.unhealthy = stored.unhealthy;
     sent.resource_references = stored.resource_references;
     for network in &mut sent.networks {
         let before = stored.networks.iter().find(|before| before.target == network.target);

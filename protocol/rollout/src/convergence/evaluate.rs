@@ -29,6 +29,9 @@ pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a task may stay on a node that is down before the wait fails.
 const LOST_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long a container that is kept may fail its health checks before the wait fails.
+const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// The number of tasks of one instance that end during a wait until the wait fails.
 pub(super) const ENDS_MAX: usize = 3;
 
@@ -49,6 +52,8 @@ pub(super) enum Blocker {
     Lost(String),
     /// A route does not reach the container of a task.
     WrongTarget(String),
+    /// The container of a task fails its health checks, and is kept.
+    Unhealthy(String),
 }
 
 /// The result of an evaluation.
@@ -198,8 +203,12 @@ fn progress(
     let is_other = |(_, task): &(&Instance, &Task)| is_wanted(task) && !ends.is_done(seen, task);
     if let Some((instance, task)) = newest(instances).find(is_other) {
         let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
-        let explained =
-            [ObstacleKind::Preparation, ObstacleKind::BetweenStarts, ObstacleKind::Restarted];
+        let explained = [
+            ObstacleKind::Preparation,
+            ObstacleKind::BetweenStarts,
+            ObstacleKind::Restarted,
+            ObstacleKind::Stopping,
+        ];
         if explained.into_iter().any(|kind| seen.condition(task).is_held_by(kind)) {
             let _ = write!(text, " ({})", error(task));
         }
@@ -277,7 +286,7 @@ fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) ->
     })
 }
 
-/// Returns `Stuck` if a task should serve, and its node is down or a route does not reach it.
+/// Returns `Stuck` if a task should serve, and its node is down, a route does not reach it, or it is unhealthy.
 fn unreachable(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verdict> {
     for (instance, task) in newest(instances).filter(|(_, task)| is_wanted(task)) {
         let id = &task.id;
@@ -297,6 +306,14 @@ fn unreachable(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verd
                 obstacle: Blocker::WrongTarget(id.clone()),
                 why: format!("task {id} {instance}: {}", error(task)),
                 patience: WRONG_TARGET_TIMEOUT,
+            });
+        }
+
+        if condition.is_held_by(ObstacleKind::Unhealthy) && seen.up_to_date.contains(id) {
+            return Some(Verdict::Stuck {
+                obstacle: Blocker::Unhealthy(id.clone()),
+                why: format!("task {id} {instance}: {}", error(task)),
+                patience: UNHEALTHY_TIMEOUT,
             });
         }
     }

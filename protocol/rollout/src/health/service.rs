@@ -63,8 +63,10 @@ fn condition_of_server(service: &ServiceSummary) -> ServiceCondition {
 
     let ServiceSummary { desired, running, waiting, .. } = *service;
     let is_starting = running + waiting >= desired && service.error.is_empty();
+    let is_only_unhealthy = service.unhealthy > 0 && running + service.unhealthy >= desired;
 
     match condition_of_update(service) {
+        _ if is_only_unhealthy => ServiceCondition::Unhealthy,
         _ if running == 0 && !is_starting => ServiceCondition::Down,
         Some(Canary | Updating | RollingBack) if service.unreached > 0 => {
             ServiceCondition::UpdateBlocked
@@ -153,6 +155,7 @@ impl<'s> ServiceHealth<'s> {
 
         let (severity, label) = match condition {
             ServiceCondition::Down => (Severity::Bad, "down"),
+            ServiceCondition::Unhealthy => (Severity::Bad, "unhealthy"),
             ServiceCondition::JobFailing => (Severity::Bad, "failing"),
             ServiceCondition::RunBlocked => (Severity::Bad, "blocked"),
             ServiceCondition::RunFailed => (Severity::Bad, state_of_run),
@@ -234,6 +237,16 @@ mod tests {
         let service =
             ServiceSummary { desired: 1, running: 1, keeps_restarting: true, ..Default::default() };
         assert_eq!(service_condition(&service), ServiceCondition::Restarting);
+    }
+
+    #[test]
+    fn service_whose_container_is_kept_is_unhealthy_and_not_down() {
+        let service = ServiceSummary { desired: 1, unhealthy: 1, ..Default::default() };
+
+        let health = ServiceHealth::of(&service);
+
+        assert_eq!(health.label, "unhealthy");
+        assert!(health.severity.is_problem());
     }
 
     #[test]

@@ -61,6 +61,10 @@ pub enum ObstacleKind {
     BetweenStarts,
     /// Its container runs again, and has yet to pass the checks of a start.
     Restarted,
+    /// Its container fails its health checks, and its node lets it run.
+    Unhealthy,
+    /// Its node is stopping its container, although the task should run.
+    Stopping,
 }
 
 impl<'t> TaskCondition<'t> {
@@ -68,6 +72,12 @@ impl<'t> TaskCondition<'t> {
     pub fn of(task: &'t Task) -> Self {
         match &task.status {
             Some(_) if task.is_abandoned() => Self::Stopped,
+            Some(status) if status.is_stopped_by_node() => {
+                Self::unready(ObstacleKind::Stopping, &status.err)
+            }
+            Some(status) if status.is_unhealthy() => {
+                Self::unready(ObstacleKind::Unhealthy, &status.err)
+            }
             Some(status) => Self::of_status(status.state(), &status.err),
             None => Self::Starting,
         }
@@ -78,15 +88,25 @@ impl<'t> TaskCondition<'t> {
         if task.is_abandoned() {
             return Self::Stopped;
         }
+        if task.is_stopped_by_node() {
+            return Self::unready(ObstacleKind::Stopping, &task.status.err);
+        }
+        if task.is_unhealthy() {
+            return Self::unready(ObstacleKind::Unhealthy, &task.status.err);
+        }
 
         let state = TaskState::try_from(task.status.state.number()).unwrap_or_default();
         Self::of_status(state, &task.status.err)
     }
 
-    /// The same for the state and the error of a task.
+    fn unready(kind: ObstacleKind, message: &'t str) -> Self {
+        Self::Unready(Obstacle { kind, message })
+    }
+
+    /// The same for the state and the error of a task. These do not tell that it is unhealthy, or being stopped.
     pub fn of_status(state: TaskState, message: &'t str) -> Self {
         let waiting = |kind| Self::Waiting(Obstacle { kind, message });
-        let unready = |kind| Self::Unready(Obstacle { kind, message });
+        let unready = |kind| Self::unready(kind, message);
         let (restart_phase, _) = restarts::split_error(message);
 
         match state {
@@ -149,11 +169,41 @@ impl<'t> TaskCondition<'t> {
 
 #[cfg(test)]
 mod tests {
+    use protocol::{
+        swarm::StopReason,
+        wire::{ContainerStatus, TaskStatus, task_status::RuntimeStatus},
+    };
+
     use super::*;
 
     #[test]
     fn running_task_serves_despite_a_remark() {
         assert!(TaskCondition::of_status(TaskState::Running, "its name is taken").is_serving());
+    }
+
+    fn running_with(container: ContainerStatus) -> Task {
+        let status = TaskStatus {
+            state: TaskState::Running.into(),
+            runtime_status: Some(RuntimeStatus::Container(container)),
+            ..Default::default()
+        };
+        Task { status: Some(status), ..Default::default() }
+    }
+
+    #[test]
+    fn unhealthy_task_is_alive_and_does_not_serve() {
+        let task = running_with(ContainerStatus { is_unhealthy: true, ..Default::default() });
+
+        assert!(TaskCondition::of(&task).is_held_by(ObstacleKind::Unhealthy));
+        assert!(TaskCondition::of(&task).is_alive());
+    }
+
+    #[test]
+    fn task_does_not_serve_while_its_node_stops_it() {
+        let stop_reason = StopReason::Unhealthy.into();
+        let task = running_with(ContainerStatus { stop_reason, ..Default::default() });
+
+        assert!(TaskCondition::of(&task).is_held_by(ObstacleKind::Stopping));
     }
 
     #[test]

@@ -392,11 +392,10 @@ impl Controller for SimulatedController {
     fn container_status(&self) -> Option<wire::ContainerStatus> {
         let process = self.state.process(&self.task);
         (process.starts > 0 && !process.is_unobserved).then(|| wire::ContainerStatus {
-            image_volumes: None,
-            restarts: None,
             container_id: self.task.to_string(),
             pid: if process.is_running() { 1 } else { 0 },
             exit_code: process.exit_code.unwrap_or_default(),
+            ..Default::default()
         })
     }
 

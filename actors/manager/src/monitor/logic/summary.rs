@@ -32,6 +32,7 @@ struct TaskTally<'v> {
     waiting: u64,
     unplaced: u64,
     unreached: u64,
+    unhealthy: u64,
     completed: u64,
     finished: u64,
     newest_error: Option<&'v Task>,
@@ -53,6 +54,8 @@ impl<'v> TaskTally<'v> {
             self.finished += u64::from(runs_once(&service.spec) && is_last_of_replica(view, task));
         } else if condition == TaskCondition::Lost {
             self.lost = self.lost.or_else(|| (!has_recovered(view, task)).then_some(task));
+        } else if is_active(task) && condition.is_held_by(ObstacleKind::Unhealthy) {
+            self.unhealthy += 1;
         } else if is_active(task)
             && (task.status.state < TaskState::RUNNING || task.is_restarting())
         {
@@ -211,6 +214,7 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         schedule: service.spec.cron_text().unwrap_or_default().to_owned(),
         unplaced: tally.unplaced,
         unreached: tally.unreached,
+        unhealthy: tally.unhealthy,
         is_stopped: service.spec.is_stopped(),
         runs: service.runs().map(without_history),
         autoscale: service.spec.autoscale_range_text().unwrap_or_default().to_owned(),

@@ -102,6 +102,7 @@ impl Restart<'_> {
             cause: cause.into(),
             at: Some(self.now),
             code: container_of(status).exit_code,
+            stop_reason: container_of(status).stop_reason,
             error: status.err.clone(),
             ready_for: ready_since
                 .and_then(|since| time_between(&since, &self.now).try_into().ok()),

@@ -107,7 +107,7 @@ pub(crate) fn classify(
         overlapping_phase(view, service, policy, &old, &new)
     };
     let attempts = || tasks.iter().filter(move |task| is_of_update(service, task));
-    let failed = attempts().filter(|task| ended_while_monitored(task, policy.monitor));
+    let failed = attempts().filter(|task| failed_while_monitored(task, policy.monitor));
     Some(InstanceState {
         phase,
         moved_at,
@@ -198,7 +198,7 @@ fn overlapping_phase(
     old: &[&Arc<Task>],
     new: &[&Arc<Task>],
 ) -> PhaseTimes {
-    let runs = new.iter().any(|task| takes_connections(task) && task.first_crash().is_none());
+    let runs = new.iter().any(|task| takes_connections(task) && !has_failed(task));
     let unplaced = new.iter().find(|task| is_unplaced(task));
     let fits_instead =
         |task: &Task| old.iter().any(|old| Filter::all_pass_without(view, task, old));
@@ -334,9 +334,9 @@ fn has_ended_itself(task: &Task) -> bool {
     TaskCondition::of_stored(task).has_ended_by_itself() && !is_rejected_for_node(task)
 }
 
-/// Whether a task has ended by itself, or its container has, and was restarted.
+/// Whether a task has ended by itself, its container has and was restarted, or its container is unhealthy and kept.
 fn has_failed(task: &Task) -> bool {
-    has_ended_itself(task) || task.first_crash().is_some()
+    has_ended_itself(task) || task.first_crash().is_some() || task.is_unhealthy()
 }
 
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
@@ -346,16 +346,16 @@ fn is_rejected_for_node(task: &Task) -> bool {
         || task.is_abandoned()
 }
 
-/// Whether a task has ended before it ran, or within `monitor` after that. Both times are those of
+/// Whether a task has failed before it ran, or within `monitor` after that. Both times are those of
 /// leaders. If another one with a clock that is behind has stored the end, it can be the earlier
 /// time. It is unknown then how long the task ran, and a large difference is no failure.
-fn ended_while_monitored(task: &Task, monitor: Duration) -> bool {
+fn failed_while_monitored(task: &Task, monitor: Duration) -> bool {
     if let Some(crash) = task.first_crash() {
         return crash.ready_time() <= monitor;
     }
 
     let ran = Duration::from_nanos(ended_at(task).abs_diff(task.running_since));
-    has_ended_itself(task) && (task.running_since == 0 || ran <= monitor)
+    has_failed(task) && (task.running_since == 0 || ran <= monitor)
 }
 
 /// When the status of a task was last written, in nanoseconds since 1970.

@@ -76,6 +76,18 @@ pub(super) fn add(view: &View, task: &Arc<Task>, explanation: &mut TaskExplanati
     explanation.restarts_max = policy.map_or(0, |policy| policy.max_attempts);
     explanation.restart = restart(view, task).into();
     explanation.last_end = last_ended(view, task).map(|task| end(task));
+    explanation.last_stop = last_stop(task).unwrap_or_default();
+}
+
+/// Says why the node has stopped the container of a task, if that is how its last run has ended.
+fn last_stop(task: &Task) -> Option<String> {
+    if task.status.state > TaskState::RUNNING {
+        return task.status.container.as_ref()?.stop_reason().describe_past_stop();
+    }
+
+    let exit = task.restarts()?.last_exit.as_ref()?;
+    let stop = exit.stop_reason().describe_past_stop()?;
+    Some(format!("{stop}: {}", exit.error))
 }
 
 /// Returns the number of restarts in the slot or on the node of a task, under the same version of

@@ -280,6 +280,7 @@ pub(super) fn check_task(task: &TaskSpec, view: &View, volumes: &SharedVolumes<'
         placement: _,
         force_update: _,
         http_targets: _,
+        unhealthy: _,
         runtime: _,
         log_driver,
         networks,
