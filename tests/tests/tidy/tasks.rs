@@ -12,11 +12,6 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/os/src/companion/hung.rs", 1, "one look at a process, after ten seconds"),
     ("node/os/src/companion/started.rs", 1, "only waits for a process"),
     ("node/network/src/resolver/server.rs", 4, "another process, which replaces ended listeners"),
-    (
-        "node/containers/src/container/hidden_listeners.rs",
-        1,
-        "ends when a container has opened its ports",
-    ),
     ("node/containers/src/exec.rs", 1, "one call of the engine"),
     ("node/containers/src/images.rs", 1, "one pull, which is repeated after a panic"),
     ("node/containers/src/log_rotation.rs", 1, "one probe, whose caller repeats a panic"),

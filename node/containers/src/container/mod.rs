@@ -40,7 +40,7 @@ use futures_util::stream::LocalBoxStream;
 use network::GATEWAY;
 use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
 use protocol::wire;
-use tokio::{sync::watch, task::JoinSet, time::Instant};
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     NodeEngine,
@@ -101,8 +101,7 @@ pub(super) struct TaskContainer {
     requested_stop: shutdown::RequestedStop,
     own_stop: own_stop::OwnStop,
     unhealthy: unhealthy::UnhealthyState,
-    /// Looks for the listeners of the process with this ID.
-    listener_search: RefCell<Option<(i32, JoinSet<()>)>>,
+    listener_search: hidden_listeners::ListenerSearch,
     /// The sources of writable bind mounts that did not exist before this container.
     new_folders: RefCell<Vec<File>>,
 }
@@ -125,7 +124,7 @@ impl TaskContainer {
             requested_stop: shutdown::RequestedStop::default(),
             own_stop: own_stop::OwnStop::default(),
             unhealthy: unhealthy::UnhealthyState::new(&task),
-            listener_search: RefCell::default(),
+            listener_search: hidden_listeners::ListenerSearch::default(),
             new_folders: RefCell::default(),
             api_socket: SocketMount::new(&node.config, &task),
             node,
@@ -194,7 +193,7 @@ impl TaskContainer {
             self.overlays().complete(&self.look().await?.ok_or_else(destroyed)?).await?;
         }
         Box::pin(self.run_post_start()).await?;
-        self.follow(true).await?;
+        self.listener_search.during(self.follow(true)).await?;
 
         self.resume_traffic();
         Ok(())
@@ -206,9 +205,11 @@ impl TaskContainer {
         self.end_on_failure(Box::pin(self.finish_announced_stop()).await)?;
 
         loop {
-            match self.follow(false).await {
+            match self.listener_search.during(self.follow(false)).await {
                 announcement if self.own_stop.is_pending() => return announcement,
-                Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
+                Err(ExecutorError::Temporary(_)) => {
+                    self.listener_search.during(self.node.await_engine()).await;
+                }
                 // The status shows a temporary error until the next report of progress.
                 Err(progress @ ExecutorError::InProgress(_)) => {
                     let changes = self.shown.borrow().clone().filter(|text| !text.is_empty());
@@ -349,7 +350,7 @@ impl TaskContainer {
     pub(super) fn keep_stopped(&self) {
         self.overlays().stop_traffic();
         self.unhealthy.clear();
-        self.listener_search.take();
+        self.listener_search.cancel();
         self.history.take();
 
         let recorded_id = self.process.borrow().as_ref().map(|known| known.container_id.clone());
