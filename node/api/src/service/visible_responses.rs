@@ -15,7 +15,7 @@ pub(super) fn filtered(rpc: &'static Rpc, response: Response<Body>) -> Response<
     let mut messages = VisibleMessages { rpc, pending: BytesMut::new() };
 
     let filter_frame = move |frame: Frame<Bytes>| match frame.into_data() {
-        Ok(data) => messages.push(&data).map_or_else(|Unreadable| failure(), Frame::data),
+        Ok(data) => messages.push(&data).map_or_else(|Unfilterable| failure(), Frame::data),
         Err(trailers) => trailers,
     };
     response.map(|body| Body::new(body.map_frame(filter_frame)))
@@ -30,11 +30,11 @@ struct VisibleMessages {
 
 /// A service has sent a compressed or malformed message, which is a bug.
 #[derive(Debug)]
-struct Unreadable;
+struct Unfilterable;
 
 impl VisibleMessages {
     /// Adds the next data, and returns the visible parts of the messages that it completes.
-    fn push(&mut self, data: &[u8]) -> Result<Bytes, Unreadable> {
+    fn push(&mut self, data: &[u8]) -> Result<Bytes, Unfilterable> {
         self.pending.extend_from_slice(data);
 
         let mut visible = Vec::new();
@@ -47,23 +47,23 @@ impl VisibleMessages {
         Ok(visible.into())
     }
 
-    fn append_visible_part(&self, message: &[u8], out: &mut Vec<u8>) -> Result<(), Unreadable> {
+    fn append_visible_part(&self, message: &[u8], out: &mut Vec<u8>) -> Result<(), Unfilterable> {
         out.extend([0; PREFIX_BYTES]);
         let start = out.len();
-        filter_response(self.rpc, message, out).map_err(|_| Unreadable)?;
+        filter_response(self.rpc, message, out).map_err(|_| Unfilterable)?;
 
-        let length = u32::try_from(out.len() - start).map_err(|_| Unreadable)?.to_be_bytes();
+        let length = u32::try_from(out.len() - start).map_err(|_| Unfilterable)?.to_be_bytes();
         out[start - length.len()..start].copy_from_slice(&length);
         Ok(())
     }
 }
 
 /// Returns the first message of a body without its prefix, if it is complete.
-fn first_message(body: &[u8]) -> Result<Option<&[u8]>, Unreadable> {
+fn first_message(body: &[u8]) -> Result<Option<&[u8]>, Unfilterable> {
     match body.split_first_chunk::<PREFIX_BYTES>() {
         None => Ok(None),
         Some(([0, length @ ..], rest)) => Ok(rest.get(..u32::from_be_bytes(*length) as usize)),
-        Some(_compressed) => Err(Unreadable),
+        Some(_compressed) => Err(Unfilterable),
     }
 }
 

@@ -1,12 +1,12 @@
 //! The keys that a viewer gets of the engine's objects, from API version 1.24 on.
 
 use super::filter::{
-    Fields,
+    AllowedKeys,
     Rule::{EachValue, Emptied, Filtered, Keys, Names, Summary, WithoutCommand},
 };
 
 /// One container.
-pub(super) const CONTAINER: Fields = Fields {
+pub(super) const CONTAINER: AllowedKeys = AllowedKeys {
     shown: "Id Created Path Args Image ResolvConfPath HostnamePath HostsPath LogPath Name \
         RestartCount Driver Platform ImageManifestDescriptor MountLabel ProcessLabel \
         AppArmorProfile ExecIDs GraphDriver Storage SizeRw SizeRootFs",
@@ -20,7 +20,7 @@ pub(super) const CONTAINER: Fields = Fields {
 };
 
 /// A container in a list.
-pub(super) const LISTED_CONTAINER: Fields = Fields {
+pub(super) const LISTED_CONTAINER: AllowedKeys = AllowedKeys {
     shown: "Id Names Image ImageID ImageManifestDescriptor Command Created Ports SizeRw SizeRootFs \
         Labels State Status",
     restricted: &[
@@ -31,22 +31,23 @@ pub(super) const LISTED_CONTAINER: Fields = Fields {
     ],
 };
 
-const STATE: Fields = Fields {
+const STATE: AllowedKeys = AllowedKeys {
     shown: "Status Running Paused Restarting OOMKilled Dead Pid ExitCode StartedAt FinishedAt",
     restricted: &[("Error", Summary), ("Health", Filtered(&HEALTH))],
 };
 
 /// The log has the output of the checks.
-const HEALTH: Fields = Fields { shown: "Status FailingStreak", restricted: &[("Log", Emptied)] };
+const HEALTH: AllowedKeys =
+    AllowedKeys { shown: "Status FailingStreak", restricted: &[("Log", Emptied)] };
 
-const CONFIG: Fields = Fields {
+const CONFIG: AllowedKeys = AllowedKeys {
     shown: "Hostname Domainname User AttachStdin AttachStdout AttachStderr ExposedPorts Tty \
         OpenStdin StdinOnce Cmd Healthcheck ArgsEscaped Image Volumes WorkingDir Entrypoint \
         NetworkDisabled MacAddress OnBuild Labels StopSignal StopTimeout Shell",
     restricted: &[("Env", Names)],
 };
 
-const HOST_CONFIG: Fields = Fields {
+const HOST_CONFIG: AllowedKeys = AllowedKeys {
     shown: "AutoRemove Binds BlkioDeviceReadBps BlkioDeviceReadIOps BlkioDeviceWriteBps \
         BlkioDeviceWriteIOps BlkioWeight BlkioWeightDevice CapAdd CapDrop Capabilities Cgroup \
         CgroupParent CgroupnsMode ConsoleSize ContainerIDFile CpuCount CpuPercent CpuPeriod \
@@ -66,67 +67,71 @@ const HOST_CONFIG: Fields = Fields {
     ],
 };
 
-const DEVICE_REQUEST: Fields =
-    Fields { shown: "Driver Count DeviceIDs Capabilities", restricted: &[("Options", Keys)] };
+const DEVICE_REQUEST: AllowedKeys =
+    AllowedKeys { shown: "Driver Count DeviceIDs Capabilities", restricted: &[("Options", Keys)] };
 
-const LOG_CONFIG: Fields = Fields { shown: "Type", restricted: &[("Config", Keys)] };
+const LOG_CONFIG: AllowedKeys = AllowedKeys { shown: "Type", restricted: &[("Config", Keys)] };
 
-const MOUNT: Fields = Fields {
+const MOUNT: AllowedKeys = AllowedKeys {
     shown: "Type Source Target ReadOnly Consistency BindOptions ImageOptions TmpfsOptions",
     restricted: &[("VolumeOptions", Filtered(&VOLUME_OPTIONS))],
 };
 
-const VOLUME_OPTIONS: Fields =
-    Fields { shown: "NoCopy Labels Subpath", restricted: &[("DriverConfig", Filtered(&DRIVER))] };
+const VOLUME_OPTIONS: AllowedKeys = AllowedKeys {
+    shown: "NoCopy Labels Subpath",
+    restricted: &[("DriverConfig", Filtered(&DRIVER))],
+};
 
-const DRIVER: Fields = Fields { shown: "Name", restricted: &[("Options", Keys)] };
+const DRIVER: AllowedKeys = AllowedKeys { shown: "Name", restricted: &[("Options", Keys)] };
 
-const MOUNT_POINT: Fields =
-    Fields { shown: "Type Name Source Destination Driver Mode RW Propagation", restricted: &[] };
+const MOUNT_POINT: AllowedKeys = AllowedKeys {
+    shown: "Type Name Source Destination Driver Mode RW Propagation",
+    restricted: &[],
+};
 
-const NETWORK_SETTINGS: Fields = Fields {
+const NETWORK_SETTINGS: AllowedKeys = AllowedKeys {
     shown: "Bridge SandboxID SandboxKey HairpinMode LinkLocalIPv6Address LinkLocalIPv6PrefixLen \
         Ports SecondaryIPAddresses SecondaryIPv6Addresses EndpointID Gateway GlobalIPv6Address \
         GlobalIPv6PrefixLen IPAddress IPPrefixLen IPv6Gateway MacAddress",
     restricted: &[("Networks", EachValue(&ENDPOINT))],
 };
 
-const ENDPOINT: Fields = Fields {
+const ENDPOINT: AllowedKeys = AllowedKeys {
     shown: "IPAMConfig Links MacAddress Aliases GwPriority NetworkID EndpointID Gateway IPAddress \
         IPPrefixLen IPv6Gateway GlobalIPv6Address GlobalIPv6PrefixLen DNSNames",
     restricted: &[("DriverOpts", Keys)],
 };
 
 /// An image in a list.
-pub(super) const LISTED_IMAGE: Fields = Fields {
+pub(super) const LISTED_IMAGE: AllowedKeys = AllowedKeys {
     shown: "Id ParentId RepoTags RepoDigests Created Size SharedSize VirtualSize Labels Containers \
         Manifests Descriptor",
     restricted: &[],
 };
 
 /// A volume of the engine or of the cluster. The manager has filtered `ClusterVolume`.
-pub(super) const VOLUME: Fields = Fields {
+pub(super) const VOLUME: AllowedKeys = AllowedKeys {
     shown: "Name Driver Mountpoint CreatedAt Labels Scope UsageData ClusterVolume",
     restricted: &[("Options", Keys), ("Status", Keys)],
 };
 
 /// A network of the engine or of the cluster.
-pub(super) const NETWORK: Fields = Fields {
+pub(super) const NETWORK: AllowedKeys = AllowedKeys {
     shown: "Name Id Created Scope Driver EnableIPv4 EnableIPv6 Internal Attachable Ingress \
         ConfigFrom ConfigOnly Labels Peers Containers Services Status",
     restricted: &[("Options", Keys), ("IPAM", Filtered(&IPAM))],
 };
 
-const IPAM: Fields = Fields { shown: "Driver Config", restricted: &[("Options", Keys)] };
+const IPAM: AllowedKeys = AllowedKeys { shown: "Driver Config", restricted: &[("Options", Keys)] };
 
 /// An event of the engine.
-pub(super) const EVENT: Fields = Fields {
+pub(super) const EVENT: AllowedKeys = AllowedKeys {
     shown: "Type Actor scope time timeNano id from",
     restricted: &[("Action", WithoutCommand), ("status", WithoutCommand)],
 };
 
 /// The description of the engine. `Swarm` is added afterwards.
-pub(super) const INFO: Fields = Fields {
+pub(super) const INFO: AllowedKeys = AllowedKeys {
     shown: "ID Name Labels ServerVersion Containers ContainersRunning ContainersPaused \
         ContainersStopped Images Driver DriverStatus DockerRootDir SystemStatus Plugins \
         MemoryLimit SwapLimit KernelMemory KernelMemoryTCP CpuCfsPeriod CpuCfsQuota CPUShares \

@@ -4,7 +4,7 @@ use protocol::reason::without_cause;
 use serde_json::Value;
 
 /// The allowed keys of an object.
-pub(super) struct Fields {
+pub(super) struct AllowedKeys {
     /// Those whose whole values stay, separated by spaces.
     pub(super) shown: &'static str,
     pub(super) restricted: &'static [(&'static str, Rule)],
@@ -13,9 +13,9 @@ pub(super) struct Fields {
 /// Which part of a value stays. The rule of a list applies to each item.
 pub(super) enum Rule {
     /// The allowed keys of an object.
-    Filtered(&'static Fields),
+    Filtered(&'static AllowedKeys),
     /// The allowed keys of each object in a map.
-    EachValue(&'static Fields),
+    EachValue(&'static AllowedKeys),
     /// The keys of a map, with empty values.
     Keys,
     /// `NAME=value` up to the sign.
@@ -28,7 +28,7 @@ pub(super) enum Rule {
     Emptied,
 }
 
-impl Fields {
+impl AllowedKeys {
     /// Filters an object, or each object of a list. Any other value becomes `null`.
     pub(super) fn apply(&self, value: &mut Value) {
         match value {
@@ -53,11 +53,11 @@ impl Fields {
 impl Rule {
     fn apply(&self, value: &mut Value) {
         match (self, value) {
-            (Self::Filtered(fields), value) => fields.apply(value),
+            (Self::Filtered(keys), value) => keys.apply(value),
             (Self::Emptied, value) => *value = Value::Array(Vec::new()),
             (_, Value::Array(items)) => items.iter_mut().for_each(|item| self.apply(item)),
-            (Self::EachValue(fields), Value::Object(map)) => {
-                map.values_mut().for_each(|value| fields.apply(value));
+            (Self::EachValue(keys), Value::Object(map)) => {
+                map.values_mut().for_each(|value| keys.apply(value));
             }
             (Self::Keys, Value::Object(map)) => {
                 map.values_mut().for_each(|value| *value = "".into());

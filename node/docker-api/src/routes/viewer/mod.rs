@@ -8,7 +8,7 @@ use futures_util::stream;
 use http::{Method, StatusCode};
 use serde_json::Value;
 
-use self::filter::Fields;
+use self::filter::AllowedKeys;
 use super::container_view::{engine_target, translate};
 use crate::{
     call::Call,
@@ -43,14 +43,14 @@ pub(super) async fn images(call: Call) -> Result<Response> {
     read(call, &allowed::LISTED_IMAGE).await
 }
 
-/// Answers with the allowed fields of an object of the engine, or of each in a list.
-async fn read(call: Call, fields: &Fields) -> Result<Response> {
+/// Answers with the allowed keys of an object of the engine, or of each in a list.
+async fn read(call: Call, keys: &AllowedKeys) -> Result<Response> {
     let _turn = call.socket.lists.turn().await;
     check_name(&call)?;
 
     let mut answer = call.engine().get(call.version, &engine_target(&call).await?).await?;
     translate(&call, &mut answer).await?;
-    fields.apply(&mut answer);
+    keys.apply(&mut answer);
 
     let text = answer.to_string();
     let memory = call.socket.lists.reserve(text.len())?;
@@ -90,9 +90,9 @@ pub(super) fn visible_info(call: &Call, info: Value) -> Value {
     visible_part(call, info, &allowed::INFO)
 }
 
-fn visible_part(call: &Call, mut object: Value, fields: &Fields) -> Value {
+fn visible_part(call: &Call, mut object: Value, keys: &AllowedKeys) -> Value {
     if call.socket.is_viewer {
-        fields.apply(&mut object);
+        keys.apply(&mut object);
     }
     object
 }
