@@ -32,6 +32,7 @@ pub mod local_volume;
 pub mod objects;
 pub mod operator;
 pub mod overlay;
+pub mod pem_file;
 pub mod project_path;
 pub mod raftpb;
 pub mod reason;

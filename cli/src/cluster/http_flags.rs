@@ -1,7 +1,10 @@
 //! The flags of `cluster update` for HTTP routes.
 
+use std::io;
+
 use clap::Args;
 use protocol::{
+    pem_file,
     settings::{CLUSTER, DEFAULT},
     wire::ClusterSpec,
 };
@@ -45,11 +48,15 @@ pub(super) struct HttpFlags {
 
 /// Returns the content of the file that `--acme-ca` names, because the cluster stores the certificate and not its
 /// path. The words `none` and `default` remove the setting, and are passed on unchanged.
-fn read_root_certificate(path: &str) -> std::io::Result<String> {
-    match path {
-        "none" | DEFAULT => Ok(path.to_owned()),
-        _ => Ok(String::from_utf8_lossy(&read_file(path.as_ref())?).into_owned()),
+fn read_root_certificate(path: &str) -> io::Result<String> {
+    if matches!(path, "none" | DEFAULT) {
+        return Ok(path.to_owned());
     }
+
+    let content = read_file(path.as_ref())?;
+    pem_file::certificates(&content)
+        .map_err(|flaw| io::Error::other(format!("the file {flaw}")))?;
+    Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
 impl HttpFlags {

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use actors_manager::http::traits::{AcmeError, IssuedCertificate};
 use actors_sessions::ingress::logic::http::PEM_BYTES_MAX;
-use protocol::swarm::HttpIssuer;
+use protocol::{pem_file::PemFile, swarm::HttpIssuer};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -102,8 +102,11 @@ pub(crate) fn accept_chain(
     host: &str,
     key: &str,
 ) -> Result<IssuedCertificate, AcmeError> {
-    let pem = format!("{key}{chain}");
-    match validity_for(chain, host, key) {
+    let pem = PemFile::read(format!("{key}{chain}").as_bytes())
+        .and_then(|file| file.chain_with_key())
+        .map_err(|flaw| order_ended(&format!("the authority sent a chain that {flaw}")))?;
+
+    match validity_for(&pem, host, key) {
         Some(validity) if pem.len() <= PEM_BYTES_MAX => Ok(IssuedCertificate { pem, validity }),
         _ => Err(order_ended(
             "the authority sent a chain that is too long, or not for this host and key",

@@ -17,11 +17,8 @@ use instant_acme::{
     Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
 };
 use node_os::{clock::SystemClock, error_chain::error_chain};
-use rustls::{
-    ClientConfig, RootCertStore,
-    crypto::ring::default_provider,
-    pki_types::{CertificateDer, pem::PemObject},
-};
+use protocol::pem_file::{self, PemError};
+use rustls::{ClientConfig, RootCertStore, crypto::ring::default_provider};
 use tokio::task::spawn_blocking;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -120,16 +117,26 @@ pub(crate) async fn account_builder(account: &AcmeAccount) -> Result<AccountBuil
 async fn tls_config(extra_roots_pem: &str) -> Result<ClientConfig, AcmeError> {
     let native =
         spawn_blocking(rustls_native_certs::load_native_certs).await.map_err(AcmeError::new)?;
-    let extra = CertificateDer::pem_slice_iter(extra_roots_pem.as_bytes()).flatten();
 
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(native.certs);
-    roots.add_parsable_certificates(extra);
+    if !extra_roots_pem.is_empty() {
+        add_roots(&mut roots, extra_roots_pem).map_err(|flaw| {
+            AcmeError::new(format!("the file of --acme-ca {flaw}: correct it, and set it again"))
+        })?;
+    }
 
     let builder = ClientConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()
         .map_err(AcmeError::new)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+fn add_roots(roots: &mut RootCertStore, pem: &str) -> Result<(), PemError> {
+    for (index, root) in pem_file::certificates(pem.as_bytes())?.into_iter().enumerate() {
+        roots.add(root.into()).or(Err(PemError::DamagedCertificate(index + 1)))?;
+    }
+    Ok(())
 }
 
 /// Returns an error after which the next attempt needs a new order.

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use prost::bytes::Bytes;
-use protocol::wire::{Node, RootCa, issuance_status::State, node_status};
+use protocol::{
+    pem_file,
+    wire::{Node, RootCa, issuance_status::State, node_status},
+};
 use swarm_client::object::node::{is_down, name};
 
 use crate::text::{
@@ -42,7 +45,8 @@ pub(super) struct RotationProgress {
 }
 
 fn first_der(pem: &[u8]) -> Vec<u8> {
-    pem::parse(pem).map(pem::Pem::into_contents).unwrap_or_default()
+    let certificates = pem_file::certificates(pem).unwrap_or_default();
+    certificates.into_iter().next().unwrap_or_default()
 }
 
 impl NodeProgress {

@@ -157,9 +157,12 @@ impl TlsCase {
         let certificate = self.certificate(&key);
         let address = serve_tls(&certificate, &key, &identity.cert);
 
+        // The registry's certificate is in a bundle that `cat` has made of files without a final newline.
+        let bundle = format!("{}{}", identity.cert.pem().trim_end(), certificate.pem().trim_end());
+
         let folder = TempDir::new().unwrap();
         for (file, pem) in [
-            ("ca.crt", certificate.pem()),
+            ("ca.crt", bundle),
             ("client.cert", identity.cert.pem()),
             ("client.key", identity.signing_key.serialize_pem()),
         ] {

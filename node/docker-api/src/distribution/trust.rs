@@ -11,6 +11,7 @@ use std::{
     sync::Arc,
 };
 
+use protocol::pem_file::{PemError, PemFile};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::{
@@ -18,7 +19,7 @@ use rustls::{
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
 
@@ -46,7 +47,9 @@ pub(super) fn client_config(
 
     let mut trusted = rustls_native_certs::load_native_certs().certs;
     for path in files_of_type("crt").chain(files_of_type("pem")) {
-        trusted.extend(read_certificates(path)?);
+        // A file `*.pem` may also be a key that another program uses.
+        let certificates = read_pem(path)?.certificates().unwrap_or_default();
+        trusted.extend(certificates.into_iter().map(CertificateDer::from));
     }
 
     let provider = ring::default_provider();
@@ -60,10 +63,8 @@ pub(super) fn client_config(
     let Some(certificate_path) = files_of_type("cert").next() else {
         return Ok(builder.with_no_client_auth());
     };
-    let key_path = certificate_path.with_extension("key");
-    let key =
-        PrivateKeyDer::from_pem_file(&key_path).map_err(|error| unreadable(&key_path, error))?;
-    Ok(builder.with_client_auth_cert(read_certificates(certificate_path)?, key)?)
+    let key = read_key(&certificate_path.with_extension("key"))?;
+    Ok(builder.with_client_auth_cert(read_chain(certificate_path)?, key)?)
 }
 
 /// Lists the files in a registry's folder, sorted by name. The folder is optional, so it counts as
@@ -76,10 +77,24 @@ fn sorted_files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    CertificateDer::pem_file_iter(path)
-        .and_then(Result::<Vec<_>, _>::from_iter)
-        .map_err(|error| unreadable(path, error))
+fn read_pem(path: &Path) -> Result<PemFile, String> {
+    let bytes = fs::read(path).map_err(|error| unreadable(path, error))?;
+    PemFile::read(&bytes).map_err(|flaw| malformed(path, &flaw))
+}
+
+fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let chain = read_pem(path)?.certificates().map_err(|flaw| malformed(path, &flaw))?;
+    Ok(chain.into_iter().map(CertificateDer::from).collect())
+}
+
+fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    let file = read_pem(path)?;
+    let key = file.private_key().map_err(|flaw| malformed(path, &flaw))?;
+    PrivateKeyDer::try_from(key.to_vec()).map_err(|error| unreadable(path, error))
+}
+
+fn malformed(path: &Path, flaw: &PemError) -> String {
+    unreadable(path, format!("it {flaw}"))
 }
 
 fn unreadable(path: &Path, error: impl Display) -> String {

@@ -7,6 +7,7 @@ use actors_security::ca::logic::{
     organizational_unit, root_window,
 };
 use prost_types::Timestamp;
+use protocol::pem_file::PemFile;
 use rand::{RngCore, rngs::OsRng};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
@@ -185,12 +186,12 @@ fn distinguished_name(name: &X509Name<'_>) -> Result<DistinguishedName, rcgen::E
 /// OpenSSL write, SEC 1 for ECDSA and PKCS#1 for RSA. Like these tools, it detects the format from the
 /// contents, not from the PEM label.
 fn private_key(pem: &str, public_key: &[u8]) -> Result<KeyPair, rcgen::Error> {
-    let blocks = pem::parse_many(pem).map_err(|error| rcgen::Error::PemError(error.to_string()))?;
-    // OpenSSL writes the curve parameters before the key.
-    let key = blocks.into_iter().find(|block| block.tag().ends_with("PRIVATE KEY"));
-    let key = key.ok_or(rcgen::Error::CouldNotParseKeyPair)?.into_contents();
-    KeyPair::try_from(&*key).or_else(|error| {
-        let wrapped = pkcs8(&key, public_key).map_err(|_| error)?;
+    let file = PemFile::read(pem.as_bytes())
+        .map_err(|flaw| rcgen::Error::PemError(format!("the file {flaw}")))?;
+    let key = file.private_key().or(Err(rcgen::Error::CouldNotParseKeyPair))?;
+
+    KeyPair::try_from(key).or_else(|error| {
+        let wrapped = pkcs8(key, public_key).map_err(|_| error)?;
         KeyPair::try_from(&*wrapped)
     })
 }

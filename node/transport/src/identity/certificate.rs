@@ -4,7 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use actors_security::ca::logic::{Subject, Validity, is_early, role_of};
 use prost_types::Timestamp;
-use protocol::{operator, token::RootDigest, wire};
+use protocol::{
+    operator,
+    pem_file::{PemError, PemFile},
+    token::RootDigest,
+    wire,
+};
 use ring::digest;
 use rustls::{
     RootCertStore,
@@ -46,6 +51,9 @@ pub enum InvalidCertificate {
     /// The file holds no certificate, or a damaged one.
     #[error("no valid certificate found")]
     Malformed,
+    /// A part of the file is not valid PEM.
+    #[error("no valid certificate found: the file {0}")]
+    Unreadable(PemError),
     /// It is not the certificate of a node.
     #[error("its subject has no {0}")]
     Subject(&'static str),
@@ -206,11 +214,14 @@ pub fn operator_key(der: &CertificateDer<'_>) -> Option<(String, Vec<u8>)> {
 
 /// Returns every certificate of a PEM file, in order; an empty file is an error.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, InvalidCertificate> {
-    let blocks = pem::parse_many(bytes).map_err(|_| InvalidCertificate::Malformed)?;
-    if blocks.is_empty() || blocks.iter().any(|block| block.tag() != "CERTIFICATE") {
+    let file = PemFile::read(bytes).map_err(InvalidCertificate::Unreadable)?;
+    // Files of certificates are given to anyone who asks.
+    if file.private_key().is_ok() {
         return Err(InvalidCertificate::Malformed);
     }
-    Ok(blocks.into_iter().map(|block| block.into_contents().into()).collect())
+
+    let all = file.certificates().or(Err(InvalidCertificate::Malformed))?;
+    Ok(all.into_iter().map(CertificateDer::from).collect())
 }
 
 pub(super) fn parse_der<'a>(

@@ -168,7 +168,8 @@ impl RootMaker for RootSigner {
 
     fn check(&self, given: &RootPair, now: &Timestamp) -> Result<RootPair, String> {
         let invalid = |flaw: &str| format!("invalid CA certificate: {flaw}");
-        let all = certificates(&given.certificate).map_err(|_| invalid("it is not valid PEM"))?;
+        let all = certificates(&given.certificate)
+            .map_err(|error| invalid(&format!("it is not valid PEM: {error}")))?;
         let [der] = &all[..] else {
             return Err("the desired CA certificate cannot contain multiple certificates".into());
         };
