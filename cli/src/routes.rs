@@ -5,6 +5,8 @@ use clap::Subcommand;
 use prost_types::Timestamp;
 use protocol::{
     finding::{Finding, FindingCode},
+    http::LOST_CHAIN,
+    pem_file::PemFile,
     swarm::{HttpOverview, HttpRoute, HttpTraffic, ListHttpRoutesRequest, RenewHostRequest},
 };
 use swarm_client::{
@@ -161,6 +163,31 @@ pub(crate) fn traffic_table(traffic: &[HttpTraffic]) -> Page {
         ]);
     }
     table.align(Layout::LIST)
+}
+
+/// Returns the warnings about a new version of the secret `name`, for the routes that have their certificate in it.
+/// What the proxies report is left out, because they may not have that version yet.
+pub(crate) async fn renewal_findings(client: &Client, name: &str, data: &[u8]) -> Vec<Finding> {
+    let all_services = "";
+    let overview = client.http_overview(all_services).await;
+    let flaw = PemFile::read(data).and_then(|file| file.chain_with_key()).err();
+
+    let mut findings = Vec::new();
+    for status in &overview.routes {
+        if status.route.as_ref().and_then(HttpRoute::secret) != Some(name) {
+            continue;
+        }
+
+        let problem = match &flaw {
+            Some(flaw) => Some(format!("the new version is not served, because it {flaw}")),
+            None => status.problems.iter().find(|text| text.starts_with(LOST_CHAIN)).cloned(),
+        };
+        if let Some(problem) = problem {
+            let message = format!("{}: {problem}", status.url);
+            findings.push(FindingCode::RouteProblem.about(&status.service, message));
+        }
+    }
+    findings
 }
 
 /// Returns the problems of routes after a deployment and, with `with_urls`, their URLs and restrictions.

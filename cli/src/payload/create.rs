@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use prost::bytes::Bytes;
 use protocol::wire::{Driver, SecretSpec};
 use swarm_client::Error;
 
 use super::{PayloadKind, versions};
-use crate::{annotations::NewLabels, connection::Connection, input, text};
+use crate::{annotations::NewLabels, connection::Connection, input, routes, text};
 
 /// The flags of a new secret or config.
 #[derive(Args)]
@@ -44,6 +45,9 @@ pub(super) async fn create(
         // Managers accept less than is read, so they refuse an input that was cut.
         (file, _) => input::read(file.as_deref())?,
     };
+    let data = Bytes::from(data);
+    let shared_name = annotations.name.clone();
+
     let mut client = connection.open().await?;
     let found = client.payloads(kind, versions::filters(&annotations.name)).await?;
     if flags.replace {
@@ -54,9 +58,14 @@ pub(super) async fn create(
     let named = |name| Driver { name, ..Driver::default() };
     let spec = SecretSpec {
         annotations: Some(annotations),
-        data: data.into(),
+        data: data.clone(),
         templating: flags.template_driver.map(named),
         driver: driver.map(named),
     };
-    text::print_line(client.create_payload(kind, spec).await?)
+    let id = client.create_payload(kind, spec).await?;
+
+    if flags.replace && matches!(kind, PayloadKind::Secret) {
+        text::findings::print(&routes::renewal_findings(&client, &shared_name, &data).await);
+    }
+    text::print_line(id)
 }

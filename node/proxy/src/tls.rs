@@ -85,6 +85,9 @@ impl HostKeys {
 }
 
 /// Reads a chain and its private key, and checks that they belong to each other and to the host.
+///
+/// The leader has read the user's file with `protocol::pem_file`, and sends the strict form. Only a copy that an earlier
+/// release has stored can have flaws. This reader overlooks the same flaws as that release, so the host keeps that copy.
 fn read_certificate(host: &str, pem: &[u8]) -> Result<ServedCertificate, &'static str> {
     let chain: Vec<_> =
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().or(Err(MALFORMED))?;

@@ -142,7 +142,8 @@ impl StepRunner {
         let issuer = source.issuer().unwrap_or_default().to_owned();
         let Some(name) = choice::secret_of(&issuer) else { return Ok(()) };
 
-        let pem = newest_secrets(&view).get(name).copied().and_then(secret_pem).unwrap_or_default();
+        let secret = newest_secrets(&view).get(name).copied();
+        let pem = secret.and_then(|secret| secret_pem(secret).ok()).unwrap_or_default();
         let validity = self.authorities.validity(host, &pem);
         self.change_certificates(host, move |stored, now| {
             stored.examined_secret = secret_fingerprint(&source, &pem);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actors_state::store::{Transaction, View};
 use protocol::{
     objects::{Cluster, Service},
-    swarm::{AcmeOrder, HostCertificate, HttpIssuer, HttpSettings},
+    swarm::{AcmeOrder, HostCertificate, HttpIssuer, HttpSettings, KeptCertificate},
     wire,
 };
 
@@ -13,6 +13,7 @@ use super::{
     logic::{
         DAY, HOUR, MINUTE,
         account::{CurrentAccount, account_key},
+        choice::{self, CertificateSource},
         plan::{
             CALLS_MAX,
             CertificateStep::{self, AskForWindow, Order, Remove, SignLocally},
@@ -287,4 +288,34 @@ fn authority_without_http_challenges_gets_an_order_with_alpn() {
     records::record_failure(&mut stored, &error, NOW);
 
     assert!(stored.continues_with_alpn);
+}
+
+/// Serves a chain of a number of certificates from an issuer, and returns whether the host has lost its chain.
+fn serve_chain(stored: &mut HostCertificate, issuer: &str, length: usize) -> bool {
+    let pem = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n".repeat(length);
+    let expires_at = NOW + DAY;
+    let source = match choice::secret_of(issuer) {
+        Some(_) => CertificateSource::Secret { issuer: issuer.into() },
+        None => CertificateSource::Acme { directory: issuer.into() },
+    };
+
+    choice::keep(stored, KeptCertificate { pem, issuer: issuer.into(), expires_at, renew_at: NOW });
+    choice::serve_best(stored, &source, NOW);
+    choice::has_lost_chain(stored, &stored.pem)
+}
+
+#[test]
+fn chain_stays_lost_until_it_is_back_or_another_authority_signs() {
+    let mut stored = local();
+
+    for (step, issuer, length, is_lost) in [
+        ("never had a chain", DIRECTORY, 1, false),
+        ("with a chain", DIRECTORY, 2, false),
+        ("renewal without", DIRECTORY, 1, true),
+        ("own file without", "secret:own", 1, true),
+        ("own file with", "secret:own", 2, false),
+        ("other authority", "https://other.test", 1, false),
+    ] {
+        assert_eq!(serve_chain(&mut stored, issuer, length), is_lost, "{step}");
+    }
 }

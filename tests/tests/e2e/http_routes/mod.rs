@@ -2,6 +2,7 @@
 //! end of a line. A `backend` is a socket on which a test listens in the place of a task.
 
 mod balancers;
+mod chains;
 mod connections;
 mod deployments;
 mod messages;

@@ -58,9 +58,12 @@ fn apply(choice: Choice, transaction: &mut Transaction) -> Result<(), actors::st
 }
 
 fn own_certificate() -> Secret {
+    // Each block has an empty sequence in DER.
+    let pem = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n\
+               -----BEGIN PRIVATE KEY-----\nMAA=\n-----END PRIVATE KEY-----\n";
     let spec = wire::SecretSpec {
         annotations: Some(wire::Annotations { name: "own".into(), ..Default::default() }),
-        data: "-BEGIN CERTIFICATE- PRIVATE KEY-".into(),
+        data: pem.into(),
         ..Default::default()
     };
     wire::Secret { id: "own".into(), spec: Some(spec), ..Default::default() }.into()

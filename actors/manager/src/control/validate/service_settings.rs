@@ -39,16 +39,20 @@ pub(super) fn check_certificates(view: &View, spec: &ServiceSpec) -> Result<(), 
     let secrets = LazyCell::new(|| newest_secrets(view));
 
     for name in spec.http.iter().filter_map(HttpRoute::secret) {
-        let has_certificate = secrets.get(name).is_some_and(|secret| secret_pem(secret).is_some());
-        let was_named = || stored_routes.iter().any(|route| route.secret() == Some(name));
-
-        if !has_certificate && !was_named() {
-            return Err(Error::invalid(format!(
-                "tls needs a secret {name} with a certificate chain and its private key in PEM, \
-                 of at most {} KiB",
-                PEM_BYTES_MAX / 1024
-            )));
+        if stored_routes.iter().any(|route| route.secret() == Some(name)) {
+            continue;
         }
+
+        let flaw = match secrets.get(name).copied().map(secret_pem) {
+            Some(Ok(_)) => continue,
+            Some(Err(flaw)) => flaw.to_string(),
+            None => "does not exist".to_owned(),
+        };
+        return Err(Error::invalid(format!(
+            "tls needs a secret {name} with a certificate chain and its private key in PEM, \
+             of at most {} KiB, but that secret {flaw}",
+            PEM_BYTES_MAX / 1024
+        )));
     }
 
     for name in spec.http.iter().filter_map(HttpRoute::password_secret) {

@@ -9,6 +9,7 @@ use actors_sessions::ingress::logic::http::settings;
 use actors_state::store::View;
 use protocol::{
     http::authority::is_staging,
+    pem_file::has_intermediates,
     swarm::{HostCertificate, HttpRoute, HttpSettings, KeptCertificate},
 };
 
@@ -189,8 +190,22 @@ pub(in crate::http) fn serve_best(
     }
 }
 
+/// Whether `pem`, which a host serves or is about to serve, lacks the intermediates that an earlier certificate had.
+pub(in crate::http) fn has_lost_chain(stored: &HostCertificate, pem: &str) -> bool {
+    expects_intermediates(stored) && !has_intermediates(pem)
+}
+
+/// The expectation outlasts a certificate without intermediates, so that a second wrong file does not end the warning.
+fn expects_intermediates(stored: &HostCertificate) -> bool {
+    stored.had_intermediates || has_intermediates(&stored.pem)
+}
+
 /// Returns the certificate that was served before.
 fn replace_served(stored: &mut HostCertificate, new: KeptCertificate) -> KeptCertificate {
+    // Another authority may sign with its root, and sends all that clients need. Only users put chains together.
+    let is_other_authority = new.issuer != stored.issuer && secret_of(&new.issuer).is_none();
+    stored.had_intermediates = !is_other_authority && expects_intermediates(stored);
+
     KeptCertificate {
         pem: std::mem::replace(&mut stored.pem, new.pem),
         issuer: std::mem::replace(&mut stored.issuer, new.issuer),

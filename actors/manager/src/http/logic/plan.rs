@@ -95,12 +95,8 @@ pub(in crate::http) fn plan<'v>(
         let schedule = match sources.get(host) {
             Some(source @ CertificateSource::Secret { issuer }) => {
                 let secret = choice::secret_of(issuer).and_then(|name| secrets.get(name).copied());
-                schedule_copy(
-                    &stored,
-                    source,
-                    &secret.and_then(secret_pem).unwrap_or_default(),
-                    now,
-                )
+                let pem = secret.and_then(|secret| secret_pem(secret).ok()).unwrap_or_default();
+                schedule_copy(&stored, source, &pem, now)
             }
             Some(source) => schedule_renewal(&stored, source, &account, now),
             None => vec![schedule_removal(&stored)],

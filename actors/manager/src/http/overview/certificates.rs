@@ -3,10 +3,13 @@
 //! The *local authority* is the cluster's own signer for hosts, which browsers do not trust. A `directory` is the URL
 //! that identifies an ACME authority.
 
-use actors_sessions::ingress::logic::http::standing_in_wildcard;
+use actors_sessions::ingress::logic::http::{secret_pem, standing_in_wildcard};
 use actors_state::{api::Error, store::Transaction};
 use protocol::{
-    http::authority::{is_staging, short_name},
+    http::{
+        LOST_CHAIN,
+        authority::{is_staging, short_name},
+    },
     swarm::{HostCertificate, HttpRoute, HttpRouteStatus},
 };
 
@@ -23,8 +26,8 @@ use crate::http::logic::{
 const EXPIRY_NOTICE: i64 = 14 * DAY;
 
 impl OverviewSources<'_> {
-    /// Adds the expiry and the problems of a certificate from a secret to `status`. Both come from the reports
-    /// of the proxies.
+    /// Adds the expiry and the problems of a certificate from a secret to `status`. The proxies report the expiry,
+    /// and whether a readable certificate suits its host and its key.
     pub(super) fn add_secret_certificate(
         &self,
         status: &mut HttpRouteStatus,
@@ -37,12 +40,28 @@ impl OverviewSources<'_> {
         status.served = route.tls.clone();
         status.expires_at = expires_at.unwrap_or_default();
 
-        let error = self.proxy_statuses().find_map(|proxy| proxy.host_errors.get(&route.host));
+        let stored: HostCertificate = self.view.state(&route.host).unwrap_or_default();
+        let content = self.secrets.get(secret).copied().map(secret_pem);
+        let error = match &content {
+            Some(Err(flaw)) => Some(format!("it {flaw}")),
+            Some(Ok(_)) | None => {
+                self.proxy_statuses().find_map(|proxy| proxy.host_errors.get(&route.host)).cloned()
+            }
+        };
+
         if error.is_some() {
-            let stored: HostCertificate = self.view.state(&route.host).unwrap_or_default();
             status.served = served_name(&stored);
             status.awaited = route.tls.clone();
         }
+        if let Some(Ok(pem)) = &content
+            && choice::has_lost_chain(&stored, pem)
+        {
+            status.problems.push(format!(
+                "{LOST_CHAIN}, so clients may refuse it: put the certificates of its authority \
+                 behind it in secret {secret}"
+            ));
+        }
+
         let problem = match (error, expires_at) {
             (Some(error), _) => &format!("cannot be used, because {error:.200}"),
             (None, Some(time)) if time < self.now => "has expired",
@@ -89,6 +108,14 @@ impl OverviewSources<'_> {
             CertificateSource::Local | CertificateSource::Secret { .. } => None,
         };
         status.problems.extend(problem);
+
+        if is_from_acme(&stored) && choice::has_lost_chain(&stored, &stored.pem) {
+            status.problems.push(format!(
+                "{LOST_CHAIN}, so clients may refuse it: check the ACME server, and run \
+                 `swarmctl http renew {}`",
+                route.host
+            ));
+        }
 
         let is_missing =
             |issuer: &&str| stored.pem.is_empty() || choice::of_issuer(&stored, issuer).is_none();

@@ -9,6 +9,7 @@ use protocol::{
     defaults::SHARED_NAME_LABEL,
     http::authority::is_staging,
     objects::Secret,
+    pem_file::{PemError, PemFile},
     swarm::{HostCertificate, HttpHost, HttpRoute},
 };
 
@@ -47,16 +48,26 @@ pub fn newest_secrets(view: &View) -> BTreeMap<&str, &Secret> {
     newest
 }
 
-/// Returns the data of a secret if the data looks like a certificate chain with a private key. The check keeps a route
-/// from sending any other secret, such as a password, to the proxies.
-pub fn secret_pem(secret: &Secret) -> Option<String> {
-    let text = String::from_utf8_lossy(&secret.body.spec.as_ref()?.data);
-    if text.len() > PEM_BYTES_MAX {
-        return None;
-    }
+/// Why a secret cannot serve as the certificate of a route. The text follows the name of the secret.
+#[derive(Debug, thiserror::Error)]
+pub enum UnusableSecret {
+    #[error(transparent)]
+    Unreadable(#[from] PemError),
+    #[error("has a chain and a key of more than {} KiB", PEM_BYTES_MAX / 1024)]
+    TooLarge,
+}
 
-    let has_chain_and_key = text.contains("-BEGIN CERTIFICATE-") && text.contains("PRIVATE KEY-");
-    has_chain_and_key.then(|| text.into_owned())
+/// Returns the certificate chain and the private key of a secret, and nothing else of its data. This keeps a route from
+/// sending any other secret, such as a password, to the proxies. The result is in the strict form of PEM, so the proxies
+/// of every release read all of it.
+pub fn secret_pem(secret: &Secret) -> Result<String, UnusableSecret> {
+    let data = secret.body.spec.as_ref().map_or(&[][..], |spec| &spec.data[..]);
+    let pem = PemFile::read(data)?.chain_with_key()?;
+
+    if pem.len() > PEM_BYTES_MAX {
+        return Err(UnusableSecret::TooLarge);
+    }
+    Ok(pem)
 }
 
 /// Returns the wildcard host whose secret, if it has one, serves a route with `tls=auto`. A name that a wildcard has
@@ -81,7 +92,7 @@ pub(super) fn host_entries<'r>(
     // `newest_secrets` reads all secrets of the cluster, so it runs only if a route names a secret.
     let secrets = LazyCell::new(|| newest_secrets(view));
 
-    let secret_pem_of = |name| secrets.get(name).copied().and_then(secret_pem);
+    let secret_pem_of = |name| secrets.get(name).and_then(|secret| secret_pem(secret).ok());
     let routes: BTreeMap<_, _> =
         routes.filter(|route| route.has_tls()).map(|route| (&*route.host, route)).collect();
 

@@ -9,7 +9,10 @@ use actors_state::store::View;
 use protocol::swarm::HttpSettings;
 
 pub use self::{
-    certificates::{PEM_BYTES_MAX, newest_secrets, secret_pem, shared_name, standing_in_wildcard},
+    certificates::{
+        PEM_BYTES_MAX, UnusableSecret, newest_secrets, secret_pem, shared_name,
+        standing_in_wildcard,
+    },
     services::{password_file, serving_tasks},
 };
 pub(in crate::ingress) use self::{node_filter::NodeFilter, table::ClusterTable};
