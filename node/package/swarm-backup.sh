@@ -1,5 +1,9 @@
 #!/usr/bin/env bash
-# Stores a backup of the cluster with restic. See docs/guides/backups.md.
+# Stores a backup of the cluster with restic 0.14 or later. See docs/guides/backups.md.
+#
+# restic cannot tell whether its input is whole, so each file is uploaded as an `unfinished` snapshot, and gets the tag
+# `complete` or `partial` afterwards. `restic tag`, `forget` and `snapshots` can fail and still exit with 0. So each
+# change is checked in a listing, and nothing is deleted because something is absent from a listing.
 set -euo pipefail
 umask 077
 
@@ -7,6 +11,15 @@ settings=${SWARM_BACKUP_SETTINGS:-/etc/default/swarm-backup}
 
 # The exit code of `swarmctl cluster backup` for a backup that can be restored, but lacks some data.
 partial_status=3
+
+# The status of `pass_content` for an empty input.
+empty_status=4
+
+# The exit code of restic 0.17.1 and later for a wrong passphrase.
+wrong_passphrase_status=12
+
+# How often a file is uploaded if restic fails. Each upload of the cluster stops its services.
+uploads_max=2
 
 usage() {
     cat <<END
@@ -21,8 +34,12 @@ The settings are in $settings.
 END
 }
 
-fail() {
+report() {
     echo "Error: $*" >&2
+}
+
+fail() {
+    report "$@"
     exit 1
 }
 
@@ -32,10 +49,12 @@ read_settings() {
     KEEP=(--keep-within 2d --keep-daily 7 --keep-weekly 4)
     DUMP_TIMEOUT=1h
     OVERDUE_AFTER=26h
+    READ_BACK=true
+    RETRY_AFTER=(5s 30s 2m)
     declare -gA DUMPS=()
     export RESTIC_PASSWORD_FILE=/etc/swarmd/passphrase
-    # Only the settings may name the repository, because the timer has no other source.
-    unset RESTIC_REPOSITORY
+    # Only the settings may name the repository and its passphrase, because the timer has no other source.
+    unset RESTIC_REPOSITORY RESTIC_REPOSITORY_FILE RESTIC_PASSWORD_COMMAND
 
     [[ -r $settings ]] || fail "cannot read $settings: check that it exists, and run this as root"
     set -o allexport
@@ -44,6 +63,10 @@ read_settings() {
     set +o allexport
 
     [[ -n ${RESTIC_REPOSITORY:-} ]] || fail "set RESTIC_REPOSITORY in $settings"
+    [[ $READ_BACK =~ ^(true|false)$ ]] || fail "set READ_BACK to true or false in $settings"
+    for pause in "${RETRY_AFTER[@]}"; do
+        [[ $pause =~ ^[0-9]+[smh]?$ ]] || fail "set RETRY_AFTER to pauses such as (5s 2m) in $settings"
+    done
     for name in "${!DUMPS[@]}"; do
         [[ $name =~ ^[[:alnum:]][[:alnum:]._-]*$ && $name != cluster.backup ]] ||
             fail "choose another file name for DUMPS[$name], with only letters, digits and ._-"
@@ -56,7 +79,7 @@ expect_next_backup() {
 }
 
 initialize() {
-    if restic cat config &>/dev/null; then
+    if restic cat config --no-lock &>/dev/null; then
         echo "The repository exists already."
         echo "If this cluster has no complete backup yet, it cannot report an overdue one: run \`swarm-backup run\`."
         return
@@ -78,22 +101,97 @@ initialize() {
     expect_next_backup
 }
 
-# Pipes the output of a command into a snapshot with one file, and returns the status of that command.
-# restic cannot tell whether its input is whole, so the snapshot is `unfinished` until the end of the run.
-upload() {
+# Runs a command until it succeeds, with the pauses of RETRY_AFTER.
+retry() {
+    local pause status
+
+    for pause in "${RETRY_AFTER[@]}"; do
+        "$@" && return
+        status=$?
+        ((status != wrong_passphrase_status)) || return $status
+
+        echo "Trying again in $pause." >&2
+        sleep "$pause"
+    done
+    "$@"
+}
+
+# Removes the locks of processes that have ended, and succeeds if a backup can take a lock of its own.
+open_repository() {
+    restic unlock --quiet && restic cat config >/dev/null
+}
+
+# Prints the host name that restic gives to a snapshot. Before 0.17, restic ignores RESTIC_HOST.
+snapshot_host() {
+    if [[ -n ${RESTIC_HOST:-} && $(restic backup --help) == *RESTIC_HOST* ]]; then
+        echo "$RESTIC_HOST"
+    else
+        uname --nodename
+    fi
+}
+
+# Prints each snapshot that matches the arguments as one line of JSON.
+list_snapshots() {
+    restic snapshots --json --no-lock "$@" | sed 's/{"time":/\n&/g' | sed --quiet '/^{"time":/p'
+}
+
+# Prints the ID in the JSON of a snapshot, and fails if there is none.
+id_of() {
+    [[ $1 =~ \"id\":\"([0-9a-f]+)\" ]] && echo "${BASH_REMATCH[1]}"
+}
+
+# Copies its input, and fails if that is empty.
+pass_content() {
+    local first_byte
+    first_byte=$(dd bs=1 count=1 status=none | base64)
+    [[ -n $first_byte ]] || return $empty_status
+
+    base64 --decode <<<"$first_byte" && cat
+}
+
+# Pipes the output of a command into a snapshot with one file. Sets `upload_tag` to a tag that only this snapshot has,
+# and `outcome` to one of these:
+#   whole     the command has succeeded
+#   partial   the command has exited with `partial_status`
+#   broken    the command has failed, or printed nothing
+#   unknown   restic has failed
+upload_once() {
     local name=$1
     shift
+    upload_count=$((upload_count + 1))
+    upload_tag=$run_id-$upload_count
 
     # A process that outlives this run must not keep the lock.
-    "$@" </dev/null {lock}<&- | restic backup --stdin --stdin-filename "$name" --tag "unfinished,$run_id"
-    local statuses=("${PIPESTATUS[@]}")
+    local statuses=(0 0 0)
+    "$@" </dev/null {lock}<&- | pass_content {lock}<&- |
+        restic backup --host "$host" --stdin --stdin-filename "$name" --tag "unfinished,$upload_tag" ||
+        statuses=("${PIPESTATUS[@]}")
 
-    ((statuses[1] == 0)) || return 1
-    return "${statuses[0]}"
+    case "${statuses[*]}" in
+    "0 0 0") outcome=whole ;;
+    "$partial_status 0 0") outcome=partial ;;
+    *" 0" | *" $empty_status "*) outcome=broken ;;
+    *) outcome=unknown ;;
+    esac
+}
+
+# Like `upload_once`, but begins again if restic has failed and the repository answers again.
+upload() {
+    local attempt
+
+    for ((attempt = 1; ; attempt++)); do
+        upload_once "$@"
+        [[ $outcome == unknown && $attempt -lt $uploads_max ]] || break
+
+        echo "restic has failed, so $1 is uploaded again." >&2
+        sleep "${RETRY_AFTER[0]:-0}"
+        retry open_repository || break
+    done
 }
 
 print_dump() {
-    timeout --kill-after 1m "$DUMP_TIMEOUT" bash -e -o pipefail -c "${DUMPS[$1]}"
+    # Only `swarmctl cluster backup` has an exit code for partial output.
+    timeout --kill-after 1m "$DUMP_TIMEOUT" bash -e -o pipefail -c "${DUMPS[$1]}" || return 1
 }
 
 print_cluster() {
@@ -101,82 +199,254 @@ print_cluster() {
         --passphrase-file "$RESTIC_PASSWORD_FILE" -
 }
 
-has_content() {
-    [[ $(restic stats --json --tag "$run_id" --path "/$1") == *'"total_size":'[1-9]* ]]
-}
+# Uploads a file, and enters its snapshot in `saved` or `broken`. Anything but a whole file makes the backup partial.
+save() {
+    local name=$1
+    upload "$@"
 
-# Uploads everything. Lists the files that can be restored in `saved`, and fails if anything is missing.
-upload_all() {
-    local status=0
-
-    for name in "${!DUMPS[@]}"; do
-        if upload "$name" print_dump "$name" && has_content "$name"; then
-            saved+=("$name")
-        else
-            echo "Error: $name is not saved: its command or restic failed, or it was empty or took over $DUMP_TIMEOUT" >&2
-            status=1
-        fi
-    done
-
-    upload cluster.backup print_cluster
-    case $? in
-    0) saved+=(cluster.backup) ;;
-    "$partial_status")
-        saved+=(cluster.backup)
-        status=1
+    case $outcome in
+    whole | partial)
+        saved[$name]=$upload_tag
+        note_untagged "$upload_tag" "$name" partial
         ;;
-    *) status=1 ;;
+    broken)
+        broken[$upload_tag]=$name
+        report "$name is not saved: its command failed or printed nothing, or a dump took over $DUMP_TIMEOUT"
+        ;;
+    unknown) report "$name is not saved: restic failed" ;;
     esac
 
+    [[ $outcome == whole ]] || backup_tag=partial
+}
+
+# Notes that the snapshot with an upload tag can be restored, and which tag it deserves. If this run cannot give it that
+# tag, the note keeps later runs from deleting the snapshot, and lets them tag it.
+note_untagged() {
+    local upload_tag=$1 name=$2 tag=$3
+
+    # A full disk on this machine must not prevent a backup.
+    { mkdir -p "$notes" && echo "$name $tag" >"$notes/$upload_tag"; } ||
+        echo "Warning: cannot write to $notes, so a later run cannot finish this backup." >&2
+}
+
+# Sets `id` to the ID of the unfinished snapshot with an upload tag.
+find_upload() {
+    id=$(id_of "$(list_snapshots --tag "unfinished,$1")")
+}
+
+# Downloads a file like a new server, without the cache. restic checks the hash of each part.
+read_back() {
+    local id=$1 name=$2
+
+    [[ $READ_BACK == false ]] || restic dump --quiet --no-cache --no-lock "$id" "/$name" >/dev/null
+}
+
+# Whether the snapshots that match the other arguments include the tagged copy of the snapshot with an ID.
+lists_copy() {
+    [[ $(list_snapshots "${@:2}") == *"\"original\":\"$1\""* ]]
+}
+
+# restic changes tags by writing a copy of the snapshot. In an append-only repository, the original stays beside it.
+set_tag() {
+    local id=$1 tag=$2
+
+    lists_copy "$id" --tag "$tag" && return
+    restic unlock --quiet && restic tag --quiet --set "$tag" "$id"
+    lists_copy "$id" --tag "$tag"
+}
+
+# Reads back and tags the snapshot of a file in `saved`, and checks that `fetch` would choose it. Enters the ID of its
+# original in `finished`.
+finish() {
+    local name=$1
+    local upload_tag=${saved[$name]}
+    local id
+
+    if ! retry find_upload "$upload_tag"; then
+        report "the repository does not list $name, which was uploaded with the tag $upload_tag"
+    elif ! retry read_back "$id" "$name"; then
+        report "$name cannot be read from snapshot ${id:0:8}: run \`swarm-backup restic check\`"
+    elif ! retry set_tag "$id" "$backup_tag"; then
+        report "snapshot ${id:0:8} cannot be tagged: \`swarm-backup fetch $name ${id:0:8}\` downloads it," \
+            "and the next run tags it"
+    elif ! retry lists_copy "$id" --host "$host" --tag "$backup_tag" --path "/$name" latest; then
+        report "restic does not find the new $name as the latest one: check the clock, and look for" \
+            "later dates and errors in \`swarm-backup restic snapshots\`"
+    else
+        finished+=("$id")
+        rm -f "$notes/$upload_tag"
+        return 0
+    fi
+    return 1
+}
+
+# Tags the snapshot of an earlier run, which has left a note for it.
+finish_earlier() {
+    local id=$1 note=$2
+    local name tag
+
+    if read -r name tag <"$note" && read_back "$id" "$name" && set_tag "$id" "$tag"; then
+        rm "$note"
+    else
+        report "snapshot ${id:0:8} of an earlier run stays unfinished: if it is damaged, run" \
+            "\`swarm-backup restic forget ${id:0:8}\`"
+        return 1
+    fi
+}
+
+# Tags the unfinished snapshots that have a note, and enters the IDs of those that can be deleted in `useless`.
+review_unfinished() {
+    local listing snapshots snapshot id upload_tag
+    local status=0
+
+    listing=$(list_snapshots --host "$host" --tag unfinished) || return 1
+    mapfile -t snapshots <<<"$listing"
+
+    for snapshot in "${snapshots[@]}"; do
+        [[ $snapshot =~ \"(run-[0-9-]+)\" ]] || continue
+        upload_tag=${BASH_REMATCH[1]}
+        id=$(id_of "$snapshot") || continue
+
+        if [[ -e $notes/$upload_tag ]]; then
+            finish_earlier "$id" "$notes/$upload_tag" || status=1
+        elif [[ -v broken[$upload_tag] || $backup_tag == complete ]]; then
+            # A snapshot of a killed run may be whole, so only a complete backup makes it useless.
+            useless+=("$id")
+        fi
+    done
     return $status
 }
 
-# Deletes broken and old snapshots. Each tag is counted by itself, so partial snapshots never displace a complete one.
-prune() {
-    local listing
-    listing=$(restic snapshots --json --host "$HOSTNAME" --tag unfinished)
-    { grep --only-matching --perl-regexp '"id":"\K\w+' <<<"$listing" || true; } | xargs --no-run-if-empty restic forget --quiet
+delete_useless() {
+    ((${#useless[@]} > 0)) || return 0
+    restic forget --quiet "${useless[@]}" || return 1
 
-    restic forget --quiet --host "$HOSTNAME" --tag complete --tag partial --group-by paths,tags "${KEEP[@]}" --prune
+    local remaining id
+    remaining=$(list_snapshots --host "$host" --tag unfinished) || return 1
+    for id in "${useless[@]}"; do
+        [[ $remaining != *"\"id\":\"$id\""* ]] || return 1
+    done
 }
 
-run_backup() {
+# Applies KEEP. Each tag is counted by itself, so partial snapshots never displace a complete one.
+forget_expired() {
+    restic forget --quiet --host "$host" --tag complete --tag partial --group-by paths,tags "${KEEP[@]}" "$@"
+}
+
+# Prints the snapshots that KEEP would delete, as JSON.
+list_expired() {
+    forget_expired --dry-run --no-lock --json |
+        sed --regexp-extended 's/"(remove|reasons)":/\n&/g' | sed --quiet '/^"remove":\[{/p'
+}
+
+delete_expired() {
+    local expired id
+    expired=$(list_expired) || return 1
+    [[ -n $expired ]] || return 0
+
+    for id in "${finished[@]}"; do
+        [[ $expired != *"$id"* ]] || fail "KEEP would delete the backup that was just made: correct it in $settings"
+    done
+
+    forget_expired && expired=$(list_expired) && [[ -z $expired ]]
+}
+
+# Frees the space of deleted snapshots. `forget --prune` of restic 0.17 and 0.18 would also delete the data of a snapshot
+# that it has failed to delete.
+prune() {
+    local word flag flags=()
+
+    # KEEP may have the flags that `forget` passes on to `prune`, with their values.
+    for word in "${KEEP[@]}"; do
+        [[ $word != -* ]] || flag=$word
+        [[ ! ${flag:-} =~ ^--(max|repack)- ]] || flags+=("$word")
+    done
+
+    restic prune --quiet "${flags[@]}"
+}
+
+# Deletes nothing without KEEP, which is the setting for an append-only repository.
+clean_up() {
+    local useless=()
+    local status=0
+    review_unfinished || status=1
+
+    if ((${#KEEP[@]} > 0)) && ! { delete_useless && delete_expired && prune; }; then
+        report "cannot delete old snapshots: if the repository is append-only, set KEEP=() in $settings"
+        status=1
+    fi
+    return $status
+}
+
+# Takes the lock, and sets the variables that the steps of a run share.
+begin_run() {
     [[ -e $RESTIC_PASSWORD_FILE ]] || fail "$RESTIC_PASSWORD_FILE is missing: run \`swarm-backup init\`"
     exec {lock}<"$RESTIC_PASSWORD_FILE"
     flock --nonblock "$lock" || fail "another backup is running: wait for it"
 
-    # This removes the lock of a run that was killed. It also finds an unreachable repository before any service stops.
-    restic unlock --quiet
+    # restic handles Ctrl-C itself, so bash would go on and try again.
+    trap 'exit 130' INT
+
+    host=$(snapshot_host)
+    # restic takes this variable for a filter, and complains about a filter beside an ID.
+    unset RESTIC_HOST
 
     run_id=run-$EPOCHSECONDS-$$
-    saved=()
-    local tag=complete
-    upload_all || tag=partial
-
-    for name in "${saved[@]}"; do
-        restic tag --quiet --tag "$run_id" --path "/$name" --set $tag
-    done
-    if [[ $tag == complete ]]; then
-        expect_next_backup || fail "the backup is complete, but the cluster was not told and will report it as overdue"
-    fi
-
-    prune
-    ((${#saved[@]} > 0)) || fail "nothing was saved: see the errors above"
-    [[ $tag == complete ]] || fail "the backup is partial: see the errors above"
+    notes=$FOLDER/.untagged
+    upload_count=0
+    backup_tag=complete
+    # The upload tags by the names of their files, the reverse for broken files, and the IDs of originals.
+    declare -gA saved=() broken=()
+    finished=()
 }
 
-# Downloads one file into FOLDER, where only root can read it.
+run_backup() {
+    local name
+    begin_run
+
+    # This finds an unreachable repository before any service stops.
+    retry open_repository || fail "cannot use the repository: see the errors above"
+
+    for name in "${!DUMPS[@]}"; do
+        save "$name" print_dump "$name"
+    done
+    save cluster.backup print_cluster
+
+    for name in "${!saved[@]}"; do
+        note_untagged "${saved[$name]}" "$name" "$backup_tag"
+    done
+    for name in "${!saved[@]}"; do
+        finish "$name" || continue
+    done
+    ((${#finished[@]} == ${#saved[@]})) || fail "the backup is unfinished, so nothing was deleted: see the errors above"
+
+    if [[ $backup_tag == complete ]]; then
+        expect_next_backup || fail "the backup is complete, but the cluster was not told and will report it as overdue"
+        clean_up || fail "the backup is complete, but the repository was not cleaned up: see the errors above"
+        return
+    fi
+
+    clean_up || report "the repository was not cleaned up"
+    ((${#saved[@]} > 0)) || fail "nothing was saved: see the errors above"
+    fail "the backup is partial: see the errors above"
+}
+
+# Downloads one file into FOLDER, where only root can read it. It takes no lock, so it also works in a full or read-only
+# repository, and while a lost server still has its lock.
 fetch() {
-    local name=$1
-    local snapshot=(--tag complete --path "/$name" latest)
-    (($# == 1)) || snapshot=("$2")
+    local name=$1 id=${2:-}
+    local failure="cannot download $name: \`swarm-backup restic snapshots\` lists the files and their IDs"
+
+    # `restic dump` of 0.15.0 and 0.15.1 takes --path for --host, so it gets an ID.
+    if [[ -z $id ]]; then
+        id=$(id_of "$(list_snapshots --tag complete --path "/$name" latest)") || fail "$failure"
+    fi
 
     mkdir -p "$FOLDER"
     unfinished=$FOLDER/.unfinished-$$
     trap 'rm -f "$unfinished"' EXIT
 
-    restic dump --quiet "${snapshot[@]}" "/$name" >"$unfinished" ||
-        fail "cannot download $name: \`swarm-backup restic snapshots\` lists the files and their IDs"
+    restic dump --quiet --no-lock "$id" "/$name" >"$unfinished" || fail "$failure"
     mv "$unfinished" "$FOLDER/$name"
     echo "$FOLDER/$name"
 }

@@ -6,6 +6,7 @@ mod apps;
 mod audit;
 mod autolock;
 mod backup;
+mod backup_faults;
 mod backup_guide;
 mod backup_volumes;
 mod bad_inputs;

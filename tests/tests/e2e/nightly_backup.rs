@@ -1,6 +1,6 @@
 //! What `swarm-backup` does when something is missing, and how the cluster reports that.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use crate::{
     daemon::{Daemon, eventually},
@@ -10,6 +10,10 @@ use crate::{
 };
 
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/package/swarm-backup.sh");
+
+/// A repository without snapshots, whose passphrase is `passphrase`. Its key has the lowest cost of scrypt, because
+/// with a key from `restic init` each call of restic takes half a second.
+const EMPTY_REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/empty-restic");
 
 /// Returns the command line of `swarm-backup` with the settings in `folder`.
 pub(crate) fn backup_program(folder: &Path) -> String {
@@ -29,6 +33,16 @@ pub(crate) fn write_settings(folder: &Path, settings: &str) {
     fs::write(folder.join("settings"), text).expect("a file");
 }
 
+/// Creates the repository and the passphrase that [`write_settings`] names, as `swarm-backup init` would.
+pub(crate) fn copy_empty_repository(folder: &Path) {
+    let copied =
+        Command::new("cp").args(["-r", EMPTY_REPOSITORY]).arg(folder.join("offsite")).status();
+    assert!(copied.expect("cp starts").success());
+
+    fs::create_dir(folder.join("etc")).expect("a folder");
+    fs::write(folder.join("etc/passphrase"), "passphrase").expect("a file");
+}
+
 fn await_overdue(daemon: &Daemon) {
     eventually("an overdue backup", || {
         let status = shell(daemon, "swarmctl cluster status || true");
@@ -43,6 +57,7 @@ fn broken_dump_neither_counts_as_complete_nor_displaces_a_complete_backup() {
     let program = backup_program(folder.path());
     let daemon = Daemon::start();
     write_settings(folder.path(), "DUMPS[db]='echo whole'; OVERDUE_AFTER=1s");
+    copy_empty_repository(folder.path());
     shell(&daemon, &format!("{program} init; {program} run"));
 
     let broken = "DUMPS[db]='echo half; false | cat'; DUMPS[db-empty]=true; KEEP=(--keep-last 1)";
@@ -62,8 +77,7 @@ fn broken_stream_of_the_cluster_leaves_no_snapshot() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = backup_program(folder.path());
     let daemon = Daemon::start();
-    write_settings(folder.path(), "");
-    shell(&daemon, &format!("{program} init"));
+    copy_empty_repository(folder.path());
 
     write_settings(folder.path(), "swarmctl() { echo half; echo $* >&2; return 137; }");
     let output = shell(&daemon, &format!("! {program} run"));
