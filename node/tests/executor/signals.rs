@@ -37,11 +37,13 @@ fn run_ignoring(name: &str) {
     } else {
         eprintln!("not run with SIGCHLD ignored: this machine's env cannot do that");
     }
+    // CI would count the result on the standard output as another test. A failure goes to the standard error.
     let status = command
         .arg(env::current_exe().expect("this test"))
-        .args(["--exact", name])
+        .args(["--exact", name, "--nocapture"])
         .env(IGNORING, mask(ignored.into_iter()).to_string())
         .stdin(Stdio::null())
+        .stdout(Stdio::null())
         .status()
         .expect("it can be run");
     assert!(status.success(), "{status}");
