@@ -41,8 +41,9 @@ fn every_flag_of_compose_is_known() {
 }
 
 #[test]
+#[ignore = "needs SWARM_TEST_COMPOSE: --include-ignored"]
 fn record_has_the_flags_in_the_help_of_compose() {
-    let Some(program) = env::var_os("SWARM_TEST_COMPOSE") else { return };
+    let program = env::var_os("SWARM_TEST_COMPOSE").expect("SWARM_TEST_COMPOSE names Compose");
     let mut commands = Vec::from_iter(recorded().map(|(name, _)| name));
     commands.dedup();
 

@@ -1,7 +1,7 @@
 //! Compares projects with what `docker-compose config --format json` says about them.
 //!
 //! A case is a folder with Compose's flags in `args`. The case `own` comes with Compose's recorded output.
-//! The cases in `$SWARM_COMPOSE_CASES/applications` run only if `SWARM_TEST_COMPOSE` names the Compose program.
+//! The cases in `$SWARM_COMPOSE_CASES/applications` need the Compose program in `SWARM_TEST_COMPOSE`.
 //!
 //! `ours` is the stack from the original files, `resolved` is the stack from Compose's output read as a compose
 //! file, and `theirs` is the JSON of one service in that output.
@@ -160,9 +160,10 @@ fn own_project_has_the_settings_that_compose_has_recorded() {
 }
 
 #[test]
+#[ignore = "needs SWARM_TEST_COMPOSE and SWARM_COMPOSE_CASES: --include-ignored"]
 fn projects_have_the_settings_that_compose_finds() {
-    let Some(folder) = env::var_os("SWARM_COMPOSE_CASES") else { return };
-    let Some(compose) = env::var_os("SWARM_TEST_COMPOSE") else { return };
+    let folder = env::var_os("SWARM_COMPOSE_CASES").expect("SWARM_COMPOSE_CASES names a folder");
+    let compose = env::var_os("SWARM_TEST_COMPOSE").expect("SWARM_TEST_COMPOSE names Compose");
 
     for entry in Path::new(&folder).join("applications").read_dir().unwrap() {
         let case = entry.unwrap().path();

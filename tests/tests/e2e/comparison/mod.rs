@@ -26,13 +26,10 @@ const FIXED_SEQUENCES: [&str; 2] = [
 ];
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
 fn project_behaves_as_under_compose() {
-    // `.ci/run` lists this test as skipped if it cannot install Compose.
-    let Some(compose) = env::var_os("SWARM_TEST_COMPOSE").map(PathBuf::from) else {
-        eprintln!("nothing compared: SWARM_TEST_COMPOSE names no program");
-        return;
-    };
+    let compose = env::var_os("SWARM_TEST_COMPOSE").expect("SWARM_TEST_COMPOSE names Compose");
+    let compose = PathBuf::from(compose);
 
     let mut failures = Vec::new();
     if let Some(minutes) = number_in("SWARM_COMPARE_MINUTES") {

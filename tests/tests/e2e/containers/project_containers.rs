@@ -78,10 +78,9 @@ fn service_follows_the_network_that_it_shares(machine: &Machine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "needs a Docker Engine and SWARM_TEST_TRAEFIK: --include-ignored"]
 fn traefik_serves_a_project_by_the_labels_of_its_containers() {
-    // `.ci/run` lists this test as skipped if it cannot install Traefik.
-    let Ok(traefik) = env::var("SWARM_TEST_TRAEFIK") else { return };
+    let traefik = env::var("SWARM_TEST_TRAEFIK").expect("SWARM_TEST_TRAEFIK names Traefik");
     let machine = Machine::start();
 
     // The program needs the dynamic loader of this machine.
@@ -117,9 +116,9 @@ fn traefik_serves_a_project_by_the_labels_of_its_containers() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
 fn stray_commands_of_compose_delete_no_data_and_add_no_unnoticed_writer() {
-    let Some(compose) = env::var_os("SWARM_TEST_COMPOSE") else { return };
+    let compose = env::var_os("SWARM_TEST_COMPOSE").expect("SWARM_TEST_COMPOSE names Compose");
     let machine = Machine::start();
     let stray = |line: &str| {
         let mut command = Command::new(&compose);
