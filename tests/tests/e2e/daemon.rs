@@ -85,6 +85,8 @@ pub(crate) struct Daemon {
     folder: TempDir,
     child: Option<Child>,
     place: Place,
+    /// The `swarmd` that it starts, unless that is the one under test.
+    program: Option<PathBuf>,
 }
 
 /// The machine on which a daemon runs, and its settings there.
@@ -137,7 +139,12 @@ impl Daemon {
     pub(crate) fn at(place: Place) -> Self {
         let folder = tempfile::Builder::new().prefix("sw").tempdir().expect("a temporary folder");
         failure_summary::include_log(&place.hostname, folder.path().join("swarmd.log"));
-        Self { folder, child: None, place }
+        Self { folder, child: None, place, program: None }
+    }
+
+    /// Selects the `swarmd` for all later starts.
+    pub(crate) fn install(&mut self, program: &Path) {
+        self.program = Some(program.to_owned());
     }
 
     /// Starts the daemon on its state directory, and waits until it answers.
@@ -203,20 +210,21 @@ impl Daemon {
     pub(crate) fn command(&self) -> Command {
         let Place { hostname, address, network, metrics, open_files, engine, csi_plugin } =
             &self.place;
+        let program = self.program.as_deref().unwrap_or_else(|| binary("swarmd"));
         let mut command = match network {
             None if open_files.is_some() => {
                 let limit = open_files.unwrap_or_default();
                 let mut limited = Command::new("prlimit");
-                limited.arg(format!("--nofile={limit}:{limit}")).arg(binary("swarmd"));
+                limited.arg(format!("--nofile={limit}:{limit}")).arg(program);
                 limited
             }
             // Only the network namespace is different. The file system is that of the test.
             Some(network) => {
                 let mut enter = Command::new("nsenter");
-                enter.arg(format!("--net={}", network.display())).arg(binary("swarmd"));
+                enter.arg(format!("--net={}", network.display())).arg(program);
                 enter
             }
-            None => Command::new(binary("swarmd")),
+            None => Command::new(program),
         };
         command
             .args(["--hostname", hostname, "-d"])

@@ -1,9 +1,20 @@
-//! This version opens the state directories, backups and operator files of releases, with all data.
+//! This version opens the state directories, backups and operator files of releases, with all data. It also works
+//! beside the programs of the last release.
 
+mod client;
 mod project;
 mod project_data;
+mod project_records;
+mod server;
+mod site;
+mod upgrade;
 
-use std::{fs, io::Write, path::Path, process::Command};
+use std::{
+    fs,
+    io::Write,
+    path::Path,
+    process::{Command, Stdio},
+};
 
 use crate::{
     autolock::{await_key, lock_and_restart, start_locked, unlock},
@@ -49,9 +60,22 @@ fn unpack(archive: &str, folder: &Path) {
 
 /// Creates the state directory of a daemon from the backup and the passphrase in the folder of a release.
 pub(crate) fn restore_backup(daemon: &Daemon, folder: &str) {
+    restore_file(daemon, Path::new(folder), "backup.age");
+}
+
+/// The same for a backup with any name.
+fn restore_file(daemon: &Daemon, folder: &Path, backup: &str) {
     let state = daemon.state();
-    let restore = format!("restore -d {} --passphrase-file passphrase backup.age", state.display());
-    swarmd(Path::new(folder), &restore).expect("it is restored");
+    let restore = format!("restore -d {} --passphrase-file passphrase {backup}", state.display());
+    swarmd(folder, &restore).expect("it is restored");
+}
+
+/// Runs a command without input. Returns both its outputs, as an error if it has failed.
+fn outputs_of(command: &mut Command) -> Result<String, String> {
+    let output = command.stdin(Stdio::null()).output().expect("it starts");
+
+    let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(text) }
 }
 
 #[test]

@@ -1,0 +1,191 @@
+//! A project keeps running while its manager and its worker are upgraded from the last release.
+
+use std::{collections::BTreeMap, process::Command};
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{
+    outputs_of,
+    site::{Site, Version},
+};
+use crate::{daemon::eventually, docker_engine::COMMAND, volumes::await_output};
+
+const PROJECT: &str = include_str!("upgrade.yml");
+
+/// The files of the project folder, and their content.
+const PROJECT_FILES: [(&str, &str); 5] = [
+    ("app/code", "sent code"),
+    ("db.conf", "mounted setting"),
+    ("east.conf", "sent setting"),
+    ("password", "planted-secret"),
+    ("site/page", "sent page"),
+];
+
+/// What the containers get from the project: the service, the path and its content.
+const DELIVERED_FILES: [(&str, &str, &str); 8] = [
+    ("db", "/db.conf", "mounted setting"),
+    ("db", "/run/secrets/password", "planted-secret"),
+    ("db", "/settings", "color=blue"),
+    ("east", "/app/code", "sent code"),
+    ("east", "/east.conf", "sent setting"),
+    ("east", "/run/secrets/password", "planted-secret"),
+    ("east", "/settings", "color=blue"),
+    ("east", "/site/page", "sent page"),
+];
+
+/// The folders whose data outlasts a container, with their services.
+const DATA_FOLDERS: [(&str, &str); 6] = [
+    ("db", "/anonymous"),
+    ("db", "/folder"),
+    ("db", "/named"),
+    ("db", "/outside"),
+    ("db", "/state"),
+    ("east", "/app"),
+];
+
+/// The hooks that the first deployment runs.
+const FIRST_HOOKS: &str = "pre_start\npost_start\n";
+
+#[test]
+#[ignore = "needs a Docker Engine and SWARM_TEST_RELEASED: --include-ignored"]
+fn upgrade_from_the_last_release_leaves_a_running_project_alone() {
+    let outside = TempDir::new().expect("a folder");
+    let mut site = Site::start(Version::Released, 2);
+    deploy(&site, &outside);
+    let before = Observation::of(&site);
+
+    for machine in 0..site.nodes.len() {
+        upgrade(&mut site, machine);
+        check_running_project(&site);
+        assert_eq!(Observation::of(&site), before, "after the upgrade of h{machine}");
+    }
+
+    start_stopped_service(&site);
+    deploy_without_changes(&site);
+    replace_containers(&site);
+}
+
+/// All that an upgrade or an unchanged deployment must leave as it is.
+#[derive(Debug, PartialEq)]
+struct Observation {
+    /// The state and the time of the last start of each container, including the ended ones, by its ID.
+    containers: BTreeMap<String, String>,
+    /// The spec of each service, by its ID.
+    specs: BTreeMap<String, Value>,
+}
+
+impl Observation {
+    fn of(site: &Site) -> Self {
+        let mut containers = BTreeMap::new();
+        for engine in &site.engines {
+            for id in engine.docker("ps --all --quiet").lines() {
+                let format = "{{.Name}},{{.State.Status}},{{.State.StartedAt}}";
+                let state = engine.docker(&format!("inspect --format {format} {id}"));
+                containers.insert(id.to_owned(), state);
+            }
+        }
+
+        let listing = site.manager().swarmctl("service ls --format json");
+        let services: Vec<Value> = serde_json::from_str(&listing).expect("JSON");
+        let mut specs = BTreeMap::new();
+        for service in services {
+            assert!(service["spec"].is_object(), "{service}");
+            specs.insert(service["id"].to_string(), service["spec"].clone());
+        }
+
+        Self { containers, specs }
+    }
+}
+
+fn deploy(site: &Site, outside: &TempDir) {
+    site.engines[0].import("database:1", &format!("{COMMAND}\nVOLUME /state"));
+    site.write("compose.yml", PROJECT);
+    site.write(".env", &format!("OUTSIDE={}", outside.path().display()));
+    for (name, text) in PROJECT_FILES {
+        site.write(name, text);
+    }
+
+    site.run(Version::Released, "up");
+    site.run(Version::Released, "stop stopped");
+
+    for (service, folder) in DATA_FOLDERS.into_iter().chain([("db", "/memory")]) {
+        site.run(Version::Released, &format!("exec {service} busybox mkdir {folder}/written"));
+    }
+}
+
+/// Replaces the daemon of a machine, and waits until the manager has heard from the new one.
+fn upgrade(site: &mut Site, machine: usize) {
+    let program = Version::UnderTest.program("swarmd");
+    let full_version = outputs_of(Command::new(&program).arg("--version")).expect("a version");
+    // A node reports its version without the commit.
+    let version = full_version.split('(').next().unwrap_or_default();
+
+    let node = &mut site.nodes[machine];
+    assert!(node.end(Signal::SIGTERM).success());
+    node.install(&program);
+    node.spawn();
+
+    await_output(site.manager(), &format!("node inspect h{machine}"), version.trim());
+}
+
+/// Runs a command in a container through the daemon of its node, which must first have connected to the manager.
+#[track_caller]
+fn exec(site: &Site, service: &str, command: &str) -> String {
+    let line = format!("exec {service} {command}");
+    eventually(&line, || site.try_run(Version::UnderTest, &line))
+}
+
+fn check_running_project(site: &Site) {
+    check_files(site);
+    exec(site, "db", "stat /memory/written");
+
+    assert_eq!(exec(site, "east", "cat /trace/hooks"), FIRST_HOOKS);
+    assert_eq!(exec(site, "db", "wget -qO- east/page"), "sent page");
+    site.manager().await_replicas("shop_west", "1/1");
+}
+
+fn check_files(site: &Site) {
+    for (service, path, content) in DELIVERED_FILES {
+        assert_eq!(exec(site, service, &format!("cat {path}")), content, "{service}: {path}");
+    }
+    for (service, folder) in DATA_FOLDERS {
+        exec(site, service, &format!("stat {folder}/written"));
+    }
+}
+
+fn start_stopped_service(site: &Site) {
+    let running = || {
+        let on_engines = site.engines.iter().map(|engine| engine.running("shop_stopped"));
+        on_engines.flat_map(|names| names.expect("the engine answers")).count()
+    };
+    assert_eq!(running(), 0);
+
+    site.run(Version::UnderTest, "start stopped");
+
+    assert_eq!(running(), 1);
+}
+
+/// The released client also follows the new one, as where only some laptops are upgraded.
+fn deploy_without_changes(site: &Site) {
+    let before = Observation::of(site);
+
+    for client in [Version::Released, Version::UnderTest, Version::Released] {
+        let output = site.run(client, "up");
+        assert_eq!(Observation::of(site), before, "after `up` of {client:?}: {output}");
+    }
+    assert_eq!(exec(site, "east", "cat /trace/hooks"), FIRST_HOOKS);
+}
+
+/// The first containers that the new daemons create get the same data, files and hooks.
+fn replace_containers(site: &Site) {
+    site.run(Version::UnderTest, "restart db east");
+
+    check_files(site);
+    assert_eq!(exec(site, "db", "busybox ls /memory"), "");
+    assert_eq!(
+        exec(site, "east", "cat /trace/hooks"),
+        format!("{FIRST_HOOKS}pre_stop\npost_start\n")
+    );
+}
