@@ -3,14 +3,11 @@
 # The build that `just bench` measures and `just package` packs: `just profile=release bench` begins sooner.
 profile := 'dist'
 
-# The last release, with which `api-check` and `bench` compare.
+# The last release, with which `api-check`, `bench` and the tests of upgrades compare. `.ci/released` reads this line.
 last_release := 'e50676cc'
 
 # The crates whose Rust interfaces stay compatible.
 public_crates := '-p backup -p logins -p protocol -p rollout -p tests'
-
-# Where the programs of releases are kept: outside the tree, so that they outlast a checkout.
-releases := env_var_or_default('SWARM_RELEASES', env_var('HOME') + '/.cache/swarm-releases')
 
 # The simulator in an optimised build that keeps debug assertions and overflow checks.
 checked_sim := 'cargo run --profile soak --quiet -p tests --bin sim --'
@@ -33,9 +30,18 @@ fix:
     cargo fmt
     cargo clippy --workspace --all-targets --fix --allow-dirty
 
-# All tests except those that start a Docker engine.
+# All tests except those that start a Docker engine. With SWARM_TEST_COMPOSE=PROGRAM, two more ask Compose.
 test:
     cargo test --workspace
+    [ -z "${SWARM_TEST_COMPOSE:-}" ] || cargo test --workspace --bins --test applications -- --ignored $(.ci/skip-flags)
+
+# The last release's swarmctl with these daemons, and an upgrade from its daemons. Needs root and Docker.
+test-released:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    SWARM_TEST_RELEASED=$(.ci/released dev)
+    export SWARM_TEST_RELEASED
+    cargo test --workspace --features tests/engine --test e2e released:: -- --include-ignored
 
 # The end-to-end tests with the engine of Debian unstable and its containerd store: `just test-new-engine routers::`. Needs root.
 [positional-arguments]
@@ -44,7 +50,7 @@ test-new-engine *filters:
     set -euo pipefail
     folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/new-engine")
     tests/engines/unstable.sh "$folder"
-    SWARM_TEST_DOCKERD=$folder/bin/dockerd cargo test -p tests --features engine --test e2e -- "$@"
+    SWARM_TEST_DOCKERD=$folder/bin/dockerd cargo test -p tests --features engine --test e2e -- --include-ignored $(.ci/skip-flags) "$@"
 
 # The simulated world: `just sim 4711`, `just sim -c compose.yml --nodes 5`.
 [positional-arguments]
@@ -94,17 +100,7 @@ api-check release=last_release:
 
 # Builds `swarmd` and `swarmctl` of a release, once, and prints their folder: `just released a536225`.
 released release=last_release:
-    #!/usr/bin/env bash
-    set -euo pipefail
-    folder={{quote(releases + '/' + release + '/' + profile)}}
-    if [[ ! -x $folder/swarmd || ! -x $folder/swarmctl ]]; then
-        source=$(mktemp -d)
-        trap 'rm -r "$source"' EXIT
-        git archive {{quote(release)}} | tar -x -C "$source"
-        (cd "$source" && cargo build --locked --profile {{profile}} --bin swarmd --bin swarmctl --target-dir target)
-        install -D -t "$folder" "$source"/target/{{profile}}/{swarmd,swarmctl}
-    fi
-    echo "$folder"
+    @.ci/released {{quote(profile)}} {{quote(release)}}
 
 # Writes the pages with all commands and flags.
 reference:
@@ -147,7 +143,7 @@ bench *parts:
     export SWARM_BENCH_BINARY=$target/{{profile}}/swarmd
     cargo build --locked --profile {{profile}} -p swarmd -p swarmctl
     if [[ '{{parts}}' =~ ^$|tasks ]]; then
-        released=$({{quote(just_executable())}} profile={{profile}} released)
+        released=$(.ci/released {{quote(profile)}} {{quote(last_release)}})
         export SWARM_BENCH_RELEASED=$released/swarmd
     fi
     cargo bench -p tests --bench targets -- {{parts}}
@@ -188,17 +184,17 @@ data-models sequences='100000':
 # Random steps through Docker Compose and swarmctl: `just compare 30`. Needs root, Docker and SWARM_TEST_COMPOSE=PROGRAM.
 compare minutes seed='':
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPARE_MINUTES={{quote(minutes)}} SWARM_COMPARE_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e comparison:: -- --nocapture
+    SWARM_COMPARE_MINUTES={{quote(minutes)}} SWARM_COMPARE_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e comparison:: -- --include-ignored --nocapture
 
 # The cases after Compose's own tests: `just compare-cases hook_`. Needs root, and what docs/internals/comparison.md lists.
 compare-cases names='all':
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPOSE_SUITE={{quote(names)}} cargo test -p tests --features engine --test e2e compose_cases:: -- --nocapture
+    SWARM_COMPOSE_SUITE={{quote(names)}} cargo test -p tests --features engine --test e2e compose_cases:: -- --include-ignored --nocapture
 
 # The steps that a failed comparison has printed: `just compare-replay 'Context Write EditApp'`.
 compare-replay steps:
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPARE_STEPS={{quote(steps)}} cargo test -p tests --features engine --test e2e comparison:: -- --nocapture
+    SWARM_COMPARE_STEPS={{quote(steps)}} cargo test -p tests --features engine --test e2e comparison:: -- --include-ignored --nocapture
 
 # The steps that a failed drill has printed: `just drill-replay 'Named Move(Other) Dump'`.
 drill-replay steps:

@@ -2,5 +2,7 @@
 
 mod api_check;
 mod check;
+mod released;
+mod skip_flags;
 mod test_times;
 mod unoptimised_tests;
