@@ -19,10 +19,11 @@ use protocol::swarm::{
 
 use super::{
     execution::FolderChange,
+    image_note::ImageNote,
     layer::Layer,
     logic::{self, Need, TaskWish},
     merge::{Merge, MergeRequest, NodeFiles, unknown_file},
-    record::{ImageNote, LockedRecord},
+    record::LockedRecord,
     summary::{self, NAMED_PATHS_MAX},
     volume_files::VolumeFiles,
 };
@@ -95,7 +96,7 @@ impl VolumeFolder {
 
         // If changes were withheld, it is unknown what was sent to the paths that differ.
         let mut entries = Vec::new();
-        for entry in &listing.entries {
+        for entry in listing.entries.iter().filter(|entry| !note.is_in_data(&entry.path)) {
             let is_known = !note.is_partial || files.find(&entry.path)?.matches(Some(entry));
             entries.push(if is_known { entry.clone() } else { unknown_file(&entry.path) });
         }
@@ -106,11 +107,12 @@ impl VolumeFolder {
 
         record.versions = vec![FolderListing::new(entries)];
         record.is_partial = note.is_partial;
+        record.data_folders = note.data_folders.iter().cloned().map(Bytes::from).collect();
         logic::note_image(record, &note.image);
         Ok(())
     }
 
-    /// Says what a merge with the listing of a client would do.
+    /// Says what a merge with the listing of a client would do. It changes no file, but may record new data folders.
     pub(super) fn preview(
         &self,
         request: &CompareFolderRequest,

@@ -7,6 +7,7 @@
 mod change;
 mod client_listing;
 mod execution;
+mod image_note;
 mod layer;
 mod logic;
 mod merge;
@@ -29,9 +30,9 @@ use tokio::{sync::mpsc, task::spawn_blocking};
 pub(crate) use self::logic::TaskWish;
 use self::{
     change::VolumeFolder,
+    image_note::ImageNote,
     layer::Layer,
     logic::{Need, describe_conflicts},
-    record::ImageNote,
 };
 use crate::{
     EngineAddress, NodeEngine,

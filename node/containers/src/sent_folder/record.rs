@@ -11,8 +11,10 @@ use std::{
 
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
 use prost::Message;
-use protocol::{sent_folder::IMAGE_FILE, swarm::SentFolderRecord};
+use protocol::swarm::SentFolderRecord;
 use rustix::fs::{FlockOperation, flock};
+
+use super::image_note::ImageNote;
 
 const RECORD_FILE: &str = "swarm-sent";
 const LOCK_FILE: &str = "swarm-sent.lock";
@@ -60,38 +62,11 @@ impl<'f> LockedRecord<'f> {
         }
 
         // A folder that began empty must count as data on the next node too, so it passes on no image.
-        let note =
-            ImageNote { image: self.record.image.clone(), is_partial: self.record.is_partial };
+        let note = ImageNote::of(&self.record);
         let has_source = !note.image.is_empty() && !self.record.began_empty;
         if has_source && ImageNote::read(self.folder).as_ref() != Some(&note) {
             note.write(self.folder)?;
         }
         Ok(())
-    }
-}
-
-/// What a move or a restore passes on of a record.
-#[derive(PartialEq)]
-pub(super) struct ImageNote {
-    /// The image that has last brought files.
-    pub(super) image: String,
-    /// Whether some of its files were withheld.
-    pub(super) is_partial: bool,
-}
-
-impl ImageNote {
-    const PARTIAL: &str = " partial";
-
-    pub(super) fn read(folder: &Path) -> Option<Self> {
-        let text =
-            fs::read_to_string(folder.join(IMAGE_FILE)).ok().filter(|text| !text.is_empty())?;
-        let image = text.trim_end_matches(Self::PARTIAL).to_owned();
-
-        Some(Self { is_partial: image != text, image })
-    }
-
-    fn write(&self, folder: &Path) -> io::Result<()> {
-        let text = [self.image.as_str(), if self.is_partial { Self::PARTIAL } else { "" }].concat();
-        write_durable(folder, IMAGE_FILE, text.as_bytes(), MODE_PRIVATE)
     }
 }

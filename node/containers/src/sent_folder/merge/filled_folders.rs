@@ -17,79 +17,84 @@ use super::{
     survey::NodeFiles,
 };
 
-/// How many folders of each kind a record remembers. Further ones are data for as long as they have files.
+/// How many folders and deleted paths a record remembers. Further folders are data for as long as they have files.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// Looks into each folder of a volume at most once.
+/// Looks into each folder of a volume at most once, and collects those that are data.
 pub(super) struct FilledFolders<'f> {
     files: &'f dyn NodeFiles,
-    /// The folders that hold a sent file at any depth, or held one when tasks had already written there.
+    /// The folders that hold a sent file at any depth.
     source: BTreeSet<&'f Path>,
-    /// Whether each of the other folders is data, as far as that is known.
+    /// Whether a folder is data, for those that the record remembers or this merge has examined.
     is_data: BTreeMap<Bytes, bool>,
+    deleted_paths: BTreeSet<&'f Bytes>,
 }
 
 impl<'f> FilledFolders<'f> {
     pub(super) fn new(files: &'f dyn NodeFiles, record: &'f SentFolderRecord) -> Self {
-        let mut source = folders_with_files(&record.versions);
-        source.extend(record.former_source_folders.iter().map(|folder| as_path(folder)));
-
-        let is_data = record.data_folders.iter().map(|folder| (folder.clone(), true)).collect();
-        Self { files, source, is_data }
+        Self {
+            files,
+            source: folders_with_files(&record.versions),
+            is_data: record.data_folders.iter().map(|folder| (folder.clone(), true)).collect(),
+            deleted_paths: record.deleted_paths.iter().collect(),
+        }
     }
 
-    /// Whether a folder is data, or lies in a folder that is.
-    pub(super) fn cover(&mut self, folder: &Path) -> io::Result<bool> {
-        let mut candidates = Vec::from_iter(folder.ancestors());
-        candidates.retain(|folder| !self.source.contains(folder));
+    /// Whether an earlier change has deleted a path, so that a rollback may bring it back.
+    pub(super) fn was_deleted(&self, path: &Bytes) -> bool {
+        self.deleted_paths.contains(path)
+    }
 
+    /// Examines a folder and its parents, and returns whether any of them is data.
+    pub(super) fn examine(&mut self, folder: &Path) -> io::Result<bool> {
         // The outermost comes first, so that the folders inside a database are neither read nor remembered.
-        for folder in candidates.into_iter().rev().map(to_bytes) {
-            if self.is_filled(folder)? {
+        for outer in Vec::from_iter(folder.ancestors()).into_iter().rev() {
+            if self.examine_one(outer)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Whether tasks have filled a folder that holds no sent file. Any file in it is theirs.
-    fn is_filled(&mut self, folder: Bytes) -> io::Result<bool> {
-        if let Some(is_data) = self.is_data.get(&folder) {
+    fn examine_one(&mut self, folder: &Path) -> io::Result<bool> {
+        let path = to_bytes(folder);
+        if let Some(is_data) = self.is_data.get(&path) {
             return Ok(*is_data);
         }
+        if self.source.contains(folder) {
+            return Ok(false);
+        }
 
-        let has_file = self.files.has_file_directly_in(&folder, &|file| !is_dotfile(file))?;
-        self.is_data.insert(folder, has_file);
+        // The folder holds no sent file, so any file in it is from a task.
+        let has_file = self.files.has_file_directly_in(&path, &|file| !is_dotfile(file))?;
+        self.is_data.insert(path, has_file);
         Ok(has_file)
     }
 
-    /// Returns the folders that are known to be data, and that stay so once `sent` has arrived.
-    pub(super) fn data_after(&self, sent: &FolderListing) -> Vec<Bytes> {
-        let source = folders_with_files([sent]);
-
+    /// Returns the folders that are data, without those that have become source by the user's wish.
+    pub(super) fn data_folders(&self, is_released: impl Fn(&Bytes) -> bool) -> Vec<Bytes> {
         let known = self.is_data.iter().filter(|(_, is_data)| **is_data).map(|(folder, _)| folder);
-        let remaining = known.filter(|folder| !source.contains(as_path(folder)));
-        remaining.take(REMEMBERED_MAX).cloned().collect()
+        known.filter(|folder| !is_released(folder)).take(REMEMBERED_MAX).cloned().collect()
     }
 
-    /// Returns the folders of source that have no sent file once `sent` has arrived, and in which files of tasks stay.
-    /// They must not become data, or a rollback could not bring their source back.
-    pub(super) fn former_source_after(
-        &self,
+    /// Returns the deleted paths to remember once `sent` has arrived: those in folders that may then become data.
+    pub(super) fn deleted_paths<'d>(
+        &'d self,
         sent: &FolderListing,
-        is_deleted: impl Fn(&Path) -> bool,
-    ) -> io::Result<Vec<Bytes>> {
-        let still_source = folders_with_files([sent]);
-        let stays = |file: &Path| !is_dotfile(file) && !is_deleted(file);
+        newly_deleted: impl Iterator<Item = &'d Bytes>,
+    ) -> Vec<Bytes> {
+        let source = folders_with_files([sent]);
+        let deleted = BTreeSet::from_iter(newly_deleted.chain(self.deleted_paths.iter().copied()));
 
-        let mut former = Vec::new();
-        for folder in self.source.difference(&still_source).map(|folder| to_bytes(folder)) {
-            if self.files.has_file_directly_in(&folder, &stays)? {
-                former.push(folder);
+        // A deleted folder counts with the files that it has held.
+        let mut remembered = BTreeSet::new();
+        for path in deleted.into_iter().filter(|path| sent.get(path).is_none()) {
+            let folders = as_path(path).ancestors().skip(1);
+            for emptied in folders.take_while(|folder| !source.contains(folder)) {
+                remembered.extend([path.clone(), to_bytes(emptied)]);
             }
         }
-        former.truncate(REMEMBERED_MAX);
-        Ok(former)
+        remembered.into_iter().take(REMEMBERED_MAX).collect()
     }
 }
 
@@ -99,7 +104,7 @@ fn is_dotfile(path: &Path) -> bool {
 }
 
 /// Returns the folders that hold a file or link of these versions at any depth, dotfiles aside.
-fn folders_with_files<'v>(
+pub(super) fn folders_with_files<'v>(
     versions: impl IntoIterator<Item = &'v FolderListing>,
 ) -> BTreeSet<&'v Path> {
     let entries = versions.into_iter().flat_map(|version| &version.entries);

@@ -62,6 +62,10 @@ impl<'r> ProjectHints<'r> {
         self.declaration(path) == Some(Declaration::Data)
     }
 
+    pub(super) fn is_source(&self, path: &[u8]) -> bool {
+        matches!(self.declaration(path), Some(Declaration::SourceFile | Declaration::SourceFolder))
+    }
+
     /// Returns the outermost ignored file or folder that contains a path. The sent folder itself is the empty path.
     pub(super) fn ignored_unit(&self, path: &[u8], is_folder: bool) -> Option<Bytes> {
         let top = Path::new(&self.rules.path_in_checkout);

@@ -11,14 +11,13 @@ mod survey;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::Path,
 };
 
 use bytes::Bytes;
 use protocol::swarm::{FolderListing, ListedEntry, SentFolderRecord};
 
 use self::{
-    filled_folders::FilledFolders,
+    filled_folders::{FilledFolders, folders_with_files},
     hints::ProjectHints,
     rules::{MergeJudge, MergeRule, Ruling},
     survey::{Survey, with_journals},
@@ -48,7 +47,7 @@ pub(super) struct Merge {
     pub(super) contested: BTreeSet<Bytes>,
     /// What the record remembers afterwards, in its fields of these names.
     pub(super) data_folders: Vec<Bytes>,
-    former_source_folders: Vec<Bytes>,
+    deleted_paths: Vec<Bytes>,
 }
 
 /// The change of one path.
@@ -142,7 +141,7 @@ impl Merge {
             updated.into_iter().filter(|path| self.sent.get(path).is_some()).cloned().collect();
         record.versions = vec![self.sent.clone()];
         record.data_folders.clone_from(&self.data_folders);
-        record.former_source_folders.clone_from(&self.former_source_folders);
+        record.deleted_paths.clone_from(&self.deleted_paths);
         record.is_partial = !self.withheld.is_empty();
     }
 }
@@ -238,19 +237,26 @@ impl MergeDraft<'_> {
         }
         let sent = FolderListing::new(entries);
 
-        let data_folders = self.judge.filled_folders.data_after(&sent);
-        let former_source_folders = self.former_source_folders(&sent)?;
-        Ok(Merge { sent, data_folders, former_source_folders, ..self.merge })
+        let data_folders = self.data_folders(&sent);
+        let deleted_paths = self.deleted_paths(&sent);
+        Ok(Merge { sent, data_folders, deleted_paths, ..self.merge })
     }
 
-    /// After `--overwrite`, nothing says any more that a folder without sent files is source.
-    fn former_source_folders(&self, sent: &FolderListing) -> io::Result<Vec<Bytes>> {
-        if self.judge.overwrites {
-            return Ok(Vec::new());
-        }
+    /// A folder stays data until it is declared as source, or `--overwrite` sends files into it.
+    fn data_folders(&self, sent: &FolderListing) -> Vec<Bytes> {
+        let overwritten = folders_with_files(self.judge.overwrites.then_some(sent));
 
-        let is_deleted = |file: &Path| self.merge.steps.contains_key(&to_bytes(file));
-        self.judge.filled_folders.former_source_after(sent, is_deleted)
+        self.judge.filled_folders.data_folders(|folder| {
+            self.judge.hints.is_source(folder) || overwritten.contains(as_path(folder))
+        })
+    }
+
+    /// What `--overwrite` deletes may have been data, so it must not return by itself.
+    fn deleted_paths(&self, sent: &FolderListing) -> Vec<Bytes> {
+        if self.judge.overwrites {
+            return Vec::new();
+        }
+        self.judge.filled_folders.deleted_paths(sent, self.merge.paths_with(FileAction::Remove))
     }
 
     /// Creates the folders around a path that tasks have deleted. A file or a link in their place is contested.

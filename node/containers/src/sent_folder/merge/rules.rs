@@ -81,6 +81,9 @@ impl MergeJudge<'_> {
         // A journal shares the fate of its database.
         let main = self.survey.main_file(path)?;
 
+        // A folder must be known as data before a declaration sends a single file into it.
+        self.is_in_filled_folder(path)?;
+
         for rule in self.rules {
             if let Some(ruling) = self.apply(*rule, path, &main)? {
                 return Ok(ruling);
@@ -130,17 +133,23 @@ impl MergeJudge<'_> {
         })
     }
 
-    /// Decides about a folder that tasks have filled, and about what is in it.
+    /// Whether a path is a folder that tasks have filled, or is new in such a folder. What was sent there, such as an
+    /// `.htaccess`, stays the user's to change.
+    fn is_in_filled_folder(&mut self, path: &Bytes) -> io::Result<bool> {
+        if self.filled_folders.was_deleted(path) {
+            return Ok(false);
+        }
+        if self.survey.is_folder(path) {
+            return self.filled_folders.examine(as_path(path));
+        }
+        if self.survey.was_sent(path) {
+            return Ok(false);
+        }
+        self.filled_folders.examine(as_path(path).parent().unwrap_or(Path::new("")))
+    }
+
     fn ruling_if_in_filled_folder(&mut self, path: &Bytes) -> io::Result<Option<Ruling>> {
-        let folder = if self.survey.is_folder(path) {
-            as_path(path)
-        } else if self.survey.was_sent(path) {
-            // The only sent files there are dotfiles. One such as `.htaccess` stays the user's to edit.
-            return Ok(None);
-        } else {
-            as_path(path).parent().unwrap_or(Path::new(""))
-        };
-        if !self.filled_folders.cover(folder)? {
+        if !self.is_in_filled_folder(path)? {
             return Ok(None);
         }
 

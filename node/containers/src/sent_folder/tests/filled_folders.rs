@@ -1,6 +1,9 @@
 //! Folders that are data because tasks have filled them.
 
-use protocol::swarm::{FolderComparison, FolderRules};
+use protocol::{
+    sent_folder::IMAGE_FILE,
+    swarm::{FolderComparison, FolderRules},
+};
 
 use super::*;
 
@@ -101,4 +104,48 @@ fn declaration_as_source_lifts_the_rule() {
     volume.start("web", "app=1 dist/bundle=2");
 
     assert_eq!(volume.files(), "app=1 dist/built=x dist/bundle=2");
+}
+
+#[test]
+fn one_declared_file_leaves_the_rest_of_its_folder_data() {
+    let volume = TestVolume::with_live_database();
+    let source_paths = vec!["data/db/conf".into()];
+    volume.set_rules(FolderRules { source_paths, ..Default::default() });
+    volume.start("web", "app=1 data/db/conf=1");
+
+    volume.start("web", "app=1 data/db/conf=2 data/db/log=mine");
+
+    assert_eq!(volume.files(), format!("app=1 {LIVE} data/db/conf=2"));
+}
+
+#[test]
+fn folder_whose_last_sent_file_is_deleted_gets_back_only_that_file() {
+    let first = "app=1 db/README=1";
+    let volume = TestVolume::filled_with(first);
+    volume.write("db/table=rows");
+    volume.start("web", "app=2");
+
+    volume.start("web", "app=2 db/log=mine");
+    assert_eq!(volume.files(), "app=2 db/table=rows");
+
+    volume.start("web", first);
+    assert_eq!(volume.files(), "app=1 db/README=1 db/table=rows");
+}
+
+#[test]
+fn folder_stays_data_after_a_move() {
+    let source = TestVolume::with_live_database();
+    source.start("web", LAPTOP);
+    let top = TempDir::new().unwrap();
+    let moved = TestVolume { folder: VolumeFolder::at(top.path().join("_data")).unwrap(), top };
+    moved.write(&source.files());
+    fs::copy(source.top.path().join(IMAGE_FILE), moved.top.path().join(IMAGE_FILE)).unwrap();
+    moved.folder.recognize(LAPTOP, &layer(LAPTOP)).unwrap();
+    moved.set_rules(FolderRules::default());
+
+    let next = "app=3 data/db/log=mine";
+    moved.announce(next, false);
+    moved.start("web", next);
+
+    assert_eq!(moved.files(), format!("app=3 {LIVE}"));
 }
