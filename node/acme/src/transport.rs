@@ -17,8 +17,12 @@ use instant_acme::{
     Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
 };
 use node_os::{clock::SystemClock, error_chain::error_chain};
-use protocol::pem_file::{self, PemError};
-use rustls::{ClientConfig, RootCertStore, crypto::ring::default_provider};
+use protocol::pem_file;
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring::default_provider,
+    pki_types::{CertificateDer, pem::PemObject},
+};
 use tokio::task::spawn_blocking;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -121,9 +125,7 @@ async fn tls_config(extra_roots_pem: &str) -> Result<ClientConfig, AcmeError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(native.certs);
     if !extra_roots_pem.is_empty() {
-        add_roots(&mut roots, extra_roots_pem).map_err(|flaw| {
-            AcmeError::new(format!("the file of --acme-ca {flaw}: correct it, and set it again"))
-        })?;
+        roots.add_parsable_certificates(extra_roots(extra_roots_pem.as_bytes()));
     }
 
     let builder = ClientConfig::builder_with_provider(default_provider().into())
@@ -132,11 +134,15 @@ async fn tls_config(extra_roots_pem: &str) -> Result<ClientConfig, AcmeError> {
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
-fn add_roots(roots: &mut RootCertStore, pem: &str) -> Result<(), PemError> {
-    for (index, root) in pem_file::certificates(pem.as_bytes())?.into_iter().enumerate() {
-        roots.add(root.into()).or(Err(PemError::DamagedCertificate(index + 1)))?;
+/// Returns the roots of `--acme-ca`. Earlier releases have stored files with unreadable parts, and renewals must go on.
+fn extra_roots(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    match pem_file::certificates(pem) {
+        Ok(roots) => roots.into_iter().map(CertificateDer::from).collect(),
+        Err(flaw) => {
+            tracing::warn!(%flaw, "file of --acme-ca is damaged, using its readable certificates");
+            CertificateDer::pem_slice_iter(pem).flatten().collect()
+        }
     }
-    Ok(())
 }
 
 /// Returns an error after which the next attempt needs a new order.
@@ -170,6 +176,14 @@ pub(crate) fn to_acme_error(error: Error) -> AcmeError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_roots_are_used_beside_a_block_that_is_refused_today() {
+        let block = |label: &str| format!("-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
+        let file = block("TRUSTED CERTIFICATE") + &block("CERTIFICATE");
+
+        assert_eq!(extra_roots(file.as_bytes()).len(), 1);
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_date() {

@@ -156,9 +156,15 @@ fn blocks(bytes: &[u8]) -> Result<Vec<Pem>, PemError> {
     Ok(blocks)
 }
 
-/// Counts how often a word follows a dash, which also finds the marker lines that have lost some of their dashes.
+/// Counts how often a word follows a dash, which also finds the marker lines that have lost some of their dashes. A
+/// comment such as `CN = FRONT-END CA` has no marker.
 fn count_markers(text: &str, word: &str) -> usize {
-    text.match_indices(word).filter(|(position, _)| text[..*position].ends_with(DASHES)).count()
+    let is_marker = |position: &usize| {
+        let Some(before_dash) = text[..*position].strip_suffix(DASHES) else { return false };
+        !before_dash.ends_with(char::is_alphanumeric)
+    };
+
+    text.match_indices(word).map(|(position, _)| position).filter(is_marker).count()
 }
 
 /// Removes indentation and empty lines. An empty line stays only behind a header such as `Proc-Type: 4,ENCRYPTED`,

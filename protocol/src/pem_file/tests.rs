@@ -50,7 +50,7 @@ fn layout_does_not_matter() {
         ("string of C", format!("{strict}\0")),
         (
             "comments",
-            format!("Bag Attributes\n  name: BACKEND CA\n\n{leaf}# é\n{intermediate}{key}"),
+            format!("Bag Attributes\n  name: BACK-END CA\n\n{leaf}# é\n{intermediate}{key}"),
         ),
         ("parameters", format!("{leaf}{intermediate}{parameters}{key}")),
         ("headers", strict.replace("BEGIN PRIVATE KEY-----\n", "BEGIN PRIVATE KEY-----\na: 1\n\n")),

@@ -19,7 +19,7 @@ use rustls::{
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
 
@@ -47,9 +47,7 @@ pub(super) fn client_config(
 
     let mut trusted = rustls_native_certs::load_native_certs().certs;
     for path in files_of_type("crt").chain(files_of_type("pem")) {
-        // A file `*.pem` may also be a key that another program uses.
-        let certificates = read_pem(path)?.certificates().unwrap_or_default();
-        trusted.extend(certificates.into_iter().map(CertificateDer::from));
+        trusted.extend(trusted_certificates(path));
     }
 
     let provider = ring::default_provider();
@@ -75,6 +73,24 @@ fn sorted_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::from_iter(entries.flatten().map(|entry| entry.path()));
     files.sort();
     files
+}
+
+/// Returns the certificates of a file. It may also be a key that another program uses, so no content is an error.
+fn trusted_certificates(path: &Path) -> Vec<CertificateDer<'static>> {
+    match read_pem(path) {
+        Ok(file) => {
+            let certificates = file.certificates().unwrap_or_default();
+            certificates.into_iter().map(CertificateDer::from).collect()
+        }
+        Err(error) => {
+            tracing::warn!(error, "file of a registry is not read whole, using what is readable");
+            CertificateDer::pem_file_iter(path)
+                .into_iter()
+                .flatten()
+                .map_while(Result::ok)
+                .collect()
+        }
+    }
 }
 
 fn read_pem(path: &Path) -> Result<PemFile, String> {
@@ -167,5 +183,19 @@ impl ServerCertVerifier for RegistryVerifier {
     /// Offers the server exactly the signature schemes that this verifier can check.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_of_another_program_does_not_hide_a_certificate() {
+        let block = |label: &str| format!("-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, block("ENCRYPTED PRIVATE KEY") + &block("CERTIFICATE")).unwrap();
+
+        assert_eq!(trusted_certificates(file.path()).len(), 1);
     }
 }

@@ -93,6 +93,12 @@ pub(super) fn host_entries<'r>(
     let secrets = LazyCell::new(|| newest_secrets(view));
 
     let secret_pem_of = |name| secrets.get(name).and_then(|secret| secret_pem(secret).ok());
+    // If the newest secret is unusable, the wildcard keeps the certificate that it has served.
+    let wildcard_pem = |wildcard: &'r HttpRoute| {
+        let name = wildcard.secret()?;
+        let served = || view.state::<HostCertificate>(&wildcard.host).map(|stored| stored.pem);
+        secret_pem_of(name).or_else(served).filter(|pem| !pem.is_empty())
+    };
     let routes: BTreeMap<_, _> =
         routes.filter(|route| route.has_tls()).map(|route| (&*route.host, route)).collect();
 
@@ -111,7 +117,7 @@ pub(super) fn host_entries<'r>(
                 standing_in_wildcard(route, &stored).and_then(|host| routes.get(&*host));
 
             entry.pem = stored.pem;
-            if let Some(pem) = of_wildcard.and_then(|wildcard| secret_pem_of(wildcard.secret()?)) {
+            if let Some(pem) = of_wildcard.and_then(|wildcard| wildcard_pem(wildcard)) {
                 entry.earlier_pem = mem::replace(&mut entry.pem, pem);
             }
             entry.challenge = stored.order.unwrap_or_default().challenge;
@@ -119,4 +125,24 @@ pub(super) fn host_entries<'r>(
         hosts.insert(host.to_owned(), entry);
     }
     hosts
+}
+
+#[cfg(test)]
+mod tests {
+    use actors_state::store::Transaction;
+
+    use super::*;
+
+    #[test]
+    fn name_under_a_wildcard_keeps_its_certificate_while_the_secret_is_unusable() {
+        let served = HostCertificate { pem: "served chain".to_owned(), ..Default::default() };
+        let mut store = Transaction::begin(&View::default());
+        store.put_state("*.example.com", &served).unwrap();
+        let texts = ["host=*.example.com,tls=secret:damaged", "host=a.example.com"];
+        let routes = texts.map(|text| text.parse::<HttpRoute>().unwrap());
+
+        let hosts = host_entries(&store, routes.iter());
+
+        assert_eq!(hosts["a.example.com"].pem, "served chain");
+    }
 }
