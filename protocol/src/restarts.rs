@@ -141,6 +141,6 @@ impl Task {
     pub fn is_running(&self) -> bool {
         self.status.state == TaskState::RUNNING
             && !self.is_restarting()
-            && !self.is_stopped_by_node()
+            && !self.is_being_stopped_by_node()
     }
 }

@@ -34,7 +34,7 @@ impl wire::ContainerStatus {
 
 impl wire::TaskStatus {
     /// Whether the node is stopping the container for a [`StopReason`].
-    pub fn is_stopped_by_node(&self) -> bool {
+    pub fn is_being_stopped_by_node(&self) -> bool {
         self.state() <= wire::TaskState::Running
             && self.container().is_some_and(wire::ContainerStatus::is_being_stopped)
     }
@@ -42,7 +42,7 @@ impl wire::TaskStatus {
 
 impl Task {
     /// Whether the node is stopping the container for a [`StopReason`].
-    pub fn is_stopped_by_node(&self) -> bool {
+    pub fn is_being_stopped_by_node(&self) -> bool {
         self.status.state <= TaskState::RUNNING
             && self.status.container.as_ref().is_some_and(|container| container.is_being_stopped())
     }

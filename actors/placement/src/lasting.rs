@@ -47,14 +47,31 @@ pub fn permit(view: &View, task: &Task) -> Option<RestartPermit> {
     }
 
     let service = view.service(&task.service_id)?;
+    let is_group_member = is_group_member(service);
+    let is_only_replica = has_one_replica(service);
+
     let mut mounts = task.spec.container()?.mounts.iter();
     Some(RestartPermit {
         other_attempts: other_attempts(view, task),
         needs_confirmations: is_singleton(view, task) || mounts.any(writes_shared_storage),
         confirmed_request: confirmation_request(task),
-        is_group_member: is_group_member(service),
-        is_only_replica: has_one_replica(service),
+        is_group_member,
+        is_only_replica,
+        has_predecessor: (is_group_member || is_only_replica) && has_predecessor(view, task),
     })
+}
+
+/// Whether an older task should still run in the place of this one, as beside a canary or with start-first.
+fn has_predecessor(view: &View, task: &Task) -> bool {
+    others_in_slot(view, task).any(|other| {
+        other.desired_state == TaskState::RUNNING && other.created_index < task.created_index
+    })
+}
+
+/// Returns the other tasks of a task's slot or, for a global service, of its node.
+fn others_in_slot<'v>(view: &'v View, task: &'v Task) -> impl Iterator<Item = &'v Arc<Task>> {
+    view.tasks_in_slot(&task.service_id, task.slot)
+        .filter(|other| other.id != task.id && (task.has_slot() || other.node_id == task.node_id))
 }
 
 /// Whether a change of a service may alter the permits of the tasks that it does not replace.
@@ -96,9 +113,7 @@ fn other_attempts(view: &View, task: &Task) -> BTreeMap<i64, u64> {
     }
 
     let without_restarts = Arc::new(Task { status: Default::default(), ..task.clone() });
-    let others = view
-        .tasks_in_slot(&task.service_id, task.slot)
-        .filter(|other| other.id != task.id && (task.has_slot() || other.node_id == task.node_id));
+    let others = others_in_slot(view, task);
 
     for (at, count) in attempts::restarts(task, others.chain([&without_restarts])) {
         let sum = by_time.entry(at.try_into().unwrap_or_default()).or_default();

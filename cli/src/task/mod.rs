@@ -164,7 +164,7 @@ pub(crate) fn listed(
 /// The observed state of a task, and when it reached that state.
 fn last_state(task: &Task) -> String {
     let status = task.status.clone().unwrap_or_default();
-    let state = if status.is_stopped_by_node() {
+    let state = if status.is_being_stopped_by_node() {
         "STOPPING"
     } else if status.is_restarting() {
         "RESTARTING"

@@ -44,7 +44,7 @@ impl Health {
             _ if task.desired_state() >= TaskState::Shutdown => {
                 return Self(Severity::Off, "stopping");
             }
-            _ if task.is_stopped_by_node => return Self(Severity::Bad, "stopping"),
+            _ if task.is_being_stopped_by_node => return Self(Severity::Bad, "stopping"),
             _ if task.is_unhealthy => return Self(Severity::Bad, "unhealthy"),
             _ if TaskCondition::of_status(state, &task.error).is_serving() => Severity::Good,
             TaskState::Running => return Self(Severity::Bad, "not serving"),

@@ -111,7 +111,7 @@ impl TaskReport<'_> {
             error: self.status.err.clone(),
             is_lost: is_live && is_node_down,
             is_unhealthy: self.status.is_unhealthy(),
-            is_stopped_by_node: self.status.is_stopped_by_node(),
+            is_being_stopped_by_node: self.status.is_being_stopped_by_node(),
             follows_failure: last_end.is_some_and(|end| !end.error.is_empty()),
             ..Default::default()
         })

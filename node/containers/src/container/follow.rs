@@ -99,7 +99,9 @@ impl TaskContainer {
             return Err(ExecutorError::Temporary(format!("{NOT_HEALTHY_YET}: {error}")));
         }
 
-        if !self.unhealthy.keeps(container) {
+        let is_failed_successor =
+            is_starting && !self.runs.has_restarted() && self.unhealthy.is_dispensable();
+        if is_failed_successor || !self.unhealthy.keeps(container) {
             self.runs.set_exit_cause(Cause::Crash);
             return self.announce_stop(container, StopReason::Unhealthy, error.clone()).await;
         }

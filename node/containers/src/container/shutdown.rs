@@ -7,6 +7,7 @@ use protocol::swarm::StopManner;
 use tokio::time::Instant;
 
 use super::TaskContainer;
+use crate::observed_container::ObservedContainer;
 
 /// How long a requested manner lasts, because its client may die before it has stopped the service.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(60);
@@ -30,6 +31,12 @@ impl TaskContainer {
     /// Stops the container after its connections have ended. A failed hook fails the task, but prevents no stop.
     pub(super) async fn shutdown_on_engine(&self) -> Result<(), ExecutorError> {
         self.unfinished.finish().await;
+
+        let is_running = self.observed.borrow().as_ref().is_some_and(ObservedContainer::is_running);
+        if is_running {
+            let reason = "its task has been told to end";
+            tracing::info!(task_id = self.task.id, reason, "stopping a container");
+        }
 
         let prepared = self.prepare_stop().await;
         if let Err(ExecutorError::Temporary(_)) = prepared {

@@ -6,10 +6,8 @@ use std::cell::{Cell, RefCell};
 
 use actors_agent::agent::traits::ExecutorError;
 use protocol::{
-    compose_project::GROUP_LABEL,
-    swarm::UnhealthyPolicy,
-    unhealthy::KEPT_RUNNING,
-    wire::{self, Mount},
+    compose_project::GROUP_LABEL, local_volume::is_system_path, swarm::UnhealthyPolicy,
+    unhealthy::KEPT_RUNNING, wire,
 };
 
 use crate::observed_container::ObservedContainer;
@@ -23,9 +21,25 @@ enum UnhealthyRule {
     KeepWithImageVolumes,
 }
 
+/// Whether a task has data in a mount. A socket or a device of the machine is none.
+fn mounts_data(task: &wire::Task) -> bool {
+    let mut mounts = task.container().into_iter().flat_map(|spec| &spec.mounts);
+    mounts.any(|mount| mount.holds_data() && !is_system_path(&mount.source))
+}
+
+/// Whether a task does not replace an older one unless it becomes healthy, and does not ask to be kept.
+fn is_dispensable(task: &wire::Task) -> bool {
+    let has_predecessor = task.restart_permit.as_ref().is_some_and(|permit| permit.has_predecessor);
+    has_predecessor && policy_of(task) != UnhealthyPolicy::Keep
+}
+
+fn policy_of(task: &wire::Task) -> UnhealthyPolicy {
+    task.spec.as_ref().map(wire::TaskSpec::unhealthy).unwrap_or_default()
+}
+
 impl UnhealthyRule {
     fn of(task: &wire::Task) -> Self {
-        match task.spec.as_ref().map(wire::TaskSpec::unhealthy).unwrap_or_default() {
+        match policy_of(task) {
             UnhealthyPolicy::Restart => Self::Stop,
             UnhealthyPolicy::Keep => Self::Keep,
             UnhealthyPolicy::Default => Self::by_default(task),
@@ -39,9 +53,7 @@ impl UnhealthyRule {
             return if is_member { Self::Keep } else { Self::Stop };
         };
 
-        let mounts_data =
-            task.container().is_some_and(|spec| spec.mounts.iter().any(Mount::holds_data));
-        if permit.is_group_member || (permit.is_only_replica && mounts_data) {
+        if permit.is_group_member || (permit.is_only_replica && mounts_data(task)) {
             Self::Keep
         } else if permit.is_only_replica {
             Self::KeepWithImageVolumes
@@ -55,6 +67,7 @@ impl UnhealthyRule {
 pub(super) struct UnhealthyState {
     task_id: String,
     rule: Cell<UnhealthyRule>,
+    is_dispensable: Cell<bool>,
     /// What the status of the task says while the container is unhealthy and kept.
     remark: RefCell<Option<String>>,
 }
@@ -64,6 +77,7 @@ impl UnhealthyState {
         Self {
             task_id: task.id.clone(),
             rule: Cell::new(UnhealthyRule::of(task)),
+            is_dispensable: Cell::new(is_dispensable(task)),
             remark: RefCell::default(),
         }
     }
@@ -71,6 +85,13 @@ impl UnhealthyState {
     /// Follows a new assignment of the task.
     pub(super) fn update(&self, task: &wire::Task) {
         self.rule.set(UnhealthyRule::of(task));
+        self.is_dispensable.set(is_dispensable(task));
+    }
+
+    /// Whether the container is stopped if it never becomes healthy, because its predecessor still serves. Otherwise
+    /// the update or the move would never end.
+    pub(super) fn is_dispensable(&self) -> bool {
+        self.is_dispensable.get()
     }
 
     /// Whether failed health checks are no reason to stop the container.

@@ -127,6 +127,43 @@ fn only_replica_is_kept_if_it_has_writable_data() {
 }
 
 #[test]
+fn device_of_the_machine_is_no_data() {
+    let mut task = project_task(Role::OnlyReplica, Access::Write);
+    let Some(Runtime::Container(container)) = &mut task.spec.get_or_insert_default().runtime else {
+        unreachable!("the task is a container");
+    };
+    container.mounts[0].set_type(wire::mount::Type::Bind);
+    container.mounts[0].source = "/dev/null".to_owned();
+
+    assert!(!is_kept(&task));
+}
+
+#[test]
+fn only_replica_is_kept_if_its_image_declares_a_volume() {
+    run_node(async |node| {
+        let controller = fallen_ill(&node, &project_task(Role::OnlyReplica, Access::Read)).await;
+        node.fake.change(NAME, "update", &["Config", "Volumes"], json!({ "/var/lib/db": {} }));
+
+        assert_eq!(controller.wait().await, Err(ExecutorError::Temporary(KEPT.to_owned())));
+    });
+}
+
+#[test]
+fn successor_that_never_becomes_healthy_is_stopped_beside_its_predecessor() {
+    run_node(async |node| {
+        let mut task = project_task(Role::OnlyReplica, Access::Write);
+        task.restart_permit.get_or_insert_default().has_predecessor = true;
+        let controller = starting(&node, &task).await;
+
+        fail_checks(&node);
+
+        controller.start().await.expect_err("the stop is announced");
+        controller.start().await.expect_err("it has been stopped");
+        assert_eq!(node.state(NAME), "exited");
+    });
+}
+
+#[test]
 fn one_of_several_replicas_is_stopped() {
     assert!(!is_kept(&project_task(Role::Replica, Access::Write)));
 }

@@ -16,7 +16,7 @@ use super::{
     task_exits::{InstanceExits, TaskExits},
 };
 use crate::{
-    health::{ObstacleKind, TaskCondition},
+    health::{ObstacleKind, TaskCondition, has_turned_unhealthy},
     object::{
         mode::{is_global, is_job, mode},
         task::{Instance, is_running, is_wanted, state},
@@ -29,8 +29,8 @@ pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a task may stay on a node that is down before the wait fails.
 const LOST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a container that is kept may fail its health checks before the wait fails.
-const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a container that was ready may fail its health checks before the wait fails. It may be copying a database.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The number of tasks of one instance that end during a wait until the wait fails.
 pub(super) const ENDS_MAX: usize = 3;
@@ -310,10 +310,12 @@ fn unreachable(seen: &ServiceSnapshot, instances: &Instances<'_>) -> Option<Verd
         }
 
         if condition.is_held_by(ObstacleKind::Unhealthy) && seen.up_to_date.contains(id) {
+            // Any other container has already had its time to become healthy.
+            let patience = if has_turned_unhealthy(task) { RECOVERY_TIMEOUT } else { WAIT_TIMEOUT };
             return Some(Verdict::Stuck {
                 obstacle: Blocker::Unhealthy(id.clone()),
                 why: format!("task {id} {instance}: {}", error(task)),
-                patience: UNHEALTHY_TIMEOUT,
+                patience,
             });
         }
     }

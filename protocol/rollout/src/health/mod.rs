@@ -9,5 +9,5 @@ pub use self::{
     service::{
         PAUSED_BY_USER, ServiceHealth, Severity, has_failed_update, runs_once, service_condition,
     },
-    task::{Obstacle, ObstacleKind, TaskCondition},
+    task::{Obstacle, ObstacleKind, TaskCondition, has_turned_unhealthy},
 };

@@ -10,6 +10,8 @@ use protocol::{
     wire::{Task, TaskState},
 };
 
+use crate::object::task::is_wanted;
+
 /// How a task is doing, whatever its desired state is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -72,7 +74,7 @@ impl<'t> TaskCondition<'t> {
     pub fn of(task: &'t Task) -> Self {
         match &task.status {
             Some(_) if task.is_abandoned() => Self::Stopped,
-            Some(status) if status.is_stopped_by_node() => {
+            Some(status) if status.is_being_stopped_by_node() => {
                 Self::unready(ObstacleKind::Stopping, &status.err)
             }
             Some(status) if status.is_unhealthy() => {
@@ -88,7 +90,7 @@ impl<'t> TaskCondition<'t> {
         if task.is_abandoned() {
             return Self::Stopped;
         }
-        if task.is_stopped_by_node() {
+        if task.is_being_stopped_by_node() {
             return Self::unready(ObstacleKind::Stopping, &task.status.err);
         }
         if task.is_unhealthy() {
@@ -165,6 +167,14 @@ impl<'t> TaskCondition<'t> {
         let has_started = matches!(self, Self::Serving | Self::Unready(_));
         has_started && !self.is_held_by(ObstacleKind::DeadContainer)
     }
+}
+
+/// Whether a task that should run has been ready, and now fails its health checks.
+pub fn has_turned_unhealthy(task: &Task) -> bool {
+    let Some(status) = &task.status else { return false };
+    let was_ready = status.state() == TaskState::Running && !status.is_restarting();
+
+    is_wanted(task) && was_ready && status.is_unhealthy()
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use super::Planner;
 use crate::{
     convergence::{ServiceSnapshot, Stage},
     group::group_of,
-    health::has_failed_update,
+    health::{has_failed_update, has_turned_unhealthy},
     object::task::is_wanted,
 };
 
@@ -49,6 +49,8 @@ pub enum MemberState {
     Updating,
     /// It serves, and will go on.
     Settled,
+    /// It runs its old version, and fails its health checks. It may be copying its data to another member.
+    Unhealthy,
 }
 
 impl MemberState {
@@ -58,7 +60,8 @@ impl MemberState {
             seen.tasks.iter().filter(|task| is_wanted(task) && seen.condition(task).is_serving()),
         );
         if (serving.len() as u64) < seen.desired {
-            return Self::Unready;
+            let is_unhealthy = !is_written && seen.tasks.iter().any(has_turned_unhealthy);
+            return if is_unhealthy { Self::Unhealthy } else { Self::Unready };
         }
 
         let update = seen.service.update_status.as_ref().map(|status| status.state());
@@ -68,6 +71,15 @@ impl MemberState {
         let is_incomplete = has_old_task || has_failed_update(&seen.service);
 
         if is_monitored || (is_written && is_incomplete) { Self::Updating } else { Self::Settled }
+    }
+
+    /// Whether the update of a member must wait for a fellow. `is_due` says that the fellow is about to be written.
+    fn waits_for(self, fellow: Self, is_due: bool) -> bool {
+        match self {
+            Self::Unready => false,
+            Self::Unhealthy => matches!(fellow, Self::Unready | Self::Updating),
+            Self::Updating | Self::Settled => is_due || fellow != Self::Settled,
+        }
     }
 }
 
@@ -84,7 +96,8 @@ impl Planner {
         self.due_in_turns(steps, wait, has_reached, |_| MemberState::Unready)
     }
 
-    /// The same, but a member of a group that serves is updated only while all other members are settled.
+    /// The same, but a member of a group that serves is updated only while all other members are settled. An unhealthy
+    /// member waits for those that are starting, and then goes together with the other unhealthy ones.
     pub fn due_in_turns(
         &self,
         steps: &[RolloutStep],
@@ -98,15 +111,16 @@ impl Planner {
 
         for (position, step) in steps.iter().enumerate().filter(|(_, step)| !step.is_done) {
             let fellows = self.fellow_members(steps, step);
-            let is_serving_member = !fellows.is_empty() && state_of(step) != MemberState::Unready;
-            let is_settled = |fellow: &usize| {
-                !due.contains(&Operation::Apply(*fellow))
-                    && state_of(&steps[*fellow]) == MemberState::Settled
+            let state = if fellows.is_empty() { MemberState::Unready } else { state_of(step) };
+            let must_wait_for = |fellow: &usize| {
+                let is_due = due.contains(&Operation::Apply(*fellow));
+                state.waits_for(state_of(&steps[*fellow]), is_due)
             };
-            if is_serving_member && !fellows.iter().all(is_settled) {
+            if state != MemberState::Unready && fellows.iter().any(must_wait_for) {
                 continue;
             }
 
+            let is_serving_member = matches!(state, MemberState::Updating | MemberState::Settled);
             let behind_fellows = if is_serving_member {
                 BTreeSet::new()
             } else {

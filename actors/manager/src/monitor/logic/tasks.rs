@@ -157,7 +157,7 @@ fn summarize(view: &View, restarts: &RestartCounts, task: &Task) -> TaskSummary 
         restarts: restarts.of_task(view, task),
         is_lost: is_lost(view, task),
         is_unhealthy: task.is_unhealthy(),
-        is_stopped_by_node: task.is_stopped_by_node(),
+        is_being_stopped_by_node: task.is_being_stopped_by_node(),
         follows_failure: is_starting_after_failure(view, task),
     }
 }

@@ -7,7 +7,7 @@ use protocol::{
     compose_project::GROUP_LABEL,
     wire::{Service, ServiceSpec, Task},
 };
-use rollout::health::{has_ended, has_failed_update, is_active};
+use rollout::health::{has_ended, has_failed_update, has_turned_unhealthy, is_active};
 use swarm_client::{
     Client, Error,
     convergence::{ServiceWaits, Stage},
@@ -190,16 +190,29 @@ fn is_affected(service: &Service, project: &DeployedProject, tasks: &[Task]) -> 
     !spec.has_schedule() && !spec.is_placeholder()
 }
 
-/// Splits a level, so that the running members of groups follow the other services, one at a time.
+/// Splits a level, so that the running members of groups follow the other services: the unhealthy members together, and
+/// then the serving ones, one at a time.
 fn turns(level: Vec<Service>, tasks: &[Task]) -> Vec<Vec<Service>> {
-    let is_running_member = |service: &Service| {
-        spec_of(service).label(GROUP_LABEL).is_some()
-            && tasks.iter().any(|task| task.service_id == service.id && is_running(task))
+    let has_task = |service: &Service, is_meant: fn(&Task) -> bool| {
+        tasks.iter().any(|task| task.service_id == service.id && is_meant(task))
     };
-    let (members, others): (Vec<_>, Vec<_>) = level.into_iter().partition(is_running_member);
 
-    let mut turns = vec![others];
-    turns.extend(members.into_iter().map(|member| vec![member]));
+    let mut others = Vec::new();
+    let mut unhealthy = Vec::new();
+    let mut serving = Vec::new();
+    for service in level {
+        if spec_of(&service).label(GROUP_LABEL).is_none() || !has_task(&service, is_running) {
+            others.push(service);
+        } else if has_task(&service, has_turned_unhealthy) {
+            unhealthy.push(service);
+        } else {
+            serving.push(vec![service]);
+        }
+    }
+
+    let mut turns = vec![others, unhealthy];
+    turns.extend(serving);
+    turns.retain(|turn| !turn.is_empty());
     turns
 }
 
@@ -222,7 +235,7 @@ pub(crate) async fn await_running(
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::TaskState;
+    use protocol::wire::{ContainerStatus, TaskState, task_status::RuntimeStatus};
 
     use super::*;
 
@@ -246,5 +259,17 @@ mod tests {
         let ids =
             |turn: &Vec<Service>| String::from_iter(turn.iter().map(|service| service.id.as_str()));
         assert_eq!(Vec::from_iter(turns.iter().map(ids)), ["cd", "a", "b"]);
+    }
+
+    #[test]
+    fn unhealthy_member_restarts_before_the_serving_ones() {
+        let mut tasks = ["a", "b"].map(running);
+        let container = ContainerStatus { is_unhealthy: true, ..Default::default() };
+        tasks[1].status.get_or_insert_default().runtime_status =
+            Some(RuntimeStatus::Container(container));
+
+        let turns = turns(["a", "b"].map(member).into(), &tasks);
+
+        assert_eq!(turns, [[member("b")], [member("a")]]);
     }
 }

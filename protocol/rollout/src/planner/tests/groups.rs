@@ -8,7 +8,7 @@ use protocol::{
 
 use super::{depending_on_db, independent, planner, prune_nothing, running, spec};
 use crate::planner::{
-    MemberState::{self, Settled, Unready, Updating},
+    MemberState::{self, Settled, Unhealthy, Unready, Updating},
     Operation, Planner, Running,
 };
 
@@ -51,6 +51,19 @@ fn serving_members_are_updated_one_at_a_time() {
 #[test]
 fn unready_members_go_first_and_together() {
     assert_eq!(due(&running(members("v1")), 0, [Settled, Unready, Unready]), [1, 2]);
+}
+
+#[test]
+fn unhealthy_donor_is_not_replaced_while_another_member_starts() {
+    let deployed = running(members("v1"));
+
+    assert!(due(&deployed, 1, [Unready, Unhealthy, Settled]).is_empty());
+    assert_eq!(due(&deployed, 0, [Unhealthy, Unready, Settled]), [1]);
+}
+
+#[test]
+fn unhealthy_members_go_together_before_the_serving_ones() {
+    assert_eq!(due(&running(members("v1")), 0, [Settled, Unhealthy, Unhealthy]), [1, 2]);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use protocol::{
     swarm::{PlanNodeChangeRequest, PlanNodeChangeResponse},
     wire::{NodeSpec, node_spec::Availability},
 };
+use rollout::health::ObstacleKind;
 
 use crate::control::{Error, logic::node};
 
@@ -50,8 +51,10 @@ pub fn answer(
     Ok(PlanNodeChangeResponse { findings })
 }
 
+/// Whether a task gets traffic. An unhealthy one that its node keeps does.
 fn serves(view: &View, task: &Task) -> bool {
-    is_wanted(task) && condition(view, task).is_serving()
+    let condition = condition(view, task);
+    is_wanted(task) && (condition.is_serving() || condition.is_held_by(ObstacleKind::Unhealthy))
 }
 
 fn may_stay(service: &Service, node: &Node) -> bool {
