@@ -18,7 +18,7 @@ empty_status=4
 # The exit code of restic 0.17.1 and later for a wrong passphrase.
 wrong_passphrase_status=12
 
-# How often a file is uploaded if restic fails. Each upload of the cluster stops its services.
+# How often a file is uploaded at most. Each upload of the cluster stops its services.
 uploads_max=2
 
 usage() {
@@ -32,6 +32,10 @@ Usage: swarm-backup COMMAND
 
 The settings are in $settings.
 END
+}
+
+warn() {
+    echo "Warning: $*" >&2
 }
 
 report() {
@@ -61,6 +65,7 @@ read_settings() {
     # shellcheck source=/dev/null
     source "$settings"
     set +o allexport
+    settings_variables=$(export -p)
 
     [[ -n ${RESTIC_REPOSITORY:-} ]] || fail "set RESTIC_REPOSITORY in $settings"
     [[ $READ_BACK =~ ^(true|false)$ ]] || fail "set READ_BACK to true or false in $settings"
@@ -121,18 +126,29 @@ open_repository() {
     restic unlock --quiet && restic cat config >/dev/null
 }
 
-# Prints the host name that restic gives to a snapshot. Before 0.17, restic ignores RESTIC_HOST.
-snapshot_host() {
+# Sets `host` to the name that new snapshots get, and `host_filter` to the flags that limit `fetch`. Without RESTIC_HOST
+# there are none, because a new server needs the snapshots of the lost one. Before 0.17, restic ignores that variable.
+choose_host() {
     if [[ -n ${RESTIC_HOST:-} && $(restic backup --help) == *RESTIC_HOST* ]]; then
-        echo "$RESTIC_HOST"
+        host=$RESTIC_HOST
+        host_filter=(--host "$host")
     else
-        uname --nodename
+        host=$(uname --nodename)
+        host_filter=()
     fi
+
+    # restic takes this variable for a filter, and complains about a filter beside an ID.
+    unset RESTIC_HOST
 }
 
 # Prints each snapshot that matches the arguments as one line of JSON.
 list_snapshots() {
     restic snapshots --json --no-lock "$@" | sed 's/{"time":/\n&/g' | sed --quiet '/^{"time":/p'
+}
+
+# Prints the latest snapshot of a file among those that `fetch` can see and that match the other arguments.
+latest_snapshot() {
+    list_snapshots "${host_filter[@]}" --path "/$1" "${@:2}" latest
 }
 
 # Prints the ID in the JSON of a snapshot, and fails if there is none.
@@ -175,21 +191,10 @@ upload_once() {
     esac
 }
 
-# Like `upload_once`, but begins again if restic has failed and the repository answers again.
-upload() {
-    local attempt
-
-    for ((attempt = 1; ; attempt++)); do
-        upload_once "$@"
-        [[ $outcome == unknown && $attempt -lt $uploads_max ]] || break
-
-        echo "restic has failed, so $1 is uploaded again." >&2
-        sleep "${RETRY_AFTER[0]:-0}"
-        retry open_repository || break
-    done
-}
-
 print_dump() {
+    # This script may have reused the name of a variable in the settings. Read-only ones fail here, but are unchanged.
+    eval "$settings_variables" 2>/dev/null || true
+
     # Only `swarmctl cluster backup` has an exit code for partial output.
     timeout --kill-after 1m "$DUMP_TIMEOUT" bash -e -o pipefail -c "${DUMPS[$1]}" || return 1
 }
@@ -199,10 +204,9 @@ print_cluster() {
         --passphrase-file "$RESTIC_PASSWORD_FILE" -
 }
 
-# Uploads a file, and enters its snapshot in `saved` or `broken`. Anything but a whole file makes the backup partial.
-save() {
+# Enters the snapshot of the last upload in `saved` or `broken`.
+record_upload() {
     local name=$1
-    upload "$@"
 
     case $outcome in
     whole | partial)
@@ -211,11 +215,42 @@ save() {
         ;;
     broken)
         broken[$upload_tag]=$name
-        report "$name is not saved: its command failed or printed nothing, or a dump took over $DUMP_TIMEOUT"
+        warn "an upload of $name is lost: its command failed or printed nothing, or a dump took over $DUMP_TIMEOUT"
         ;;
-    unknown) report "$name is not saved: restic failed" ;;
+    unknown) warn "an upload of $name is lost: restic failed" ;;
     esac
+}
 
+# Whether another upload of a file may do better than the last one. While the repository stalls, restic stops reading, so
+# the command can give up or leave out a volume although restic succeeds.
+is_worth_repeating() {
+    local name=$1
+
+    case $outcome in
+    whole) return 1 ;;
+    broken | unknown) return 0 ;;
+    # A lasting cause, such as a node that is down, must not stop the services twice every night.
+    partial) [[ $(latest_snapshot "$name" --tag complete --tag partial) == *'"tags":["complete"]'* ]] ;;
+    esac
+}
+
+# Uploads a file, again if that may help and the repository answers. Anything but a whole file makes the backup partial.
+save() {
+    local name=$1
+    local attempt
+
+    for ((attempt = 1; ; attempt++)); do
+        upload_once "$@"
+        record_upload "$name"
+        ((attempt < uploads_max)) || break
+        is_worth_repeating "$name" || break
+
+        echo "Uploading $name again." >&2
+        sleep "${RETRY_AFTER[0]:-0}"
+        retry open_repository || break
+    done
+
+    [[ -v saved[$name] ]] || report "$name is not saved"
     [[ $outcome == whole ]] || backup_tag=partial
 }
 
@@ -224,9 +259,9 @@ save() {
 note_untagged() {
     local upload_tag=$1 name=$2 tag=$3
 
-    # A full disk on this machine must not prevent a backup.
-    { mkdir -p "$notes" && echo "$name $tag" >"$notes/$upload_tag"; } ||
-        echo "Warning: cannot write to $notes, so a later run cannot finish this backup." >&2
+    # A full disk on this machine must neither prevent a backup nor leave an empty note.
+    { mkdir -p "$notes" && echo "$name $tag" >"$notes/new" && mv "$notes/new" "$notes/$upload_tag"; } ||
+        warn "cannot write to $notes, so a later run cannot finish this backup"
 }
 
 # Sets `id` to the ID of the unfinished snapshot with an upload tag.
@@ -241,18 +276,18 @@ read_back() {
     [[ $READ_BACK == false ]] || restic dump --quiet --no-cache --no-lock "$id" "/$name" >/dev/null
 }
 
-# Whether the snapshots that match the other arguments include the tagged copy of the snapshot with an ID.
+# Whether the command in the other arguments lists the tagged copy of the snapshot with an ID.
 lists_copy() {
-    [[ $(list_snapshots "${@:2}") == *"\"original\":\"$1\""* ]]
+    [[ $("${@:2}") == *"\"original\":\"$1\""* ]]
 }
 
 # restic changes tags by writing a copy of the snapshot. In an append-only repository, the original stays beside it.
 set_tag() {
     local id=$1 tag=$2
 
-    lists_copy "$id" --tag "$tag" && return
+    lists_copy "$id" list_snapshots --tag "$tag" && return
     restic unlock --quiet && restic tag --quiet --set "$tag" "$id"
-    lists_copy "$id" --tag "$tag"
+    lists_copy "$id" list_snapshots --tag "$tag"
 }
 
 # Reads back and tags the snapshot of a file in `saved`, and checks that `fetch` would choose it. Enters the ID of its
@@ -269,9 +304,9 @@ finish() {
     elif ! retry set_tag "$id" "$backup_tag"; then
         report "snapshot ${id:0:8} cannot be tagged: \`swarm-backup fetch $name ${id:0:8}\` downloads it," \
             "and the next run tags it"
-    elif ! retry lists_copy "$id" --host "$host" --tag "$backup_tag" --path "/$name" latest; then
+    elif ! retry lists_copy "$id" latest_snapshot "$name" --tag "$backup_tag"; then
         report "restic does not find the new $name as the latest one: check the clock, and look for" \
-            "later dates and errors in \`swarm-backup restic snapshots\`"
+            "later dates of any host and for errors in \`swarm-backup restic snapshots\`"
     else
         finished+=("$id")
         rm -f "$notes/$upload_tag"
@@ -280,22 +315,9 @@ finish() {
     return 1
 }
 
-# Tags the snapshot of an earlier run, which has left a note for it.
-finish_earlier() {
-    local id=$1 note=$2
-    local name tag
-
-    if read -r name tag <"$note" && read_back "$id" "$name" && set_tag "$id" "$tag"; then
-        rm "$note"
-    else
-        report "snapshot ${id:0:8} of an earlier run stays unfinished: if it is damaged, run" \
-            "\`swarm-backup restic forget ${id:0:8}\`"
-        return 1
-    fi
-}
-
-# Tags the unfinished snapshots that have a note, and enters the IDs of those that can be deleted in `useless`.
-review_unfinished() {
+# Calls a function with the ID and the upload tag of each unfinished snapshot, and fails if any call does.
+for_each_unfinished() {
+    local action=$1
     local listing snapshots snapshot id upload_tag
     local status=0
 
@@ -307,14 +329,33 @@ review_unfinished() {
         upload_tag=${BASH_REMATCH[1]}
         id=$(id_of "$snapshot") || continue
 
-        if [[ -e $notes/$upload_tag ]]; then
-            finish_earlier "$id" "$notes/$upload_tag" || status=1
-        elif [[ -v broken[$upload_tag] || $backup_tag == complete ]]; then
-            # A snapshot of a killed run may be whole, so only a complete backup makes it useless.
-            useless+=("$id")
-        fi
+        "$action" "$id" "$upload_tag" || status=1
     done
     return $status
+}
+
+# Reads back and tags an unfinished snapshot, if it has a note.
+finish_noted() {
+    local id=$1 note=$notes/$2
+    local name tag
+    [[ -e $note ]] || return 0
+
+    read -r name tag <"$note" && read_back "$id" "$name" && set_tag "$id" "$tag" && rm "$note"
+}
+
+# Tags an unfinished snapshot that has a note, or enters its ID in `useless` if it can be deleted.
+review_unfinished() {
+    local id=$1 upload_tag=$2
+
+    if [[ -e $notes/$upload_tag ]]; then
+        finish_noted "$id" "$upload_tag" && return
+        report "snapshot ${id:0:8} stays unfinished, and each run tries it again: to give it up, delete its note" \
+            "$notes/$upload_tag"
+        return 1
+    elif [[ -v broken[$upload_tag] || $backup_tag == complete ]]; then
+        # A snapshot of a killed run may be whole, so only a complete backup makes it useless.
+        useless+=("$id")
+    fi
 }
 
 delete_useless() {
@@ -369,7 +410,7 @@ prune() {
 clean_up() {
     local useless=()
     local status=0
-    review_unfinished || status=1
+    for_each_unfinished review_unfinished || status=1
 
     if ((${#KEEP[@]} > 0)) && ! { delete_useless && delete_expired && prune; }; then
         report "cannot delete old snapshots: if the repository is append-only, set KEEP=() in $settings"
@@ -387,10 +428,7 @@ begin_run() {
     # restic handles Ctrl-C itself, so bash would go on and try again.
     trap 'exit 130' INT
 
-    host=$(snapshot_host)
-    # restic takes this variable for a filter, and complains about a filter beside an ID.
-    unset RESTIC_HOST
-
+    choose_host
     run_id=run-$EPOCHSECONDS-$$
     notes=$FOLDER/.untagged
     upload_count=0
@@ -406,6 +444,9 @@ run_backup() {
 
     # This finds an unreachable repository before any service stops.
     retry open_repository || fail "cannot use the repository: see the errors above"
+
+    # This run may fail before `clean_up`, which tries these snapshots again and reports those that remain.
+    for_each_unfinished finish_noted || true
 
     for name in "${!DUMPS[@]}"; do
         save "$name" print_dump "$name"
@@ -437,9 +478,11 @@ fetch() {
     local name=$1 id=${2:-}
     local failure="cannot download $name: \`swarm-backup restic snapshots\` lists the files and their IDs"
 
+    choose_host
+
     # `restic dump` of 0.15.0 and 0.15.1 takes --path for --host, so it gets an ID.
     if [[ -z $id ]]; then
-        id=$(id_of "$(list_snapshots --tag complete --path "/$name" latest)") || fail "$failure"
+        id=$(id_of "$(latest_snapshot "$name" --tag complete)") || fail "$failure"
     fi
 
     mkdir -p "$FOLDER"

@@ -22,10 +22,11 @@ const FAKE_CLUSTER: &str = r#"
 /// `restic tag` does nothing and exits with 0, as it does when it cannot write.
 const SILENT_TAG: &str = r#"restic() { [[ $1 == tag ]] || command restic "$@"; }"#;
 
-/// The first call of each of these commands fails in the way that restic does.
+/// The first call of each of these commands fails in the way that restic does. For `snapshots`, it is the first one
+/// after the upload.
 const PASSING_FAULTS: &str = r#"
     restic() {
-        if mkdir "failed-$1" 2>/dev/null; then
+        if [[ $1 != snapshots || -e failed-backup ]] && mkdir "failed-$1" 2>/dev/null; then
             case $1 in
             unlock | backup | dump | tag) return 1 ;;
             snapshots) echo '[]'; return 0 ;;
@@ -49,6 +50,19 @@ const APPEND_ONLY: &str = r#"
         cp -r offsite/snapshots .
         command restic "$@" && cp -rn snapshots offsite
     }"#;
+
+/// Each backup of the cluster adds a line to `uploads`. The first one prints `cut` and exits with `STATUS`, as
+/// `swarmctl` does when restic has stopped reading for too long.
+const STALL: &str = r#"
+    swarmctl() {
+        [[ $2 == backup ]] || { touch told; return; }
+        echo >>uploads
+        if mkdir "stalled-$CONTENT" 2>/dev/null; then printf cut; return "$STATUS"; fi
+        printf %s "$CONTENT"
+    }"#;
+
+/// Each backup of the cluster adds a line to `uploads`, and is partial.
+const NODE_DOWN: &str = r#"swarmctl() { echo >>uploads; printf %s "$CONTENT"; return 3; }"#;
 
 const KEEP_ONE: &str = "KEEP=(--keep-last 1)";
 
@@ -111,6 +125,11 @@ impl Repository {
         self.folder.path().join("told").exists()
     }
 
+    /// Returns the number of lines in `uploads`, and starts that file anew.
+    fn take_upload_count(&self) -> usize {
+        self.succeed("cat uploads; rm uploads").lines().count()
+    }
+
     /// Returns the content of `cluster.backup` in a snapshot, or in the default one if the ID is empty.
     #[track_caller]
     fn fetch(&self, id: &str) -> String {
@@ -155,6 +174,86 @@ fn passing_fault_of_each_step_costs_no_backup() {
     repository.back_up("monday", PASSING_FAULTS);
 
     assert_eq!(repository.contents("complete"), ["monday"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn upload_that_a_stall_has_cut_off_is_repeated() {
+    let repository = Repository::new();
+
+    repository.back_up("monday", &format!("{STALL}\nSTATUS=1"));
+    repository.back_up("tuesday", &format!("{STALL}\nSTATUS=3"));
+
+    assert_eq!(repository.take_upload_count(), 4);
+    assert_eq!(repository.contents("complete"), ["monday", "tuesday"]);
+    assert_eq!(repository.contents("partial --tag unfinished"), ["cut"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn lasting_gap_costs_a_second_upload_only_in_the_first_night() {
+    let repository = Repository::new();
+    repository.add_snapshot("monday", "--tag complete");
+
+    repository.fail_to_back_up("tuesday", NODE_DOWN);
+    assert_eq!(repository.take_upload_count(), 2);
+
+    repository.fail_to_back_up("wednesday", NODE_DOWN);
+    assert_eq!(repository.take_upload_count(), 1);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn earlier_backup_is_tagged_even_by_a_run_that_cannot_tag_its_own() {
+    let repository = Repository::new();
+    let locked_after_upload = r#"
+        RETRY_AFTER=()
+        restic() {
+            [[ $1 != backup ]] || touch "locked-$CONTENT"
+            [[ $1 != tag || ! -e locked-$CONTENT ]] && command restic "$@"
+        }"#;
+
+    repository.fail_to_back_up("monday", locked_after_upload);
+    repository.fail_to_back_up("tuesday", locked_after_upload);
+
+    assert_eq!(repository.fetch(""), "monday");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn bad_note_is_named_and_deleting_it_ends_the_failures() {
+    let repository = Repository::new();
+    let note = "backups/.untagged/run-1798761600-42-1";
+    repository.add_snapshot("monday", "--tag unfinished,run-1798761600-42-1");
+    repository.succeed(&format!("mkdir -p backups/.untagged; touch {note}"));
+
+    assert_has(&repository.fail_to_back_up("tuesday", "KEEP=()"), note);
+
+    repository.succeed(&format!("rm {note}"));
+    repository.back_up("wednesday", "KEEP=()");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn run_fails_if_fetch_would_take_a_snapshot_of_a_former_host_name() {
+    let repository = Repository::new();
+    repository.add_snapshot("future", "--host former --tag complete --time '2200-01-01 00:00:00'");
+
+    assert_has(&repository.fail_to_back_up("monday", "RETRY_AFTER=()"), "check the clock");
+
+    assert!(!repository.was_cluster_told());
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn dump_gets_the_variables_of_the_settings_whatever_their_names() {
+    let repository = Repository::new();
+    let settings = "host=db.internal; name=shop; notes=none; readonly port=5432
+        DUMPS[db]='echo $host $port $name $notes'";
+
+    repository.back_up("monday", settings);
+
+    assert_eq!(repository.succeed("cat $(swarm-backup fetch db)"), "db.internal 5432 shop none\n");
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn broken_dump_neither_counts_as_complete_nor_displaces_a_complete_backup() {
     shell(&daemon, &format!("{program} init; {program} run"));
 
     let broken = "DUMPS[db]='echo half; false | cat'; DUMPS[db-empty]=true; KEEP=(--keep-last 1)";
-    write_settings(folder.path(), broken);
+    write_settings(folder.path(), &format!("{broken}; RETRY_AFTER=()"));
     assert_has(&shell(&daemon, &format!("! {program} run")), "the backup is partial");
 
     await_overdue(&daemon);
@@ -79,7 +79,8 @@ fn broken_stream_of_the_cluster_leaves_no_snapshot() {
     let daemon = Daemon::start();
     copy_empty_repository(folder.path());
 
-    write_settings(folder.path(), "swarmctl() { echo half; echo $* >&2; return 137; }");
+    let killed = "swarmctl() { echo half; echo $* >&2; return 137; }";
+    write_settings(folder.path(), &format!("{killed}; RETRY_AFTER=()"));
     let output = shell(&daemon, &format!("! {program} run"));
     assert_has(&output, "nothing was saved");
     assert_has(&output, "--plain-data");
