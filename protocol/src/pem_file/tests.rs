@@ -1,3 +1,5 @@
+//! Files as users join, save and damage them.
+
 use proptest::prelude::*;
 
 use super::*;
