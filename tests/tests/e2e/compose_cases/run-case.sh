@@ -14,7 +14,7 @@
 #   CASE_SERVER_ADDRESS   the IP address of published ports
 #   SWARM_TEST_BUILDX     optional: the path of docker-buildx
 #
-# Exit codes: 0 passed, 1 an effect differed silently, 2 the tool refused a command, 124 timed out.
+# A case succeeds if it finds exactly the differences that exceptions.tsv lists for it.
 set -euo pipefail
 
 here=$(dirname "$(realpath "$0")")
@@ -26,7 +26,7 @@ time_limit=${CASE_TIME_LIMIT:-450}
 export REGISTRY=127.0.0.1:1
 export IMAGE=$REGISTRY/base:1
 
-for file in "$here/effects.sh" "$here"/cases/*.sh; do
+for file in "$here"/{effects,containers,differences}.sh "$here"/cases/*.sh; do
     # shellcheck source=/dev/null
     source "$file"
 done
@@ -69,7 +69,7 @@ isolate_case() {
     unset DOCKER_CONTEXT "${!COMPOSE_@}"
 
     mkdir -p "$SCRATCH"/{"$PROJECT",elsewhere} "$DOCKER_CONFIG/cli-plugins"
-    touch "$SCRATCH"/{command,warnings,stdout,stderr}
+    touch "$SCRATCH"/{command,warnings,stdout,stderr,seen,unlisted}
     if [[ -n ${SWARM_TEST_BUILDX:-} ]]; then
         ln -s "$SWARM_TEST_BUILDX" "$DOCKER_CONFIG/cli-plugins/docker-buildx"
     fi
@@ -105,34 +105,25 @@ run_with_time_limit() {
     fi
     isolate_case "$number"
     trap 'clean_up &>/dev/null' EXIT
-
-    # `swarmctl up` gives a container ten minutes for its first health check.
-    if [[ $name == up_fails_for_an_unhealthy_dependency ]]; then
-        time_limit=$((time_limit + 600))
-    fi
+    select_rows "$here/exceptions.tsv" "$name" >"$SCRATCH/listed"
 
     timeout --kill-after 5 "$time_limit" "$here/run-case.sh" --inside "$name" </dev/null || code=$?
     if ((code != 0)); then
-        report_failure
+        differs "(the case has ended with $code; 124 means that its time was up)"
     fi
-    exit "$code"
-}
 
-report_failure() {
-    cat "$SCRATCH/failure" 2>/dev/null || echo "timed out after $time_limit seconds"
-    echo "--- containers"
-    server ps --all --filter "name=$PROJECT" --format '{{.Names}}: {{.Status}}'
-    echo "--- last command: $(<"$SCRATCH/command")"
-    echo "--- output"
-    tail --quiet --lines 40 "$SCRATCH"/{warnings,stdout,stderr}
+    surprises | tee "$SCRATCH/surprises"
+    [[ ! -s $SCRATCH/surprises ]]
 }
 
 run_inside() {
     cd "$SCRATCH/$PROJECT"
-    set -E
-    trap 'end_case differed' ERR
+    set +e -E
+    trap note_failed_line ERR
     trap 'jobs -p | xargs -r kill 2>/dev/null || true' EXIT
+
     "case_$1" >/dev/null
+    exit 0
 }
 
 case $1 in

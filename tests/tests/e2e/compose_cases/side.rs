@@ -13,43 +13,14 @@ use crate::routers::Hosts;
 
 const CASES_AT_A_TIME: usize = 4;
 
-/// The line of a report after which the output of the last command follows.
-const OUTPUT_HEADING: &str = "--- output\n";
-
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 pub(super) enum Tool {
     Compose,
     Swarmctl,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Verdict {
-    Passed,
-    /// The tool reported an error where the case expects none.
-    Refused,
-    /// An effect differed without an error.
-    Differed,
-    /// The case timed out, or could not start.
-    Unfinished,
-}
-
-pub(super) struct Outcome {
-    pub(super) case: String,
-    pub(super) verdict: Verdict,
-    /// The failed line, and the last command with its output.
-    pub(super) report: String,
-}
-
-impl Outcome {
-    pub(super) fn has_said(&self, text: &str) -> bool {
-        let (_, output) = self.report.split_once(OUTPUT_HEADING).unwrap_or_default();
-        output.contains(text)
-    }
-}
-
 pub(super) struct Side {
-    pub(super) name: &'static str,
-    pub(super) tool: Tool,
+    name: &'static str,
     /// The network namespace of the user's machine.
     namespace: PathBuf,
     /// The variables that describe the side to `run-case.sh`.
@@ -70,7 +41,7 @@ impl Side {
             Tool::Swarmctl => "swarmctl",
         };
 
-        Self { name, tool, namespace: hosts.network.file(workplace), variables: Vec::new() }
+        Self { name, namespace: hosts.network.file(workplace), variables: Vec::new() }
             .with("CASE_TOOL", tool_name)
             .with("DOCKER_HOST", hosts.engines[workplace].host())
             .with("CASE_SERVER_ENGINE", hosts.engines[server].host())
@@ -82,18 +53,20 @@ impl Side {
         self
     }
 
-    /// Creates the image of the cases, and runs them several at a time.
-    pub(super) fn run_all(&self, cases: &[&str]) -> Vec<Outcome> {
+    /// Creates the image of the cases, and runs them several at a time. Returns the reports of those that fail.
+    pub(super) fn run_all(&self, cases: &[String]) -> Vec<String> {
         let prepared = self.run_script("--prepare");
         assert!(prepared.status.success(), "{}", String::from_utf8_lossy(&prepared.stderr));
 
         let next = AtomicUsize::new(0);
         let take_cases = || {
-            let mut outcomes = Vec::new();
+            let mut failures = Vec::new();
             while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                outcomes.push(self.run(case));
+                if let Err(report) = self.run(case) {
+                    failures.push(report);
+                }
             }
-            outcomes
+            failures
         };
 
         thread::scope(|scope| {
@@ -102,18 +75,16 @@ impl Side {
         })
     }
 
-    fn run(&self, case: &str) -> Outcome {
+    fn run(&self, case: &str) -> Result<(), String> {
         let output = self.run_script(case);
-        let verdict = match output.status.code() {
-            Some(0) => Verdict::Passed,
-            Some(1) => Verdict::Differed,
-            Some(2) => Verdict::Refused,
-            Some(_) | None => Verdict::Unfinished,
-        };
-        eprintln!("{}: {case}: {verdict:?}", self.name);
+        if output.status.success() {
+            eprintln!("{}: {case}: as expected", self.name);
+            return Ok(());
+        }
+        eprintln!("{}: {case}: FAILED", self.name);
 
-        let report = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-        Outcome { case: case.to_owned(), verdict, report }
+        let report = [output.stdout, output.stderr].concat();
+        Err(format!("=== {}: {case}\n{}", self.name, String::from_utf8_lossy(&report)))
     }
 
     fn run_script(&self, argument: &str) -> Output {

@@ -1,9 +1,14 @@
 # shellcheck shell=bash
 # Building and pulling images.
 
+image_id() {
+    docker image inspect --format '{{.Id}}' "$1"
+}
+
 # TestLocalComposeBuild
 case_build_makes_named_and_unnamed_images() {
-    local buildkit shop=(--project-directory "apps/$PROJECT") named=$REGISTRY/$PROJECT-named
+    local buildkit first_image
+    local shop=(--project-directory "apps/$PROJECT") named=$REGISTRY/$PROJECT-named
     write "apps/$PROJECT/compose.yaml" <<'END'
 services:
   site: {build: site, ports: [80]}
@@ -37,12 +42,15 @@ END
         compose "${shop[@]}" up -d
         service_answers site first
         image_exists "$PROJECT-site" "$named"
-        compose "${shop[@]}" up -d
-        remember site
         write "apps/$PROJECT/site/page" <<<second
+        first_image=$(image_id "$PROJECT-site")
+        compose "${shop[@]}" up -d
+        gives "$first_image" image_id "$PROJECT-site"
+
+        write "apps/$PROJECT/site/page" <<<third
         compose "${shop[@]}" up -d --build
-        replaced site
-        service_answers site second
+        eventually gives third inside site cat /www/index.html
+        service_answers site third
 
         compose "${shop[@]}" build --push site
         compose "${shop[@]}" build --quiet
@@ -130,7 +138,7 @@ services:
 END
     compose --progress=plain up report
     built seed
-    completed seed report
+    eventually completed seed report
 }
 
 # TestBuildSubset
@@ -179,8 +187,10 @@ END
     dockerfile . 'COPY --from=left /part /part' 'COPY --from=right /part /other'
     compose build app
     built app
+    docker rmi "$PROJECT-app"
     compose up --build app
-    completed app
+    built app
+    eventually completed app
 }
 
 # TestBuildDependentImageWithProfile
@@ -232,6 +242,7 @@ case_up_keeps_the_container_of_an_unchanged_build() {
     write note <<<"$PROJECT"
     dockerfile . 'COPY note /note'
     compose up -d --build
+    running app
     remember app
     compose up -d --build
     untouched app
@@ -241,13 +252,13 @@ case_up_keeps_the_container_of_an_unchanged_build() {
 case_up_builds_an_image_that_another_service_uses() {
     write compose.yaml <<'END'
 services:
-  app: {image: $REGISTRY/$PROJECT, build: .}
-  worker: {image: $REGISTRY/$PROJECT, depends_on: [app]}
+  app: {image: $REGISTRY/$PROJECT, build: ., command: "true"}
+  worker: {image: $REGISTRY/$PROJECT, depends_on: [app], command: cat /shared}
 END
     dockerfile . 'RUN touch /shared'
     compose up -d
     image_exists "$REGISTRY/$PROJECT"
-    running app worker
+    eventually completed app worker
 }
 
 # TestPullNoImageNameGiven
@@ -270,11 +281,12 @@ END
 # TestPullFailure
 case_pull_fails_for_a_missing_image() {
     write_missing_images
-    fails pull
+    rejects lost pull
 }
 
 # TestPullIgnoreFailures
 case_pull_can_ignore_failures() {
     write_missing_images
     compose pull --ignore-pull-failures
+    says 'buil[dt].* app'
 }

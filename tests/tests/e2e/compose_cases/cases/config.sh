@@ -1,9 +1,5 @@
 # shellcheck shell=bash
-# The command `config`. The checks ignore quotes and the order of keys.
-
-has_setting() {
-    matches "(^|[ \"])$1\"?: [\"']?$2[\"']?,?$"
-}
+# The command `config`. The checks ignore the indentation and the order of keys.
 
 write_bucket() {
     write compose.yaml <<'END'
@@ -36,6 +32,7 @@ case_config_resolves_paths_and_names() {
     has_setting name "$PROJECT"
     has_setting context "$PWD/source"
     has_setting dockerfile Dockerfile
+    has_setting default null
     has_setting name "${PROJECT}_default"
 }
 
@@ -49,6 +46,8 @@ END
     compose config --no-interpolate
     mentions "\${RECIPE}"
     has_setting context "$PWD/source"
+    has_setting name "$PROJECT"
+    has_setting default null
     has_setting name "${PROJECT}_default"
 }
 
@@ -105,21 +104,30 @@ services:
   app: {image: $IMAGE, ports: ["${LISTEN:-7100}:80"]}
 END
     compose config
-    has_setting published 7100
+    has_setting mode ingress
     has_setting target 80
+    has_setting published 7100
+    mentions 'published: "7100"'
+    has_setting protocol tcp
     compose config --format json
     matches '"published": ?"7100"'
     compose config --no-interpolate
     mentions "\${LISTEN:-7100}:80"
     compose config --no-interpolate app
     mentions "\${LISTEN:-7100}:80"
+    says 'filter|ignor|all services'
 
     compose config --variables --format json
-    mentions '"LISTEN"' '"7100"'
+    has_setting Name LISTEN
+    has_setting DefaultValue 7100
+    has_setting PresenceValue ''
+    has_setting Required false
     compose config --variables --format yaml
     mentions LISTEN: 7100
+    mentions 'name: LISTEN' 'defaultvalue: "7100"' 'presencevalue: ""' 'required: false'
     compose config --variables app
     mentions LISTEN
+    says 'filter|ignor|all services'
 }
 
 # TestLocalComposeConfigNoConsistency
@@ -158,6 +166,7 @@ END
     write tone.env <<<TONE=warm
     compose up -d --force-recreate
     running bare filled lenient
+    named bare
 
     for service in bare filled lenient; do
         hash=$(inspect $service '{{index .Config.Labels "com.docker.compose.config-hash"}}')

@@ -113,15 +113,17 @@ END
     compose -f compose.yaml exec whole echo here
     prints here
     compose -f compose.yaml scale whole=2
-    replicas whole 2
-    fails -f compose.yaml scale broken=1
+    eventually replicas whole 2
+    rejects missing.env -f compose.yaml scale broken=1
 
     compose -f compose.yaml config --hash whole
-    fails -f compose.yaml config --hash broken
+    rejects missing.env -f compose.yaml config --hash broken
     compose -f compose.yaml config --no-env-resolution --hash broken
-    fails -f compose.yaml config --hash '*'
+    rejects missing.env -f compose.yaml config --hash '*'
+    completions -f compose.yaml exec
+    mentions whole broken
     compose -f compose.yaml down
-    absent whole
+    eventually absent whole
 }
 
 # TestRunEnvFile

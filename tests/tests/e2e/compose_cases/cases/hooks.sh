@@ -29,13 +29,13 @@ write_hooks_of_two_services() {
 }
 
 trace_is() {
-    eventually gives "$1" volume_file notes trace
+    at_once gives "$1" volume_file notes trace
 }
 
 # TestPostStartHookInError
 case_hook_post_start_fails_up() {
-    write_hooks post_start 'echo tried; exit 9'
-    fails up -d
+    write_hooks post_start 'echo tried; exit 73'
+    rejects '\b73\b' up -d
     volume_file notes trace
 }
 
@@ -44,7 +44,7 @@ case_hook_post_start_runs() {
     write_hooks post_start 'echo arrived'
     compose up -d
     running app
-    trace_is arrived
+    eventually trace_is arrived
 }
 
 # TestPreStopHookSuccess
@@ -54,17 +54,17 @@ case_hook_pre_stop_runs() {
     running app
     not volume_file notes trace
     compose stop
-    stopped app
+    exited app
     trace_is leaving
 }
 
 # TestPreStopHookInError
 case_hook_pre_stop_fails_down() {
-    write_hooks pre_stop 'echo tried; exit 9'
+    write_hooks pre_stop 'echo tried; exit 73'
     compose up -d
     running app
-    fails down -t 0
-    trace_is tried
+    rejects '\b73\b' down -t 0
+    eventually trace_is tried
 }
 
 # TestPreStopHookSuccessWithPreviousStop
@@ -73,7 +73,7 @@ case_hook_pre_stop_of_one_service_runs() {
     compose up -d
     running app other
     compose stop app
-    stopped app
+    exited app
     running other
     trace_is leaving
 }
@@ -89,14 +89,18 @@ case_hook_kinds_share_a_project() {
 # TestPreStartHookSuccess
 case_hook_pre_start_prepares_the_service() {
     write_hooks pre_start 'echo prepared'
-    compose up -d --wait
-    eventually logs_mention prepared app
+    in_time 60 compose up -d --wait
+    running app
+    await_output app prepared
+    logs_mention prepared app
 }
 
 # TestPreStartHookInError
 case_hook_pre_start_fails_up() {
-    write_hooks pre_start 'echo tried; exit 9'
-    fails up -d
+    write_hooks pre_start 'echo tried; exit 73'
+    rejects '\b73\b' up -d
+    says 'pre[_-]start'
+    created app
     trace_is tried
     never_started app
 }
@@ -113,17 +117,19 @@ services:
 volumes: {notes: {}}
 END
     dockerfile . 'RUN echo homemade >/stamp'
-    compose up -d --wait
-    eventually logs_mention homemade app
+    in_time 120 compose up -d --wait
+    running app
+    await_output app homemade
+    logs_mention homemade app
 }
 
 # TestPreStartHookIdempotentReUp
 case_hook_pre_start_skips_an_unchanged_service() {
     write_hooks pre_start 'echo ran'
-    compose up -d --wait
+    in_time 60 compose up -d --wait
     trace_is ran
     remember app
-    compose up -d --wait
+    in_time 60 compose up -d --wait
     untouched app
     trace_is ran
 }
@@ -131,29 +137,33 @@ case_hook_pre_start_skips_an_unchanged_service() {
 # TestPreStartHookReRunOnSpecChange
 case_hook_pre_start_repeats_after_a_change() {
     write_hooks pre_start "echo \$SCHEMA"
-    SCHEMA=old compose up -d --wait
+    SCHEMA=old in_time 60 compose up -d --wait
     trace_is old
     remember app
-    SCHEMA=new compose up -d --wait
+    SCHEMA=new in_time 60 compose up -d --wait
     replaced app
+    old_containers_removed app
     trace_is 'old new'
 }
 
 # TestPreStartHookForceRecreate
 case_hook_pre_start_repeats_when_forced() {
     write_hooks pre_start 'echo ran'
-    compose up -d --wait
+    in_time 60 compose up -d --wait
     trace_is ran
     remember app
-    compose up -d --force-recreate --wait
+    in_time 60 compose up -d --force-recreate --wait
     replaced app
+    old_containers_removed app
     trace_is 'ran ran'
 }
 
 # TestPreStartHookMidSequenceFailure
 case_hook_pre_start_ends_at_a_failure() {
-    write_hooks pre_start 'echo first' 'exit 9'
-    fails up -d
+    write_hooks pre_start 'echo first' 'exit 73'
+    rejects '\b73\b' up -d
+    says 'pre_start\[1\]|pre-start-2'
+    created app
     trace_is first
     never_started app
 }
@@ -161,16 +171,16 @@ case_hook_pre_start_ends_at_a_failure() {
 # TestPreStartHookSequentialOrder
 case_hook_pre_start_keeps_its_order() {
     write_hooks pre_start 'sleep 1; echo first' 'echo second'
-    compose up -d --wait
+    in_time 60 compose up -d --wait
     trace_is 'first second'
 }
 
 # TestPreStartHookNotReRunOnScaleUp
 case_hook_pre_start_skips_added_replicas() {
     write_hooks pre_start 'echo ran'
-    compose up -d --wait
+    in_time 60 compose up -d --wait
     trace_is ran
-    compose up -d --scale app=2 --wait
+    in_time 60 compose up -d --scale app=2 --wait
     replicas app 2
     trace_is ran
 }
@@ -179,7 +189,7 @@ case_hook_pre_start_skips_added_replicas() {
 case_hook_pre_start_runs_once_for_all_replicas() {
     write_hooks pre_start 'echo ran'
     echo '    deploy: {replicas: 2}' >>compose.yaml
-    compose up -d --wait
+    in_time 60 compose up -d --wait
     replicas app 2
     trace_is ran
 }

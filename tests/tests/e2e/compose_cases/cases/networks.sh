@@ -30,7 +30,7 @@ END
     matches '^0\.0\.0\.0:[0-9]+$'
 
     compose down -t0 -v
-    eventually gives '' networks
+    at_once gives '' networks
 }
 
 # TestNetworkAliases
@@ -42,6 +42,7 @@ services:
 END
     compose up -d
     running client site
+    await_server site
     compose exec -T client wget -qO- nickname
     prints 'base page'
     compose exec -T client wget -qO- linked
@@ -57,8 +58,14 @@ services:
 END
     compose up -d
     running client site
+    await_server site
     compose exec -T client wget -qO- site
     prints 'base page'
+}
+
+# `endpoint SERVICE FIELD` prints a setting of the container in the default network.
+endpoint() {
+    inspect "$1" "{{(index .NetworkSettings.Networks \"${PROJECT}_default\").$2}}"
 }
 
 # TestIPAMConfig
@@ -71,6 +78,8 @@ networks:
 END
     compose up -d
     running app
+    named app
+    gives "$SUBNET.77" endpoint app IPAMConfig.IPv4Address
     inside app ip address | grep -F " $SUBNET.77/"
 }
 
@@ -95,13 +104,14 @@ networks:
   back: {ipam: {config: [{subnet: $SUBNET.0/24}]}}
 END
     compose up -d
+    running app
     remember app
     compose exec app hostname -i
     mentions "$SUBNET."
 
     SUBNET=$OTHER_SUBNET compose up -d
-    # This wait runs out under swarmctl (exceptions.tsv), so it is short.
-    CASE_PATIENCE=20 restarted app
+    running app
+    kept app
     compose exec app hostname -i
     mentions "$OTHER_SUBNET."
 }
@@ -114,6 +124,8 @@ services:
 END
     compose up -d
     running app
+    named app
+    gives 02:11:22:33:44:55 endpoint app MacAddress
     inside app ip link | grep 02:11:22:33:44:55
 }
 
@@ -137,10 +149,9 @@ networks:
 END
     TONE=warm compose up -d
     running app
+    remember app
     TONE=cold compose --progress=plain up -d
-    # This wait runs out under swarmctl (exceptions.tsv), so it is short.
-    CASE_PATIENCE=20 eventually gives cold \
-        server network inspect --format '{{.Labels.tone}}' "${PROJECT}_back"
+    restarted app
     running app
 }
 
@@ -164,5 +175,5 @@ services:
   task: {image: $IMAGE, command: "true", expose: [7000-7002]}
 END
     compose up
-    completed task
+    eventually completed task
 }

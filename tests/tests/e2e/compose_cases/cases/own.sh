@@ -13,6 +13,7 @@ END
 case_own_run_has_new_settings_and_leaves_the_service_alone() {
     write_database
     TONE=warm compose up -d
+    eventually running db
     remember db
     TONE=cold compose run --rm -u 7 -w /www db sh -c "echo \$TONE \$(id -u) \$PWD"
     gives 'cold 7 /www' output
@@ -24,7 +25,7 @@ case_own_run_before_up_prepares_the_data() {
     compose run --rm --entrypoint 'sh -c' db 'echo migrated >/files/state'
     never_started db
     compose up -d
-    running db
+    eventually running db
     gives migrated inside db cat /files/state
 }
 
@@ -54,7 +55,7 @@ END
     write app.conf <<<old
     write site/page <<<old
     TONE=warm compose up -d
-    running app
+    eventually running app
     write app.conf <<<new
     write site/page <<<new
     TONE=cold compose restart
@@ -89,7 +90,7 @@ END
 case_own_listings_name_the_parts_of_the_project() {
     write_database
     compose up -d
-    running db
+    eventually running db
     compose volumes -q
     prints "${PROJECT}_files"
     compose stats --no-stream
@@ -111,6 +112,25 @@ END
     eventually inside db test -e /files/lock
     remember db
     TONE=cold compose up -d
+    eventually replaced db
+}
+
+# The old container ignores SIGTERM, so the new one cannot start within the grace period. That shows
+# without a race whether `up -d` waits, which the rows of the kind `late` take for granted.
+case_own_detached_up_waits_for_the_start() {
+    write compose.yaml <<'END'
+services:
+  db:
+    image: $IMAGE
+    command: sleep 1000
+    stop_grace_period: 30s
+    environment: [TONE]
+    volumes: ["files:/files"]
+volumes: {files: }
+END
+    TONE=warm compose up -d --wait
+    remember db
+    TONE=cold compose up -d
     replaced db
 }
 
@@ -123,7 +143,7 @@ case_own_cluster_starts_no_second_server() {
     never_started db
 
     server stop "$(one_offs db)"
-    running db
+    eventually running db
     fails run db
     sed -i 's/db:/renamed:/' compose.yaml
     fails create
@@ -136,7 +156,7 @@ services:
 END
     write site/page <<<old
     compose up -d --send-files
-    running app
+    eventually running app
     compose run --rm app true
     write site/page <<<new
     fails run --rm app true
@@ -147,7 +167,7 @@ case_own_cluster_keeps_protected_data_from_a_run() {
     write_database
     echo 'x-swarm: {protect: True}' >>compose.yaml
     compose up -d
-    running db
+    eventually running db
     sed -i 's/files:/other:/' compose.yaml
     fails run --rm db true
 }
@@ -169,7 +189,7 @@ case_own_cluster_removes_the_volume_of_a_stopped_service() {
     write_database
     write compose.override.yaml <<<"services: {db: {container_name: $PROJECT-db}}"
     compose up -d
-    running db
+    eventually running db
     compose stop
     compose volume rm --node "$("$CASE_PROGRAM" node ls -q)" "${PROJECT}_files"
     not server volume inspect "${PROJECT}_files"

@@ -15,11 +15,16 @@ case_profile_flag_applies_to_each_command() {
     compose --profile tools up -d
     running app debug
     compose --profile tools stop
-    stopped app debug
+    exited app debug
+    remember app debug
     compose --profile tools start
+    running app debug
+    kept app debug
     remember app debug
     compose --profile tools restart
     restarted app debug
+    running app debug
+    kept app debug
     compose --profile tools down
     absent app debug
 }
@@ -31,13 +36,19 @@ case_profile_is_inactive_by_default() {
     running app
     absent debug
     compose stop
-    stopped app
-    compose start
-    remember app
+    exited app
     absent debug
+    remember app
+    compose start
+    running app
+    absent debug
+    kept app
+    remember app
     compose restart
     restarted app
+    running app
     absent debug
+    kept app
     compose down
     absent app
 }
@@ -49,12 +60,18 @@ case_profile_is_activated_by_naming_a_service() {
     running debug
     absent app
     compose stop debug
-    stopped debug
+    exited debug
+    absent app
+    remember debug
     compose start debug
     running debug
+    absent app
+    kept debug
+    remember debug
     compose restart
     running debug
     absent app
+    kept debug
 }
 
 # TestDotEnvProfileUsage

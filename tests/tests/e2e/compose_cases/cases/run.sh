@@ -12,19 +12,24 @@ services:
 END
     compose run task
     prints usual
+    not says orphan
     running store
+    one_offs_are task exited
+    one_offs_are_labelled task
     absent site
-    gives 1 count one_offs task --filter status=exited
     compose run task echo second
     prints second
+    says orphan
 
     export COMPOSE_IGNORE_ORPHANS=True
     compose run task echo third
     prints third
+    not says orphan
     earlier=$(one_offs task --all | xargs)
     compose run --rm task echo fourth
     prints fourth
-    eventually gives "$earlier" one_offs task --all
+    at_once gives "$earlier" one_offs task --all
+    one_offs_are task exited exited exited
 
     compose run --volumes "$PWD:/project" task sh -c 'ls /project'
     prints compose.yaml
@@ -35,6 +40,10 @@ END
     prints TONE=cold
 }
 
+a_run_of_site_publishes() {
+    [[ $(one_offs site --format '{{.Ports}}') == *":$1->80/tcp"* ]]
+}
+
 # TestComposeRunPorts
 case_run_publishes_ports_only_on_request() {
     write compose.yaml <<'END'
@@ -42,15 +51,18 @@ services:
   site: {image: $IMAGE, ports: ["$PORT:80"]}
 END
     compose run --publish $((PORT + 1)):80 -d site serve
-    answers $((PORT + 1)) 'base page'
-    not fetch "$PORT"
+    a_run_of_site_publishes $((PORT + 1))
+    not a_run_of_site_publishes "$PORT"
+    one_offs_are_labelled site
     compose run --service-ports -d site serve
-    answers "$PORT" 'base page'
+    a_run_of_site_publishes "$PORT"
+
+    eventually answers $((PORT + 1)) 'base page'
+    eventually answers "$PORT" 'base page'
 }
 
 # TestComposeRunDeps
 case_run_starts_only_its_dependencies() {
-    local earlier
     write compose.yaml <<'END'
 services:
   import: {image: $IMAGE, command: echo imported, depends_on: [setup]}
@@ -59,12 +71,14 @@ services:
 END
     compose run import
     prints imported
-    completed setup
+    started setup
     absent export
 
-    earlier=$(containers setup --all)
+    eventually completed setup
+    remember setup
     COMPOSE_IGNORE_ORPHANS=True compose run --no-deps import
-    gives "$earlier" containers setup --all
+    kept setup
+    not restarted setup
     absent export
 }
 
@@ -91,7 +105,9 @@ case_run_skips_an_optional_dependency() {
 case_up_goes_on_without_an_optional_dependency() {
     write_optional_dependency
     compose --profile fast up -d
-    completed task
+    started task
+    says '(optional|warning).*cache'
+    eventually completed task
 }
 
 # TestComposeRunBuild
@@ -106,14 +122,26 @@ END
     prints finished
 }
 
+# BuildKit reports each image that it names, even if all steps were cached.
+built_once() {
+    local service
+    for service; do
+        gives 1 count grep -hE "naming to .*$PROJECT-$service.* done" "$SCRATCH"/{stdout,stderr} ||
+            return
+    done
+}
+
 # TestRunBuildOnceDependency
 case_run_builds_a_dependency() {
     write compose.yaml <<'END'
 services:
-  store: {pull_policy: build, build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /store"}}
+  store:
+    pull_policy: build
+    build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /store /$PROJECT"}
   task: {image: $IMAGE, command: echo finished, depends_on: [store]}
 END
     compose --verbose run --build --rm task
+    built_once store
     prints finished
     inside store cat /store
 }
@@ -122,17 +150,20 @@ END
 case_run_builds_a_chain_of_dependencies() {
     write compose.yaml <<'END'
 services:
-  store: {pull_policy: build, build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /store"}}
+  store:
+    pull_policy: build
+    build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /store /$PROJECT"}
   queue:
     pull_policy: build
-    build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /queue"}
+    build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /queue /$PROJECT"}
     depends_on: [store]
   task:
     pull_policy: build
-    build: {dockerfile_inline: "FROM $IMAGE\nCMD echo finished"}
+    build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /$PROJECT\nCMD echo finished"}
     depends_on: [queue]
 END
     compose --verbose run --build --rm task
+    built_once store queue task
     prints finished
     inside store cat /store
     inside queue cat /queue
@@ -142,9 +173,12 @@ END
 case_run_builds_its_service() {
     write compose.yaml <<'END'
 services:
-  task: {pull_policy: build, build: {dockerfile_inline: "FROM $IMAGE\nCMD echo finished"}}
+  task:
+    pull_policy: build
+    build: {dockerfile_inline: "FROM $IMAGE\nRUN touch /$PROJECT\nCMD echo finished"}
 END
     compose run --build --rm task
+    built_once task
     prints finished
 }
 
@@ -152,9 +186,10 @@ END
 case_run_removes_a_detached_container_that_stops() {
     plain_services site
     compose --project-name "$PROJECT" -f compose.yaml run --rm -d site
-    eventually gives 1 count one_offs site
+    one_offs_are site running
+    not gives '' server ps --quiet --filter "name=$PROJECT-site"
     server stop "$(one_offs site)"
-    eventually gives '' one_offs site --all
+    within 10 gives '' one_offs site --all
 }
 
 # TestComposeRunPipedInput
@@ -168,8 +203,8 @@ END
     prints letter
     compose run --rm probe < <(echo)
     prints pipe
-    fails run --rm --tty copy < <(echo letter)
-    fails run --rm --no-tty=false copy < <(echo letter)
+    rejects terminal run --rm --tty copy < <(echo letter)
+    rejects terminal run --rm --no-tty=false copy < <(echo letter)
 }
 
 # TestLocalComposeExec
@@ -189,18 +224,20 @@ case_exec_passes_exit_codes_and_variables() {
 case_exec_reaches_a_one_off() {
     plain_services app other
     compose run -d app idle
-    eventually gives 1 count one_offs app
+    one_offs_are app running
+    one_offs_are_labelled app
     compose exec -e TONE app env
     not mentions TONE=
-    fails exec --index 1 -e TONE app env
+    rejects app exec --index 1 -e TONE app env
 }
 
 # TestExec
 case_exec_prefers_a_replica_to_a_one_off() {
     plain_services app
     compose run -d app idle
-    eventually gives 1 count one_offs app
-    fails exec --index=1 app ps
+    one_offs_are app running
+    one_offs_are_labelled app
+    rejects app exec --index=1 app ps
     compose exec app ps
     mentions idle
 
@@ -219,6 +256,7 @@ case_cp_copies_in_both_directions() {
     replicas app 5
 
     compose cp "$PWD/note" app:/tmp/all
+    named app 3
     gives loose server exec "$(replica app 1)" cat /tmp/all
     gives loose server exec "$(replica app 3)" cat /tmp/all
     compose cp --index=3 "$PWD/note" app:/tmp/one

@@ -27,11 +27,13 @@ case_scale_adds_and_removes_replicas() {
 
     compose scale spare=1
     replicas spare 1
+    no_leftovers spare
     compose scale spare=0
     absent spare
     compose scale site=2 api=1
     numbered site 1 2
     replicas api 1
+    no_leftovers site api
 }
 
 # TestScaleWithDepsCases
@@ -45,6 +47,7 @@ case_scale_resets_dependencies_by_default() {
     compose scale api=2
     replicas api 2
     replicas store 1
+    no_leftovers api store
 }
 
 # TestScaleUpAndDownPreserveContainerNumber
@@ -54,8 +57,13 @@ case_scale_reuses_numbers() {
     numbered store 1 2
     compose up -d --scale store=1 store
     numbered store 1
+    no_leftovers store
     compose up -d --scale store=2 store
     numbered store 1 2
+}
+
+tone_of_first_store() {
+    server exec "$(replica store 1)" sh -c "echo \$TONE"
 }
 
 # TestScaleDownRemovesObsolete
@@ -64,9 +72,12 @@ case_scale_down_keeps_a_current_replica() {
     compose up -d store
     numbered store 1
     TONE=warm compose up -d --scale store=2 store
+    at_once gives warm tone_of_first_store
     numbered store 1 2
+    no_leftovers store
     TONE=warm compose up -d --scale store=1 store
     numbered store 1
+    no_leftovers store
 }
 
 # TestScaleDownNoRecreate
@@ -84,19 +95,22 @@ case_scale_down_drops_outdated_replicas() {
     numbered app 1 2 3 4
     gives "$first" replica app 1
 
-    # `swarmctl up` builds again without the argument, so the numbers that remain can differ.
     compose up -d --scale app=2
+    at_once gives '' containers app --filter label=tone=warm
     replicas app 2
-    eventually gives '' containers app --filter label=tone=warm
+    numbered app 3 4
+    no_leftovers app
 }
 
 # TestScaleDoesntRecreate
 case_scale_up_keeps_the_first_replica() {
+    local first
     plain_services app
     compose up -d
-    remember app
+    numbered app 1
+    first=$(replica app 1)
     compose up --scale app=2 -d
     numbered app 1 2
     settle
-    same_container app
+    gives "$first" replica app 1 --all
 }

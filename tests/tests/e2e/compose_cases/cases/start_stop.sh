@@ -1,35 +1,38 @@
 # shellcheck shell=bash
 # The commands `create`, `start`, `stop`, `restart` and `kill`.
 
-# The service ends at its first start, and keeps running at the second.
+# The program ends at its first start in a container, and keeps running at the second.
 write_second_try() {
     write compose.yaml <<'END'
 services:
-  app:
+  app: &second-try
     image: $IMAGE
-    command: sh -c 'mkdir /notes/tried || exec idle'
-    volumes: ["notes:/notes"]
+    command: sh -c 'mkdir /tmp/first || { mkdir /tmp/second; exec idle; }'
+  tool: {<<: *second-try, profiles: [tools]}
 END
-    printf '%s\n' "    profiles: [${1:-}]" 'volumes: {notes: {}}' >>compose.yaml
 }
 
 # TestRestart
 case_restart_revives_an_ended_service() {
     write_second_try
     compose up -d
-    completed app
+    within 10 exited app
+    remember app
     compose restart
-    running app
+    within 10 restarted app
+    within 10 inside app test -e /tmp/second
+    kept app
 }
 
 # TestRestartWithProfiles
 case_restart_finds_a_service_of_a_profile() {
-    write_second_try tools
+    write_second_try
     export COMPOSE_PROJECT_NAME=$PROJECT
     compose -f compose.yaml --profile tools up -d
-    completed app
-    without_files compose restart app
-    running app
+    started tool
+    remember tool
+    without_files compose restart tool
+    restarted tool
 }
 
 # TestRestartWithDependencies
@@ -42,14 +45,18 @@ services:
 END
     export COMPOSE_PROJECT_NAME=$PROJECT
     TONE=warm compose -f compose.yaml up -d
+    running store tied loose
     remember store tied loose
     without_files compose restart store
     restarted store tied
+    healthy store
+    kept store
     untouched loose
 
     remember store tied
     TONE=cold compose -f compose.yaml up -d
     replaced store
+    healthy store
     restarted tied
     untouched loose
 }
@@ -60,16 +67,18 @@ case_stop_hides_the_project_until_start() {
     compose up -d
     running app other
     compose ls --format json
-    mentions "\"$PROJECT\""
+    matches "\"Name\": ?\"$PROJECT\""
 
     compose stop
-    stopped app other
+    exited app other
     compose ls --format json
-    not mentions "\"$PROJECT\""
+    not matches "\"Name\": ?\"$PROJECT\""
     compose ls --all --format json
-    mentions "\"$PROJECT\""
+    matches "\"Name\": ?\"$PROJECT\""
+    remember app other
     compose start
     running app other
+    kept app other
 }
 
 # TestStartStopWithDependencies
@@ -82,12 +91,14 @@ END
     compose up -d
     running app store
     compose stop app
-    stopped app
+    exited app
     running store
     compose stop
-    stopped app store
+    exited app store
+    remember app store
     compose start app
     running app store
+    kept app store
 }
 
 # TestStartStopWithOneOffs
@@ -95,24 +106,30 @@ case_stop_and_start_leave_one_offs_alone() {
     local one_off state format='{{.State.Status}} {{.State.StartedAt}}'
     plain_services app other
     compose up -d
+    running app other
     remember app other
     compose run -d app idle
-    eventually gives 1 count one_offs app
+    one_offs_are app running
+    one_offs_are_labelled app
     untouched app other
     one_off=$(one_offs app)
     state=$(server inspect --format "$format" "$one_off")
 
     compose stop
-    stopped app other
+    exited app other
+    gives "$state" server inspect --format "$format" "$one_off"
     compose start
     running app other
+    no_leftovers app other
+    gives "$state" server inspect --format "$format" "$one_off"
+    remember app other
     compose restart
     running app other
+    kept app other
     gives "$state" server inspect --format "$format" "$one_off"
 
     compose down --remove-orphans
     absent app other
-    eventually gives '' one_offs app --all
 }
 
 # TestStartAlreadyRunning
@@ -121,6 +138,7 @@ case_start_accepts_a_running_service() {
     compose up -d --wait
     remember app
     compose start app
+    gives '' output
     untouched app
     compose down --remove-orphans -v -t 0
 }
@@ -131,7 +149,7 @@ case_stop_accepts_a_stopped_service() {
     compose up -d --wait
     compose stop app
     compose stop app
-    stopped app
+    exited app
     running other
     compose down --remove-orphans -v -t 0
 }
@@ -141,7 +159,7 @@ case_stop_and_start_take_several_services() {
     plain_services app other
     compose up -d --wait
     compose stop app other
-    stopped app other
+    exited app other
     compose start app other
     running app other
     compose down --remove-orphans -v -t 0
@@ -158,6 +176,8 @@ services:
   queue: {image: $IMAGE}
 END
     compose create site
+    created site api store
+    absent mail queue
     settle
     never_started site
     never_started api
@@ -178,9 +198,11 @@ case_stop_keeps_the_services_of_another_file() {
 
     compose -f parts/compose.yaml up -d
     compose -f parts/mail.yaml up -d
-    remember site store mail queue
+    running site store mail queue
+    remember mail queue
     compose -f parts/compose.yaml stop
-    stopped site store
+    exited site store
+    running mail queue
     untouched mail queue
 }
 
@@ -188,11 +210,12 @@ case_stop_keeps_the_services_of_another_file() {
 case_own_kill_ends_a_service_until_start() {
     plain_services app other
     compose up -d
+    eventually running app other
     remember app other
     compose kill app
-    stopped app
+    eventually exited app
     untouched other
     gives '' containers app
     compose start app
-    running app
+    eventually running app
 }

@@ -1,6 +1,20 @@
 # shellcheck shell=bash
 # The commands `up`, `down` and `rm`.
 
+check_the_labels_of_site() {
+    local prefix=com.docker.compose
+    named site
+    numbered site 1
+    has_label site $prefix.config-hash
+    has_label site $prefix.project.config_files
+    has_label site $prefix.project.working_dir
+    has_label site $prefix.version
+    network_has_label $prefix.network=default
+    network_has_label $prefix.project
+    network_has_label $prefix.version
+    has_label site team=blue
+}
+
 # TestLocalComposeUp
 case_up_makes_a_project_that_needs_no_files() {
     write compose.yaml <<'END'
@@ -13,29 +27,34 @@ services:
     healthcheck: {test: [CMD, "true"], interval: 1s}
 END
     compose -f compose.yaml --project-name "$PROJECT" up -d
-    running store
-    numbered site 1
-    gives blue inspect site '{{.Config.Labels.team}}'
-    gives "${PROJECT}_default" networks
-    service_answers site 'base page'
-    eventually healthy site
-
+    running site store
     rm compose.yaml
     compose -p "$PROJECT" ps
-    mentions site store
-    compose -p "$PROJECT" ps --format json
     mentions site
+    service_answers site 'base page'
+    gives "${PROJECT}_default" networks
+
+    compose -p "$PROJECT" top
+    matches 'UID +PID +PPID +C +STIME +TTY +TIME +CMD'
+    mentions 'sleep 4321' httpd
+    check_the_labels_of_site
+
+    within 5 healthy site
+    compose -p "$PROJECT" ps --format json
+    mentions '"Health":"healthy"'
+    compose -p "$PROJECT" ps
+    matches "^$PROJECT-site-1 .*\(healthy\)"
     compose -p "$PROJECT" images
     mentions site store /base
-    compose -p "$PROJECT" top
-    mentions 'sleep 4321' httpd
+    matches "^$PROJECT-site-1 +$REGISTRY/base +1 "
 
     compose --project-name "$PROJECT" down site
-    absent site
-    running store
+    compose --project-name "$PROJECT" ps
+    not mentions site
+    mentions store
     compose --project-name "$PROJECT" down
-    absent store
-    eventually gives '' networks
+    absent site store
+    at_once gives '' networks
 }
 
 # TestDownComposefileInParentFolder
@@ -64,7 +83,8 @@ services:
     depends_on: {seed: {condition: service_completed_successfully}}
 volumes: {field: {}}
 END
-    compose --ansi=never up -d --menu=false
+    compose --ansi=never up --menu=false
+    matches '^harvest-1 +\| planted'
     eventually logs_mention planted harvest
 }
 
@@ -86,9 +106,11 @@ case_rm_removes_running_services() {
 case_down_of_one_service_makes_no_orphans() {
     plain_services site queue store
     compose up -d
-    remember site queue store
+    running site queue store
+    remember queue store
     compose -f compose.yaml down --remove-orphans site
     absent site
+    running queue store
     untouched queue store
 }
 
@@ -101,7 +123,7 @@ services:
 networks:
   outside: {external: true, name: $PROJECT-missing}
 END
-    fails up -d
+    rejects "$PROJECT-missing" up -d
     compose up -d app
     running app
 }
@@ -113,8 +135,8 @@ services:
   seed: {image: $IMAGE, command: "true"}
   app: {image: $IMAGE, depends_on: {seed: {condition: service_completed_successfully}}}
 END
-    compose up --wait -d
-    gives 1 count containers app
+    in_time 30 compose up --wait -d
+    running app
     completed seed
 }
 
@@ -124,7 +146,7 @@ case_up_fails_after_the_wait_timeout() {
 services:
   app: {image: $IMAGE, healthcheck: {test: [CMD, "false"], interval: 1s, start_period: 1h}}
 END
-    fails up --wait --wait-timeout 3 -d
+    in_time 60 rejects 'after 3 ?s' up --wait --wait-timeout 3 -d
     running app
 }
 
@@ -142,10 +164,14 @@ services:
     logging: {driver: fluentd, options: {fluentd-address: "127.0.0.1:$PORT"}}
 END
     TONE=warm compose up -d
+    running collector app
     remember collector app
     TONE=cold compose up -d
     replaced collector
+    old_containers_removed collector
+    restarted app
     running app
+    no_leftovers app
 }
 
 # TestUpContainerNameConflict
@@ -155,7 +181,7 @@ services:
   left: {image: $IMAGE, container_name: $PROJECT-only, command: "true"}
   right: {image: $IMAGE, container_name: $PROJECT-only, command: "true"}
 END
-    fails up
+    rejects "$PROJECT-only" up
     compose down
     compose up left
     completed left
@@ -176,8 +202,9 @@ services:
     image: $IMAGE
     healthcheck: {test: "true", interval: 30s, start_interval: 1s}
 END
-    fails up --wait -d faulty
-    compose up --wait -d quick
+    rejects start_period up --wait -d faulty
+    in_time 30 compose up --wait -d quick
+    running quick
     healthy quick
 }
 
@@ -193,17 +220,21 @@ END
     server run -d --network none --ipc shareable --name "$PROJECT-outside" "$IMAGE"
     compose up -d
     running owner guest visitor
+    named owner
+    gives shareable inspect owner '{{.HostConfig.IpcMode}}'
     gives "$(inside owner "${namespace[@]}")" inside guest "${namespace[@]}"
     gives "$(server exec "$PROJECT-outside" "${namespace[@]}")" inside visitor "${namespace[@]}"
 }
 
 check_that_app_needs_the_container_of_store() {
     compose up -d
+    running app store
     remember app store
     compose up --no-deps -d app
     untouched app store
+    named store
     server rm --force "$(containers store)"
-    fails up --no-deps -d app
+    rejects store up --no-deps -d app
 }
 
 # TestNoDepsVolumeFrom
@@ -245,11 +276,13 @@ services:
   app: {image: $IMAGE, depends_on: {store: {condition: service_healthy}}}
   store: {image: $IMAGE, healthcheck: {test: "true", interval: 1s}}
 END
-    compose up -d --wait
+    in_time 60 compose up -d --wait
+    running app
     healthy store
     remember app store
     compose up -d --force-recreate --no-deps app
     replaced app
+    old_containers_removed app
     untouched store
 }
 
@@ -262,10 +295,11 @@ services:
 END
     write .env <<<COMPOSE_REMOVE_ORPHANS=true
     compose run tool
-    gives 1 count one_offs tool --filter status=exited
+    one_offs_are tool exited
+    one_offs_are_labelled tool
     compose up -d
     running app
-    eventually gives '' one_offs tool --all
+    absent tool
 }
 
 # TestUpServiceUnhealthy
@@ -273,9 +307,10 @@ case_up_fails_for_an_unhealthy_dependency() {
     write compose.yaml <<'END'
 services:
   app: {image: $IMAGE, depends_on: {store: {condition: service_healthy}}}
-  store: {image: $IMAGE, healthcheck: {test: "false", interval: 1s, retries: 2}}
+  store: {image: $IMAGE, healthcheck: {test: "false", interval: 1s, retries: 3}}
 END
-    fails up -d
+    in_time 60 rejects 'store.*unhealthy' up -d
+    created app
     never_started app
 }
 
@@ -284,10 +319,17 @@ case_up_fails_for_a_dependency_that_exits() {
     write compose.yaml <<'END'
 services:
   app: {image: $IMAGE, depends_on: {store: {condition: service_healthy}}}
-  store: {image: $IMAGE, command: "false"}
+  store: {image: $IMAGE, command: "false", healthcheck: {test: "false", interval: 1h}}
 END
-    fails up -d
+    rejects 'store.*exit.*\b1\b' up -d
+    created app
     never_started app
+
+    # The dependency of the original has no health check, so a tool may or may not see it running
+    # before it exits. The step above takes one side of that race, and this step takes the other.
+    compose down
+    sed -i 's/, command: .*/}/' compose.yaml
+    rejects store up -d
 }
 
 # TestUpWithAllResources
@@ -310,5 +352,5 @@ services:
 END
     id=$(docker image inspect --format '{{.Id}}' "$IMAGE")
     BARE_ID=${id#sha256:} compose up
-    completed task
+    eventually completed task
 }

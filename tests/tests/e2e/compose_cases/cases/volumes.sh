@@ -1,6 +1,12 @@
 # shellcheck shell=bash
 # Volumes and other mounts.
 
+# `mount_of SERVICE TARGET FORMAT`
+mount_of() {
+    server inspect "$(containers "$1" --all --latest)" \
+        --format "{{range .Mounts}}{{if eq .Destination \"$2\"}}$3{{end}}{{end}}"
+}
+
 # TestLocalComposeVolume
 case_volumes_of_each_kind_are_mounted() {
     local shop=(--project-directory shop --project-name "$PROJECT")
@@ -20,18 +26,23 @@ END
     write shop/pages/index.html <<<mounted
     compose "${shop[@]}" up -d
     service_answers site mounted
-    remember app
+    eventually running app
+    named app
+    gives 'local z true' mount_of app /cache '{{.Driver}} {{.Mode}} {{.RW}}'
+    gives false mount_of app /settings '{{.RW}}'
+    gives bind mount_of site /www '{{.Type}}'
     gives 'mounted mounted' inside app cat /settings /run/secrets/token
     not inside app touch /archive/new
     not inside app touch /settings
 
     inside app touch /cache/entry
+    remember app
     compose "${shop[@]}" up --force-recreate -d
-    replaced app
+    eventually replaced app
     gives entry inside app ls /cache
     remember app
     compose "${shop[@]}" up --force-recreate --renew-anon-volumes -d
-    replaced app
+    eventually replaced app
     gives '' inside app ls /cache
 
     compose --project-name "$PROJECT" down --volumes
@@ -57,17 +68,20 @@ END
 
 # TestUpSwitchVolumes
 case_volume_switches_to_another_external_one() {
-    local disk mounted='{{range .Mounts}}{{if eq .Destination "/files"}}{{.Name}}{{end}}{{end}}'
+    local disk
     write compose.yaml <<'END'
 services:
-  app: {image: $IMAGE, volumes: ["files:/files"]}
+  app: {image: $IMAGE, command: "true", volumes: ["files:/files"]}
 volumes:
   files: {external: true, name: $DISK}
 END
+    server volume create "$PROJECT-old"
+    server volume create "$PROJECT-new"
+
     for disk in "$PROJECT-old" "$PROJECT-new"; do
-        server volume create "$disk"
         DISK=$disk compose up -d
-        eventually gives "$disk" inspect app "$mounted"
+        at_once gives "$disk" mount_of app /files '{{.Name}}'
+        named app
     done
 }
 
@@ -75,26 +89,29 @@ END
 case_volume_is_recreated_with_consent() {
     write compose.yaml <<'END'
 services:
-  app: {image: $IMAGE, volumes: ["files:/files"]}
+  app: {image: $IMAGE, command: "true", volumes: ["files:/files"]}
 volumes:
   files: {labels: {tone: $TONE}}
 END
     TONE=warm compose up -d
-    eventually gives warm server volume inspect --format '{{.Labels.tone}}' "${PROJECT}_files"
+    at_once gives warm server volume inspect --format '{{.Labels.tone}}' "${PROJECT}_files"
     TONE=cold compose up -d -y
-    eventually gives cold server volume inspect --format '{{.Labels.tone}}' "${PROJECT}_files"
+    at_once gives cold server volume inspect --format '{{.Labels.tone}}' "${PROJECT}_files"
 }
 
 # TestUpRecreateVolumesIgnoreBinds
 case_bind_mount_is_no_change() {
     write compose.yaml <<'END'
 services:
-  app: {image: $IMAGE, volumes: [".:/project"]}
+  app: {image: $IMAGE, command: "true", volumes: [".:/project"]}
 END
     compose up -d
+    started app
+    eventually completed app
     remember app
     compose up -d
-    untouched app
+    eventually restarted app
+    kept app
 }
 
 write_image_mount() {
@@ -110,38 +127,51 @@ END
 # TestImageVolume
 case_image_mount_shows_a_subpath() {
     write_image_mount
-    compose up -d show
+    compose up show
+    mentions 'base page'
     eventually logs_mention 'base page' show
 }
 
 # TestImageVolumeImageAlreadyLocal
 case_image_mount_is_no_change() {
     write_image_mount
-    write compose.override.yaml <<<'services: {show: {command: idle}}'
-    compose up -d show
+    compose up show
+    mentions 'base page'
+    eventually completed show
     remember show
-    gives 'base page' inside show cat /pages/index.html
-    compose up -d show
-    untouched show
+    compose up show
+    eventually restarted show
+    kept show
 }
 
 # TestImageVolumeRecreateOnRebuild
 case_image_mount_follows_a_build() {
-    local tone
     write compose.yaml <<'END'
 services:
-  assets: {build: ., image: $REGISTRY/$PROJECT}
+  assets: {build: ., image: $REGISTRY/$PROJECT, command: "true"}
   show:
     image: $IMAGE
     command: cat /pages/tone
     depends_on: [assets]
     volumes: [{type: image, source: $REGISTRY/$PROJECT, target: /pages, image: {subpath: www}}]
 END
-    for tone in warm cold; do
-        # The default serves `swarmctl up`, which builds again without the argument.
-        dockerfile . "ARG TONE=$tone" "RUN echo \$TONE >/www/tone"
-        compose build --build-arg TONE=$tone
-        compose up -d
-        eventually logs_mention $tone show
-    done
+    dockerfile . 'ARG TONE=plain' "RUN echo tone-\$TONE >/www/tone"
+    compose build --build-arg TONE=warm
+    compose up -d
+    started show
+    await_output show tone-
+    logs_mention tone-warm show
+
+    eventually completed assets show
+    remember show
+    compose build --build-arg TONE=cold
+    compose up -d
+    restarted show
+    old_containers_removed show
+    eventually completed assets show
+    logs_mention tone-cold show
+
+    dockerfile . 'RUN echo tone-edited >/www/tone'
+    compose up -d --build
+    eventually logs_mention tone-edited show
 }
