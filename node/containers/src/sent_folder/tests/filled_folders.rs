@@ -6,6 +6,7 @@ use protocol::{
 };
 
 use super::*;
+use crate::sent_folder::image_note::ImageNote;
 
 /// The files that a database has created in the volume.
 const LIVE: &str = "data/db/VERSION=17 data/db/base/1=rows";
@@ -148,4 +149,15 @@ fn folder_stays_data_after_a_move() {
     moved.start("web", next);
 
     assert_eq!(moved.files(), format!("app=3 {LIVE}"));
+}
+
+#[test]
+fn damaged_note_of_a_move_names_no_image() {
+    let folder = TempDir::new().unwrap();
+
+    for bytes in [&b""[..], b"\ndata/db", b"image\xff\ndata/db"] {
+        fs::write(folder.path().join(IMAGE_FILE), bytes).unwrap();
+
+        assert!(ImageNote::read(folder.path()).is_none(), "{bytes:?}");
+    }
 }
