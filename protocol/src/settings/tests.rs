@@ -185,12 +185,13 @@ fn options_in_a_label_from_before_an_upgrade_are_not_applied() {
 }
 
 /// Every setting accepts at least one of these values.
-const SAMPLES: [&str; 14] = [
+const SAMPLES: [&str; 15] = [
     "binpack",
     "1m0.000000001s",
     "7",
     "true",
     "require",
+    "keep",
     "gpus=2;pid=host",
     "letsencrypt",
     "a@b.c",
