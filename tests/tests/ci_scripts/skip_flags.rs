@@ -33,7 +33,7 @@ fn flags_with(variables: &[&str]) -> String {
 }
 
 #[test]
-fn test_is_skipped_once_unless_all_its_variables_are_set() {
+fn ignored_test_is_skipped_once_unless_all_its_variables_are_set() {
     assert_eq!(flags_with(&[]), "--skip=needs_a\n--skip=needs_both\n");
     assert_eq!(flags_with(&["SWARM_A"]), "--skip=needs_both\n");
     assert_eq!(flags_with(&["SWARM_A", "SWARM_B"]), "");
