@@ -155,16 +155,7 @@ in_time() {
 
 # `within SECONDS CHECK...` repeats a check for as long as the original test does.
 within() {
-    repeat_for "$(stretched "$1")" "${@:2}"
-}
-
-# Repeats a check for long enough that several cases can share an engine, beside other tests.
-eventually() {
-    repeat_for "${CASE_PATIENCE:-120}" "$@"
-}
-
-repeat_for() {
-    local deadline=$((SECONDS + $1))
+    local deadline=$((SECONDS + $(stretched "$1")))
     until "${@:2}" &>"$SCRATCH/try"; do
         if ((SECONDS >= deadline)); then
             cat "$SCRATCH/try" >&2
@@ -172,6 +163,11 @@ repeat_for() {
         fi
         sleep 0.3
     done
+}
+
+# Repeats a check for long enough that several cases can share an engine, beside other tests.
+eventually() {
+    within "${CASE_PATIENCE:-120}" "$@"
 }
 
 # Gives a change that must not happen the time to show.
