@@ -10,11 +10,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use protocol::swarm::{FolderListing, SentFolderRecord, listed_entry::Kind};
+use protocol::swarm::{FolderListing, ListedEntry, SentFolderRecord, listed_entry::Kind};
 
 use super::{
     hints::{as_path, to_bytes},
-    survey::NodeFiles,
+    survey::{FoundEntry, NodeFiles},
 };
 
 /// How many folders and deleted paths a record remembers. Further folders are data for as long as they have files.
@@ -28,16 +28,27 @@ pub(super) struct FilledFolders<'f> {
     /// Whether a folder is data, for those that the record remembers or this merge has examined.
     is_data: BTreeMap<Bytes, bool>,
     deleted_paths: BTreeSet<&'f Bytes>,
+    unwritten_paths: BTreeSet<&'f Bytes>,
 }
 
 impl<'f> FilledFolders<'f> {
-    pub(super) fn new(files: &'f dyn NodeFiles, record: &'f SentFolderRecord) -> Self {
-        Self {
+    pub(super) fn new(files: &'f dyn NodeFiles, record: &'f SentFolderRecord) -> io::Result<Self> {
+        let unwritten_paths = unwritten_paths(files, &record.versions)?;
+        let entries = record.versions.iter().flat_map(|version| &version.entries);
+        let source = folders_around(entries.filter(|entry| !unwritten_paths.contains(&entry.path)));
+
+        Ok(Self {
             files,
-            source: folders_with_files(&record.versions),
+            source,
+            unwritten_paths,
             is_data: record.data_folders.iter().map(|folder| (folder.clone(), true)).collect(),
             deleted_paths: record.deleted_paths.iter().collect(),
-        }
+        })
+    }
+
+    /// Whether the record lists a path only because a change was interrupted.
+    pub(super) fn is_unwritten(&self, path: &Bytes) -> bool {
+        self.unwritten_paths.contains(path)
     }
 
     /// Whether an earlier change has deleted a path, so that a rollback may bring it back.
@@ -98,6 +109,25 @@ impl<'f> FilledFolders<'f> {
     }
 }
 
+/// Returns the paths that only some versions of an interrupted change have, and that the volume lacks.
+fn unwritten_paths<'v>(
+    files: &dyn NodeFiles,
+    versions: &'v [FolderListing],
+) -> io::Result<BTreeSet<&'v Bytes>> {
+    let mut unwritten = BTreeSet::new();
+    if versions.len() < 2 {
+        return Ok(unwritten);
+    }
+
+    for entry in versions.iter().flat_map(|version| &version.entries) {
+        let is_in_all = versions.iter().all(|version| version.get(&entry.path).is_some());
+        if !is_in_all && files.find(&entry.path)? == FoundEntry::Absent {
+            unwritten.insert(&entry.path);
+        }
+    }
+    Ok(unwritten)
+}
+
 /// Whether the last part of a path begins with a dot.
 fn is_dotfile(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
@@ -107,7 +137,10 @@ fn is_dotfile(path: &Path) -> bool {
 pub(super) fn folders_with_files<'v>(
     versions: impl IntoIterator<Item = &'v FolderListing>,
 ) -> BTreeSet<&'v Path> {
-    let entries = versions.into_iter().flat_map(|version| &version.entries);
+    folders_around(versions.into_iter().flat_map(|version| &version.entries))
+}
+
+fn folders_around<'v>(entries: impl Iterator<Item = &'v ListedEntry>) -> BTreeSet<&'v Path> {
     let files = entries.filter(|entry| entry.kind() != Kind::Folder);
 
     let mut folders = BTreeSet::new();

@@ -85,7 +85,7 @@ impl Merge {
             rules,
             survey: Survey::new(files, &record.versions, wanted),
             hints: ProjectHints::new(&of_project),
-            filled_folders: FilledFolders::new(files, record),
+            filled_folders: FilledFolders::new(files, record)?,
             paths: &paths,
             began_empty: record.began_empty,
             overwrites,

@@ -364,6 +364,17 @@ fn file_of_an_interrupted_merge_protects_its_folder_once_a_task_has_written_it()
 }
 
 #[test]
+fn file_that_an_interrupted_merge_has_not_written_stays_out_of_a_new_database() {
+    use ModelStep::{Deploy, DeployAndCrash, Edit, TaskWrites};
+
+    let mut model = FolderModel::new(&MergeRule::ALL, ModelStart::Sent);
+
+    for step in [Edit("app"), Edit("live/log"), DeployAndCrash, TaskWrites("live/table"), Deploy] {
+        model.run(step).unwrap();
+    }
+}
+
+#[test]
 fn model_fails_without_any_one_rule() {
     for disabled in MergeRule::ALL {
         let rules = Vec::from_iter(MergeRule::ALL.into_iter().filter(|rule| *rule != disabled));

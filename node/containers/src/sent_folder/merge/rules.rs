@@ -142,7 +142,7 @@ impl MergeJudge<'_> {
         if self.survey.is_folder(path) {
             return self.filled_folders.examine(as_path(path));
         }
-        if self.survey.was_sent(path) {
+        if self.survey.was_sent(path) && !self.filled_folders.is_unwritten(path) {
             return Ok(false);
         }
         self.filled_folders.examine(as_path(path).parent().unwrap_or(Path::new("")))
