@@ -125,7 +125,7 @@ impl Repository {
         self.folder.path().join("told").exists()
     }
 
-    /// Returns the number of lines in `uploads`, and starts that file anew.
+    /// Returns the number of lines in `uploads`, and starts that file again.
     fn take_upload_count(&self) -> usize {
         self.succeed("cat uploads; rm uploads").lines().count()
     }
