@@ -2,9 +2,9 @@
 //! encoded and are decoded one at a time, because a decoded task takes many times the memory.
 
 use prost::{DecodeError, Message, bytes::Bytes};
+use protocol::grpc::call_path;
 use serde::{Serialize, Serializer, ser::SerializeSeq};
-use tonic::{Request, client::Grpc, codegen::http::uri::PathAndQuery};
-use tonic_prost::ProstCodec;
+use tonic::{client::Grpc, codegen::http::uri::PathAndQuery};
 
 use crate::{
     connect::{ANSWER_BYTES_MAX, Client},
@@ -46,8 +46,7 @@ impl Client {
         let path = PathAndQuery::try_from(path).expect("the name of a method is part of a path");
         let mut call = Grpc::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         call.ready().await.map_err(|error| Error::Connection(error.to_string()))?;
-        let answer = call.unary(Request::new(request), path, ProstCodec::default());
-        Ok(Box::pin(answer).await?.into_inner())
+        Ok(call_path(&mut call, path, request).await?)
     }
 }
 

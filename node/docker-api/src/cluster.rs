@@ -5,7 +5,10 @@ use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use prost::Message;
-use protocol::wire::{self, ListClustersRequest, list_clusters_request::Filters};
+use protocol::{
+    grpc::call_path,
+    wire::{self, ListClustersRequest, list_clusters_request::Filters},
+};
 use tokio::time::timeout;
 use tonic::{Request, Status, Streaming, client::Grpc};
 use tonic_prost::ProstCodec;
@@ -33,7 +36,7 @@ pub(crate) async fn unary<R: Message + Default + 'static>(
 ) -> Result<R, Status> {
     let path = path.try_into().expect("the names of methods are paths");
     let mut grpc = Grpc::new(calls.clone()).max_decoding_message_size(usize::MAX);
-    Ok(grpc.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+    call_path(&mut grpc, path, request).await
 }
 
 /// Makes a call that has a stream of responses.

@@ -1,16 +1,10 @@
-//! Compiles the `.proto` files with a compiler written in Rust, so that `cargo build` does not need
-//! `protoc`, and generates the table of RPCs with their access rules. It also adds default methods
-//! and traits to the generated code, so that programs written for earlier releases still compile.
+//! Compiles the `.proto` files with a compiler written in Rust, so that `cargo build` does not need `protoc`.
 
-use std::{
-    env,
-    error::Error,
-    fmt::Write,
-    fs,
-    path::{Path, PathBuf},
-};
+mod access_table;
+mod default_methods;
+mod untyped_calls;
 
-use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
+use std::{env, error::Error, fs, path::PathBuf};
 
 /// All compiled files, relative to `proto/`.
 const FILES: &[&str] = &[
@@ -64,6 +58,9 @@ const FILES: &[&str] = &[
     "swarm/v1/workloads.proto",
 ];
 
+/// Not among the files above: no daemon serves these calls.
+const CSI_FILE: &str = "csi/v1/csi.proto";
+
 /// The files that define this project's own services.
 const OWN: &[&str] = &[
     "swarm/v1/advisor.proto",
@@ -101,16 +98,6 @@ const OWN: &[&str] = &[
     "swarm/v1/workloads.proto",
 ];
 
-/// Methods that were added to services after their release, each with its generated trait. They get default bodies,
-/// so that earlier implementations of these traits compile. New calls go into new services, and not into this list.
-const METHODS_WITH_DEFAULTS: &[(&str, &str)] = &[
-    ("Ingress", "wake"),
-    ("LocalNode", "add_manager_address"),
-    ("Updates", "promote"),
-    ("Updates", "start_run"),
-    ("Updates", "stop_run"),
-];
-
 /// Messages that were `Eq` and `Hash` in a release, and the messages that they now contain. prost no longer derives
 /// these traits once a message contains a map or a list of messages.
 const HASHABLE_MESSAGES: &[&str] = &[
@@ -139,22 +126,17 @@ const HASHABLE_ONEOFS: &[&str] = &[
     ".swarm.v1.VolumePart.content",
 ];
 
-const DEFAULT_BODY: &str = r#" {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
-        }"#;
-
+#[expect(clippy::print_stdout, reason = "cargo reads the output")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_imports(true).open_files(FILES)?;
     fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
-    fs::write(out.join("rpcs.rs"), rpcs(&compiler.descriptor_pool())?)?;
+    fs::write(out.join("rpcs.rs"), access_table::generate(&compiler.descriptor_pool())?)?;
     let raftpb = protox::compile(["raftpb/raft.proto"], ["proto"])?;
     configure().compile_fds(raftpb)?;
-    // Not among the files above: no daemon serves these calls.
-    let csi = protox::compile(["csi/v1/csi.proto"], ["proto"])?;
+    let csi = protox::compile([CSI_FILE], ["proto"])?;
     configure()
         .extern_path(".docker.swarmkit.v1", "crate::wire")
         .extern_path(".swarm.v1", "crate::swarm")
@@ -173,34 +155,18 @@ fn main() -> Result<(), Box<dyn Error>> {
         .extern_path(".docker.swarmkit.v1", "crate::wire")
         .extern_path(".raftpb", "crate::raftpb")
         .compile_fds(swarm)?;
-    add_default_bodies(&out.join("swarm.v1.rs"))
-}
 
-/// Gives the `METHODS_WITH_DEFAULTS` a body that answers "unimplemented", by replacing the semicolon of
-/// each declaration in the generated file. tonic's own option for default bodies would remove the
-/// associated types of streams, and so break the implementations that define these types.
-fn add_default_bodies(generated: &Path) -> Result<(), Box<dyn Error>> {
-    let mut code = fs::read_to_string(generated)?;
+    default_methods::add(&out.join("swarm.v1.rs"))?;
 
-    for (service, method) in METHODS_WITH_DEFAULTS {
-        let find_after = |start: usize, text: &str| {
-            let found = code[start..].find(text).map(|distance| start + distance);
-            found.ok_or_else(|| format!("{service}::{method} was not generated: no `{text}`"))
-        };
-        let trait_start = find_after(0, &format!("pub trait {service}:"))?;
-        let method_start = find_after(trait_start, &format!("async fn {method}("))?;
-        let semicolon = find_after(method_start, ";")?;
-
-        code.replace_range(semicolon..=semicolon, DEFAULT_BODY);
-    }
-
-    Ok(fs::write(generated, code)?)
+    // From here on, the pool also has the services of CSI.
+    compiler.open_file(CSI_FILE)?;
+    untyped_calls::apply(&compiler.descriptor_pool(), &out)
 }
 
 /// Returns the settings of the code generator that all `.proto` packages share.
 fn configure() -> tonic_prost_build::Builder {
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
-    let mut builder = builder.codec_path("crate::codec::CompactCodec");
+    let mut builder = builder.codec_path("crate::grpc::codec::CompactCodec");
 
     let traits = "#[derive(Eq, Hash)]";
     for message in HASHABLE_MESSAGES {
@@ -224,54 +190,4 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".swarm.v1.LocalVolume.project_path")
         .boxed(".swarm.v1.ProjectFacts.data")
         .boxed(".swarm.v1.StableSpec.workload")
-}
-
-/// Generates one row for every method with its access rules.
-fn rpcs(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
-    let mut rows = String::from("&[\n");
-    let access = pool.get_extension_by_name("swarm.v1.access").ok_or("the option is defined")?;
-    for service in pool.services() {
-        for method in service.methods() {
-            let options = method.options();
-            let value = options.get_extension(&access);
-            let access = value.as_message().ok_or("the option is a message")?;
-            rows.push_str(&row(&method, access)?);
-        }
-    }
-    rows.push(']');
-    Ok(rows)
-}
-
-fn row(method: &MethodDescriptor, access: &DynamicMessage) -> Result<String, Box<dyn Error>> {
-    let flag = |name: &str| access.get_field_by_name(name).and_then(|value| value.as_bool());
-    let mut row = String::from("Rpc { ");
-    let (service, name) = (method.parent_service().full_name(), method.name());
-    write!(row, "path: \"/{service}/{name}\", roles: &[")?;
-    let roles = access.get_field_by_name("role").ok_or("the field is defined")?;
-    for role in roles.as_list().into_iter().flatten().filter_map(Value::as_str) {
-        row.push_str(match role {
-            "swarm-manager" => "Role::Manager, ",
-            "swarm-worker" => "Role::Worker, ",
-            other => return Err(format!("{name}: no role is called {other}").into()),
-        });
-    }
-    let operator = access.get_field_by_name("operator").ok_or("the field is defined")?;
-    let operator = match operator.as_str().unwrap_or_default() {
-        "" => "None",
-        "viewer" => "Some(OperatorRole::Viewer)",
-        "deployer" => "Some(OperatorRole::Deployer)",
-        "admin" => "Some(OperatorRole::Admin)",
-        other => return Err(format!("{name}: no role of operators is called {other}").into()),
-    };
-    writeln!(
-        row,
-        "], operator: {operator}, allows_anonymous: {}, is_leader_only: {}, is_read_only: {}, client_streaming: {}, \
-         server_streaming: {} }},",
-        flag("anybody").ok_or("the field is defined")?,
-        flag("leader").ok_or("the field is defined")?,
-        flag("read_only").ok_or("the field is defined")?,
-        method.is_client_streaming(),
-        method.is_server_streaming(),
-    )?;
-    Ok(row)
 }
