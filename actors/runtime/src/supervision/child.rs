@@ -5,24 +5,22 @@ use std::{
     cell::Cell,
     future::{Future, poll_fn},
     panic::{AssertUnwindSafe, catch_unwind},
-    pin::Pin,
     rc::Rc,
     sync::Arc,
     task::Poll,
     time::Duration,
 };
 
-use actix::{Context, dev::ContextFut};
 use tokio::{
     sync::{Notify, Semaphore},
     time::sleep,
 };
 
 use super::{
-    Incarnation, Supervised, Tree,
+    Incarnation, Tree,
     logic::SupervisionDecision,
     registry::{ActorState, ActorStats},
-    store_next_incarnation,
+    restartable::RestartableActor,
 };
 
 /// A longer poll is logged, because it blocks all other actors on the thread.
@@ -102,16 +100,8 @@ enum ExitReason {
     Commanded(Command),
 }
 
-/// The actix context of the actor. Before the first incarnation it is only a mailbox.
-enum ActorSlot<A: Supervised> {
-    Created(Context<A>),
-    Running(ContextFut<A, Context<A>>),
-    Stopped,
-}
-
-pub(super) struct Child<A: Supervised, F> {
-    body: ActorSlot<A>,
-    factory: F,
+pub(super) struct Child {
+    actor: Box<dyn RestartableActor>,
     incarnation: Incarnation,
     record: Arc<ActorStats>,
     control: Rc<ChildControl>,
@@ -119,26 +109,24 @@ pub(super) struct Child<A: Supervised, F> {
     ending: ExitGuard,
 }
 
-impl<A: Supervised, F: FnMut(Incarnation) -> A> Child<A, F> {
+impl Child {
     pub(super) fn new(
-        mailbox: Context<A>,
-        factory: F,
+        actor: Box<dyn RestartableActor>,
         record: Arc<ActorStats>,
         permits: Arc<Semaphore>,
         control: Rc<ChildControl>,
         tree: Tree,
     ) -> Self {
         let ending = ExitGuard { control: control.clone(), permits };
-        let body = ActorSlot::Created(mailbox);
-        Self { body, factory, incarnation: Incarnation(0), record, control, tree, ending }
+        Self { actor, incarnation: Incarnation(0), record, control, tree, ending }
     }
 
     /// Runs incarnations until the tree sends `Stop`.
     pub(super) async fn run(mut self) {
         loop {
-            let exit = match self.start_actor() {
+            let exit = match self.actor.start(self.incarnation) {
                 Ok(()) => self.run_until_exit().await,
-                Err(reason) => ExitReason::Failed(reason),
+                Err(panic) => ExitReason::Failed(reason_of(panic)),
             };
             let mut command = match exit {
                 ExitReason::Commanded(command) => command,
@@ -157,39 +145,16 @@ impl<A: Supervised, F: FnMut(Incarnation) -> A> Child<A, F> {
         self.end();
     }
 
-    /// Builds the actor and attaches it to the mailbox. Returns the text of a panic, also of the
-    /// factory.
-    fn start_actor(&mut self) -> Result<(), String> {
-        let (factory, incarnation) = (&mut self.factory, self.incarnation);
-        let actor = catch_unwind(AssertUnwindSafe(|| factory(incarnation))).map_err(reason_of)?;
-        match std::mem::replace(&mut self.body, ActorSlot::Stopped) {
-            ActorSlot::Created(mailbox) => {
-                self.body = ActorSlot::Running(mailbox.into_future(actor))
-            }
-            ActorSlot::Running(mut body) => {
-                store_next_incarnation(actor);
-                // This drops the failed actor.
-                let restarted = catch_unwind(AssertUnwindSafe(|| body.restart()));
-                self.body = ActorSlot::Running(body);
-                let kept = restarted.map_err(reason_of)?;
-                assert!(kept, "the tree holds an address, so the mailbox is open");
-            }
-            ActorSlot::Stopped => unreachable!("only the end leaves no body"),
-        }
-        Ok(())
-    }
-
     /// Runs the actor until it fails or the tree sends a command.
     async fn run_until_exit(&mut self) -> ExitReason {
-        let Self { body, control, record, .. } = self;
-        let ActorSlot::Running(body) = body else { unreachable!("a life has begun") };
+        let Self { actor, control, record, .. } = self;
         let mut command = Box::pin(control.next());
         poll_fn(|cx| {
             if let Poll::Ready(command) = command.as_mut().poll(cx) {
                 return Poll::Ready(ExitReason::Commanded(command));
             }
             let began = wall_clock();
-            let polled = catch_unwind(AssertUnwindSafe(|| Pin::new(&mut *body).poll(cx)));
+            let polled = catch_unwind(AssertUnwindSafe(|| actor.poll(cx)));
             record_poll_time(record, began.elapsed());
             match polled {
                 Ok(Poll::Pending) => Poll::Pending,
@@ -225,10 +190,10 @@ impl<A: Supervised, F: FnMut(Incarnation) -> A> Child<A, F> {
     }
 
     fn end(self) {
-        let Self { body, record, tree, ending, .. } = self;
+        let Self { actor, record, tree, ending, .. } = self;
         record.set_state(ActorState::Stopped);
         // An actor can also panic while it is dropped.
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(body))) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(actor))) {
             let error = reason_of(panic);
             tracing::error!(actor = record.path(), error, "actor panicked during shutdown");
         }

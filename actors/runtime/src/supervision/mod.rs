@@ -8,6 +8,7 @@ mod address;
 mod child;
 mod logic;
 mod registry;
+mod restartable;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -19,6 +19,7 @@ use super::{
     child::{Child, ChildControl, Command},
     logic::{FailureWindow, RestartBudget, SupervisionDecision},
     registry::ActorStats,
+    restartable::{RestartableActor, TypedActor},
 };
 
 /// A root tree has failed.
@@ -130,27 +131,34 @@ impl Tree {
     pub fn child_with_address<A: Supervised>(
         &self,
         name: &str,
-        mut factory: impl FnMut(Incarnation, &Address<A>) -> A + 'static,
+        factory: impl FnMut(Incarnation, &Address<A>) -> A + 'static,
     ) -> Address<A> {
         let permits = Arc::new(Semaphore::new(A::MAILBOX));
         let path = format!("{}/{name}", self.inner.path);
         let record = Arc::new(ActorStats::new(path, A::MAILBOX, permits.clone()));
-        self.inner.registry.add(record.clone());
+
         let mailbox = Context::new();
         let address =
             Address::new(actix::AsyncContext::address(&mailbox), permits.clone(), record.clone());
-        let control = ChildControl::new();
-        let own_address = address.clone();
-        let factory = move |incarnation| factory(incarnation, &own_address);
-        let child =
-            Child::new(mailbox, factory, record.clone(), permits, control.clone(), self.clone());
-        let keep_open = address.clone();
-        let task = spawn(async move {
-            child.run().await;
-            drop(keep_open);
-        });
-        self.inner.members.borrow_mut().push(TreeMember::Child { control, record, task });
+        let actor = TypedActor::new(mailbox, Box::new(factory), address.clone());
+
+        self.start_child(Box::new(actor), record, permits);
         address
+    }
+
+    fn start_child(
+        &self,
+        actor: Box<dyn RestartableActor>,
+        record: Arc<ActorStats>,
+        permits: Arc<Semaphore>,
+    ) {
+        self.inner.registry.add(record.clone());
+
+        let control = ChildControl::new();
+        let child = Child::new(actor, record.clone(), permits, control.clone(), self.clone());
+        let task = spawn(child.run());
+
+        self.inner.members.borrow_mut().push(TreeMember::Child { control, record, task });
     }
 
     /// Stops the children in reverse start order and returns when all have ended. A cancelled call
