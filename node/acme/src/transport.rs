@@ -16,14 +16,13 @@ use http_body_util::{BodyExt, Limited};
 use instant_acme::{
     Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
 };
-use node_os::{clock::SystemClock, error_chain::error_chain};
+use node_os::{blocking::spawn_blocking, clock::SystemClock, error_chain::error_chain};
 use protocol::pem_file;
 use rustls::{
     ClientConfig, RootCertStore,
     crypto::ring::default_provider,
     pki_types::{CertificateDer, pem::PemObject},
 };
-use tokio::task::spawn_blocking;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;

@@ -14,13 +14,13 @@ use nix::{
     libc::{ENOENT, ESRCH},
     sys::resource::{Resource, getrlimit},
 };
+use node_os::blocking::spawn_blocking;
 use node_shim::{ProcessIdentity, Stat, boot_id};
 use protocol::wire;
 use serde_json::{Value, json};
 use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::Semaphore,
-    task::spawn_blocking,
     time::sleep,
 };
 

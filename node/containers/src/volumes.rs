@@ -13,9 +13,10 @@ use bollard::{
     models::VolumeCreateRequest,
     query_parameters::{ListContainersOptions, RemoveVolumeOptions},
 };
+use node_os::blocking::spawn_blocking;
 use protocol::swarm::{ArchivePart, CompareFolderRequest, FolderComparison, LocalVolume};
 use serde_json::Value;
-use tokio::{sync::mpsc, task::spawn_blocking};
+use tokio::sync::mpsc;
 
 use super::{
     CALL_TIMEOUT, NodeEngine,
@@ -132,7 +133,7 @@ impl EngineVolumes {
         request: CompareFolderRequest,
         listing: mpsc::Receiver<ArchivePart>,
     ) -> Result<FolderComparison, StorageError> {
-        Box::pin(sent_folder::compare(&self.node, request, listing)).await
+        sent_folder::compare(&self.node, request, listing).await
     }
 
     /// Whether the engine gets no containers from this node, because it is in swarm mode.

@@ -13,10 +13,13 @@ use actors_agent::agent::traits::StorageError;
 use actors_runtime::csi::PluginError;
 use futures_util::future::join_all;
 use node_csi::CsiPlugin;
-use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
+use node_os::{
+    atomic_file::{MODE_PRIVATE, sync_folder, write_durable},
+    blocking::spawn_blocking,
+};
 use prost::Message;
 use protocol::wire::{self, NodeCsiInfo, VolumeAssignment, mount, task_spec::Runtime};
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::time::timeout;
 
 use super::process::is_name;
 

@@ -11,11 +11,12 @@ use actors_runtime::supervision::Tree;
 use node_containers::EngineFolders;
 use node_os::{
     background::supervise,
+    blocking::spawn_blocking,
     disk_space::{SpaceLevel, space_level},
     mount_table::{MOUNT_TABLE, mounts_below},
 };
 use protocol::condition::{ConditionKind, NodeCondition};
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{sync::watch, time::sleep};
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(3);
 

@@ -4,8 +4,8 @@
 use std::{cell::LazyCell, collections::BTreeMap, fs, path::Path, time::Duration};
 
 use actors_agent::agent::traits::{MeteredTask, UsageReading};
+use node_os::blocking::spawn_blocking;
 use procfs::process::{Process, Stat, all_processes};
-use tokio::task::spawn_blocking;
 
 pub(super) async fn measure(tasks: Vec<MeteredTask>) -> Vec<(MeteredTask, UsageReading)> {
     if tasks.is_empty() {

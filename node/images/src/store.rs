@@ -16,10 +16,9 @@ use std::{
     time::SystemTime,
 };
 
-use node_os::{atomic_file::sync_folder, free_space::available_and_size};
+use node_os::{atomic_file::sync_folder, blocking::spawn_blocking, free_space::available_and_size};
 use protocol::cluster_image::{self, PART_BYTES_MAX};
 use ring::digest::SHA256;
-use tokio::task::spawn_blocking;
 use tonic::Status;
 
 const MIB: u64 = 1 << 20;

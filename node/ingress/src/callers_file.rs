@@ -7,8 +7,11 @@ use std::{
 };
 
 use actors_agent::published_ports::callers::RelayCallers;
-use node_os::atomic_file::{MODE_PRIVATE, write_atomic};
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use node_os::{
+    atomic_file::{MODE_PRIVATE, write_atomic},
+    blocking::spawn_blocking,
+};
+use tokio::{sync::watch, time::sleep};
 
 const FILE: &str = "relay-callers";
 const ALL: &str = "all";

@@ -18,13 +18,13 @@ use std::{
 use actix::{Actor, Context, Handler, Message, ResponseFuture};
 use actors_agent::agent::{AbortOnDrop, traits::WantedNetworks};
 use actors_runtime::supervised;
+use node_os::blocking::spawn_blocking;
 use protocol::{
     overlay::TunnelKey,
     swarm::{NetworkCheckResult, NetworkProblem, NetworkReport, OverlayPort},
 };
 use tokio::{
     sync::{Mutex, OnceCell, watch},
-    task::spawn_blocking,
     time::{Instant, sleep},
 };
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};

@@ -5,6 +5,7 @@
 pub mod atomic_file;
 pub mod audit;
 pub mod background;
+pub mod blocking;
 pub mod clock;
 pub mod companion;
 pub mod disk_space;

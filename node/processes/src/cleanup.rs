@@ -6,9 +6,9 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use node_os::error_chain::error_chain;
+use node_os::{blocking::spawn_blocking, error_chain::error_chain};
 use node_shim::{Cgroup, TaskDirectory};
-use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
+use tokio::{sync::Mutex, time::Instant};
 
 /// How many removals are retried in one round.
 const RETRIES_MAX: usize = 16;

@@ -12,9 +12,10 @@ use actors_agent::{
 };
 use actors_runtime::supervision::ExponentialBackoff;
 use node_ingress::Ingress;
+use node_os::blocking::spawn_blocking;
 use node_shim::{Exit, ProcessSpec, Started, TaskDirectory};
 use protocol::{id::TaskId, wire};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 
 use super::{
     Shared,

@@ -14,7 +14,7 @@ use nix::{
     },
     unistd::Pid,
 };
-use node_os::error_chain::error_chain;
+use node_os::{blocking::spawn_blocking, error_chain::error_chain};
 use node_shim::{
     AttachedStreams, Cgroup, Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, Started,
     TaskDirectory, Ulimit, boot_id,
@@ -23,7 +23,6 @@ use node_task_inputs::values::{GRACE_PERIOD_MS, INTERRUPTED, out_of_memory};
 use protocol::wire;
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit},
-    task::spawn_blocking,
     time::timeout,
 };
 

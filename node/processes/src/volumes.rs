@@ -8,11 +8,13 @@ use std::{
 };
 
 use actors_agent::agent::traits::StorageError;
-use node_os::mount_table::{MOUNT_TABLE, mounts_below};
+use node_os::{
+    blocking::spawn_blocking,
+    mount_table::{MOUNT_TABLE, mounts_below},
+};
 use node_shim::{Claim, ProcessSpec, TaskDirectory};
 use protocol::{id::Id, local_volume::is_name, swarm::LocalVolume};
 use rand::rngs::OsRng;
-use tokio::task::spawn_blocking;
 
 /// The beginning of the name of a directory while it is deleted. No volume has such a name.
 const REMOVED: &str = ".removed-";

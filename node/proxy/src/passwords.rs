@@ -12,12 +12,10 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use node_os::blocking::spawn_blocking;
 use protocol::http::passwords::{PasswordHash, read_file};
 use ring::digest::{SHA256, digest};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
-};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
     logic::{

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     sync::{Mutex, watch},
     task::JoinSet,
@@ -52,7 +53,7 @@ impl<T> FeedSet<T> {
             let ((publisher, value), (read_at, reads)) =
                 (watch::channel(None), watch::channel(Instant::now()));
             let mut task = JoinSet::new();
-            task.spawn(while_read(Box::pin(start(publisher)), reads));
+            task.spawn(while_read(start(publisher).boxed(), reads));
             Feed { value, read_at, _task: task }
         });
         feed.read_at.send_replace(Instant::now());
@@ -62,10 +63,7 @@ impl<T> FeedSet<T> {
     }
 }
 
-async fn while_read(
-    mut feed: impl Future<Output = ()> + Unpin,
-    mut reads: watch::Receiver<Instant>,
-) {
+async fn while_read(mut feed: BoxFuture<'static, ()>, mut reads: watch::Receiver<Instant>) {
     loop {
         let deadline = *reads.borrow_and_update() + IDLE_TIMEOUT;
         tokio::select! {

@@ -8,12 +8,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use actors_manager::monitor::logic::summary::summarize;
 use actors_state::store::{Store, View};
 use arc_swap::ArcSwapOption;
+use node_os::blocking::spawn_blocking;
 use protocol::{
     objects::{Kind, Task, TaskState},
     swarm::ClusterSummary,
     wire::node_status::State,
 };
-use tokio::{sync::Semaphore, task::spawn_blocking};
+use tokio::sync::Semaphore;
 
 /// The numbers of objects in one view.
 #[derive(Clone, Debug, Default, PartialEq)]

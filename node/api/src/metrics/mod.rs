@@ -31,7 +31,7 @@ use actors_state::{
     store::Store,
 };
 use arc_swap::ArcSwapOption;
-use node_os::clock::SystemClock;
+use node_os::{blocking::spawn_blocking, clock::SystemClock};
 use node_transport::{identity::Credentials, socket::ControlClients};
 use protocol::{
     id::{ClusterId, NodeId},
@@ -39,7 +39,6 @@ use protocol::{
 };
 use tokio::{
     sync::watch,
-    task::spawn_blocking,
     time::{Instant, timeout},
 };
 

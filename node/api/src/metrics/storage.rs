@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use node_os::{audit::AuditLog, free_space};
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use node_os::{audit::AuditLog, blocking::spawn_blocking, free_space};
+use tokio::{sync::Semaphore, time::timeout};
 
 use super::{
     RESPONSE_TIMEOUT,

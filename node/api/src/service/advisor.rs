@@ -8,6 +8,7 @@ use actors_manager::control::{
     logic::{explain, plan, viewer},
 };
 use actors_runtime::environment::Clock;
+use node_os::blocking::spawn_blocking;
 use protocol::operator::OperatorRole;
 use protocol::swarm::{
     ExplainRequest, ExplainResponse, PlanDrainRequest, PlanDrainResponse, PlanRequest,
@@ -40,7 +41,7 @@ impl Advisor {
 pub(super) async fn run_blocking<T: Send + 'static>(
     compute: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<Response<T>, Status> {
-    let answer = tokio::task::spawn_blocking(compute).await;
+    let answer = spawn_blocking(compute).await;
     let answer =
         answer.map_err(|_| Status::internal("internal error while computing the answer"))?;
     answer.map(Response::new).map_err(|error| control_error(&error))

@@ -10,15 +10,13 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use node_images::{BlobStore, PartStream, blocking};
+use node_os::blocking::spawn_blocking;
 use node_transport::identity::Identity;
 use protocol::{
     objects::Kind,
     swarm::{BackupHeader, BackupPart, ExportRequest, StoredImage, backups_server::Backups},
 };
-use tokio::{
-    sync::{Semaphore, mpsc},
-    task::spawn_blocking,
-};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 

@@ -8,7 +8,7 @@ use actors_manager::monitor::{
 };
 use actors_runtime::environment::Clock;
 use actors_sessions::node_calls::NodeCalls;
-use node_os::clock::SystemClock;
+use node_os::{blocking::spawn_blocking, clock::SystemClock};
 use protocol::{
     objects::TaskState,
     operator::OperatorRole,
@@ -20,7 +20,7 @@ use protocol::{
     usage::TASKS_MAX,
 };
 use rollout::health::service_condition;
-use tokio::{sync::Semaphore, task::spawn_blocking};
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::{

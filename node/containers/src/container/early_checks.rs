@@ -4,10 +4,8 @@
 use std::{cell::Cell, future::pending, time::Duration};
 
 use bollard::models::ExecConfig;
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep, timeout},
-};
+use node_os::blocking::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{TaskContainer, unattended::run_unattended};
 use crate::{

@@ -15,9 +15,9 @@ use std::{
 use actors_runtime::supervision::ExponentialBackoff;
 use futures_util::{FutureExt, future::LocalBoxFuture};
 use network::{ContainerSetup, NodeNetwork};
-use node_os::listening_sockets;
+use node_os::{blocking::spawn_blocking, listening_sockets};
 use protocol::wire::port_config::{Protocol, PublishMode};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 
 use super::TaskContainer;
 

@@ -11,8 +11,8 @@ use std::{
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::Mount;
+use node_os::blocking::spawn_blocking;
 use protocol::{compose_project::is_of_project, local_volume::is_system_path, wire::mount::Type};
-use tokio::task::spawn_blocking;
 
 use super::{TaskContainer, volume_fill::VolumeFiller};
 use crate::{

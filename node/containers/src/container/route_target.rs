@@ -12,14 +12,13 @@ use std::{
 
 use actors_agent::agent::traits::ExecutorError;
 use futures_util::future::join_all;
-use node_os::listening_sockets;
+use node_os::{blocking::spawn_blocking, listening_sockets};
 use protocol::{
     http::readiness::{self, SUCCESSOR_LABEL, TARGET_TIMEOUT, WRONG_TARGET},
     wire::{PortConfig, port_config::Protocol},
 };
 use tokio::{
     net::TcpStream,
-    task::spawn_blocking,
     time::{Instant, sleep, sleep_until, timeout},
 };
 

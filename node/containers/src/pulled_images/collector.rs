@@ -3,12 +3,12 @@
 use std::{cell::Cell, collections::BTreeSet, path::PathBuf, rc::Rc, time::Duration};
 
 use http::Method;
-use node_os::disk_space::{SpaceLevel, space_level};
-use serde_json::Value;
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
+use node_os::{
+    blocking::spawn_blocking,
+    disk_space::{SpaceLevel, space_level},
 };
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use super::{
     NO_SPACE, PulledImages, REMOVAL_DELAY, inspect,
@@ -74,10 +74,10 @@ pub(crate) async fn keep_collecting(node: Rc<NodeEngine>) {
 
         if node.may_have_engine()
             && Instant::now() >= next_refresh
-            && let Some(folders) = Box::pin(EngineFolders::ask(&node.engine)).await
+            && let Some(folders) = EngineFolders::ask(&node.engine).await
         {
             node.folders.send_replace(Some(folders));
-            Box::pin(pulled.forget_removed_images(&node.engine)).await;
+            pulled.forget_removed_images(&node.engine).await;
             next_refresh = Instant::now() + REFRESH_INTERVAL;
         }
 
@@ -92,7 +92,7 @@ pub(crate) async fn keep_collecting(node: Rc<NodeEngine>) {
         let Some(folders) = node.folders.borrow().clone() else { continue };
         let level = async || measure_space(folders.images.clone(), &was_low).await;
         if pulled.has_pull_lacked_space.get() || level().await >= SpaceLevel::Short {
-            if let Err(error) = Box::pin(collect(pulled, &node.engine, level)).await {
+            if let Err(error) = collect(pulled, &node.engine, level).await {
                 tracing::debug!(%error, "removal of unused images failed, retrying");
             }
             sleep(COLLECTION_DELAY).await;
@@ -140,7 +140,7 @@ pub(super) async fn collect(
         }
 
         let image = candidate.image;
-        match Box::pin(remove_if_unused(pulled, engine, &image, &containers)).await {
+        match remove_if_unused(pulled, engine, &image, &containers).await {
             Ok(is_removed) => has_removed |= is_removed,
             // For example, the user has just created a container of the image.
             Err(error @ EngineError::Refused { .. }) => {
@@ -180,7 +180,7 @@ async fn remove_if_unused(
     // An engine refuses the ID of an image with several names. Untagged parents may be the user's.
     let names = names_of(&inspection);
     for name in &names {
-        Box::pin(remove_name(engine, name, &image.id)).await?;
+        remove_name(engine, name, &image.id).await?;
     }
     delete(engine, &format!("/images/{}?noprune=true", image.id)).await?;
 

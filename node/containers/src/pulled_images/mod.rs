@@ -15,13 +15,16 @@ use std::{
 };
 
 use actors_agent::agent::traits::ExecutorError;
-use node_os::atomic_file::{MODE_PRIVATE, write_durable};
+use node_os::{
+    atomic_file::{MODE_PRIVATE, write_durable},
+    blocking::spawn_blocking,
+};
 use protocol::{
     cluster_image,
     wire::{self, TaskState},
 };
 use serde_json::Value;
-use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
+use tokio::{sync::Mutex, time::Instant};
 
 use self::logic::{ImageNames, ImageUse, PullRecord, PulledImage, names_of};
 use crate::{

@@ -22,10 +22,11 @@ mod volume_files;
 use std::{io, path::PathBuf, time::SystemTime};
 
 use actors_agent::agent::traits::{ExecutorError, StorageError};
+use node_os::blocking::spawn_blocking;
 use protocol::swarm::{
     ArchivePart, CompareFolderRequest, FolderComparison, folder_comparison::State,
 };
-use tokio::{sync::mpsc, task::spawn_blocking};
+use tokio::sync::mpsc;
 
 pub(crate) use self::logic::TaskWish;
 use self::{

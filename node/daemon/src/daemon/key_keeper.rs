@@ -10,10 +10,10 @@ use actors_state::{
     store::Store,
 };
 use anyhow::{Context, Result, anyhow};
-use node_os::atomic_file::sync_folder;
+use node_os::{atomic_file::sync_folder, blocking::spawn_blocking};
 use node_transport::identity::{self, DataKey, KeyFile, KeyFileAccess};
 use protocol::{swarm::ManagerDescription, wire::GetUnlockKeyResponse};
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{sync::watch, time::sleep};
 
 use super::NodeContext;
 use crate::state_directory::CERTIFICATES;

@@ -9,10 +9,8 @@ use std::{
 };
 
 use anyhow::anyhow;
-use tokio::{
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use node_os::blocking::spawn_blocking;
+use tokio::time::{sleep, timeout};
 
 use super::{interfaces::Interfaces, settings::ClusterSettings};
 use crate::{configuration::Configuration, state_directory::StateDirectory};

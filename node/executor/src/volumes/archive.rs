@@ -8,6 +8,7 @@ use std::{io, os::fd::AsFd, path::Path, process::Stdio};
 use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
 use bytes::BytesMut;
 use nix::fcntl::{FcntlArg, fcntl};
+use node_os::blocking::spawn_blocking;
 use protocol::{
     local_volume::{ArchiveChecksum, PART_BYTES_MAX},
     project_path::FILE_NAME,
@@ -17,7 +18,6 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     process::{Child, ChildStdin, ChildStdout, Command},
     sync::mpsc,
-    task::spawn_blocking,
     try_join,
 };
 

@@ -14,13 +14,15 @@ use std::{
 
 use actors_agent::agent::traits::StorageError;
 use nix::fcntl::{Flock, FlockArg};
-use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
+use node_os::{
+    atomic_file::{MODE_PRIVATE, sync_folder, write_durable},
+    blocking::spawn_blocking,
+};
 use prost::Message;
 use protocol::{
     local_volume::{DOCKER, PROCESS, is_name},
     swarm::{CopyIdentity, CopyReport, LocalVolume, MarkCopyRequest},
 };
-use tokio::task::spawn_blocking;
 
 use super::{NodeVolumes, sent_image};
 

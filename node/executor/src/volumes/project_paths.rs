@@ -9,12 +9,13 @@ use std::{
 
 use actors_agent::agent::traits::StorageError;
 use node_containers::create_folder;
+use node_os::blocking::spawn_blocking;
 use protocol::{
     local_volume::DOCKER,
     project_path::FILE_NAME,
     swarm::{ArchivePart, LocalVolume, ProjectPath},
 };
-use tokio::{sync::mpsc, task::spawn_blocking};
+use tokio::sync::mpsc;
 
 use super::{
     NodeVolumes, archive,

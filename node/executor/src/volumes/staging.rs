@@ -11,9 +11,9 @@ use std::{
 
 use actors_agent::agent::traits::StorageError;
 use nix::{sys::statvfs::statvfs, unistd::syncfs};
+use node_os::blocking::spawn_blocking;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
     time::timeout,
 };
 

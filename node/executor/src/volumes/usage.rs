@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
+use node_os::blocking::spawn_blocking;
 use protocol::swarm::{LocalVolume, VolumeUsage};
 use tokio::{
     sync::Semaphore,
-    task::spawn_blocking,
     time::{Instant, timeout},
 };
 use walkdir::WalkDir;

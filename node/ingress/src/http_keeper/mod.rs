@@ -18,8 +18,9 @@ use actors_runtime::{
     supervised,
     supervision::{Address, Tree, fail},
 };
+use node_os::blocking::spawn_blocking;
 use protocol::swarm::ProxyStatus;
-use tokio::{io::AsyncReadExt, net::UnixStream, sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{io::AsyncReadExt, net::UnixStream, sync::watch, time::sleep};
 
 use self::{
     driver::{ProxyDriver, RoundOutcome},

@@ -21,9 +21,17 @@ use super::{Describe, ignore_absent};
 pub(crate) const OWN: &str = "/proc/thread-self/ns/net";
 
 fn on_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    let mut result = None;
+    run_on_thread(Box::new(|| result = Some(work())))?;
+    result.expect("the thread has run the work")
+}
+
+/// Not generic, so that the start of a thread is compiled only once.
+fn run_on_thread(work: Box<dyn FnOnce() + Send + '_>) -> io::Result<()> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("network".to_owned()).spawn_scoped(scope, work)?;
-        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+        Ok(())
     })
 }
 

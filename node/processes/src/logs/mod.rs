@@ -13,8 +13,9 @@ use futures_util::{
     future::LocalBoxFuture,
     stream::{self, LocalBoxStream},
 };
+use node_os::blocking::spawn_blocking;
 use node_shim::TaskDirectory;
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{sync::watch, time::sleep};
 
 use self::{
     reader::{OutputPart, OutputReader},

@@ -10,6 +10,7 @@ use actors_runtime::{environment::Environment, supervised, supervision::Incarnat
 use actors_security::ca::logic::{Validity, renewal_backoff, renewal_seconds, valid_seconds};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use node_os::blocking::spawn_blocking;
 use protocol::wire::NodeRole;
 use rand::rngs::StdRng;
 use rcgen::PublicKeyData;
@@ -420,7 +421,7 @@ pub(super) async fn renew_certificate(
         Ok((chain.window, chain.subject.role))
     };
     // Syncing files must not block the other actors on this thread.
-    tokio::task::spawn_blocking(move || key_access.with_files(&folder, install)).await?
+    spawn_blocking(move || key_access.with_files(&folder, install)).await?
 }
 
 /// Returns why an issued certificate of this node was rejected.
@@ -455,5 +456,5 @@ async fn install_roots(
         credentials.trust(&roots)?;
         Ok(true)
     };
-    tokio::task::spawn_blocking(move || key_access.with_files(&folder, install)).await?
+    spawn_blocking(move || key_access.with_files(&folder, install)).await?
 }

@@ -2,11 +2,11 @@
 //! receives these from the leader, which may fail before it has sent them.
 
 use actors_state::raft::LeaderLocation;
+use node_os::blocking::spawn_blocking;
 use protocol::{
     id::NodeId,
     wire::{Peer, WeightedPeer},
 };
-use tokio::task::spawn_blocking;
 
 use super::{addresses::MemberAddresses, persistent_remotes::PersistentRemotes};
 

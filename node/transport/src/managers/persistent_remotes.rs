@@ -14,10 +14,13 @@ use std::{
 
 use actors_state::managers::remotes::{Observation, Remote, Remotes};
 use arc_swap::ArcSwap;
-use node_os::atomic_file::{MODE_PRIVATE, write_durable};
+use node_os::{
+    atomic_file::{MODE_PRIVATE, write_durable},
+    blocking::spawn_blocking,
+};
 use protocol::{id::NodeId, wire};
 use serde_json::{Value, json};
-use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
+use tokio::{sync::Notify, time::sleep};
 
 /// The most that is read of the file. The managers of a cluster need far less.
 const FILE_BYTES_MAX: u64 = 1 << 20;
