@@ -36,7 +36,7 @@ impl Connection {
                 "both a socket and a context are set: select one with --socket or --context",
             )),
             (None, Some(context)) => {
-                Box::pin(Client::open_context(&context_file(context), !self.no_resolve)).await
+                Client::open_context(&context_file(context), !self.no_resolve).await
             }
             (socket, None) => {
                 Client::open(&socket.unwrap_or_else(|| DEFAULT_SOCKET.into()), !self.no_resolve)

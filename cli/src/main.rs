@@ -76,6 +76,7 @@ fn main() -> ExitCode {
 }
 
 #[tokio::main(flavor = "current_thread")]
+#[expect(clippy::large_futures, reason = "a process runs only one command")]
 async fn run(arguments: Arguments) -> Result<(), Error> {
     let connection = &arguments.connection;
     let is_for_project = matches!(
@@ -90,34 +91,34 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
 
     match arguments.command {
         Command::Project(command) => {
-            Box::pin(stack::run_in_project(command, arguments.project, connection)).await
+            stack::run_in_project(command, arguments.project, connection).await
         }
         Command::Version { short: true } => text::print_line(env!("CARGO_PKG_VERSION")),
         Command::Version { short: false } => {
             text::print_line(concat!("swarmctl ", env!("SWARM_VERSION")))
         }
-        Command::Cluster(command) => Box::pin(cluster::run(command, connection)).await,
+        Command::Cluster(command) => cluster::run(command, connection).await,
         Command::Completion { shell } => {
             text::print(&text::Page::of_document(arguments::completion(shell)))
         }
         Command::Config { command: None, of_project } => of_project.run(&arguments.project),
         Command::Config { command: Some(command), .. } => {
-            Box::pin(payload::run_config(command, connection)).await
+            payload::run_config(command, connection).await
         }
-        Command::Http(command) => Box::pin(routes::run(command, connection)).await,
-        Command::Image(command) => Box::pin(image::run(command, connection)).await,
-        Command::Events(command) => Box::pin(events::run(command, connection)).await,
-        Command::Extension(command) => Box::pin(extension::run(command, connection)).await,
+        Command::Http(command) => routes::run(command, connection).await,
+        Command::Image(command) => image::run(command, connection).await,
+        Command::Events(command) => events::run(command, connection).await,
+        Command::Extension(command) => extension::run(command, connection).await,
         Command::Man { directory } => arguments::man(&directory),
-        Command::Network(command) => Box::pin(network::run(command, connection)).await,
-        Command::Node(command) => Box::pin(node::run(command, connection)).await,
-        Command::Resource(command) => Box::pin(resource::run(command, connection)).await,
-        Command::Secret(command) => Box::pin(payload::run_secret(command, connection)).await,
-        Command::Service(command) => Box::pin(service::run(command, connection)).await,
-        Command::Stack(command) => Box::pin(stack::run(command, connection)).await,
-        Command::Task(command) => Box::pin(task::run(command, connection)).await,
-        Command::Top(command) => Box::pin(top::run(command, &arguments.project, connection)).await,
-        Command::Ui(command) => Box::pin(ui::run(command, connection)).await,
-        Command::Volume(command) => Box::pin(volume::run(command, connection)).await,
+        Command::Network(command) => network::run(command, connection).await,
+        Command::Node(command) => node::run(command, connection).await,
+        Command::Resource(command) => resource::run(command, connection).await,
+        Command::Secret(command) => payload::run_secret(command, connection).await,
+        Command::Service(command) => service::run(command, connection).await,
+        Command::Stack(command) => stack::run(command, connection).await,
+        Command::Task(command) => task::run(command, connection).await,
+        Command::Top(command) => top::run(command, &arguments.project, connection).await,
+        Command::Ui(command) => ui::run(command, connection).await,
+        Command::Volume(command) => volume::run(command, connection).await,
     }
 }

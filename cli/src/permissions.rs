@@ -49,7 +49,7 @@ impl GuardedKind {
 
         let mut calls = Vec::new();
         for name in names {
-            if let Ok(id) = Box::pin(self.find(client, name)).await {
+            if let Ok(id) = self.find(client, name).await {
                 calls.push(self.removal(id));
             }
         }
@@ -86,7 +86,7 @@ pub(crate) async fn check(client: &Client, calls: &[IntendedCall]) -> Result<(),
     let mut leader = PermissionsClient::new(client.channel.clone());
     for batch in calls.chunks(INTENDED_CALLS_MAX) {
         let request = CheckPermissionsRequest { calls: batch.to_vec() };
-        if let Err(status) = Box::pin(leader.check(request)).await
+        if let Err(status) = leader.check(request).await
             && status.code() != Code::Unimplemented
         {
             return Err(status.into());

@@ -10,7 +10,7 @@ pub(crate) async fn for_each<T>(
 ) -> Result<(), Error> {
     let mut errors = Vec::new();
     for item in items {
-        errors.extend(Box::pin(act(item)).await.err());
+        errors.extend(act(item).await.err());
     }
     Error::combined(errors)
 }

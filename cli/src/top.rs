@@ -53,7 +53,7 @@ pub(crate) async fn run(
     connection: &Connection,
 ) -> Result<(), Error> {
     if command.processes || *files != ProjectFiles::default() {
-        return Box::pin(list_processes(command.service.as_slice(), files, connection)).await;
+        return list_processes(command.service.as_slice(), files, connection).await;
     }
 
     let mut client = connection.open().await?;

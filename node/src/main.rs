@@ -118,14 +118,12 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
         match command {
             Some(Command::Dev(options)) => {
                 let (asked, at_once) = (asked_to_end(&DEV_ENDS_BY)?, asked_again(&DEV_ENDS_BY)?);
-                Box::pin(dev::run(configuration, options, asked, at_once)).await
+                dev::run(configuration, options, asked, at_once).await
             }
             Some(Command::Bench(options)) => bench::run(*options, asked_to_end(&ENDS_BY)?).await,
-            Some(Command::Restore(options)) => {
-                Box::pin(recovery::restore(options, &configuration)).await
-            }
-            Some(Command::Inspect(options)) => Box::pin(recovery::inspect(options)).await,
-            Some(Command::Check(configuration)) => Box::pin(check::run(&configuration)).await,
+            Some(Command::Restore(options)) => recovery::restore(options, &configuration).await,
+            Some(Command::Inspect(options)) => recovery::inspect(options).await,
+            Some(Command::Check(configuration)) => check::run(&configuration).await,
             Some(Command::StopProcesses) => stop_processes(&configuration).await,
             Some(Command::Completion { shell }) => arguments::print_completion(shell),
             Some(Command::Man { directory }) => arguments::write_manual(&directory),
@@ -142,7 +140,7 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
                         () = &mut parent_exited => {}
                     }
                 };
-                Box::pin(run_node(&configuration, asked)).await
+                run_node(&configuration, asked).await
             }
             None => {
                 let asked = asked_to_end(&ENDS_BY)?;
@@ -150,7 +148,7 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
                     asked.await;
                     tracing::info!("shutting down, tasks keep running");
                 };
-                Box::pin(run_node(&configuration, asked)).await
+                run_node(&configuration, asked).await
             }
         }
     });
@@ -194,7 +192,7 @@ async fn run_node(
 ) -> Result<()> {
     // If SIGCHLD stayed ignored as inherited, the kernel would discard the exit codes of children.
     drop(signal(SignalKind::child()).context("signals cannot be received")?);
-    Box::pin(lifecycle::run(configuration, asked)).await
+    lifecycle::run(configuration, asked).await
 }
 
 /// Returns a future that resolves at the first of these signals after this call.

@@ -149,7 +149,7 @@ impl Client {
         *self = match self.target.clone() {
             Target::Socket(path) => Self::open(&path, self.resolve).await?,
             Target::Context(path, context) => {
-                Box::pin(Self::open_remote(&path, *context, self.resolve)).await?
+                Self::open_remote(&path, *context, self.resolve).await?
             }
         };
         Ok(())

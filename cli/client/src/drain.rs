@@ -34,7 +34,7 @@ impl Client {
         {
             Ok(plan) => Ok(plan.into_inner()),
             Err(status) if status.code() == Code::Unimplemented => {
-                let tasks = Box::pin(estimate(self, node_id, immediate)).await?;
+                let tasks = estimate(self, node_id, immediate).await?;
                 Ok(PlanDrainResponse { tasks, warnings: Vec::new() })
             }
             Err(status) => Err(status.into()),

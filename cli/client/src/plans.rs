@@ -23,7 +23,7 @@ impl Client {
     pub async fn plan_node_change(&self, node_id: &str, spec: Option<NodeSpec>) -> Vec<Finding> {
         let request = PlanNodeChangeRequest { node_id: node_id.to_owned(), spec };
 
-        match Box::pin(self.plans().plan_node_change(request)).await {
+        match self.plans().plan_node_change(request).await {
             Ok(answer) => answer.into_inner().findings,
             Err(status) if status.code() == Code::Unimplemented => Vec::new(),
             Err(status) => {

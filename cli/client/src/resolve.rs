@@ -160,7 +160,7 @@ impl Client {
         let request = ListVolumeWarningsRequest { service_id: service_id.to_owned() };
         let mut volumes = self.volume_data();
 
-        match timeout(WARNINGS_TIMEOUT, Box::pin(volumes.list_volume_warnings(request))).await {
+        match timeout(WARNINGS_TIMEOUT, volumes.list_volume_warnings(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(_)) | Err(_) => ListVolumeWarningsResponse::default(),
         }

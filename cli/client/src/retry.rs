@@ -42,7 +42,7 @@ impl Client {
     ) -> Result<T, Error> {
         let mut retries = 0;
         loop {
-            let Unreachable { why, is_cut } = match Box::pin(call(self)).await {
+            let Unreachable { why, is_cut } = match call(self).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => temporary_failure(error)?,
             };

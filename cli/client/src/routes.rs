@@ -29,7 +29,7 @@ impl Client {
         let request = ListHttpRoutesRequest { service_id: service_id.to_owned() };
         let mut routes = self.http_routes();
 
-        match timeout(OVERVIEW_TIMEOUT, Box::pin(routes.list_http_routes(request))).await {
+        match timeout(OVERVIEW_TIMEOUT, routes.list_http_routes(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(_)) | Err(_) => HttpOverview::default(),
         }

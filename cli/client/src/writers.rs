@@ -28,7 +28,7 @@ impl Client {
         if !new.has_start_first_order() || guarded_mounts(new).next().is_none() {
             return None;
         }
-        enforce_stop_first(deployed, new, Box::pin(self.is_required_by_default()).await)
+        enforce_stop_first(deployed, new, self.is_required_by_default().await)
     }
 
     /// Returns the specs of all services of the cluster.
@@ -48,11 +48,11 @@ impl Client {
         }
 
         // A warning is no reason to fail. If the manager is gone, the next call reports that.
-        let deployed = Box::pin(self.service_specs()).await.unwrap_or_default();
+        let deployed = self.service_specs().await.unwrap_or_default();
         let mut change = WriterChange::default();
         change.wanted.insert(after.name(), after);
         change.deployed.extend(&deployed);
-        change.is_required_by_default = Box::pin(self.is_required_by_default()).await;
+        change.is_required_by_default = self.is_required_by_default().await;
 
         sharing_findings(&change.second_writers())
     }

@@ -25,7 +25,7 @@ pub(super) async fn warn(client: &mut Client, own_id: &str) {
         Ok(client.control.list_nodes(ListNodesRequest::default()).await?)
     };
 
-    match timeout(LISTING_TIMEOUT, Box::pin(client.until_answered(list))).await {
+    match timeout(LISTING_TIMEOUT, client.until_answered(list)).await {
         Ok(Ok(answer)) => text::findings::print_all(
             &FindingCode::QuorumAtRisk.for_each_of(&warnings(&answer.into_inner().nodes, own_id)),
         ),

@@ -187,7 +187,7 @@ async fn unless_interrupted<T>(
 ) -> Result<T, EndingSignal> {
     tokio::select! {
         biased;
-        result = Box::pin(work) => Ok(result),
+        result = work => Ok(result),
         number = signals.next_ending() => Err(EndingSignal { number }),
     }
 }

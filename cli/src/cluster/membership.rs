@@ -135,7 +135,7 @@ pub(super) async fn join(mut client: Client, flags: JoinCluster) -> Result<(), E
     text::print_line(format!("This node ({}) joined the cluster as a {role}.", answer.node_id))?;
 
     if answer.role() == NodeRole::Manager {
-        Box::pin(absent_managers::warn(&mut client, &answer.node_id)).await;
+        absent_managers::warn(&mut client, &answer.node_id).await;
     }
     Ok(())
 }

@@ -118,15 +118,15 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 Format::Table => text::print(&page::page(&cluster, partition)),
             }
         }
-        Command::Backup(arguments) => Box::pin(backup::run(arguments, connection)).await,
-        Command::Ca(arguments) => Box::pin(ca::run(arguments, connection)).await,
-        Command::Operator(command) => Box::pin(operator::run(command, connection)).await,
+        Command::Backup(arguments) => backup::run(arguments, connection).await,
+        Command::Ca(arguments) => ca::run(arguments, connection).await,
+        Command::Operator(command) => operator::run(command, connection).await,
         Command::Init(flags) => membership::init(client.await?, flags).await,
         Command::Join(flags) => membership::join(client.await?, flags).await,
         Command::Leave { force } => membership::leave(client.await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
         Command::Reconnect { manager } => membership::reconnect(client.await?, manager).await,
-        Command::Status(arguments) => Box::pin(status::run(client.await?, arguments)).await,
+        Command::Status(arguments) => status::run(client.await?, arguments).await,
         Command::Unlock => lock::unlock(client.await?).await,
         Command::UnlockKey(arguments) => lock::print_key(&mut client.await?, arguments).await,
         Command::Update(flags) => {
@@ -166,7 +166,7 @@ fn check_all_stored(wanted: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Er
 /// Applies the flags of `cluster update`, and prints the ID of the cluster. A change of autolock or of the unlock
 /// key is complete only when the managers have applied it on disk, so the command waits for that.
 async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Result<(), Error> {
-    let id = retry_on_conflict(async || Box::pin(write_spec(client, name, changes)).await).await?;
+    let id = retry_on_conflict(async || write_spec(client, name, changes).await).await?;
     // `--replace-silent` is no part of the spec. It ends a suspected partition, which the API calls a doubt, so
     // that the tasks of unresponsive nodes are replaced.
     if changes.replace_silent {

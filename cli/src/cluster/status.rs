@@ -44,7 +44,7 @@ struct StatusRow<'s> {
 
 /// Prints the problems of the cluster, and fails if there are any.
 pub(super) async fn run(mut client: Client, arguments: StatusArguments) -> Result<(), Error> {
-    let summary = within(POLL_TIMEOUT, Box::pin(client.cluster_summary(&[]))).await?;
+    let summary = within(POLL_TIMEOUT, client.cluster_summary(&[])).await?;
 
     let mut rows = Vec::from_iter(missing_leader(&summary));
     rows.extend(attention::problems(&summary).into_iter().map(|problem| row(problem, &summary)));

@@ -68,9 +68,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     let mut client = connection.open().await?;
     match command {
         Command::Ls { format } => listing::print(&client, format).await,
-        Command::Push { source, name, quiet } => {
-            Box::pin(push(&mut client, source, name, quiet)).await
-        }
+        Command::Push { source, name, quiet } => push(&mut client, source, name, quiet).await,
         Command::Remove { images } => {
             check_removals(&client, &images).await?;
             several::for_each(images, async |image| remove(&client, &image).await).await

@@ -115,18 +115,18 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let node = client.node(name).await?;
     if options.dry_run {
-        return Box::pin(plan(client, &node, options)).await;
+        return plan(client, &node, options).await;
     }
 
     if !options.move_volumes {
-        return Box::pin(drain(client, name, node, options, Ok(ServiceWaits::default()))).await;
+        return drain(client, name, node, options, Ok(ServiceWaits::default())).await;
     }
 
-    let moved = Box::pin(move_volumes(client, &node.id)).await;
+    let moved = move_volumes(client, &node.id).await;
     // The moves have caught Ctrl-C, so it no longer ends the process by itself.
     tokio::select! {
         biased;
-        outcome = Box::pin(drain(client, name, node, options, moved)) => outcome,
+        outcome = drain(client, name, node, options, moved) => outcome,
         _ = tokio::signal::ctrl_c() => Err(Error::Failed(
             "interrupted after the moves: `swarmctl node ls` shows whether the drain has begun".to_owned(),
         )),
@@ -136,7 +136,7 @@ pub(super) async fn run(
 /// Moves the volumes off a node. Returns the waits for the services whose tasks have left it with their data.
 async fn move_volumes(client: &mut Client, node_id: &str) -> Result<ServiceWaits, Error> {
     let mut left = wanted_tasks(client, node_id).await?;
-    Box::pin(move_all(client, node_id)).await?;
+    move_all(client, node_id).await?;
     let staying = wanted_tasks(client, node_id).await?;
     left.retain(|id, task| !staying.contains_key(id) && task.job_iteration.is_none());
 
@@ -181,7 +181,7 @@ async fn drain(
 ) -> Result<(), Error> {
     // The plan only serves the warnings, so its error is no reason to fail. They may explain a failed move.
     let is_immediate = false;
-    if let Ok(plan) = Box::pin(client.plan_drain(&node.id, is_immediate)).await {
+    if let Ok(plan) = client.plan_drain(&node.id, is_immediate).await {
         text::findings::print_all(&FindingCode::NodeChange.for_each_of(&plan.warnings));
         if moved.is_ok() {
             print_left_volumes(&plan.tasks);
@@ -201,9 +201,8 @@ async fn drain(
 
     if let Some(limit) = limit {
         let start = Instant::now();
-        Box::pin(wait(client, &node, limit)).await?;
-        Box::pin(await_moved(client, moved_services, limit.saturating_sub(start.elapsed())))
-            .await?;
+        wait(client, &node, limit).await?;
+        await_moved(client, moved_services, limit.saturating_sub(start.elapsed())).await?;
         text::report_line(format!("Node {name} is drained"));
     }
     Ok(())
@@ -252,7 +251,7 @@ async fn wait(client: &mut Client, node: &Node, limit: Duration) -> Result<(), E
         if is_cut {
             client.reopen().await?;
         }
-        Box::pin(poll(client, node)).await
+        poll(client, node).await
     };
     tokio::select! {
         biased;

@@ -117,7 +117,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Activate { node } => (vec![node], Change::Activate),
         Command::Demote { nodes } => (nodes, Change::Demote),
         Command::Drain { node, options } => {
-            return Box::pin(drain::run(&mut client.await?, &node, options)).await;
+            return drain::run(&mut client.await?, &node, options).await;
         }
         Command::Pause { node } => (vec![node], Change::Pause),
         Command::Promote { nodes } => (nodes, Change::Promote),
@@ -137,7 +137,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             return ls(&mut client.await?, &listing, ListNodesRequest { filters }).await;
         }
         Command::Ps { nodes, options } => {
-            return Box::pin(ps(&mut client.await?, &nodes, &options)).await;
+            return ps(&mut client.await?, &nodes, &options).await;
         }
         Command::Remove { nodes, force } => {
             let mut client = client.await?;
@@ -146,7 +146,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
     };
     let mut client = client.await?;
-    Box::pin(change_all(&mut client, &nodes, &change)).await
+    change_all(&mut client, &nodes, &change).await
 }
 
 async fn change_all(client: &mut Client, names: &[String], change: &Change) -> Result<(), Error> {

@@ -87,7 +87,7 @@ pub(crate) async fn run_secret(
     let kind = PayloadKind::Secret;
     match command {
         SecretCommand::Create { flags, driver } => {
-            Box::pin(create::create(kind, flags, driver, connection)).await
+            create::create(kind, flags, driver, connection).await
         }
         SecretCommand::Common(command) => Box::pin(run(kind, command, connection)).await,
     }
@@ -100,9 +100,7 @@ pub(crate) async fn run_config(
 ) -> Result<(), Error> {
     let kind = PayloadKind::Config;
     match command {
-        ConfigCommand::Create(flags) => {
-            Box::pin(create::create(kind, flags, None, connection)).await
-        }
+        ConfigCommand::Create(flags) => create::create(kind, flags, None, connection).await,
         ConfigCommand::Common(command) => Box::pin(run(kind, command, connection)).await,
     }
 }

@@ -116,7 +116,7 @@ impl ApplyOptions {
         if let Some(limit) = self.wait_here() {
             let written = written.map(|version| version.index);
             let wait = Wait { id, name, written, limit, is_quiet: self.quiet };
-            outcome = Box::pin(wait::wait(client, wait)).await;
+            outcome = wait::wait(client, wait).await;
         }
 
         let mut findings = Vec::new();

@@ -40,7 +40,7 @@ pub(super) async fn create(
 
     if manner.dry_run {
         let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
-        Box::pin(explain::plan(client, &before, request, None, manner.format)).await?;
+        explain::plan(client, &before, request, None, manner.format).await?;
         text::findings::print_all(&FindingCode::Spec.for_each_of(&warnings));
         return Ok(());
     }

@@ -196,10 +196,10 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Run(flags) => Box::pin(runs::run(&mut client.await?, &flags)).await,
         Command::StopRun { service } => runs::stop(&mut client.await?, &service).await,
         Command::Logs { services, run: Some(number), flags } => {
-            Box::pin(runs::logs(&mut client.await?, &services, number, &flags)).await
+            runs::logs(&mut client.await?, &services, number, &flags).await
         }
         Command::Logs { services, run: None, flags } => {
-            Box::pin(logs::of_services(&mut client.await?, &services, &flags)).await
+            logs::of_services(&mut client.await?, &services, &flags).await
         }
         Command::Ls(listing) => {
             let filters = output::services(&listing.output.filter)?;
@@ -213,25 +213,23 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             .await
         }
         Command::PauseUpdate { service } => updates::pause(&mut client.await?, &service).await,
-        Command::Ps { services, options } => {
-            Box::pin(ps(&mut client.await?, &services, &options)).await
-        }
+        Command::Ps { services, options } => ps(&mut client.await?, &services, &options).await,
         Command::Rebalance { service, dry_run, format } => {
             rebalance::rebalance(&mut client.await?, &service, dry_run, format).await
         }
         Command::ResumeUpdate { service } => updates::resume(&mut client.await?, &service).await,
         Command::Rollback { service, to, manner } => {
-            Box::pin(spec_change::roll_back(&mut client.await?, service, to, manner)).await
+            spec_change::roll_back(&mut client.await?, service, to, manner).await
         }
         Command::Scale { services, manner } => {
-            Box::pin(spec_change::scale(&mut client.await?, &services, manner)).await
+            spec_change::scale(&mut client.await?, &services, manner).await
         }
         Command::Update(flags) => {
             let manner = flags.manner;
             let (service, changes, references) = flags.changes()?;
             let mut client = client.await?;
             let outcome = spec_change::update(&mut client, service, &changes, &references, manner);
-            Box::pin(outcome).await
+            outcome.await
         }
         Command::Remove { services } => remove(&mut client.await?, &services).await,
     }

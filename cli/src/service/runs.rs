@@ -134,7 +134,7 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
 
         return tokio::select! {
             biased;
-            started = Box::pin(await_start(client, &run)) => started,
+            started = await_start(client, &run) => started,
             _ = signals.next_ending() => Err(Error::Failed(interrupted.to_owned())),
         };
     }
@@ -146,8 +146,8 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
 
     let outcome = tokio::select! {
         biased;
-        error = Box::pin(handle_signals(client.clone(), &mut signals, &run)) => Err(error),
-        exit_code = Box::pin(follow(client, &run, flags)) => exit_code,
+        error = handle_signals(client.clone(), &mut signals, &run) => Err(error),
+        exit_code = follow(client, &run, flags) => exit_code,
     };
     if outcome.is_ok() && flags.removes_job && flags.is_one_off() {
         // After a failure, the leader removes the job later.

@@ -187,7 +187,7 @@ async fn apply(
     let (mut written, mut errors) = (Vec::new(), Vec::new());
     for (name, change) in changes {
         let attempt = async || Box::pin(write(client, &name, &change, manner)).await;
-        let outcome = retry_on_conflict(attempt).await;
+        let outcome = Box::pin(retry_on_conflict(attempt)).await;
         match outcome {
             Ok(Some((id, version))) => {
                 manner.print_id(&id)?;
@@ -245,7 +245,7 @@ async fn write(
     spec_warnings::check_route_options(client, &[&spec]).await?;
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
-    let mut findings = Box::pin(client.plan_spec_change(&before, &spec)).await;
+    let mut findings = client.plan_spec_change(&before, &spec).await;
     findings.extend(warnings.iter().map(|text| FindingCode::Spec.about(name, text)));
 
     let service_version = service.meta.and_then(|meta| meta.version);
@@ -253,7 +253,7 @@ async fn write(
         findings.extend(left_by_update(&before, &spec));
         let settings = change.settings(&service, &spec);
         let request = PlanRequest { spec: Some(spec), service_id: service.id, service_version };
-        Box::pin(explain::plan(client, &before, request, settings, manner.format)).await?;
+        explain::plan(client, &before, request, settings, manner.format).await?;
         text::findings::print(&findings);
         return Ok(None);
     }

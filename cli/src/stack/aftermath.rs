@@ -49,20 +49,20 @@ impl EndedDeployment<'_> {
         let stack = &self.stack.name;
         let is_complete = self.has_succeeded && self.has_waited;
 
-        let checked = within(POLL_TIMEOUT, Box::pin(self.examine_services(client, findings))).await;
+        let checked = within(POLL_TIMEOUT, self.examine_services(client, findings)).await;
         findings.extend(self.incomplete("the routes, volumes and networks", checked));
         if self.stack.project_folder.is_none() {
             return;
         }
 
         let limit = if is_complete { VOLUMES_TIMEOUT } else { POLL_TIMEOUT };
-        let checked = within(limit, Box::pin(project.image_volumes.finish(client, stack))).await;
+        let checked = within(limit, project.image_volumes.finish(client, stack)).await;
         findings.append(&mut project.image_volumes.findings);
         findings.extend(self.incomplete("the volumes that the images declare", checked));
 
         if let Some(began) = self.began {
             let tasks = project::examine_tasks(client, stack, self.before, began, findings);
-            let checked = within(POLL_TIMEOUT, Box::pin(tasks)).await;
+            let checked = within(POLL_TIMEOUT, tasks).await;
             findings.extend(self.incomplete("the tasks", checked));
         }
     }
@@ -137,7 +137,7 @@ async fn problems(mut client: Client, service: &Service) -> Vec<Finding> {
     let describe =
         |warning| FindingCode::ServiceProblem.about(name, format!("service {name}: {warning}"));
 
-    Box::pin(client.service_warnings(&service.id)).await.into_iter().map(describe).collect()
+    client.service_warnings(&service.id).await.into_iter().map(describe).collect()
 }
 
 fn can_have_problems(service: &Service) -> bool {

@@ -37,7 +37,7 @@ pub(crate) struct DeployStack {
 pub(super) async fn deploy(mut command: DeployStack, connection: &Connection) -> Result<(), Error> {
     command.options.is_named = command.stack.is_some();
     let stack = command.files.stack(command.stack)?;
-    Box::pin(deploy_stack(stack, command.options, connection)).await
+    deploy_stack(stack, command.options, connection).await
 }
 
 /// Deploys a stack, and prints what has come of it.
@@ -87,7 +87,7 @@ async fn attempt(
     }
 
     let preparation = project::prepare(client, &mut stack, &running, &stored, flags, findings);
-    let mut prepared = Box::pin(preparation).await?;
+    let mut prepared = preparation.await?;
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     spec_warnings::check_route_options(client, &specs).await?;
@@ -104,7 +104,7 @@ async fn attempt(
     };
     let announcements = &prepared.sent_folders.announcements;
     let deployment = Deployment::new(&stack, flags, request, announcements, report);
-    let outcome = Box::pin(deployment.run(client)).await;
+    let outcome = deployment.run(client).await;
     if flags.manner.dry_run || report.changes.is_none() {
         return outcome.and(reading_check);
     }
@@ -116,11 +116,11 @@ async fn attempt(
         has_succeeded: outcome.is_ok(),
         has_waited: flags.manner.wait_unless_detached().is_some(),
     };
-    Box::pin(ended.examine(client, &mut prepared, &mut report.findings)).await;
+    ended.examine(client, &mut prepared, &mut report.findings).await;
     outcome?;
 
     if ended.has_waited {
-        Box::pin(prepared.sent_folders.confirm(client, &mut report.findings)).await?;
+        prepared.sent_folders.confirm(client, &mut report.findings).await?;
     }
 
     let names = specs.iter().map(|spec| spec.name().to_owned()).collect();
@@ -129,7 +129,7 @@ async fn attempt(
 
     let mut routes = specs.iter().flat_map(|spec| &spec.http);
     if is_compose && routes.any(|route| route.secret().is_some()) {
-        Box::pin(project::check_served(client, &names)).await?;
+        project::check_served(client, &names).await?;
     }
     Ok(())
 }

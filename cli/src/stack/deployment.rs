@@ -105,10 +105,10 @@ impl<'d> Deployment<'d> {
         }
 
         if self.flags.manner.dry_run {
-            return Box::pin(self.checked_plan(client)).await.map(drop);
+            return self.checked_plan(client).await.map(drop);
         }
 
-        let outcome = Box::pin(self.roll_out(client)).await;
+        let outcome = self.roll_out(client).await;
         self.report.findings.append(&mut self.view.findings);
         if outcome.is_err() && !self.leader_plans {
             older_leader::permit_overwrites(client, &self.request, false).await;
@@ -176,13 +176,13 @@ impl<'d> Deployment<'d> {
 
     /// Plans the deployment, writes the objects that services refer to, and passes the services to the leader.
     async fn submit(&mut self, client: &mut Client) -> Result<Submission, Error> {
-        let mut plan = Box::pin(self.checked_plan(client)).await?;
+        let mut plan = self.checked_plan(client).await?;
 
         for service in &plan.pruned {
             self.view.announce_removal(name(service))?;
         }
         self.write_inputs(client, &mut plan).await?;
-        Box::pin(self.renewals.run(client, &self.stack.name, &mut self.report.findings)).await?;
+        self.renewals.run(client, &self.stack.name, &mut self.report.findings).await?;
 
         if !self.leader_plans {
             older_leader::permit_overwrites(client, &self.request, true).await;
@@ -193,7 +193,7 @@ impl<'d> Deployment<'d> {
 
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
     pub(super) async fn stage(mut self, client: &mut Client) -> Result<Vec<ServiceSpec>, Error> {
-        let mut plan = Box::pin(self.checked_plan(client)).await?;
+        let mut plan = self.checked_plan(client).await?;
         self.write_inputs(client, &mut plan).await?;
 
         Ok(plan.messages().into_iter().filter_map(|service| service.spec).collect())
@@ -204,8 +204,8 @@ impl<'d> Deployment<'d> {
         client: &mut Client,
         plan: &mut StackPlan,
     ) -> Result<(), Error> {
-        Box::pin(self.create_networks(client, plan)).await?;
-        Box::pin(self.write_payloads(client, plan)).await?;
+        self.create_networks(client, plan).await?;
+        self.write_payloads(client, plan).await?;
         for announcement in mem::take(&mut self.announcements) {
             announce_folder(client, announcement).await?;
         }
@@ -220,15 +220,15 @@ impl<'d> Deployment<'d> {
         let resolution = self.image_resolution();
         let planning =
             plan::plan(client, self.stack.clone(), orphans, resolution, &mut self.report.findings);
-        let mut plan = Box::pin(planning).await?;
-        let outline = Box::pin(self.plan_services(client, &mut plan)).await?;
+        let mut plan = planning.await?;
+        let outline = self.plan_services(client, &mut plan).await?;
 
         // The check above may have dropped the ticket.
         if self.request.ticket.is_none() {
             self.refuse_revision_flags("this manager or its leader stores none")?;
             plan::check_each(client, &plan).await?;
         }
-        Box::pin(rights::check_plan(client, &plan)).await?;
+        rights::check_plan(client, &plan).await?;
 
         // Only the first plan is recorded: a plan after a retry lacks the objects that are already written.
         self.report.changes.get_or_insert_with(|| changes::changes(&plan, &outline.steps));
@@ -250,7 +250,7 @@ impl<'d> Deployment<'d> {
             }
         }
 
-        let outline = Box::pin(older_leader::plan(client, &self.request, plan)).await?;
+        let outline = older_leader::plan(client, &self.request, plan).await?;
         if self.request.ticket.is_some()
             && let Err(status) = client.stacks.check(tokio_stream::iter(self.messages(plan))).await
         {
@@ -388,7 +388,7 @@ impl<'d> Deployment<'d> {
     async fn prune_payloads(&mut self, client: &mut Client) -> Result<(), Error> {
         let pruning = prune::payloads(client, &self.stack.name, &mut self.report.findings);
 
-        for prune::UnusedPayload { kind, name, .. } in Box::pin(pruning).await? {
+        for prune::UnusedPayload { kind, name, .. } in pruning.await? {
             self.view.report(&format!("Removing {} {name}", kind.noun()))?;
 
             let removal = ObjectChange::new(ChangeAction::Remove, kind.noun(), &name);

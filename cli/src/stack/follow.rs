@@ -188,7 +188,7 @@ impl RolloutView {
             biased;
             _ = tokio::signal::ctrl_c() => WaitEnd::Interrupted,
             () = sleep(timeout) => WaitEnd::TimedOut,
-            outcome = Box::pin(self.run(client, revision, plan)) => WaitEnd::Finished(outcome),
+            outcome = self.run(client, revision, plan) => WaitEnd::Finished(outcome),
         };
 
         let has_succeeded = matches!(end, WaitEnd::Finished(Ok(()))) && self.failure.is_none();
@@ -418,8 +418,7 @@ impl RolloutView {
             }
 
             for operation in operations {
-                let step =
-                    Box::pin(local::execute(client, planner, &mut self.steps, operation)).await?;
+                let step = local::execute(client, planner, &mut self.steps, operation).await?;
                 if step.is_done {
                     self.show(&step)?;
                 }

@@ -31,7 +31,7 @@ pub(super) async fn execute(
         await_free_ports(client, planner, step).await?;
     }
 
-    let attempt = async || Box::pin(write_service(client, planner, step, operation)).await;
+    let attempt = async || write_service(client, planner, step, operation).await;
     let written = retry_on_conflict(attempt)
         .await
         .map_err(|error| Error::Failed(format!("service {}: {error}", step.name)))?;
@@ -82,7 +82,7 @@ async fn write_service(
             let request = CreateServiceRequest { spec: planner.change(&step.name, None) };
             Ok(client.control.create_service(request).await?.into_inner().service)
         }
-        Action::Update => Box::pin(update_service(client, planner, step, operation)).await,
+        Action::Update => update_service(client, planner, step, operation).await,
     }
 }
 

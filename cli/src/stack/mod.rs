@@ -138,7 +138,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     let client = connection.open();
     match command {
         Command::Config(files) => files.print(),
-        Command::Deploy(flags) => Box::pin(deploy::deploy(flags, connection)).await,
+        Command::Deploy(flags) => deploy::deploy(flags, connection).await,
         Command::History { stack, format } => {
             revisions::history(&mut client.await?, &stack, format).await
         }
@@ -146,12 +146,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             revisions::inspect(&mut client.await?, &stack, revision, format).await
         }
         Command::Rollback { stack, to, leave, manner } => {
-            Box::pin(revisions::roll_back(&mut client.await?, &stack, to, &leave, manner)).await
+            revisions::roll_back(&mut client.await?, &stack, to, &leave, manner).await
         }
         Command::Logs { stack, flags } => {
             let mut client = client.await?;
             let ids = objects::service_ids(&mut client, &stack).await?;
-            Box::pin(logs::of_services(&mut client, &ids, &flags)).await
+            logs::of_services(&mut client, &ids, &flags).await
         }
         Command::Ls { format } => ls(&mut client.await?, format).await,
         Command::Ps { stack, options } => {
@@ -165,9 +165,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let client = &mut client.await?;
             for stack in &stacks {
                 let services = objects::services(client, stack).await?;
-                text::findings::print(&Box::pin(project::left_by_removal(client, &services)).await);
+                text::findings::print(&project::left_by_removal(client, &services).await);
             }
-            Box::pin(remove::remove(client, &stacks, &wait)).await
+            remove::remove(client, &stacks, &wait).await
         }
         Command::Services { stack, listing } => {
             let mut filters = output::services(&listing.output.filter)?;

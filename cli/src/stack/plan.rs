@@ -193,7 +193,7 @@ pub(super) async fn check_each(client: &mut Client, plan: &StackPlan) -> Result<
         declared.chain(allocated).map(|port| (port.published_port, port.protocol)).collect();
 
     for service in &plan.services {
-        Box::pin(check(client, service, &freed)).await?;
+        check(client, service, &freed).await?;
     }
     Ok(())
 }

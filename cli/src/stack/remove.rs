@@ -47,7 +47,7 @@ pub(super) async fn remove(
     stacks: &[String],
     wait: &TaskWait,
 ) -> Result<(), Error> {
-    Box::pin(rights::check_removal(client, stacks)).await?;
+    rights::check_removal(client, stacks).await?;
 
     let mut removal = StackRemoval {
         empty_stacks: stacks.iter().map(String::as_str).collect(),

@@ -48,7 +48,7 @@ pub(super) async fn stage(
     }
 
     let mut report = Report::default();
-    let specs = Box::pin(write_inputs(client, stack, options, &mut report)).await;
+    let specs = write_inputs(client, stack, options, &mut report).await;
 
     report.findings.retain(is_shown);
     text::findings::print(&report.findings);
@@ -71,7 +71,7 @@ async fn write_inputs(
 
     let preparation =
         project::prepare(client, &mut stack, &running, &stored, options, &mut report.findings);
-    let prepared = Box::pin(preparation).await?;
+    let prepared = preparation.await?;
 
     let request = DeployStackRequest {
         ticket: stored.ticket,
@@ -81,5 +81,5 @@ async fn write_inputs(
     };
     let deployment =
         Deployment::new(&stack, options, request, &prepared.sent_folders.announcements, report);
-    Box::pin(deployment.stage(client)).await
+    deployment.stage(client).await
 }

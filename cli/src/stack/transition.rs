@@ -38,7 +38,7 @@ pub(super) async fn write(
         let written = client.control.update_service(request).await?.into_inner().service;
         Ok(Some(written.and_then(|written| written.spec_version).unwrap_or_default().index))
     };
-    Box::pin(retry_on_conflict(attempt)).await
+    retry_on_conflict(attempt).await
 }
 
 impl Transition {

@@ -119,7 +119,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::Exec(mut arguments) => {
             arguments.task = task_name::resolve(&mut client, &arguments.task).await?;
-            Box::pin(exec::run(client.channel, &arguments)).await?;
+            exec::run(client.channel, &arguments).await?;
         }
         Command::Explain { task, format } => {
             let task = task_name::resolve(&mut client, &task).await?;
@@ -133,7 +133,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             for task in &mut tasks {
                 *task = task_name::resolve(&mut client, task).await?;
             }
-            Box::pin(logs::of_tasks(&mut client, tasks, &flags)).await?;
+            logs::of_tasks(&mut client, tasks, &flags).await?;
         }
         Command::Remove { tasks } => {
             GuardedKind::Task.check_all(&mut client, &tasks).await?;

@@ -42,8 +42,8 @@ pub(super) async fn request(
 ) -> Result<BindVolumeRequest, Error> {
     Ok(BindVolumeRequest {
         name,
-        node_id: Box::pin(node_id(client, node)).await?,
-        from_node_id: Box::pin(node_id(client, from)).await?,
+        node_id: node_id(client, node).await?,
+        from_node_id: node_id(client, from).await?,
         ..Default::default()
     })
 }

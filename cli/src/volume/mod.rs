@@ -139,10 +139,10 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let answer = client.control.create_volume(CreateVolumeRequest { spec: Some(spec) });
             text::print_line(answer.await?.into_inner().volume.unwrap_or_default().id)
         }
-        Command::Export(flags) => Box::pin(archive::export(&mut client.await?, flags)).await,
-        Command::Import(flags) => Box::pin(archive::import(&mut client.await?, flags)).await,
-        Command::Move(flags) => Box::pin(moves::run(&mut client.await?, flags)).await,
-        Command::Restore(flags) => Box::pin(restore::run(flags, connection)).await,
+        Command::Export(flags) => archive::export(&mut client.await?, flags).await,
+        Command::Import(flags) => archive::import(&mut client.await?, flags).await,
+        Command::Move(flags) => moves::run(&mut client.await?, flags).await,
+        Command::Restore(flags) => restore::run(flags, connection).await,
         Command::Release { volume, node } => {
             let mut client = client.await?;
             let request = binding::request(&mut client, volume, node, None).await?;

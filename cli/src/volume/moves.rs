@@ -95,7 +95,7 @@ async fn cancelling_on_ctrl_c(
     tokio::select! {
         biased;
         _ = ctrl_c() => {}
-        result = Box::pin(work(&mut moves)) => return result,
+        result = work(&mut moves) => return result,
     }
 
     let Some(request) = moves.cancellation else {
@@ -216,7 +216,7 @@ impl MoveClient<'_> {
                 Err(status) => Err(status.into()),
             }
         };
-        Box::pin(call_leader(self.client, &may_continue(&name), follow)).await
+        call_leader(self.client, &may_continue(&name), follow).await
     }
 }
 
@@ -248,7 +248,7 @@ async fn cancel(client: &mut Client, request: CancelMoveRequest) -> Result<Strin
         }
         Err(status) => Err(Error::from(status)),
     };
-    Box::pin(call_leader(client, &may_continue(&request.name), call)).await
+    call_leader(client, &may_continue(&request.name), call).await
 }
 
 /// Repeats a call while no leader is reachable. Fails with `advice` after [`SILENCE_MAX`].
@@ -270,7 +270,7 @@ async fn call_leader<T>(
         sleep(RETRY_DELAY).await;
         if failure.is_cut {
             // If this fails, so does the next call.
-            within(POLL_TIMEOUT, Box::pin(client.reopen())).await.ok();
+            within(POLL_TIMEOUT, client.reopen()).await.ok();
         }
     }
 }
@@ -328,7 +328,7 @@ async fn can_follow_moves(client: &mut Client) -> Result<bool, Error> {
             Ok(_) => Ok(true),
         }
     };
-    Box::pin(call_leader(client, "try again later", probe)).await
+    call_leader(client, "try again later", probe).await
 }
 
 /// Describes the present step of a move, with the amount of data once some is sent.

@@ -97,7 +97,7 @@ async fn remove_unknown(node: &NodeEngine, known: &BTreeSet<TaskId>) -> Result<(
     let containers = remove_unknown_containers(node, is_known).await;
 
     if node.was_reachable.get() == Some(true) {
-        Box::pin(node.log_rotation.remove_leftover_probe()).await;
+        node.log_rotation.remove_leftover_probe().await;
     }
     containers.and(files).and(sockets)
 }

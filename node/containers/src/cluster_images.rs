@@ -94,7 +94,7 @@ async fn load_archive(
     let load = async |docker: Docker| {
         docker.import_image_stream(options, archive, None).map_ok(drop).try_collect().await
     };
-    Box::pin(engine.call(LOAD_TIMEOUT, load)).await
+    engine.call(LOAD_TIMEOUT, load).await
 }
 
 /// Removes a name of an image, and with its last name the image. A failure is only logged: the

@@ -107,7 +107,7 @@ impl LogRotation {
         let name = self.probe_name.clone();
         // This continues if the task's operation is cancelled, so that the probe is removed.
         let asked = actix_rt::spawn(async move {
-            let defaults = Box::pin(ask_defaults(&engine, &name, image)).await?;
+            let defaults = ask_defaults(&engine, &name, image).await?;
             let asked_at = Instant::now();
             *known = Some(KnownLogDefaults { defaults: defaults.clone(), pid, asked_at });
             Ok::<_, EngineError>(defaults)
@@ -136,7 +136,7 @@ async fn ask_defaults(
 
     // A daemon that was killed may have left its probe.
     remove_probe(engine, probe_name).await;
-    Box::pin(create_probe(engine, probe_name, image)).await?;
+    create_probe(engine, probe_name, image).await?;
 
     let target = format!("/containers/{probe_name}/json");
     let probe = read(engine, |docker| answers::get(docker, &target)).await;
@@ -163,7 +163,7 @@ async fn create_probe(
     let options = CreateContainerOptionsBuilder::new().name(name).build();
 
     let create = |docker: Docker| async move {
-        accepted(Box::pin(docker.create_container(Some(options), *body)).await)
+        accepted(docker.create_container(Some(options), *body).await)
     };
     match engine.call(CHANGE_TIMEOUT, create).await {
         // An earlier probe that is still there shows the options too.

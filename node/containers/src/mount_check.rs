@@ -59,7 +59,7 @@ pub async fn check_mounts(address: &EngineAddress, files: &[&Path]) -> Result<()
     let engine = Engine::new(address.clone());
     let name = format!("swarmd-check-{}", process::id());
 
-    let exit_code = Box::pin(run_container(&engine, &name, image, files)).await;
+    let exit_code = run_container(&engine, &name, image, files).await;
 
     // After a failure, the container may not exist.
     send(&engine, Method::DELETE, &format!("/containers/{name}?force=true")).await.ok();
@@ -90,13 +90,13 @@ async fn run_container(
         let progress = docker.create_image(Some(options), Some(archive), None);
         progress.map_ok(drop).try_collect::<()>().await
     };
-    Box::pin(engine.call(CALL_TIMEOUT, import)).await?;
+    engine.call(CALL_TIMEOUT, import).await?;
 
     let options = CreateContainerOptionsBuilder::new().name(name).build();
     let create = |docker: Docker| async move {
         answers::accepted(docker.create_container(Some(options), *body).await)
     };
-    Box::pin(engine.call(CALL_TIMEOUT, create)).await?;
+    engine.call(CALL_TIMEOUT, create).await?;
     send(engine, Method::POST, &format!("/containers/{name}/start")).await?;
 
     let target = format!("/containers/{name}/wait");

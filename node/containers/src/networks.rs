@@ -111,7 +111,7 @@ impl EngineNetworks {
         for network in wanted {
             let mut network = network.clone();
             if network.name == GATEWAY {
-                network.ipam = Box::pin(self.make_room_for_gateway(engine, outdated)).await?;
+                network.ipam = self.make_room_for_gateway(engine, outdated).await?;
             }
             create_if_missing(engine, node_id, &network).await?;
         }

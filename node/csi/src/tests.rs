@@ -171,9 +171,9 @@ async fn operate(plugin: &CsiPlugin, method: &str) -> Result<(), PluginError> {
         "ControllerPublishVolume" => ControllerRequest::Publish(Default::default()),
         "ControllerUnpublishVolume" => ControllerRequest::Unpublish(Default::default()),
         "NodeStageVolume" | "NodePublishVolume" => {
-            return Box::pin(plugin.publish(Default::default(), BTreeMap::new(), paths)).await;
+            return plugin.publish(Default::default(), BTreeMap::new(), paths).await;
         }
-        _ => return Box::pin(plugin.unpublish("made".into(), paths)).await,
+        _ => return plugin.unpublish("made".into(), paths).await,
     };
     plugin.call(request).await.map(drop)
 }

@@ -79,7 +79,7 @@ pub async fn run(flags: &Configuration) -> Result<()> {
         let has_engine = answer.is_ok();
         report("engine", engine(flags, answer));
         if has_engine {
-            report("container", Box::pin(container(flags)).await);
+            report("container", container(flags).await);
         }
         report("nft", nft());
         report("overlays", overlays());
@@ -89,7 +89,7 @@ pub async fn run(flags: &Configuration) -> Result<()> {
     ports(flags).into_iter().for_each(|finding| report("port", finding));
     report("clock", clock());
     if let Some(address) = &flags.join_addr {
-        report("manager", Box::pin(manager(address)).await);
+        report("manager", manager(address).await);
     }
     report("disk", disk(&flags.state_dir));
     ensure!(failures == 0, "this machine has failed {failures} of the checks");
@@ -142,7 +142,7 @@ async fn container(flags: &Configuration) -> Finding {
     let secret_file = create_in(&memory_folder())?;
     let files = [state_file.path(), secret_file.path()];
 
-    match Box::pin(check_mounts(&flags.engine_addr, &files)).await {
+    match check_mounts(&flags.engine_addr, &files).await {
         Ok(()) => Ok("a container reads files of the state directory, and secrets".to_owned()),
         Err(MountCheckError::Failed(text)) => Err(no_containers(
             flags,

@@ -145,7 +145,7 @@ struct LeaderAccess {
 impl LeaderAccess {
     /// Does the next chore, and stores its outcome. Fails only if that cannot be stored.
     async fn run(self, due: DueChores) -> Result<(), Error> {
-        let outcome = Box::pin(self.call_nodes(&due)).await;
+        let outcome = self.call_nodes(&due).await;
         let now = self.environment.clock.now();
 
         let stored = self.write(&due, move |tx, stack| {
@@ -183,7 +183,7 @@ impl LeaderAccess {
         }
         for renewal in &due.chores.renewals {
             if let Some(copy) = renewal.volumes.first() {
-                return Box::pin(self.renew(due, &renewal.service, copy)).await;
+                return self.renew(due, &renewal.service, copy).await;
             }
         }
 
@@ -191,7 +191,7 @@ impl LeaderAccess {
             let announcement =
                 CompareFolderRequest { overwrites: due.chores.is_preparing, ..folder.clone() };
             // A folder that has not arrived shows in the status of its task, and a permission expires by itself.
-            Box::pin(self.volume_calls(due).compare_folder(announcement)).await.ok();
+            self.volume_calls(due).compare_folder(announcement).await.ok();
         }
         Ok(ChoreOutcome::AllDone)
     }
@@ -217,7 +217,7 @@ impl LeaderAccess {
         // The binder soon ends a hold that an earlier leader has left. Any other hold fails the call below.
         self.wait_until(REPORT_TIMEOUT, |view| record(view, &copy.name).hold_id.is_empty()).await;
 
-        let message = Box::pin(self.volume_calls(due).empty(copy.clone())).await?;
+        let message = self.volume_calls(due).empty(copy.clone()).await?;
         let finding = FindingCode::VolumeRenewed.about(name, message);
         Ok(ChoreOutcome::Emptied(copy.clone().into(), finding))
     }

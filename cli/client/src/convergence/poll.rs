@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::TryFutureExt;
 use protocol::{
     swarm::{ObserveServiceRequest, conditions_client::ConditionsClient},
     wire::{
@@ -70,7 +71,7 @@ impl ServicePoller {
         &mut self,
         client: &mut Client,
     ) -> Result<Result<(ServiceSnapshot, ChangeSignal), String>, Error> {
-        match within(POLL_TIMEOUT, Box::pin(self.poll(client))).await {
+        match within(POLL_TIMEOUT, self.poll(client)).await {
             Ok(polled) => Ok(Ok(polled)),
             Err(error) => {
                 let Unreachable { why, is_cut } = unreachable(error)?;
@@ -97,10 +98,8 @@ impl ServicePoller {
         let request = ObserveServiceRequest { service_id: self.id.clone() };
         let mut leader = ConditionsClient::new(client.channel.clone())
             .max_decoding_message_size(ANSWER_BYTES_MAX);
-        let seen = match Box::pin(leader.observe_service(request)).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                Box::pin(self.assemble(client)).await?
-            }
+        let seen = match leader.observe_service(request).await {
+            Err(status) if status.code() == Code::Unimplemented => self.assemble(client).await?,
             observed => observed?.into_inner().into(),
         };
         Ok((seen, changed))
@@ -212,14 +211,18 @@ pub async fn lost(
 }
 
 /// Limits the time of a poll.
-pub async fn within<T>(
+///
+/// It is no `async fn`, whose future would have room for three copies of `poll`.
+pub fn within<T>(
     limit: Duration,
     poll: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    timeout(limit, poll).await.unwrap_or_else(|_| {
+) -> impl Future<Output = Result<T, Error>> {
+    let no_answer = move |_| {
         let why = format!("no answer within {} s", limit.as_secs());
         Err(Status::deadline_exceeded(why).into())
-    })
+    };
+
+    timeout(limit, Box::pin(poll)).unwrap_or_else(no_answer)
 }
 
 /// A poll without a response, which may be temporary.

@@ -31,7 +31,7 @@ type WatchedObjects = Vec<(&'static str, Option<By>)>;
 
 /// Whether the selected logs are complete. After an error, they count as incomplete.
 pub async fn has_ended(client: &mut Client, selector: &LogSelector) -> bool {
-    matches!(within(POLL_TIMEOUT, Box::pin(awaited(client, selector))).await, Ok(None))
+    matches!(within(POLL_TIMEOUT, awaited(client, selector)).await, Ok(None))
 }
 
 /// Waits until the selected logs are complete, and polls only after changes. The reader of the logs
@@ -39,7 +39,7 @@ pub async fn has_ended(client: &mut Client, selector: &LogSelector) -> bool {
 pub async fn wait_for_end(mut client: Client, selector: LogSelector) {
     loop {
         let start = Instant::now();
-        let polled = within(POLL_TIMEOUT, Box::pin(poll(&mut client, &selector))).await;
+        let polled = within(POLL_TIMEOUT, poll(&mut client, &selector)).await;
         sleep(POLL_INTERVAL.max(start.elapsed().min(POLL_TIMEOUT) * PAUSE_FACTOR)).await;
         match polled {
             // The pause lets the last lines arrive, and a manager replace the last task of a job.

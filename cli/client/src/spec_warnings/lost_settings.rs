@@ -78,14 +78,14 @@ impl Client {
         after: &[&S],
     ) -> Option<String> {
         let list = |request| list_nodes(self, request);
-        Box::pin(lost_setting(table, before, after, list)).await.unwrap_or_default()
+        lost_setting(table, before, after, list).await.unwrap_or_default()
     }
 }
 
 /// Fails if a manager would drop the options of routes, and so serve a restricted route to everyone. A leader of this
 /// release refuses that itself. It also fails if there are such options and the managers cannot be listed.
 pub async fn check_route_options(client: &Client, specs: &[&ServiceSpec]) -> Result<(), Error> {
-    Box::pin(check_route_options_with(specs, |request| list_nodes(client, request))).await
+    check_route_options_with(specs, |request| list_nodes(client, request)).await
 }
 
 async fn check_route_options_with<F: Future<Output = Result<Vec<Node>, Error>>>(

@@ -98,7 +98,7 @@ impl BackupJob<'_> {
             return Err(Error::usage("standard output is a terminal: name a file, or use a pipe"));
         }
 
-        let contents = Box::pin(self.write(Box::new(text::raw::strict_output()))).await?;
+        let contents = self.write(Box::new(text::raw::strict_output())).await?;
         text::report_line(format!("wrote {}", summary(&contents)));
         Ok(contents)
     }
@@ -113,7 +113,7 @@ impl BackupJob<'_> {
         }
 
         let file = file_beside(path).map_err(failed)?;
-        Box::pin(self.write(Box::new(file.reopen().map_err(failed)?))).await?;
+        self.write(Box::new(file.reopen().map_err(failed)?)).await?;
         file.as_file().sync_all().map_err(failed)?;
         let contents = self.verify(file.reopen().map_err(failed)?).await?;
 

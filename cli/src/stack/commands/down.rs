@@ -85,7 +85,7 @@ pub(super) async fn remove_stopped(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let tasks = project.tasks().await?;
     let has_ended = |service: &Service| {
         let replicas = replica_conditions(service, &tasks);
@@ -113,12 +113,8 @@ pub(super) async fn remove_stopped(
     if !flags.force {
         confirm_removal(&format!("Remove {}?", keys.join(", ")), "add --force").await?;
     }
-    Box::pin(run(
-        DownProject { services: ServiceKeys { keys }, ..Default::default() },
-        files,
-        connection,
-    ))
-    .await
+    run(DownProject { services: ServiceKeys { keys }, ..Default::default() }, files, connection)
+        .await
 }
 
 /// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`
@@ -129,7 +125,7 @@ pub(super) async fn run(
     connection: &Connection,
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.files);
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let mut findings = Vec::new();
     let stored = objects::stored_stack(&mut project.client, &project.name).await?;
     let record = stored.data.unwrap_or_default();
@@ -157,9 +153,9 @@ pub(super) async fn run(
             &record,
             &mut findings,
         );
-        volumes = Box::pin(search).await?;
+        volumes = search.await?;
     } else {
-        findings.extend(Box::pin(left_by_removal(&mut project.client, &removed)).await);
+        findings.extend(left_by_removal(&mut project.client, &removed).await);
     }
 
     text::findings::print_all(&findings);
@@ -168,7 +164,7 @@ pub(super) async fn run(
         volumes.confirm().await?;
     }
 
-    Box::pin(remove_in_turns(&mut project.client, vec![runs])).await?;
+    remove_in_turns(&mut project.client, vec![runs]).await?;
 
     // The task of a removed service vanishes, and so does the error of its hook.
     let has_hooks = |service| {
@@ -179,21 +175,21 @@ pub(super) async fn run(
     if flags.timeout.is_set() || removed.iter().any(has_hooks) {
         let mut running = removed.clone();
         running.retain(|service| !spec_of(service).is_stopped());
-        Box::pin(stop_services(&mut project, &files, running, flags.timeout.manner())).await?;
+        stop_services(&mut project, &files, running, flags.timeout.manner()).await?;
     }
 
-    let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;
+    let graph = DependencyGraph::read(&mut project, &files).await;
     let mut levels = graph.levels(removed);
     levels.reverse();
     if part.is_some() {
-        Box::pin(remove_in_turns(&mut project.client, levels)).await?;
+        remove_in_turns(&mut project.client, levels).await?;
     } else {
         let names = |level: &Vec<Service>| level.iter().map(|one| name(one).to_owned()).collect();
         let wait = TaskWait::InTurns(levels.iter().map(names).collect());
-        Box::pin(remove(&mut project.client, &[project.name], &wait)).await?;
+        remove(&mut project.client, &[project.name], &wait).await?;
     }
 
-    Box::pin(volumes.delete(&project.client)).await?;
+    volumes.delete(&project.client).await?;
     images.as_ref().map_or(Ok(()), remove_local_images)
 }
 
@@ -231,7 +227,7 @@ async fn remove_in_turns(client: &mut Client, groups: Vec<Vec<Service>>) -> Resu
     GuardedKind::Service.check_all(client, &ids).await?;
 
     for group in groups {
-        Box::pin(remove_some(client, group)).await?;
+        remove_some(client, group).await?;
     }
     Ok(())
 }

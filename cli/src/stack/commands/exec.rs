@@ -106,8 +106,8 @@ pub(super) async fn exec(
         return Err(Error::usage("command missing: use SERVICE COMMAND"));
     }
 
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
-    let task = Box::pin(running_task(&mut project, &key, flags.index)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
+    let task = running_task(&mut project, &key, flags.index).await?;
 
     flags.settings.env = files.with_values(&flags.settings.env);
     if flags.settings != CommandSettings::default() {
@@ -117,7 +117,7 @@ pub(super) async fn exec(
     let streams = flags.streams.flags();
     let arguments =
         ExecArguments { streams, settings: flags.settings, task: task.id.clone(), command };
-    Box::pin(exec::run(project.client.channel, &arguments)).await
+    exec::run(project.client.channel, &arguments).await
 }
 
 /// Returns a task of a service, or else that of one of its runs. A run has no `slot`.
@@ -127,9 +127,7 @@ pub(super) async fn running_task(
     slot: Option<u64>,
 ) -> Result<Task, Error> {
     let service = [project.service(key)?.clone()];
-    timeout(FIRST_TASK_TIMEOUT, Box::pin(await_first_task(project, &service[0])))
-        .await
-        .unwrap_or(Ok(()))?;
+    timeout(FIRST_TASK_TIMEOUT, await_first_task(project, &service[0])).await.unwrap_or(Ok(()))?;
 
     let mut tasks = started_tasks(&mut project.client, &service).await?;
     if tasks.is_empty() && slot.is_none() {

@@ -137,7 +137,7 @@ pub(super) async fn build(
     let client = &mut connection.open().await?;
     let pusher = Pusher::new(client, flags.selection.quiet).await?;
     let mut images = ProjectImages::new(client, &pusher, false);
-    Box::pin(images.build(&mut stack, BuildOutput::Always)).await?;
+    images.build(&mut stack, BuildOutput::Always).await?;
 
     if !flags.build_arg.is_empty() {
         let finding =
@@ -211,8 +211,7 @@ pub(super) async fn build_for_run(
 
     let is_quiet = true;
     let pusher = Pusher::new(client, is_quiet).await?;
-    Box::pin(ProjectImages::new(client, &pusher, false).build(&mut stack, BuildOutput::Always))
-        .await?;
+    ProjectImages::new(client, &pusher, false).build(&mut stack, BuildOutput::Always).await?;
     Ok(image(stack.services[0].spec.task.as_ref()).to_owned())
 }
 

@@ -151,7 +151,7 @@ pub(super) async fn images(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let project = DeployedProject::open(&files, connection).await?;
 
     let mut rows = Vec::new();
     for service in &project.selected(&flags.services.keys)? {
@@ -173,7 +173,7 @@ pub(super) async fn volumes(
     connection: &Connection,
 ) -> Result<(), Error> {
     let keys = &flags.services.keys;
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let services = project.selected(keys)?;
 
     let client = &mut project.client;
@@ -215,7 +215,7 @@ pub(super) async fn stats(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     loop {
         let mut rows = Vec::new();
         for service_id in project.service_ids(&flags.list.services.keys)? {
@@ -269,8 +269,8 @@ pub(super) async fn port(
     connection: &Connection,
 ) -> Result<(), Error> {
     let ShowPort { service, port, index, protocol } = flags;
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
-    let task = Box::pin(running_task(&mut project, &service, index)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
+    let task = running_task(&mut project, &service, index).await?;
 
     let is_meant = |published: &&PortConfig| {
         published.target_port == u32::from(port)

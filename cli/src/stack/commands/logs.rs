@@ -34,7 +34,7 @@ pub(super) async fn run(
     connection: &Connection,
 ) -> Result<(), Error> {
     let ProjectLogs { services: ServiceKeys { mut keys }, index, mut flags } = command;
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
 
     // Here `-n` is short for --no-resolve, and Compose's `-n 20` leaves the number among the services.
     if connection.no_resolve
@@ -49,19 +49,15 @@ pub(super) async fn run(
     if services.is_empty() {
         return Ok(());
     }
-    let Some(slot) = index else { return Box::pin(print_services(project, &keys, &flags)).await };
+    let Some(slot) = index else { return print_services(project, &keys, &flags).await };
 
     let mut tasks = objects::tasks(&mut project.client, &services).await?;
     tasks.retain(|task| task.slot == slot);
     if tasks.is_empty() {
         return Err(Error::Failed(format!("no replica has the number {slot}: see `swarmctl ps`")));
     }
-    Box::pin(logs::of_tasks(
-        &mut project.client,
-        tasks.into_iter().map(|task| task.id).collect(),
-        &flags,
-    ))
-    .await
+    logs::of_tasks(&mut project.client, tasks.into_iter().map(|task| task.id).collect(), &flags)
+        .await
 }
 
 /// Prints the logs of the selected services until they have all ended, including services that appear meanwhile.
@@ -71,7 +67,7 @@ async fn print_services(
     flags: &LogFlags,
 ) -> Result<(), Error> {
     let print = async |mut client: Client, ids: Vec<String>| {
-        Box::pin(logs::of_services(&mut client, &ids, flags)).await
+        logs::of_services(&mut client, &ids, flags).await
     };
 
     let mut shown = BTreeSet::new();
@@ -97,7 +93,7 @@ async fn print_services(
                 Some(outcome) => outcome?,
                 None => return Ok(()),
             },
-            () = Box::pin(discovery), if flags.follow => {}
+            () = discovery, if flags.follow => {}
         }
     }
 }

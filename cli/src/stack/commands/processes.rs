@@ -21,7 +21,7 @@ pub(crate) async fn list_processes(
     files: &ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let mut project = Box::pin(DeployedProject::open(files, connection)).await?;
+    let mut project = DeployedProject::open(files, connection).await?;
     let services = project.selected(keys)?;
     let tasks = started_tasks(&mut project.client, &services).await?;
     check_nodes(&mut project.client, &tasks).await?;

@@ -81,7 +81,7 @@ pub(super) async fn run(
         flags.status.push(ContainerStatus::from_str(&value, false).map_err(unknown)?);
     }
 
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let mut services = project.selected(&flags.selected.keys)?;
     if flags.orphans == Some(false) {
         services.retain(|service| project.defined_keys.contains(project.key_of(service)));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::LocalBoxFuture, stream};
 use protocol::{
     finding::FindingCode,
     swarm::{StopManner, exec_start::Operation},
@@ -43,7 +43,7 @@ pub(super) async fn with_manner(
     mut client: Client,
     services: &[Service],
     manner: StopManner,
-    work: impl Future<Output = Result<(), Error>>,
+    work: LocalBoxFuture<'_, Result<(), Error>>,
 ) -> Result<(), Error> {
     if manner == StopManner::default() {
         return work.await;

@@ -164,23 +164,23 @@ pub(super) async fn run(
     flags.complete_options(&stack, &files);
 
     if flags.no_start {
-        Box::pin(flags.stop_in_advance(&mut stack, &files, connection)).await?;
+        flags.stop_in_advance(&mut stack, &files, connection).await?;
     } else if flags.no_recreate {
-        Box::pin(flags.start_deployed(&mut stack, &files, connection)).await?;
+        flags.start_deployed(&mut stack, &files, connection).await?;
     }
 
     let is_real = !flags.options.manner.dry_run;
     let removes_runs = is_real && flags.options.prune == Some(true);
     let deployment = Box::pin(deploy_stack(stack, flags.options, connection));
     if is_real && flags.timeout.is_set() {
-        let project = Box::pin(DeployedProject::open(&files, connection)).await?;
+        let project = DeployedProject::open(&files, connection).await?;
         with_manner(project.client, &project.services, flags.timeout.manner(), deployment).await?;
     } else {
         deployment.await?;
     }
 
     if removes_runs {
-        let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+        let mut project = DeployedProject::open(&files, connection).await?;
         project.remove_ended_runs(&project.services.clone()).await?;
     }
     Ok(())
@@ -243,7 +243,7 @@ impl UpProject {
         files: &ProjectFiles,
         connection: &Connection,
     ) -> Result<(), Error> {
-        let mut project = Box::pin(DeployedProject::open(files, connection)).await?;
+        let mut project = DeployedProject::open(files, connection).await?;
         if !project.has_recent_managers().await? {
             return Err(Error::Failed(
                 "this needs swarmd 0.5.0 on all managers: upgrade them, or use `swarmctl up`"
@@ -283,7 +283,7 @@ impl UpProject {
         files: &ProjectFiles,
         connection: &Connection,
     ) -> Result<(), Error> {
-        let mut project = Box::pin(DeployedProject::open(files, connection)).await?;
+        let mut project = DeployedProject::open(files, connection).await?;
         let find =
             |name: &str| project.named(name).filter(|deployed| !spec_of(deployed).is_placeholder());
 
@@ -299,7 +299,7 @@ impl UpProject {
         }
         stack.retain(|service| find(service.owner_name()).is_none());
 
-        let graph = Box::pin(DependencyGraph::read(&mut project, files)).await;
-        Box::pin(start.run(&mut project, &graph, deployed)).await
+        let graph = DependencyGraph::read(&mut project, files).await;
+        start.run(&mut project, &graph, deployed).await
     }
 }

@@ -45,17 +45,17 @@ pub(super) async fn run(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
 
     let mut awaited = Vec::new();
     for key in &flags.keys {
         let service = project.service(key)?.clone();
-        awaited.extend(Box::pin(tasks_to_await(&mut project.client, service)).await?);
+        awaited.extend(tasks_to_await(&mut project.client, service).await?);
     }
 
     let mut failure = None;
     for task in &awaited {
-        let code = Box::pin(await_exit(&mut project.client, task)).await?;
+        let code = await_exit(&mut project.client, task).await?;
         text::print_line(format!(
             "Task {} of {} has exited with {code}",
             task.id,
@@ -67,7 +67,7 @@ pub(super) async fn run(
     }
 
     if flags.down_project {
-        Box::pin(down::run(DownProject::default(), files, connection)).await?;
+        down::run(DownProject::default(), files, connection).await?;
     }
     failure.map_or(Ok(()), |code| process::exit(code))
 }

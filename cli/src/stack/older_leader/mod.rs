@@ -44,7 +44,7 @@ pub(super) async fn plan(
     let specs = client.service_specs().await?;
     let listed = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
 
-    let mut cluster = Box::pin(stack_snapshot(client, &request)).await?;
+    let mut cluster = stack_snapshot(client, &request).await?;
     cluster.executor = executor(&listed);
     cluster.mounted_files = checksums::load(&request.name);
     cluster.unix_nanos = unix_nanos(&text::now());

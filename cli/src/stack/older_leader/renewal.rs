@@ -65,11 +65,11 @@ impl OwnRenewals {
         let import =
             permissions::call("/swarm.v1.VolumeData/ImportVolume", &ImportVolumeRequest::default());
         permissions::check(client, &[import]).await?;
-        Box::pin(self.stop_services(client, stack)).await?;
+        self.stop_services(client, stack).await?;
 
         let advice = "the services that use the volume are stopped: run `swarmctl up` again";
         for copy in self.copies.drain(..) {
-            let emptied = Box::pin(empty(client, copy)).await;
+            let emptied = empty(client, copy).await;
             let message = emptied.map_err(|error| Error::Failed(format!("{error}; {advice}")))?;
             findings.push(FindingCode::VolumeRenewed.general(message));
         }
@@ -91,7 +91,7 @@ impl OwnRenewals {
             Ok(())
         };
         for service in &services {
-            Box::pin(transition::write(client, service, stop)).await?;
+            transition::write(client, service, stop).await?;
         }
         await_stopped(client, &services).await
     }

@@ -84,7 +84,7 @@ impl<'p> ProjectImages<'p> {
 
         // Later steps must still know which services have a build.
         let skipped = Vec::from_iter(stack.builds.extract_if(.., is_skipped));
-        Box::pin(self.build(stack, output)).await?;
+        self.build(stack, output).await?;
         stack.builds.extend(skipped);
         Ok(())
     }
@@ -107,11 +107,11 @@ impl<'p> ProjectImages<'p> {
             let name = stored_name(&build.image);
             let platform = self.platform(spec);
 
-            let built = Box::pin(self.build_or_reuse(builder, build, &platform, output)).await;
+            let built = self.build_or_reuse(builder, build, &platform, output).await;
             let local_id = built.map_err(|error| place.diagnostic(error))?;
             let pushed =
                 self.push_local(builder, name.name.clone(), local_id.clone(), platform.clone());
-            let stored = Box::pin(pushed).await.map_err(|error| place.diagnostic(error))?;
+            let stored = pushed.await.map_err(|error| place.diagnostic(error))?;
 
             self.assign(&stored, spec);
             self.built
@@ -219,7 +219,7 @@ impl<'p> ProjectImages<'p> {
             Some(_) | None => {}
         }
 
-        let stored = Box::pin(self.export_unless_known(builder, name, id, platform)).await?;
+        let stored = self.export_unless_known(builder, name, id, platform).await?;
         self.pushed.insert(key, stored.clone());
         Ok(stored)
     }
@@ -284,7 +284,7 @@ impl<'p> ProjectImages<'p> {
     /// Stores an archive. In a dry run, a new image has the digest of its configuration.
     async fn push(&mut self, name: String, archive: &ImageArchive) -> Result<StoredImage, Error> {
         if !self.is_dry {
-            return Box::pin(self.pusher.push(self.client, &name, None, archive)).await;
+            return self.pusher.push(self.client, &name, None, archive).await;
         }
 
         let digest = archive.config_digest().to_owned();

@@ -13,7 +13,7 @@ pub(crate) async fn check_served(
     client: &mut Client,
     services: &BTreeSet<String>,
 ) -> Result<(), Error> {
-    let answer = within(CHECK_TIMEOUT, Box::pin(client.until_answered(all_routes))).await;
+    let answer = within(CHECK_TIMEOUT, client.until_answered(all_routes)).await;
     let overview = answer.map_err(|error| {
         Error::Failed(format!(
             "the project is deployed, but its certificates could not be checked: {error}; see \

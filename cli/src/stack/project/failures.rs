@@ -65,7 +65,7 @@ pub(crate) async fn examine_tasks(
             continue;
         }
 
-        let Ok(lines) = Box::pin(logs::last_lines(client, &task.id, LINES_MAX)).await else {
+        let Ok(lines) = logs::last_lines(client, &task.id, LINES_MAX).await else {
             continue;
         };
         finding.details = lines;

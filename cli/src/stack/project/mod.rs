@@ -95,10 +95,10 @@ pub(super) async fn prepare(
     findings: &mut Vec<Finding>,
 ) -> Result<PreparedProject, Error> {
     let Some(folder) = stack.project_folder.clone() else {
-        return Box::pin(prepare_plain_stack(client, stack, running, options, findings)).await;
+        return prepare_plain_stack(client, stack, running, options, findings).await;
     };
 
-    Box::pin(external_volumes::check(client, stack, findings)).await?;
+    external_volumes::check(client, stack, findings).await?;
     let pusher = Pusher::new(client, options.manner.quiet).await?;
     let tasks = objects::tasks(client, running).await?;
     let deployed = Deployed { services: running, tasks: &tasks };
@@ -108,22 +108,22 @@ pub(super) async fn prepare(
     let mut local = LocalData::examine(client, &folder, &mut places, options);
     let planning =
         plan_mounts(client, stack, deployed, &pusher.nodes, &places, &options.mounts, findings);
-    let mut plan = Box::pin(planning).await?;
+    let mut plan = planning.await?;
     local.check(stack, &mut plan.places, findings)?;
 
     let mut sent_folders = SentFolders::new(&plan, options)?;
 
-    findings.extend(Box::pin(settle_orders(client, stack, running)).await);
+    findings.extend(settle_orders(client, stack, running).await);
 
     if !stack.builds.is_empty() || !plan.fills.is_empty() {
-        Box::pin(rights::check_before_push(client, stack, running)).await?;
+        rights::check_before_push(client, stack, running).await?;
     }
 
     let mut images = ProjectImages::new(client, &pusher, options.manner.dry_run);
-    Box::pin(images.build_as_asked(stack, running, options)).await?;
+    images.build_as_asked(stack, running, options).await?;
     Box::pin(images.find_named(stack, deployed, options)).await?;
     Box::pin(images.find_mounted(stack, running, options.image_resolution())).await?;
-    Box::pin(sent_folders.send(&mut images, stack, &plan, running)).await?;
+    sent_folders.send(&mut images, stack, &plan, running).await?;
     if options.is_for_run {
         let runs = objects::runs_of(images.client, running).await?;
         sent_folders
@@ -135,7 +135,7 @@ pub(super) async fn prepare(
     for stored in &images.used {
         image_volumes.add_image(stored);
     }
-    Box::pin(image_volumes.plan(client, stack, running)).await?;
+    image_volumes.plan(client, stack, running).await?;
 
     findings.append(&mut image_volumes.findings);
 
@@ -147,7 +147,7 @@ pub(super) async fn prepare(
         sent_folders: &sent_folders,
         image_volumes: &image_volumes,
     };
-    let mut facts = Box::pin(sources.collect(client, findings)).await?;
+    let mut facts = sources.collect(client, findings).await?;
     let data = local.into_facts(stack, stored.data.as_deref(), options);
     facts.data = Some(Box::new(DataFacts { images: image_volumes.known_paths(stack), ..data }));
 
@@ -166,8 +166,8 @@ async fn prepare_plain_stack(
     if *send_files || *reset_mounts || !overwrite.is_empty() {
         return Err(Error::usage("--send-files, --reset-mounts and --overwrite need --compose"));
     }
-    findings.extend(Box::pin(settle_orders(client, stack, running)).await);
-    Box::pin(external_volumes::search(client, stack, findings)).await;
+    findings.extend(settle_orders(client, stack, running).await);
+    external_volumes::search(client, stack, findings).await;
     Ok(PreparedProject { facts: facts::of_command(stack), ..Default::default() })
 }
 

@@ -94,7 +94,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
             html! { p { (outdated()?) " with the old spec will be replaced." } }
         }
         ServiceAction::Update(spec, rollback) => {
-            Box::pin(plan_update(&visit, &service, *spec, rollback)).await?
+            plan_update(&visit, &service, *spec, rollback).await?
         }
     };
 
@@ -198,7 +198,7 @@ pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
                 spec: Some(*spec),
                 rollback: rollback.into(),
             };
-            let response = Box::pin(client.control.update_service(request)).await?.into_inner();
+            let response = client.control.update_service(request).await?.into_inner();
             if visit.action == "restore"
                 && let Some(restored) = &response.service
             {

@@ -55,7 +55,7 @@ pub(super) async fn follow(
         tokio::select! {
             biased;
             _ = clients.changed() => {}
-            _ = Box::pin(record(&managers, &mut position, &mut detector, &timeline)) => {}
+            _ = record(&managers, &mut position, &mut detector, &timeline) => {}
         }
         sleep(REFRESH_INTERVAL).await;
     }

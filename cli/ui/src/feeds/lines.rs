@@ -49,7 +49,7 @@ impl TaskLines {
 
     /// Returns the matching lines among the next messages, or `None` at the end of the logs.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<TaskLine>>, Error> {
-        let Some(messages) = Box::pin(self.reader.next(&mut self.client)).await? else {
+        let Some(messages) = self.reader.next(&mut self.client).await? else {
             return Ok(None);
         };
 

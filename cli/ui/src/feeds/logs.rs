@@ -112,7 +112,7 @@ pub(super) async fn follow(
         let outcome = tokio::select! {
             biased;
             _ = clients.changed() => Ok(()),
-            outcome = Box::pin(read(client, &filter, &publisher)) => outcome,
+            outcome = read(client, &filter, &publisher) => outcome,
         };
 
         if let Err(error) = outcome {

@@ -233,7 +233,7 @@ pub(crate) async fn in_time<T>(
     call: impl Future<Output = Result<T, impl Into<Error>>>,
 ) -> Result<T, Error> {
     let late = |_| Error::Connection(format!("no answer from the manager within {CALL_TIMEOUT:?}"));
-    timeout(CALL_TIMEOUT, Box::pin(call)).await.map_err(late)?.map_err(Into::into)
+    timeout(CALL_TIMEOUT, call).await.map_err(late)?.map_err(Into::into)
 }
 
 /// Waits before work is repeated. Slow work is repeated less often, so that it leaves a manager time for others.

@@ -48,7 +48,7 @@ impl TaskContainer {
         networks: Option<NetworkGuard>,
     ) -> Result<(), EngineError> {
         let mut body = Box::new(plan.body.clone());
-        Box::pin(self.node.log_rotation.apply(&mut body)).await?;
+        self.node.log_rotation.apply(&mut body).await?;
 
         let options = CreateContainerOptionsBuilder::new().name(&plan.name).build();
         let created_id = self.created_id.clone();

@@ -20,7 +20,7 @@ impl TaskContainer {
     /// Engines 28.2 to 29.1.1 with the containerd store can omit `Config` when an image is inspected. The new
     /// container shows the volumes all the same, and is then created once more.
     pub(crate) async fn prepare(&self) -> Result<(), ExecutorError> {
-        let prepared = Box::pin(self.prepare_container(&[])).await;
+        let prepared = self.prepare_container(&[]).await;
         let exists = matches!(prepared, Ok(()) | Err(ExecutorError::AlreadyPrepared));
         if !exists || !self.task.instructions().keeps_image_volumes() {
             return prepared;
@@ -35,7 +35,7 @@ impl TaskContainer {
 
         self.observed.take();
         container.remove(&self.node.engine).await?;
-        Box::pin(self.prepare_container(&declared.paths)).await
+        self.prepare_container(&declared.paths).await
     }
 
     /// Returns the status of the container. Only the tasks of Compose projects report the volumes of their image,

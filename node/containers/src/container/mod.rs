@@ -149,7 +149,7 @@ impl TaskContainer {
     pub(super) async fn pull(&self) -> Result<(), ExecutorError> {
         let plan = self.plan(&self.overlays().routers_for_pull().await?).await?;
         self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
-        Box::pin(self.mounted_images()).await?;
+        self.mounted_images().await?;
         self.is_pulled.set(true);
         Ok(())
     }
@@ -162,13 +162,13 @@ impl TaskContainer {
             ));
         }
 
-        Box::pin(self.finish_announced_stop()).await?;
+        self.finish_announced_stop().await?;
 
         self.shown.replace(Some(String::new()));
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if container.phase == ContainerPhase::Created {
-            Box::pin(stray_writers::check(&self.node, &self.task)).await?;
+            stray_writers::check(&self.node, &self.task).await?;
 
             let routers = self.overlays().routers(Some(&container)).await?;
             let mut plan = self.plan(&routers).await?;
@@ -176,14 +176,14 @@ impl TaskContainer {
 
             // A reboot deletes the files.
             self.write_files(&plan).await?;
-            Box::pin(self.hand_over_private_files(&container, &plan)).await?;
-            Box::pin(self.update_sent_folders()).await?;
-            Box::pin(self.provide_parts(&mut plan)).await?;
-            Box::pin(self.hand_over_new_folders(&container)).await?;
-            Box::pin(self.claim_name(&container)).await;
-            Box::pin(self.write_hosts(&id, &plan.body)).await?;
+            self.hand_over_private_files(&container, &plan).await?;
+            self.update_sent_folders().await?;
+            self.provide_parts(&mut plan).await?;
+            self.hand_over_new_folders(&container).await?;
+            self.claim_name(&container).await;
+            self.write_hosts(&id, &plan.body).await?;
             self.overlays().set_name_sources(None).await;
-            Box::pin(self.plan_early_checks(&container)).await;
+            self.plan_early_checks(&container).await;
 
             let networks = self.join_networks(&id, &plan).await?;
             self.send_start(id, networks).await?;
@@ -192,7 +192,7 @@ impl TaskContainer {
         if !self.task.networks.is_empty() {
             self.overlays().complete(&self.look().await?.ok_or_else(destroyed)?).await?;
         }
-        Box::pin(self.run_post_start()).await?;
+        self.run_post_start().await?;
         self.listener_search.during(self.follow(true)).await?;
 
         self.resume_traffic();
@@ -202,7 +202,7 @@ impl TaskContainer {
     /// Waits for the end of the container, or for a manual change that the task's status must show.
     /// While the engine is unreachable, the container may run.
     async fn wait_on_engine(&self) -> Result<(), ExecutorError> {
-        self.end_on_failure(Box::pin(self.finish_announced_stop()).await)?;
+        self.end_on_failure(self.finish_announced_stop().await)?;
 
         loop {
             match self.listener_search.during(self.follow(false)).await {
@@ -302,9 +302,9 @@ impl TaskContainer {
         let plan = container_plan(&self.task, &node, self.node.engine.version().await?, routers);
         let mut plan = plan.map_err(|error| ExecutorError::Failed(error.to_string()))?;
         pass_block_volumes(&self.task, &mut plan.body, self.confinement()).await?;
-        Box::pin(cdi::pass_devices(&self.node.engine, &self.task, &mut plan.body)).await?;
+        cdi::pass_devices(&self.node.engine, &self.task, &mut plan.body).await?;
         self.api_socket.substitute(&mut plan.body)?;
-        Box::pin(self.open_streams(&mut plan.body)).await?;
+        self.open_streams(&mut plan.body).await?;
         Ok(plan)
     }
 
@@ -313,7 +313,7 @@ impl TaskContainer {
         let known = self.confinement.borrow().clone();
         let confinement = match known {
             Some(confinement) => confinement,
-            None => Box::pin(Confinement::ask(&self.node.engine)).await?,
+            None => Confinement::ask(&self.node.engine).await?,
         };
         self.confinement.replace(Some(confinement.clone()));
         Ok(confinement)

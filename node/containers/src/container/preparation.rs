@@ -66,8 +66,8 @@ impl TaskContainer {
                 |docker: Docker| async move { accepted(docker.create_volume(volume).await) };
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
-        Box::pin(self.create_mount_sources(&plan)).await?;
-        Box::pin(self.create_project_volumes()).await?;
+        self.create_mount_sources(&plan).await?;
+        self.create_project_volumes().await?;
 
         let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
             // The engine may have another network with the name or the subnet of the ingress network.
@@ -80,12 +80,12 @@ impl TaskContainer {
             ensured => ensured?,
         };
 
-        Box::pin(self.mount_own_files(&mut plan)).await?;
-        Box::pin(self.name_image_volumes(&mut plan, volume_paths)).await?;
-        Box::pin(self.label_bind_mounts(&mut plan)).await?;
-        Box::pin(self.provide_parts(&mut plan)).await?;
-        Box::pin(self.mount_images(&mut plan)).await?;
-        Box::pin(self.share_network(&mut plan)).await?;
+        self.mount_own_files(&mut plan).await?;
+        self.name_image_volumes(&mut plan, volume_paths).await?;
+        self.label_bind_mounts(&mut plan).await?;
+        self.provide_parts(&mut plan).await?;
+        self.mount_images(&mut plan).await?;
+        self.share_network(&mut plan).await?;
 
         let created = self.create(&plan, networks).await;
         if created.as_ref().is_err_and(EngineError::is_not_found) {

@@ -64,7 +64,7 @@ impl TaskContainer {
             self.is_drained.set(true);
         }
 
-        Box::pin(self.run_pre_stop()).await
+        self.run_pre_stop().await
     }
 
     /// Stops the container. No failure is final, because the container would run on.

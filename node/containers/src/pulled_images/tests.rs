@@ -17,7 +17,7 @@ async fn pull(pulled: &PulledImages, fake: &FakeEngine, image: &str) {
         fake.add_image(image);
         Ok(())
     };
-    Box::pin(pulled.record_pull(&Engine::new(fake.address()), image, request)).await.unwrap();
+    pulled.record_pull(&Engine::new(fake.address()), image, request).await.unwrap();
 }
 
 /// Pulls an image for a task, whose ID is the name of the image.
@@ -62,7 +62,7 @@ async fn collect_at(
     level: impl Fn() -> SpaceLevel,
 ) -> Vec<String> {
     sleep(REMOVAL_DELAY).await;
-    Box::pin(collect(pulled, &Engine::new(fake.address()), async || level())).await.unwrap();
+    collect(pulled, &Engine::new(fake.address()), async || level()).await.unwrap();
     removed(fake)
 }
 

@@ -17,7 +17,7 @@ async fn pull_unused_image(node: &DockerNode) {
         Ok(())
     };
     let shared = &node.executor.node;
-    Box::pin(shared.images.pulled.record_pull(&shared.engine, "web:1", request)).await.unwrap();
+    shared.images.pulled.record_pull(&shared.engine, "web:1", request).await.unwrap();
 }
 
 /// Runs the collector for two minutes, then `meanwhile`, and then fails a pull for lack of space. Returns how many

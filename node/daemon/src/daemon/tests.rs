@@ -111,7 +111,7 @@ async fn start(words: &[&str]) -> (Daemon, Reached) {
     command.push("--election-tick=30".into());
     command.extend(words.iter().map(std::ffi::OsString::from));
     let configuration = Configuration::try_parse_from(command).expect("a configuration");
-    let daemon = Box::pin(Daemon::start(&configuration)).await.expect("it starts");
+    let daemon = Daemon::start(&configuration).await.expect("it starts");
     let addresses = fs::read(state.join("addresses.json")).expect("where it listens");
     let addresses: serde_json::Value = serde_json::from_slice(&addresses).expect("JSON");
     let reached = Reached {

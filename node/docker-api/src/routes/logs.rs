@@ -133,7 +133,7 @@ fn logs(
     let reader = (LogReader::new(selector, options(call)?), LogCalls(calls.clone()));
     let parts = stream::unfold(Some(reader), move |reader| async move {
         let ((mut reader, mut source), mut out) = (reader?, Vec::new());
-        let error = match Box::pin(reader.next(&mut source)).await {
+        let error = match reader.next(&mut source).await {
             Ok(Some(lines)) => {
                 lines.iter().for_each(|line| format.line(line, &mut out));
                 // A frame with a warning would end the client that follows the other tasks.

@@ -27,6 +27,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, value_parser};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{TryStreamExt, stream};
 use node_os::clock::SystemClock;
 use node_transport::join::{self, JoinConfig};
@@ -126,12 +127,12 @@ pub async fn run(options: Options, shutdown: impl Future<Output = ()> + Send) ->
     let measured = tokio::select! {
         biased;
         () = shutdown => Err(anyhow::anyhow!("ended before everything was measured, as asked")),
-        measured = Box::pin(bench.measure()) => measured,
+        measured = bench.measure() => measured,
     };
     if bench.options.keep {
         return measured;
     }
-    let cleared = Box::pin(bench.clear()).await;
+    let cleared = bench.clear().await;
     measured.and(cleared)
 }
 
@@ -220,7 +221,7 @@ impl Bench {
         if singles > 0 {
             let cost = CpuUsageSample::begin(self.run, &self.pids);
             for single in 1..=usize::try_from(singles)? {
-                Box::pin(self.create(MANY + single, 1)).await?;
+                self.create(MANY + single, 1).await?;
             }
             say(&cost.end().text(&format!("{singles} tasks, one after the other")));
             say(&report::times(&self.record, &self.of(|service| service != MANY)));
@@ -228,7 +229,7 @@ impl Bench {
         if tasks > 0 {
             self.record.reset_heartbeats();
             let cost = CpuUsageSample::begin(self.run, &self.pids);
-            Box::pin(self.create(MANY, tasks)).await?;
+            self.create(MANY, tasks).await?;
             say(&cost.end().text(&format!("{tasks} tasks at once")));
             say(&report::times(&self.record, &self.of(|service| service == MANY)));
             say(&report::heartbeats(&self.record));
@@ -238,10 +239,10 @@ impl Bench {
         say(&report::heartbeats(&self.record));
         let Options { rolling_update, update_parallelism, .. } = self.options;
         if rolling_update > 0 {
-            Box::pin(self.measure_rolling_update(rolling_update, update_parallelism)).await?;
+            self.measure_rolling_update(rolling_update, update_parallelism).await?;
         }
         let mut cluster = self.cluster.clone();
-        let nodes = self.during(cluster.nodes()).await?;
+        let nodes = self.during(Box::pin(cluster.nodes())).await?;
         let own = nodes.iter().filter(|node| self.record.nodes.contains(&node.id));
         let away = own.filter(|node| !is_ready(node)).count();
         say(&format!("  nodes of agents that the cluster takes for lost: {away}\n"));
@@ -273,7 +274,7 @@ impl Bench {
     /// Counts events for some time.
     async fn rest(&mut self, how_long: Duration) -> PhaseReport {
         let cost = CpuUsageSample::begin(self.run, &self.pids);
-        self.during(sleep(how_long)).await;
+        self.during(Box::pin(sleep(how_long))).await;
         cost.end()
     }
 
@@ -287,7 +288,7 @@ impl Bench {
     }
 
     /// Counts events while `what` runs.
-    async fn during<T>(&mut self, what: impl Future<Output = T>) -> T {
+    async fn during<T>(&mut self, what: LocalBoxFuture<'_, T>) -> T {
         let (heard, record) = (&mut self.heard, &mut self.record);
         let counted = async {
             while let Some(event) = heard.recv().await {
@@ -344,7 +345,7 @@ impl Bench {
         let removals = nodes.into_iter().map(|node| Ok(self.cluster.clone().remove(node)));
         let removed = stream::iter(removals).try_buffer_unordered(REMOVALS_IN_PARALLEL_MAX);
         let removed = removed.try_for_each(|()| ready(Ok(())));
-        Box::pin(removed).await.and(cleared)
+        removed.await.and(cleared)
     }
 }
 

@@ -98,7 +98,7 @@ pub async fn run(
     let result = tokio::select! {
         biased;
         () = at_once => Err(anyhow!("ended before everything was taken down, as asked")),
-        result = Box::pin(live(&configuration, &options, folder.path(), shutdown)) => result,
+        result = live(&configuration, &options, folder.path(), shutdown) => result,
     };
     let Err(error) = result else {
         tracing::info!("temporary cluster stopped with all its tasks");
@@ -137,12 +137,12 @@ async fn live(
     let (ports, container) = match options.sample {
         true => {
             let ports = SamplePorts::reserve(options.replicas).await?;
-            (Some(ports), Box::pin(ContainerSample::find(configuration)).await)
+            (Some(ports), ContainerSample::find(configuration).await)
         }
         false => (None, None),
     };
     tokio::pin!(shutdown);
-    let started = Box::pin(Swarm::start(configuration, options, folder));
+    let started = Swarm::start(configuration, options, folder);
     let mut swarm = tokio::select! {
         biased;
         // No service runs yet.
@@ -167,10 +167,10 @@ async fn try_out(
 ) -> Result<()> {
     let channel = swarm.channel().await?;
     let mut services = SampleServices::new(channel.clone());
-    Box::pin(services.set_http_ports()).await?;
+    services.set_http_ports().await?;
     let sample = ports.as_ref().map(|ports| sample::spec(ports, options.replicas)).transpose()?;
 
-    let managers = Box::pin(managers(swarm.nodes())).await;
+    let managers = managers(swarm.nodes()).await;
     let dashboard = Dashboard::bind((Ipv4Addr::LOCALHOST, 0).into(), managers.clone()).await?;
     let welcome = welcome::text(swarm.nodes(), options, container.as_ref(), &dashboard.url());
     // A closed standard output is not a reason to stop.
@@ -191,11 +191,11 @@ async fn try_out(
         // Completed even after a request to stop: a service that appears after the others have been
         // listed would not be removed.
         for spec in sample.into_iter().chain(container.map(|container| container.spec())) {
-            Box::pin(services.create(spec)).await?;
+            services.create(spec).await?;
         }
         tokio::pin!(shutdown);
         if options.has_stack() {
-            let deployment = Box::pin(stack::deploy(&socket, options));
+            let deployment = stack::deploy(&socket, options);
             deployed = tokio::select! {
                 biased;
                 () = &mut shutdown => return Ok(()),

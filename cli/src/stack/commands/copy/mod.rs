@@ -65,11 +65,11 @@ pub(super) async fn run(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
-    let opening = Box::pin(DeployedProject::open(&files, connection));
+    let opening = DeployedProject::open(&files, connection);
 
     match (in_service(&flags.source), in_service(&flags.destination)) {
-        (Some((key, path)), None) => Box::pin(flags.copy_out(opening.await?, key, path)).await,
-        (None, Some((key, path))) => Box::pin(flags.copy_in(opening.await?, key, path)).await,
+        (Some((key, path)), None) => flags.copy_out(opening.await?, key, path).await,
+        (None, Some((key, path))) => flags.copy_in(opening.await?, key, path).await,
         (Some(_), Some(_)) | (None, None) => {
             Err(Error::usage("write exactly one of the paths as SERVICE:PATH"))
         }
@@ -83,7 +83,7 @@ impl CopyFiles {
         key: &str,
         path: &str,
     ) -> Result<(), Error> {
-        let task = Box::pin(running_task(&mut project, key, self.index)).await?;
+        let task = running_task(&mut project, key, self.index).await?;
         let client = &mut project.client;
         check_nodes(client, std::slice::from_ref(&task)).await?;
 
@@ -114,7 +114,7 @@ impl CopyFiles {
         key: &str,
         path: &str,
     ) -> Result<(), Error> {
-        let tasks = Box::pin(self.receivers(&mut project, key)).await?;
+        let tasks = self.receivers(&mut project, key).await?;
         let client = &mut project.client;
         check_nodes(client, &tasks).await?;
 
@@ -137,7 +137,7 @@ impl CopyFiles {
         project: &mut DeployedProject,
         key: &str,
     ) -> Result<Vec<Task>, Error> {
-        let first = Box::pin(running_task(project, key, self.index)).await?;
+        let first = running_task(project, key, self.index).await?;
         if self.index.is_some() {
             return Ok(vec![first]);
         }

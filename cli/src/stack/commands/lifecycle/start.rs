@@ -62,10 +62,10 @@ pub(crate) async fn start(
     connection: &Connection,
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.selected.files);
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let chosen = startable_services(&mut project, &files, &flags.selected.services.keys).await?;
 
-    let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;
+    let graph = DependencyGraph::read(&mut project, &files).await;
     let needed = graph.with_dependencies(&chosen);
     let services = Vec::from_iter(needed.iter().filter_map(|name| project.named(name)).cloned());
 
@@ -74,7 +74,7 @@ pub(crate) async fn start(
         given => given.unwrap_or(START_TIMEOUT),
     };
     let start = ServiceStart { limit, ..ServiceStart::new(Transition::Start) };
-    Box::pin(start.run(&mut project, &graph, services)).await
+    start.run(&mut project, &graph, services).await
 }
 
 pub(crate) async fn restart(
@@ -83,11 +83,11 @@ pub(crate) async fn restart(
     connection: &Connection,
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.selected.files);
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let mut services =
         startable_services(&mut project, &files, &flags.selected.services.keys).await?;
 
-    let graph = Box::pin(DependencyGraph::read(&mut project, &files)).await;
+    let graph = DependencyGraph::read(&mut project, &files).await;
     if !flags.no_deps {
         services = graph
             .with_followers(&services)
@@ -97,7 +97,7 @@ pub(crate) async fn restart(
             .collect();
     }
 
-    let content = Box::pin(SentContent::send(&mut project, &files, &services)).await?;
+    let content = SentContent::send(&mut project, &files, &services).await?;
     let restart = ServiceStart { content, ..ServiceStart::new(Transition::Restart) };
 
     let client = project.client.clone();
@@ -158,15 +158,14 @@ impl ServiceStart {
             let mut waits = ServiceWaits::default();
             for service in &turn {
                 let needs_rerun = has_ended(service, &tasks) || has_failed_update(service);
-                let written =
-                    Box::pin(write(client, service, |spec| self.edit(spec, needs_rerun))).await?;
+                let written = write(client, service, |spec| self.edit(spec, needs_rerun)).await?;
                 announce(service, written.map(|_| self.transition))?;
 
                 let goal =
                     if spec_of(service).is_job() { Stage::Converged } else { Stage::Running };
                 waits.add(name(service), &service.id, written, goal);
             }
-            Box::pin(await_running(client, waits, self.limit)).await?;
+            await_running(client, waits, self.limit).await?;
         }
         Ok(())
     }

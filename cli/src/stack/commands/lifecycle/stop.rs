@@ -61,11 +61,11 @@ pub(crate) async fn stop(
     connection: &Connection,
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.selected.files);
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let services = chosen_services(&mut project, &files, &flags.selected.services.keys).await?;
 
     check_can_stop(&mut project, &services).await?;
-    Box::pin(stop_services(&mut project, &files, services, flags.timeout.manner())).await
+    stop_services(&mut project, &files, services, flags.timeout.manner()).await
 }
 
 pub(crate) async fn kill(
@@ -74,7 +74,7 @@ pub(crate) async fn kill(
     connection: &Connection,
 ) -> Result<(), Error> {
     let keys = &flags.services.keys;
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let services = if flags.remove_orphans {
         project.selected(keys)?
     } else {
@@ -87,7 +87,7 @@ pub(crate) async fn kill(
 
     check_can_stop(&mut project, &services).await?;
     let manner = StopManner { grace_seconds: Some(0), is_kill: true };
-    Box::pin(stop_services(&mut project, &files, services, manner)).await
+    stop_services(&mut project, &files, services, manner).await
 }
 
 async fn send_signal(client: &mut Client, services: &[Service], signal: &str) -> Result<(), Error> {
@@ -137,7 +137,7 @@ pub(crate) async fn stop_services(
     manner: StopManner,
 ) -> Result<(), Error> {
     services.retain(|service| !spec_of(service).is_job());
-    let graph = Box::pin(DependencyGraph::read(project, files)).await;
+    let graph = DependencyGraph::read(project, files).await;
     let levels = checked_levels(project, &graph, &services).await?;
 
     let client = &mut project.client;
@@ -162,7 +162,7 @@ async fn stop_levels(
 
     for level in levels.iter().rev() {
         for service in level {
-            let written = Box::pin(write(client, service, stop)).await?;
+            let written = write(client, service, stop).await?;
             announce(service, written.map(|_| Transition::Stop))?;
         }
         await_stopped_within(client, level, Duration::from_secs(manner.grace_seconds().into()))

@@ -53,7 +53,7 @@ pub(super) async fn prepare(
     text::findings::print(&file_findings(&stack));
     stack.warnings.clear();
 
-    Box::pin(await_deployment_in_progress(project, &stack, &name)).await?;
+    await_deployment_in_progress(project, &stack, &name).await?;
 
     let mut staging = deploy_options(flags, files);
     if project.named(&name).is_none() {
@@ -65,7 +65,7 @@ pub(super) async fn prepare(
     if !missing.services.is_empty() || flags.remove_orphans {
         let deployment =
             DeployOptions { prune: Some(flags.remove_orphans), ..deploy_options(flags, files) };
-        Box::pin(deploy_stack(missing, deployment, connection)).await?;
+        deploy_stack(missing, deployment, connection).await?;
         project.refresh().await?;
     }
 
@@ -74,7 +74,7 @@ pub(super) async fn prepare(
     let mut spec = Box::pin(stage(&mut project.client, stack, &staging)).await?.remove(0);
     restore_ports(&wanted.spec, &mut spec)?;
 
-    Box::pin(await_dependencies(project, &wanted.depends_on)).await?;
+    await_dependencies(project, &wanted.depends_on).await?;
     Ok(spec)
 }
 

@@ -83,7 +83,7 @@ pub(super) async fn run(
     connection: &Connection,
 ) -> Result<(), Error> {
     let (word, command) = service_and_command(flags.words.clone());
-    let mut project = Box::pin(DeployedProject::open(&files, connection)).await?;
+    let mut project = DeployedProject::open(&files, connection).await?;
     let key =
         project.service(&word).map_or(word.as_str(), |service| project.key_of(service)).to_owned();
 
@@ -102,11 +102,10 @@ pub(super) async fn run(
     if is_plain && project.service(&key).is_ok_and(|service| spec_of(service).has_schedule()) {
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
     } else if project.has_recent_managers().await? {
-        run.options =
-            Some(Box::new(Box::pin(flags.options(&mut project, &key, &files, connection)).await?));
+        run.options = Some(Box::new(flags.options(&mut project, &key, &files, connection).await?));
     } else {
         let service = project.service(&key)?.clone();
-        Box::pin(flags.use_deployed_spec(&mut run, &mut project, &service, &files)).await?;
+        flags.use_deployed_spec(&mut run, &mut project, &service, &files).await?;
     }
 
     run.service = project.service(&key)?.id.clone();
@@ -165,15 +164,8 @@ impl RunInProject {
             if project.client.is_local() { Vec::new() } else { take_bind_mounts(&mut additions) };
         if project.defined_keys.contains(key) || self.preparation.build || !sent.is_empty() {
             spec = Some(
-                Box::pin(from_files::prepare(
-                    project,
-                    key,
-                    &self.preparation,
-                    sent,
-                    files,
-                    connection,
-                ))
-                .await?,
+                from_files::prepare(project, key, &self.preparation, sent, files, connection)
+                    .await?,
             );
         } else if !self.overrides.is_empty() {
             spec = project.service(key)?.spec.clone();
@@ -208,9 +200,8 @@ impl RunInProject {
         text::findings::print(&[finding.with_remedy("upgrade the managers")]);
 
         if self.preparation.build {
-            run.image = Some(
-                Box::pin(images::build_for_run(&mut project.client, files, name(service))).await?,
-            );
+            run.image =
+                Some(images::build_for_run(&mut project.client, files, name(service)).await?);
         }
         if run.command.is_empty()
             && run.entrypoint.is_none()

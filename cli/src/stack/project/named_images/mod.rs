@@ -74,8 +74,7 @@ impl ProjectImages<'_> {
                 resolution = ImageResolution::Never;
             }
 
-            let found =
-                Box::pin(self.find_one(spec, local_images.get(&named), &running, resolution));
+            let found = self.find_one(spec, local_images.get(&named), &running, resolution);
             found.await.map_err(|error| service.place.diagnostic(error))?;
 
             // The name differs from the deployed one, so it would be resolved again, perhaps to another digest.
@@ -145,7 +144,7 @@ impl ProjectImages<'_> {
                 let platform = build.platform.clone();
                 let pushed =
                     self.push_local(Builder::Docker, wanted.name, build.id.clone(), platform);
-                let stored = Box::pin(pushed).await?;
+                let stored = pushed.await?;
                 self.assign(&stored, spec);
             }
         }

@@ -38,13 +38,9 @@ impl ProjectImages<'_> {
             container.remove_option(IMAGE_MOUNT);
             for mount in named.image_mounts() {
                 let deployed = deployed_image(running, &in_files, mount);
-                let found = Box::pin(self.reference_for(
-                    mount.image,
-                    in_files.clone(),
-                    &deployed,
-                    resolution,
-                ))
-                .await?;
+                let found = self
+                    .reference_for(mount.image, in_files.clone(), &deployed, resolution)
+                    .await?;
                 container
                     .add_image_mount(&found, mount.subpath, mount.target)
                     .map_err(Error::Failed)?;
@@ -83,7 +79,7 @@ impl ProjectImages<'_> {
         // The credentials of the service may be those of another registry.
         container.pull_options = None;
 
-        Box::pin(self.find_one(&mut spec, local.as_ref(), deployed, resolution)).await?;
+        self.find_one(&mut spec, local.as_ref(), deployed, resolution).await?;
         Ok(image(spec.task.as_ref()).to_owned())
     }
 }

@@ -108,9 +108,9 @@ impl SentFolders {
             };
             // A single file is data, so only a new volume needs it.
             let choice = if folder.source.is_file() && deployed.is_empty() {
-                Some(Box::pin(target.push(images)).await?)
+                Some(target.push(images).await?)
             } else {
-                Box::pin(self.choose_image(images, target)).await?
+                self.choose_image(images, target).await?
             };
 
             for spec in users {
@@ -230,7 +230,7 @@ impl SentFolders {
             Verdict::Keep => None,
             Verdict::Unchanged(image) => Some(image.to_owned()),
             Verdict::Send => {
-                announcement.announced_image = Box::pin(target.push(images)).await?;
+                announcement.announced_image = target.push(images).await?;
 
                 if content.has_files || overwrites {
                     question.request.deployed_images = vec![announcement.announced_image.clone()];

@@ -34,7 +34,7 @@ pub(crate) async fn create(call: Call, JsonBody(mut body): JsonBody) -> Result<R
     let versions = ApiVersions::of(&call).await?;
     let mut warnings = old_engines::adapt_container(&mut body, versions)?;
     warnings.extend(container_sockets::substitute(config, sockets, &mut body).await?);
-    let mut attachments = Box::pin(prepare_networks(&call, &mut body)).await?;
+    let mut attachments = prepare_networks(&call, &mut body).await?;
 
     // Before API version 1.44, an engine creates a container in only one network. A newer client may ask for more,
     // and a network of the cluster may bring the gateway bridge with it.

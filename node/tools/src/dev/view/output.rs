@@ -14,7 +14,7 @@ use super::RETRY_DELAY;
 pub(super) fn lines(managers: Vec<Client>) -> BoxStream<'static, Vec<LogMessage>> {
     let follower = OutputFollower { managers, reader: None };
     let batches = stream::unfold(follower, |mut follower| async move {
-        let batch = Box::pin(follower.next_batch()).await?;
+        let batch = follower.next_batch().await?;
         Some((batch, follower))
     });
     batches.fuse().boxed()
