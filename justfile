@@ -1,7 +1,7 @@
 # The recipes that people use. CI runs `.ci/run`, which installs what it needs.
 
-# The build that `just bench` measures and `just package` packs: `just profile=release bench` begins sooner.
-profile := 'dist'
+# The build that `just bench` measures and `just package` packs.
+profile := 'release'
 
 # The last release, with which `api-check`, `bench` and the tests of upgrades compare. `.ci/released` reads this line.
 last_release := 'e50676cc'
@@ -12,6 +12,9 @@ public_crates := '-p backup -p logins -p protocol -p rollout -p tests'
 # The simulator in an optimised build that keeps debug assertions and overflow checks.
 checked_sim := 'cargo run --profile soak --quiet -p tests --bin sim --'
 
+# The end-to-end tests with engines. With these packages and features, they reuse the build of CI.
+engine_tests := 'cargo test --workspace --features tests/engine,tests/injected-bugs --test e2e'
+
 # List the recipes.
 default:
     @just --list
@@ -19,6 +22,11 @@ default:
 # What CI runs; never writes to the tree.
 ci:
     bash .ci/run
+
+# All checks that are too long for CI, or some parts: `just release-check drill api`. Resumes where it has stopped.
+[positional-arguments]
+release-check *parts:
+    @.ci/release-check "$@"
 
 # Format, then lint and test the crates that differ from a commit: `just check`, `just check HEAD~3`.
 [positional-arguments]
@@ -30,10 +38,15 @@ fix:
     cargo fmt
     cargo clippy --workspace --all-targets --fix --allow-dirty
 
-# All tests except those that start a Docker engine. With SWARM_TEST_COMPOSE=PROGRAM, two more ask Compose.
+# The short tests and the slow ones, without those that need root or Docker. With SWARM_TEST_COMPOSE=PROGRAM, two more ask Compose.
 test:
-    cargo test --workspace
-    [ -z "${SWARM_TEST_COMPOSE:-}" ] || cargo test --workspace --bins --test applications -- --ignored $(.ci/skip-flags)
+    cargo test --workspace --features tests/slow-tests
+    [ -z "${SWARM_TEST_COMPOSE:-}" ] || cargo test --workspace --features tests/slow-tests --bins --test applications -- --ignored $(.ci/skip-flags)
+
+# The long tests of some test programs: `just test-long --test scenarios`. Those of `e2e` need all that CI installs.
+[positional-arguments]
+test-long +programs:
+    cargo test --workspace --features tests/engine,tests/injected-bugs --no-fail-fast "$@" -- --ignored $(.ci/long-tests)
 
 # The last release's swarmctl with these daemons, and an upgrade from its daemons. Needs root and Docker.
 test-released:
@@ -41,7 +54,7 @@ test-released:
     set -euo pipefail
     SWARM_TEST_RELEASED=$(.ci/released dev)
     export SWARM_TEST_RELEASED
-    cargo test --workspace --features tests/engine --test e2e released:: -- --include-ignored
+    {{engine_tests}} released:: -- --include-ignored
 
 # The end-to-end tests with the engine of Debian unstable and its containerd store: `just test-new-engine routers::`. Needs root.
 [positional-arguments]
@@ -50,7 +63,7 @@ test-new-engine *filters:
     set -euo pipefail
     folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/new-engine")
     tests/engines/unstable.sh "$folder"
-    SWARM_TEST_DOCKERD=$folder/bin/dockerd cargo test -p tests --features engine --test e2e -- --include-ignored $(.ci/skip-flags) "$@"
+    SWARM_TEST_DOCKERD=$folder/bin/dockerd {{engine_tests}} -- --include-ignored $(.ci/skip-flags) "$@"
 
 # The simulated world: `just sim 4711`, `just sim -c compose.yml --nodes 5`.
 [positional-arguments]
@@ -77,15 +90,21 @@ sim-record:
 bug-seeds:
     #!/usr/bin/env bash
     set -euo pipefail
-    if ! output=$(cargo test --workspace --features tests/engine,tests/injected-bugs --test injected_bugs -- --show-output); then
+    if ! output=$(cargo test --workspace --features tests/engine,tests/injected-bugs --test injected_bugs -- --include-ignored --show-output); then
         echo "$output"
         exit 1
     fi
     sed -n 's/^found: //p' <<<"$output" | LC_ALL=C sort >tests/data/bug-seeds.tsv
 
-# The long runs: 200 fixed seeds of each setup and 50 of each story, then a busy worker and many kills.
-soak: && busy (churn '20')
+# The long runs: many seeds of the simulation, then a busy worker and many kills.
+soak: soak-setups soak-stories busy (churn '20')
+
+# 200 fixed seeds of each setup of the simulation.
+soak-setups:
     for setup in '' --loops --swarm --networks; do {{checked_sim}} --seeds 200 $setup || exit; done
+
+# 50 fixed seeds of each story.
+soak-stories:
     for story in data writers copies engines automation images deployments restarts; do {{checked_sim}} --seeds 50 --story $story || exit; done
 
 # What breaks programs that use the public crates of the last release. Needs cargo-semver-checks.
@@ -166,16 +185,16 @@ churn rounds='4':
 
 # Random actions and faults on three nodes with a real database: `just drill 30`. Needs root, Docker and PostgreSQL.
 drill minutes seed='':
-    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e drill::database -- --nocapture
+    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} {{engine_tests}} drill::database_keeps -- --nocapture
 
 # Edits, clones and moves of a project with databases in its folder: `just drill-folders 30`. Also needs SQLite.
 drill-folders minutes seed='':
-    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e drill::folders -- --nocapture
+    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} {{engine_tests}} drill::folders -- --nocapture
 
 # Real applications under Compose and on three nodes: `just apps patroni`. Needs root, mmdebstrap and SWARM_TEST_COMPOSE.
 apps names='patroni redis rabbitmq wordpress':
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_APPS={{quote(names)}} cargo test -p tests --features engine --test e2e apps:: -- --nocapture
+    SWARM_APPS={{quote(names)}} {{engine_tests}} apps:: -- --nocapture
 
 # The models of sent folders and of a project's data, with many sequences.
 data-models sequences='100000':
@@ -184,18 +203,24 @@ data-models sequences='100000':
 # Random steps through Docker Compose and swarmctl: `just compare 30`. Needs root, Docker and SWARM_TEST_COMPOSE=PROGRAM.
 compare minutes seed='':
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPARE_MINUTES={{quote(minutes)}} SWARM_COMPARE_SEED={{quote(seed)}} cargo test -p tests --features engine --test e2e comparison:: -- --include-ignored --nocapture
+    SWARM_COMPARE_MINUTES={{quote(minutes)}} SWARM_COMPARE_SEED={{quote(seed)}} {{engine_tests}} comparison::project_behaves -- --include-ignored --nocapture
 
-# The cases after Compose's own tests: `just compare-cases hook_`. Needs root, and what docs/internals/comparison.md lists.
-compare-cases names='all':
+# The cases after Compose's own tests, on the engine of Debian unstable: `just compare-cases hook_`. Needs root and SWARM_TEST_COMPOSE.
+compare-cases names='all' tests='selected_':
+    #!/usr/bin/env bash
+    set -euo pipefail
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPOSE_SUITE={{quote(names)}} cargo test -p tests --features engine --test e2e compose_cases:: -- --include-ignored --nocapture
+    folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/new-engine")
+    [[ -v SWARM_TEST_DOCKERD && -v SWARM_TEST_BUILDX ]] || tests/engines/unstable.sh "$folder"
+    export SWARM_TEST_DOCKERD=${SWARM_TEST_DOCKERD:-$folder/bin/dockerd}
+    export SWARM_TEST_BUILDX=${SWARM_TEST_BUILDX:-$folder/bin/docker-buildx}
+    SWARM_COMPOSE_SUITE={{quote(names)}} {{engine_tests}} compose_cases::{{quote(tests)}} -- --include-ignored --nocapture
 
 # The steps that a failed comparison has printed: `just compare-replay 'Context Write EditApp'`.
 compare-replay steps:
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_COMPARE_STEPS={{quote(steps)}} cargo test -p tests --features engine --test e2e comparison:: -- --include-ignored --nocapture
+    SWARM_COMPARE_STEPS={{quote(steps)}} {{engine_tests}} comparison::project_behaves -- --include-ignored --nocapture
 
 # The steps that a failed drill has printed: `just drill-replay 'Named Move(Other) Dump'`.
 drill-replay steps:
-    SWARM_DRILL_STEPS={{quote(steps)}} cargo test -p tests --features engine --test e2e drill::database -- --nocapture
+    SWARM_DRILL_STEPS={{quote(steps)}} {{engine_tests}} drill::database_keeps -- --nocapture

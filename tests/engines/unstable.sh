@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Unpacks the Docker engine of Debian unstable into a folder: `unstable.sh FOLDER`.
-# With FOLDER/bin first on PATH, `dockerd` is that engine, with the containerd image store.
+# With FOLDER/bin first on PATH, `dockerd` is that engine, with the containerd image store. Buildx is beside it.
 # Installs nothing, and leaves the state of the machine's apt alone.
 set -euo pipefail
 
@@ -31,7 +31,7 @@ download() {
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg target=Packages] $mirror unstable main" >"$folder/apt/sources.list"
     private_apt update --error-on=any
     private_apt clean
-    private_apt install --download-only --no-install-recommends docker.io patchelf
+    private_apt install --download-only --no-install-recommends docker.io docker-buildx patchelf
 }
 
 unpack() {
@@ -50,7 +50,7 @@ relocate() {
     local patchelf=("$loader" --library-path "$libraries" "$root/usr/bin/patchelf")
 
     mkdir -p "$root/engine"
-    for name in dockerd docker-proxy containerd containerd-shim-runc-v2 runc; do
+    for name in dockerd docker-proxy containerd containerd-shim-runc-v2 runc docker-buildx; do
         local program=$root/engine/$name
         mv "$(find "$root/usr" -type f -executable -name "$name" -print -quit)" "$program"
         if "${patchelf[@]}" --print-interpreter "$program" &>/dev/null; then
@@ -68,6 +68,7 @@ write_wrapper() {
 PATH="$root/engine:\$PATH" exec dockerd --feature containerd-snapshotter=true "\$@"
 END
     chmod +x "$folder/bin/dockerd"
+    ln -sf "$root/engine/docker-buildx" "$folder/bin/docker-buildx"
 }
 
 check_version() {

@@ -155,6 +155,7 @@ fn every_injected_bug_is_found() {
 /// row switches on a deliberate bug in the production code, and names the invariant that some seed
 /// must then report.
 #[test]
+#[ignore = "long: --include-ignored"]
 fn every_injected_bug_of_a_story_is_found() {
     for (bug, story, invariant) in [
         (Bug::RequiredVolumeLeft, Story::Data, "DATA-1"),

@@ -1,5 +1,5 @@
-//! The fixed seeds of CI, each with a virtual minute of faults. All invariants must hold, every fault must
-//! fire and every checker must compare something. `just soak` runs more seeds.
+//! Fixed seeds, each with a virtual minute of faults. All invariants must hold. In the long tests, every fault must
+//! also fire, and every checker must compare something. `just soak` runs more seeds.
 
 use std::{
     ops::RangeInclusive,
@@ -67,6 +67,15 @@ fn run_batch(number: u64, total: &mut Total) {
 }
 
 #[test]
+fn invariants_hold_in_one_run_of_each_setup() {
+    use ClusterSetup::{Loops, Members, Networks, Swarm};
+    for setup in [Members, Loops, Swarm, Networks] {
+        hold(setup, 1);
+    }
+}
+
+#[test]
+#[ignore = "long: --include-ignored"]
 fn all_invariants_hold() {
     let mut total = Total::default();
     for seed in SEEDS_WITH_DRAIN_DEADLINES {
@@ -86,6 +95,7 @@ fn all_invariants_hold() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
 fn runs_have_their_recorded_traces() {
     let recorded: Vec<(u64, &str)> = TRACES
         .lines()
@@ -104,6 +114,7 @@ fn runs_have_their_recorded_traces() {
 }
 
 #[test]
+#[ignore = "long: --include-ignored"]
 fn invariants_of_overlay_networks_hold() {
     let run = |seed| {
         let mut plan = RunPlan::drawn(ClusterSetup::Networks, seed, VIRTUAL_TIME, &[]);

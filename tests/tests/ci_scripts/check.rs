@@ -108,7 +108,10 @@ fn lock_file_selects_all_crates_but_no_end_to_end_test() {
 fn end_to_end_test_selects_its_module() {
     let commands = commands_after_changing("tests/tests/e2e/stacks/waits.rs");
 
-    assert!(commands.ends_with("--test e2e -- stacks::\n"), "{commands}");
+    assert!(
+        commands.ends_with("--test e2e --features tests/slow-tests -- stacks::\n"),
+        "{commands}"
+    );
 }
 
 #[test]
@@ -116,7 +119,11 @@ fn helper_of_end_to_end_tests_selects_the_walkthrough() {
     let workspace = Workspace::new();
     workspace.write("tests/tests/e2e/daemon.rs", "");
 
-    assert!(workspace.check("HEAD").ends_with("--test e2e -- walkthrough::\n"));
+    assert!(
+        workspace
+            .check("HEAD")
+            .ends_with("--test e2e --features tests/slow-tests -- walkthrough::\n")
+    );
 }
 
 #[test]

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Stands in for `cargo build`. Its programs are copies of the file `code`. In the home folder, it logs its wrapper and
-# its arguments to the file `builds`, and it fails if the file `fails` exists.
+# its arguments to the file `builds`, copies the manifest to `manifest`, and fails if the file `fails` exists.
 set -euo pipefail
 
 echo "${RUSTC_WORKSPACE_WRAPPER:-none} $*" >>~/builds
+cp Cargo.toml ~/manifest
 [[ ! -e ~/fails ]] || exit 101
 
 profile=debug

@@ -2,6 +2,8 @@
 
 mod api_check;
 mod check;
+mod long_tests;
+mod release_check;
 mod released;
 mod skip_flags;
 mod test_times;

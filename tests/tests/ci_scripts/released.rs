@@ -22,13 +22,15 @@ impl Repository {
         let repository = Self { folder: TempDir::new().expect("a folder") };
 
         repository.write("code", "released code");
+        repository.write("Cargo.toml", "released manifest\n[profile.dev]\nreleased settings\n");
         repository.git("init");
-        repository.git("add code");
+        repository.git("add code Cargo.toml");
         repository.git("-c user.name=test -c user.email=test@example.com commit -m release");
         repository.git("tag first");
 
         repository.write("code", "present code");
-        repository.write("justfile", "profile := 'dist'\nlast_release := 'first'\n");
+        repository.write("Cargo.toml", "present manifest\n[profile.dev]\npresent settings\n");
+        repository.write("justfile", "profile := 'release'\nlast_release := 'first'\n");
         symlink(CARGO, repository.path("cargo")).expect("a link");
         repository
     }
@@ -105,10 +107,22 @@ fn debug_build_shares_the_target_folder_but_not_the_crates_or_programs_of_the_wo
 }
 
 #[test]
+fn only_a_debug_build_takes_the_profiles_of_the_workspace() {
+    let repository = Repository::new();
+    let manifest_of = |profile| {
+        repository.build(profile);
+        fs::read_to_string(repository.path("manifest")).expect("cargo has run")
+    };
+
+    assert_eq!(manifest_of("dev"), "released manifest\n[profile.dev]\npresent settings\n");
+    assert_eq!(manifest_of("release"), "released manifest\n[profile.dev]\nreleased settings\n");
+}
+
+#[test]
 fn optimised_build_has_a_target_folder_of_its_own() {
     let repository = Repository::new();
 
-    assert_has_released_programs(&repository.build("dist"));
+    assert_has_released_programs(&repository.build("release"));
 
     assert!(!repository.path("target").exists());
 }

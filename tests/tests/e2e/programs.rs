@@ -37,6 +37,7 @@ fn build_workspace() -> Vec<PathBuf> {
         .args(["--test", "tidy"])
         .args(cfg!(feature = "injected-bugs").then_some("--features=tests/injected-bugs"))
         .args(cfg!(feature = "engine").then_some("--features=tests/engine"))
+        .args(cfg!(feature = "slow-tests").then_some("--features=tests/slow-tests"))
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .stderr(Stdio::inherit())
         .output()

@@ -3,6 +3,7 @@
 mod crates;
 mod decoders;
 mod doc_tests;
+mod ignored_tests;
 mod imports;
 mod interfaces;
 mod operating;

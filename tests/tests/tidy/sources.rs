@@ -10,25 +10,6 @@ use crate::{assert_none, root};
 
 const LINES_MAX: usize = 500;
 
-/// The attribute that leaves out a test that an ordinary user cannot run.
-const NEEDS_ROOT: &str =
-    r#"#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]"#;
-
-/// The start of the attribute that leaves out a test which needs one of the [`PREREQUISITES`]. Not
-/// every machine can run a Docker Engine, or has a browser.
-const NEEDS_ENGINE: &str = r#"#[cfg_attr(not(feature = "engine"), ignore = "needs "#;
-
-/// What such a test may need. CI installs all of them.
-const PREREQUISITES: [&str; 7] =
-    ["a Docker Engine", "Chromium", "debhelper", "golang-cfssl", "nginx", "promtool", "restic"];
-
-/// The start of the attribute that always leaves out a test. It is split, so that this file does not contain it.
-const ALWAYS_IGNORED: &str = concat!("#[ign", "ore");
-
-/// The variables with which CI provides programs and files to the tests that are always left out.
-const PROVIDED_VARIABLES: [&str; 4] =
-    ["SWARM_COMPOSE_CASES", "SWARM_TEST_COMPOSE", "SWARM_TEST_RELEASED", "SWARM_TEST_TRAEFIK"];
-
 /// A source file or page, with its path relative to the workspace.
 pub(crate) struct Source {
     pub(crate) path: String,
@@ -113,51 +94,11 @@ fn files_say_what_they_are_for() {
     assert_none("files without a purpose", &silent);
 }
 
-/// Whether a line is a `cfg_attr` that ignores a test for a reason that is not allowed. A test may
-/// be ignored only because it needs root or one of the `PREREQUISITES`.
-fn ignores_test_without_known_reason(line: &str) -> bool {
-    let attribute = line.trim_start();
-    let ignores_test = attribute.starts_with("#[cfg_attr(") && attribute.contains(" ignore");
-    if !ignores_test || attribute == NEEDS_ROOT {
-        return false;
-    }
-
-    let is_named = |prerequisite| attribute.starts_with(&format!("{NEEDS_ENGINE}{prerequisite}: "));
-    !PREREQUISITES.iter().any(is_named)
-}
-
-/// Whether a line ignores a test only until one of the `PROVIDED_VARIABLES` is set, in the form that
-/// `.ci/skip-flags` reads.
-fn ignores_test_for_variable(line: &str, next_line: &str) -> bool {
-    let attribute = line.trim_start();
-    let has_form = attribute.starts_with(&format!("{ALWAYS_IGNORED} = \"needs "))
-        && attribute.ends_with(": --include-ignored\"]");
-    let names_variable = PROVIDED_VARIABLES.iter().any(|variable| attribute.contains(variable));
-
-    has_form && names_variable && next_line.contains("fn ")
-}
-
-#[test]
-fn tests_are_always_ignored_only_for_a_variable() {
-    let unexplained = complaints(&sources(), |source| {
-        let next_lines = source.text.lines().skip(1);
-        let pairs = source.text.lines().zip(next_lines);
-        pairs
-            .filter(|(line, _)| line.contains(ALWAYS_IGNORED))
-            .filter(|(line, next_line)| !ignores_test_for_variable(line, next_line))
-            .map(|(line, _)| format!("{}: {}", source.path, line.trim()))
-            .collect()
-    });
-    assert_none("ignored tests that name no variable, or not above their function", &unexplained);
-}
-
 #[test]
 fn sources_contain_no_open_work() {
     // The words are split, so that this file does not contain them.
     let words = [["TO", "DO"].concat(), ["FIX", "ME"].concat()];
-    let is_open_work = |line: &str| {
-        words.iter().any(|word| line.contains(word)) || ignores_test_without_known_reason(line)
-    };
+    let is_open_work = |line: &str| words.iter().any(|word| line.contains(word));
 
     let open = complaints(&sources(), |source| {
         let lines = source.text.lines().enumerate();
@@ -167,33 +108,6 @@ fn sources_contain_no_open_work() {
             .collect()
     });
     assert_none("open work that is no issue", &open);
-}
-
-/// Returns the text of each top-level test of a file, from the line after `#[test]` to its end.
-fn test_functions(source: &Source) -> impl Iterator<Item = &str> {
-    let after_each_attribute = source.text.split("\n#[test]\n").skip(1);
-    after_each_attribute.filter_map(|rest| rest.split("\n}\n").next())
-}
-
-/// Checks that each end-to-end test that starts a Docker Engine has the attribute [`NEEDS_ENGINE`], or is always ignored.
-/// CI has an engine, so a test without the attribute would fail only for users who have none.
-#[test]
-fn tests_that_start_an_engine_say_so() {
-    let starting_calls = ["Engine::isolated(", "Engine::start(", "Engine::on(", "Hosts::start("];
-
-    let mut unmarked = Vec::new();
-    for source in sources().iter().filter(|source| source.path.contains("/e2e/")) {
-        for test in test_functions(source) {
-            let starts_engine = starting_calls.iter().any(|call| test.contains(call));
-            let is_left_out = test.contains(NEEDS_ENGINE) || test.contains(ALWAYS_IGNORED);
-            if starts_engine && !is_left_out {
-                let first_line = test.lines().next().unwrap_or_default();
-                unmarked.push(format!("{}: {first_line}", source.path));
-            }
-        }
-    }
-
-    assert_none("tests that need an engine, without the attribute", &unmarked);
 }
 
 #[test]

@@ -25,20 +25,24 @@ const SERVER: usize = 0;
 const LAPTOP: usize = 1;
 
 /// The cases that run unless the variable asks for others. They work on Docker Engine 20.10 without buildx.
-const DEFAULT_CASES: [&str; 16] = [
+const DEFAULT_CASES: [&str; 3] = [
+    "hook_post_start_runs",
+    "own_cluster_starts_no_second_server",
+    "scale_adds_and_removes_replicas",
+];
+
+/// More cases that work on that engine.
+const FURTHER_CASES: [&str; 13] = [
     "config_resolves_paths_and_names",
     "cp_copies_in_both_directions",
     "env_file_reaches_a_run",
-    "hook_post_start_runs",
     "hook_pre_start_repeats_after_a_change",
     "hook_pre_stop_runs",
     "own_kill_ends_a_service_until_start",
     "own_cluster_keeps_a_sent_folder_from_a_run",
-    "own_cluster_starts_no_second_server",
     "own_hook_runs_after_the_old_server_has_stopped",
     "own_restart_shows_edited_files_but_no_other_change",
     "run_starts_only_its_dependencies",
-    "scale_adds_and_removes_replicas",
     "start_includes_dependencies_and_stop_does_not",
     "stop_hides_the_project_until_start",
     "wait_returns_when_its_service_ends",
@@ -46,9 +50,38 @@ const DEFAULT_CASES: [&str; 16] = [
 
 #[test]
 #[ignore = "needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
-fn every_check_passes_under_compose() {
+fn selected_checks_pass_under_compose() {
+    run_under_compose(selected_cases());
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn selected_cases_differ_only_as_listed() {
+    run_under_swarmctl(&selected_cases());
+}
+
+#[test]
+#[ignore = "long, and needs a Docker Engine and SWARM_TEST_COMPOSE: --include-ignored"]
+fn further_checks_pass_under_compose() {
+    run_under_compose(FURTHER_CASES.map(str::to_owned).to_vec());
+}
+
+#[test]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
+fn further_cases_differ_only_as_listed() {
+    run_under_swarmctl(&FURTHER_CASES.map(str::to_owned));
+}
+
+#[test]
+fn the_named_cases_exist() {
+    let cases = all_cases();
+    for name in DEFAULT_CASES.into_iter().chain(FURTHER_CASES) {
+        assert!(cases.iter().any(|case| case == name), "there is no case {name}");
+    }
+}
+
+fn run_under_compose(mut cases: Vec<String>) {
     let program = env::var_os("SWARM_TEST_COMPOSE").expect("SWARM_TEST_COMPOSE names Compose");
-    let mut cases = selected_cases();
     cases.retain(|case| !case.starts_with("own_cluster_"));
 
     let hosts = start_engines(&[SERVER]);
@@ -58,11 +91,7 @@ fn every_check_passes_under_compose() {
     assert_no_failures(&compose.run_all(&cases));
 }
 
-#[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn swarmctl_differs_from_compose_only_as_listed() {
-    let cases = selected_cases();
-
+fn run_under_swarmctl(cases: &[String]) {
     let mut hosts = start_engines(&[SERVER, LAPTOP]);
     let swarm = Swarm::on(vec![hosts.place(SERVER)]);
     hosts.nodes.extend(swarm.managers);
@@ -76,17 +105,9 @@ fn swarmctl_differs_from_compose_only_as_listed() {
     let manager = swarmctl("manager", SERVER).with("SWARM_SOCKET", hosts.manager().socket());
     let context = swarmctl("context", LAPTOP).with("SWARM_CONTEXT", keys.path().join("admin"));
 
-    let mut failures = manager.run_all(&cases);
-    failures.extend(context.run_all(&cases));
+    let mut failures = manager.run_all(cases);
+    failures.extend(context.run_all(cases));
     assert_no_failures(&failures);
-}
-
-#[test]
-fn the_default_cases_exist() {
-    let cases = all_cases();
-    for name in DEFAULT_CASES {
-        assert!(cases.iter().any(|case| case == name), "there is no case {name}");
-    }
 }
 
 #[track_caller]

@@ -34,6 +34,9 @@ use self::{finding::Finding, round::Round, steps::Sequence};
 use crate::daemon::now;
 
 /// The sequence that runs unless a variable asks for another.
+const SHORT_SEQUENCE: &str = "Named Move(Other)";
+
+/// A longer sequence, which mixes faults with an operator's actions.
 const FIXED_SEQUENCE: &str = "Named StopEngine(Web) Backup(Volumes) Move(Other) LoseManager \
                               Up(Rename) Dump Prune(Scale,Database)";
 
@@ -45,12 +48,22 @@ fn database_keeps_its_rows_and_one_writer() {
         let seed = number_in("SWARM_DRILL_SEED").unwrap_or_else(|| OsRng.next_u32().into());
         run_random_rounds(seed, now() + Duration::from_secs(60 * minutes))
     } else {
-        let text = env::var("SWARM_DRILL_STEPS").unwrap_or_else(|_| FIXED_SEQUENCE.to_owned());
+        let text = env::var("SWARM_DRILL_STEPS").unwrap_or_else(|_| SHORT_SEQUENCE.to_owned());
         let sequence: Sequence = text.parse().unwrap_or_else(|error| panic!("{error}"));
         Vec::from_iter(run_round(&sequence, None).err())
     };
 
     assert!(failures.is_empty(), "the drill has failed:\n\n{}", failures.join("\n\n"));
+}
+
+#[test]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
+fn fixed_sequence_loses_no_row() {
+    let sequence: Sequence = FIXED_SEQUENCE.parse().expect("a sequence");
+
+    if let Err(failure) = run_round(&sequence, None) {
+        panic!("the drill has failed:\n\n{failure}");
+    }
 }
 
 /// Returns the number in an environment variable, unless the variable is absent or empty.

@@ -37,9 +37,15 @@ fn assert_decided(sim: &AutomationWorld, name: &str, expected: &str) {
     assert!(newest.contains(expected), "{newest}");
 }
 
+#[test]
+fn one_run_with_faults_keeps_the_invariants() {
+    assert_eq!(Story::Automation.failure(0), None);
+}
+
 /// Runs random faults against all four features. Twelve seeds cover all combinations of the overlap
 /// policy, the mode of the job and the update order.
 #[test]
+#[ignore = "long: --include-ignored"]
 fn invariants_hold_under_faults() {
     for (seed, failure) in Story::Automation.hunt(0, 12, Duration::MAX) {
         assert_eq!(failure, None, "seed {seed}");

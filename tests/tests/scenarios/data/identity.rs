@@ -71,6 +71,7 @@ async fn standings(world: &mut DataWorld) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: --include-ignored"]
 fn database_never_runs_on_a_wrong_copy_under_random_faults() {
     for seed in seeds() {
         assert_eq!(Story::Copies.failure(seed), None, "seed {seed}");

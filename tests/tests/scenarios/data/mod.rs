@@ -22,6 +22,7 @@ use protocol::swarm::BindVolumeRequest;
 use tests::{
     data::{self, DataWorld},
     run::simulate,
+    stories::Story,
     world::Crash,
 };
 
@@ -117,9 +118,25 @@ fn seeds() -> RangeInclusive<u64> {
     first.parse().expect("a seed")..=last.parse().expect("a seed")
 }
 
+#[test]
+fn one_run_with_faults_loses_no_row() {
+    assert_eq!(Story::Data.failure(1), None);
+}
+
+#[test]
+fn one_run_with_faults_has_one_writer() {
+    assert_eq!(Story::Writers.failure(1), None);
+}
+
+#[test]
+fn one_run_with_faults_uses_no_wrong_copy() {
+    assert_eq!(Story::Copies.failure(1), None);
+}
+
 /// `data::run` panics if its simulated database loses a row. Moves of the volumes are the main
 /// risk, so the database must also have changed its node in at least one run.
 #[test]
+#[ignore = "long: --include-ignored"]
 fn no_row_is_lost_under_random_faults() {
     let mut has_moved = false;
     for seed in seeds() {

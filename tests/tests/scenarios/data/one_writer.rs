@@ -27,6 +27,7 @@ fn file_with_volumes(of_db: &str, of_postgres: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: --include-ignored"]
 fn volume_has_one_writer_under_random_renames_and_faults() {
     for seed in seeds() {
         assert_eq!(Story::Writers.failure(seed), None, "seed {seed}");
