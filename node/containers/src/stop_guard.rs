@@ -65,13 +65,13 @@ async fn keep_stopped(
     // The calls are boxed, so that the many guards that only wait are small.
     let id = match id {
         Some(id) => Some(id),
-        None => new_container(node, task_id).await,
+        None => Box::pin(new_container(node, task_id)).await,
     };
     let Some(id) = id else { return };
     let mut events = node.events.subscribe(&id);
     events.changed().await;
     loop {
-        match correct(node, task_id, &id, has_killed).await {
+        match Box::pin(correct(node, task_id, &id, has_killed)).await {
             Ok(true) => events.changed().await,
             Ok(false) => return,
             Err(error) => {

@@ -61,7 +61,7 @@ impl<A: Supervised> RestartableActor for TypedActor<A> {
                 self.slot = ActorSlot::Running(running);
 
                 let is_mailbox_open = restarted?;
-                assert!(is_mailbox_open, "this value holds an address");
+                assert!(is_mailbox_open, "this value holds an address, so the mailbox is open");
             }
             ActorSlot::Empty => unreachable!("every start fills the slot again"),
         }

@@ -1,4 +1,6 @@
 //! Follows a started container through its engine, until it runs or has ended.
+//!
+//! Its steps are boxed, because every running container keeps one of these futures.
 
 use std::time::Duration;
 
@@ -42,7 +44,7 @@ impl TaskContainer {
                     .record_running(container.has_ended_before);
             }
 
-            if self.observe_run(&container).await? == RunOrigin::Outside {
+            if Box::pin(self.observe_run(&container)).await? == RunOrigin::Outside {
                 let error = ExecutorError::Failed(
                     "the container was restarted outside of swarmd".to_owned(),
                 );
@@ -53,14 +55,14 @@ impl TaskContainer {
                 ContainerPhase::Running | ContainerPhase::Starting => {
                     self.unhealthy.clear();
                     self.search_hidden_listeners();
-                    self.record_health(&container).await;
-                    self.check_manual_changes(&container, until_running).await?;
+                    Box::pin(self.record_health(&container)).await;
+                    Box::pin(self.check_manual_changes(&container, until_running)).await?;
                     if until_running && container.phase == ContainerPhase::Running {
-                        return self.await_route_target(&container).await;
+                        return Box::pin(self.await_route_target(&container)).await;
                     }
                 }
                 ContainerPhase::Unhealthy(ref error) => {
-                    self.handle_failed_checks(&container, error, until_running).await?;
+                    Box::pin(self.handle_failed_checks(&container, error, until_running)).await?;
                 }
                 // With nothing to wait for, it has been running.
                 ContainerPhase::Ended(_) if until_running && !self.must_get_ready(&container) => {
@@ -183,14 +185,14 @@ impl TaskContainer {
         }
         self.overlays().set_name_sources(Some(container)).await;
         container.remove_restart_policy(&self.node.engine).await;
-        let name_remark = self.claim_name(container).await;
+        let name_remark = Box::pin(self.claim_name(container)).await;
         if is_starting {
             let paused = ExecutorError::Temporary(PAUSED.to_owned());
             return if settings.is_paused { Err(paused) } else { Ok(()) };
         }
         let node = self.node.description().await.unwrap_or_default();
         // The obstacle comes first, because managers recognize it by the beginning of the error.
-        let mut remarks = Vec::from_iter(self.known_route_obstacle(container).await);
+        let mut remarks = Vec::from_iter(Box::pin(self.known_route_obstacle(container)).await);
         remarks.extend(self.unhealthy.remark());
         remarks.push(settings.describe(&self.task, &node, has_ingress));
         remarks.extend(name_remark);

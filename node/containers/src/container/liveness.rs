@@ -132,7 +132,7 @@ impl TaskContainer {
         let has_exited = Cell::new(false);
         let answer = async {
             loop {
-                match step().await {
+                match Box::pin(step()).await {
                     // A retry by the agent would begin the wait for the engine again.
                     Err(ExecutorError::Temporary(_)) if has_exited.get() => {}
                     result => return result,

@@ -105,7 +105,7 @@ impl TaskContainer {
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if !container.is_running() {
-            self.start_again(&container).await?;
+            Box::pin(self.start_again(&container)).await?;
         }
 
         self.target_wait.reset();
@@ -131,10 +131,10 @@ impl TaskContainer {
             .ensure(&self.node.engine, &self.node.config.node_id, &plan.networks)
             .await?;
         if self.exit_cause() != Some(Cause::Crash) {
-            self.restore_surroundings(container, &plan).await?;
+            Box::pin(self.restore_surroundings(container, &plan)).await?;
         }
 
-        self.plan_early_checks(container).await;
+        Box::pin(self.plan_early_checks(container)).await;
         self.guard.take();
         self.forget_process();
         self.overlays().set_name_sources(None).await;

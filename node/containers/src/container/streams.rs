@@ -32,7 +32,7 @@ impl TaskContainer {
         streams: ExecStreams,
     ) -> Result<i32, ExecutorError> {
         match start.operation {
-            Some(operation) => self.operate(operation, streams).await.map(|()| 0),
+            Some(operation) => Box::pin(self.operate(operation, streams)).await.map(|()| 0),
             None => run_command(&self.node, &self.task.id, start, streams).await,
         }
     }

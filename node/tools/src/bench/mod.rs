@@ -27,8 +27,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, value_parser};
-use futures_util::future::LocalBoxFuture;
-use futures_util::{TryStreamExt, stream};
+use futures_util::{TryStreamExt, future::LocalBoxFuture, stream};
 use node_os::clock::SystemClock;
 use node_transport::join::{self, JoinConfig};
 use protocol::{
