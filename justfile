@@ -173,28 +173,28 @@ dev:
 
 # A worker has more to do than it can, and misses no heartbeat: five minutes.
 busy seconds='300':
-    SWARM_BUSY_SECONDS={{seconds}} cargo test -p tests --test e2e full_load -- --nocapture
+    SWARM_BUSY_SECONDS={{seconds}} cargo test -p tests --test e2e full_load -- --include-ignored --nocapture
 
 # Deploys processes again and again, and fails unless memory, files and objects level off.
 soak-deployments count='2000':
-    SWARM_SOAK_DEPLOYMENTS={{quote(count)}} cargo test -p tests --test e2e growth:: -- --nocapture
+    SWARM_SOAK_DEPLOYMENTS={{quote(count)}} cargo test -p tests --test e2e growth:: -- --include-ignored --nocapture
 
 # Services change while everything is killed: 240 rounds take more than an hour.
 churn rounds='4':
-    SWARM_CHURN_ROUNDS={{rounds}} cargo test -p tests --test e2e whatever_is_killed -- --nocapture
+    SWARM_CHURN_ROUNDS={{rounds}} cargo test -p tests --test e2e whatever_is_killed -- --include-ignored --nocapture
 
 # Random actions and faults on three nodes with a real database: `just drill 30`. Needs root, Docker and PostgreSQL.
 drill minutes seed='':
-    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} {{engine_tests}} drill::database_keeps -- --nocapture
+    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} {{engine_tests}} drill::database_keeps -- --include-ignored --nocapture
 
 # Edits, clones and moves of a project with databases in its folder: `just drill-folders 30`. Also needs SQLite.
 drill-folders minutes seed='':
-    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} {{engine_tests}} drill::folders -- --nocapture
+    SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} {{engine_tests}} drill::folders -- --include-ignored --nocapture
 
 # Real applications under Compose and on three nodes: `just apps patroni`. Needs root, mmdebstrap and SWARM_TEST_COMPOSE.
 apps names='patroni redis rabbitmq wordpress':
     test -x "$SWARM_TEST_COMPOSE"
-    SWARM_APPS={{quote(names)}} {{engine_tests}} apps:: -- --nocapture
+    SWARM_APPS={{quote(names)}} {{engine_tests}} apps:: -- --include-ignored --nocapture
 
 # The models of sent folders and of a project's data, with many sequences.
 data-models sequences='100000':
@@ -223,4 +223,4 @@ compare-replay steps:
 
 # The steps that a failed drill has printed: `just drill-replay 'Named Move(Other) Dump'`.
 drill-replay steps:
-    SWARM_DRILL_STEPS={{quote(steps)}} {{engine_tests}} drill::database_keeps -- --nocapture
+    SWARM_DRILL_STEPS={{quote(steps)}} {{engine_tests}} drill::database_keeps -- --include-ignored --nocapture

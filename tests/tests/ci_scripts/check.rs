@@ -139,6 +139,13 @@ fn injected_bugs_run_with_their_feature() {
 }
 
 #[test]
+fn recorded_traces_run_with_the_slow_tests() {
+    let commands = commands_after_changing("tests/data/traces.tsv");
+
+    assert!(commands.ends_with("--features tests/slow-tests\n"), "{commands}");
+}
+
+#[test]
 fn committed_change_needs_an_earlier_commit() {
     let workspace = Workspace::new();
     workspace.write("cli/compose/src/lib.rs", "");

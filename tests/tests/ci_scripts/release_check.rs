@@ -146,6 +146,41 @@ fn summary_runs_nothing_and_fails_for_an_outdated_result() {
 }
 
 #[test]
+fn part_that_selects_no_test_fails() {
+    let workspace = Workspace::new();
+    let parts = "none\t.\techo 'test result: ok. 0 passed'\n\
+                 some\t.\techo 'test result: ok. 0 passed'; echo 'test result: ok. 1 passed'";
+    workspace.write(".ci/release-parts.tsv", parts);
+
+    let call = workspace.check(&[]);
+
+    assert_eq!(call.exit_code, Some(1));
+    assert!(
+        call.text.contains("none failed") && call.text.contains("some passed"),
+        "{}",
+        call.text
+    );
+}
+
+#[test]
+fn parts_test_the_programs_of_the_workspace() {
+    let workspace = Workspace::new();
+    workspace.write(".ci/release-parts.tsv", "drill\t.\ttest ! -v SWARM_TEST_PROGRAMS\n");
+
+    let output = workspace.run("env", &["SWARM_TEST_PROGRAMS=released", SCRIPT]);
+
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn target_folder_is_no_input_although_git_does_not_ignore_it() {
+    let workspace = Workspace::new();
+    workspace.remove(".gitignore");
+
+    assert_eq!(workspace.check(&[]).exit_code, Some(0));
+}
+
+#[test]
 fn unknown_part_is_refused_before_any_runs() {
     let call = Workspace::new().check(&["drill", "dril"]);
 

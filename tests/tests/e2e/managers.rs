@@ -55,6 +55,7 @@ fn await_ready(swarm: &Swarm) {
 }
 
 #[test]
+#[ignore = "long: --include-ignored"]
 fn every_manager_accepts_every_write_and_gives_the_same_answers() {
     let swarm = Swarm::of(3);
     await_ready(&swarm);
@@ -214,6 +215,7 @@ fn await_election(leader: &Daemon) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
 fn a_manager_that_was_killed_comes_back_at_another_address() {
     let mut swarm = Swarm::of(3);
     let leader = swarm.await_reachable(3);
@@ -242,6 +244,7 @@ fn a_manager_that_was_killed_comes_back_at_another_address() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
 fn managers_with_new_addresses_reconnect_with_one_join_address() {
     let mut swarm = Swarm::of(3);
     let ids: Vec<_> = swarm.managers.iter().map(swarm::node_id).collect();

@@ -47,7 +47,7 @@ fn commands_of_the_docker_cli_work() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn same_commands_work_on_a_swarm_of_engines() {
     run_on_engines("commands.sh");
 }
@@ -59,7 +59,7 @@ fn docker_sdk_for_python_works() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn guide_moves_a_swarm_to_swarmd_and_back() {
     run_on_engines("migration.sh");
 }

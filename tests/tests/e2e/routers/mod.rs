@@ -129,7 +129,7 @@ fn await_clean(network: &Network, host: usize, engine: &Engine) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn stack_runs_on_three_hosts_and_survives_faults() {
     let mut hosts = Hosts::start();
     hosts.manager().swarmctl("node update h0 --label-add web=no");

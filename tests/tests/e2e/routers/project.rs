@@ -58,7 +58,7 @@ impl Hosts {
 }
 
 #[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+#[ignore = "long, and needs a Docker Engine: --include-ignored"]
 fn project_is_built_and_keeps_its_names_files_and_data() {
     let hosts = Hosts::start();
     let folder = tempfile::tempdir().unwrap();
