@@ -38,6 +38,7 @@ impl Workspace {
         workspace.write(".gitignore", "target");
         workspace.write("cases/up.sh", "first");
         workspace.write("main.rs", "first");
+        workspace.write("target/runs", "");
 
         assert!(workspace.run("git", &["init"]).status.success());
         assert!(workspace.run("git", &["add", "."]).status.success());
