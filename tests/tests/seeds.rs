@@ -95,7 +95,7 @@ fn all_invariants_hold() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn runs_have_their_recorded_traces() {
     let recorded: Vec<(u64, &str)> = TRACES
         .lines()

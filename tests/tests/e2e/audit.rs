@@ -30,7 +30,7 @@ pub(crate) fn await_line(daemon: &Daemon, fields: &Value) -> Value {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn audit_log_names_who_changed_what_and_no_disk_has_a_secret() {
     let (swarm, folder) = (Swarm::of(1), tempfile::tempdir().expect("a folder"));
     let (leader, mut follower) = (&swarm.managers[0], Daemon::at(Place::here("m2")));

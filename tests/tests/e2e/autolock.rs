@@ -121,7 +121,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn three_locked_managers_restart_wait_and_lead() {
     let mut swarm = Swarm::on(["m1", "m2"].map(lasting).into());
     let (folder, first) = (tempfile::tempdir().expect("a folder"), &swarm.managers[0]);
@@ -172,7 +172,7 @@ fn three_locked_managers_restart_wait_and_lead() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn data_key_is_replaced_on_request_and_after_a_demotion_without_losing_a_write() {
     let mut swarm =
         Swarm::on(["m1", "m2", "m3"].map(|it| Place { metrics: true, ..lasting(it) }).into());

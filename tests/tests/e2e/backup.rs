@@ -23,7 +23,7 @@ pub(crate) fn swarmd(folder: &Path, line: &str) -> Result<String, String> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn manager_is_restored_at_another_address_after_all_were_destroyed() {
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
     let (mut worker, folder) =

@@ -272,7 +272,7 @@ fn everything(daemon: &Daemon) -> String {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn every_mistake_prints_one_error_line_and_changes_nothing() {
     let daemon = Daemon::start();
     eventually("a node that is ready", || {

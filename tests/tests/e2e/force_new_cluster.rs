@@ -50,7 +50,7 @@ fn flag_has_no_effect_on_the_next_start(swarm: &mut Swarm) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn last_manager_continues_alone_with_all_acknowledged_writes() {
     let mut swarm = Swarm::of(3);
     let writer = Writer::start("s", swarm.running());

@@ -29,7 +29,7 @@ fn await_demotion(daemon: &Daemon) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn managers_are_added_and_removed_while_clients_write() {
     let mut swarm = Swarm::of(3);
     let writer = Writer::start("s", swarm.running());
@@ -83,7 +83,7 @@ fn managers_are_added_and_removed_while_clients_write() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn demoted_manager_can_be_promoted_again() {
     let mut swarm = Swarm::of(3);
     let leader = swarm.await_reachable(3);
@@ -127,7 +127,7 @@ fn join_after_a_forced_leave_warns_of_the_former_member(swarm: &mut Swarm) {
 /// Without its log, a manager does not know its votes and acknowledged entries. It must not continue as the
 /// same member.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn manager_without_its_log_joins_as_a_new_member() {
     let mut swarm = Swarm::of(3);
     let writer = Writer::start("s", swarm.running());

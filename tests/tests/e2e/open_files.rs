@@ -5,7 +5,7 @@ use crate::daemon::{Daemon, Place};
 const ARGUMENT: &str = "100601";
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn daemon_with_more_tasks_than_open_files_writes_and_restarts() {
     let place = Place { open_files: Some(OPEN_FILES), ..Place::here("node-1") };
     let mut daemon = Daemon::at(place);

@@ -64,7 +64,7 @@ impl Context {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn roles_limit_what_operators_read_and_change_also_through_a_follower() {
     let swarm = Swarm::of(2);
     let (manager, folder) = (&swarm.managers[0], tempfile::tempdir().expect("a folder"));
@@ -126,7 +126,7 @@ fn roles_limit_what_operators_read_and_change_also_through_a_follower() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn operator_survives_lost_managers_and_root_rotations_until_it_is_removed() {
     let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
     let folder = tempfile::tempdir().expect("a folder");

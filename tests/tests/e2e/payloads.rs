@@ -82,7 +82,7 @@ fn contains_secret(folder: &Path) -> bool {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn secrets_configs_and_networks_serve_tasks() {
     let swarm = Swarm::of(3);
     let worker = swarm.worker(Place::here("w1"));

@@ -35,7 +35,7 @@ fn await_status(manager: &Daemon, text: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn root_rotates_under_load_on_five_nodes_and_the_absent_one_returns() {
     let mut swarm =
         Swarm::on(["m1", "m2", "m3"].map(|it| Place { metrics: true, ..lasting(it) }).into());

@@ -56,7 +56,7 @@ fn snapshot_index(manager: &Daemon) -> u64 {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn joining_manager_gets_a_snapshot_and_counts_for_the_quorum() {
     let mut swarm = Swarm::of(2);
     shorten_logs(&swarm.managers[0]);

@@ -24,7 +24,7 @@ fn signal(daemon: &Daemon, signal: Signal) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn suspected_partition_replaces_no_task_until_an_operator_confirms_the_loss() {
     let argument = 100_641;
     let swarm = attentive();

@@ -67,7 +67,7 @@ const UPDATE: i32 = 2;
 
 /// A second worker is suspended until it is DOWN, again and again. This shows how soon a silent node is lost.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn a_worker_under_full_load_misses_no_heartbeat() {
     let swarm = attentive();
     let [worker, suspended] = ["w1", "w2"].map(|name| swarm.worker(Place::here(name)));

@@ -69,7 +69,7 @@ fn silence(world: &World, count: u64) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn thousand_agents_run_all_tasks_after_a_change_of_leader() {
     simulate(async || {
         let mut world = World::with_agents(3, AGENTS, 91).await;
@@ -88,7 +88,7 @@ fn thousand_agents_run_all_tasks_after_a_change_of_leader() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn no_task_is_replaced_while_most_agents_are_silent() {
     simulate(async || {
         let mut world = World::with_agents(3, AGENTS, 92).await;
@@ -116,7 +116,7 @@ fn no_task_is_replaced_while_most_agents_are_silent() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn tasks_of_silent_agents_are_replaced_after_the_grace_period() {
     simulate(async || {
         let mut world = World::with_agents(3, AGENTS, 93).await;

@@ -70,7 +70,7 @@ fn states(world: &World) -> Vec<State> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn later_of_two_deployments_wins_although_the_leader_crashes() {
     for seed in 1..=20 {
         simulate(async || {

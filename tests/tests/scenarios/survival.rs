@@ -41,7 +41,7 @@ fn assert_reports(compose: &str, flags: &str, expected: &str) {
 /// Checks the report on the example stack. One test makes all checks, because the report takes a
 /// dozen simulations.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn report_is_that_of_the_guide_and_its_commands_replay_it() {
     let report = sim("-c docs/examples/shop.yml --nodes 5");
     let blocks = Vec::from_iter(report.split("\n\n"));
@@ -90,7 +90,7 @@ fn database_of_a_stack_is_said_to_leave_its_data() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn database_of_a_project_waits_for_its_node() {
     let file = temporary_file(DATABASE);
 

@@ -11,7 +11,7 @@ const NEEDS_ROOT: &str =
 
 /// The attribute that leaves a test to CI.
 const IS_SLOW: &str =
-    r#"#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]"#;
+    r#"#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]"#;
 
 /// The start of the attribute that leaves out a test which needs one of the [`PREREQUISITES`]. Not
 /// every machine can run a Docker Engine, or has a browser.

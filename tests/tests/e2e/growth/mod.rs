@@ -31,7 +31,7 @@ const SAMPLES_MAX: usize = 100;
 const KEPT_VERSIONS: RangeInclusive<usize> = 10..=13;
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn deployments_leave_nothing_behind() {
     let count = env::var(COUNT_VARIABLE)
         .map_or(DEPLOYMENTS_MIN, |text| text.parse().expect("a number of deployments"));

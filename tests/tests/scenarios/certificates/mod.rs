@@ -122,7 +122,7 @@ fn validation_gaps(orders: &[FakeOrder], host: &str, distance: usize) -> Vec<i64
 
 /// One test checks expiry, renewals and rate limits, because each run simulates five weeks.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features tests/slow-tests")]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn no_certificate_expires_and_no_leader_exceeds_a_limit() {
     let hosts = [WORKING_HOSTS, FAILING_HOSTS].concat();
     for seed in 0..8 {
