@@ -12,7 +12,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 type UntypedResult = Box<dyn Any + Send>;
 
-/// Starts `work` at once, like tokio's function of this name. That function is compiled anew for each closure,
+/// Starts `work` at once, like tokio's function of this name. That function is compiled again for each closure,
 /// together with the whole machinery of a task. This one hands every closure to the same instance.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

@@ -36,7 +36,7 @@ enum ActorSlot<A: Supervised> {
 pub(super) struct TypedActor<A: Supervised> {
     slot: ActorSlot<A>,
     factory: Factory<A>,
-    /// It also keeps the mailbox open while nobody else has an address.
+    /// It also keeps the mailbox open while no other address exists.
     address: Address<A>,
 }
 
