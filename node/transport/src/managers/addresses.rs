@@ -87,6 +87,25 @@ impl MemberAddresses {
         });
     }
 
+    /// Runs `search` for a member that was not found at the address `failed`, and records the result.
+    ///
+    /// A search can take many timeouts. If the member advertises another address meanwhile, the search ends, because
+    /// its result would discard that address untried.
+    pub async fn replace_wrong_address(
+        &self,
+        raft_id: u64,
+        failed: Option<String>,
+        search: impl Future<Output = Option<String>>,
+    ) {
+        let new_address = self.wait_for(|| (self.address(raft_id) != failed).then_some(()));
+
+        tokio::select! {
+            biased;
+            () = new_address => {}
+            found = search => self.report_wrong_address(raft_id, found),
+        }
+    }
+
     /// Returns a member as the log describes it.
     fn logged_member(&self, raft_id: u64) -> Option<GroupMember> {
         self.group.status().member(raft_id).cloned()
@@ -319,6 +338,21 @@ mod tests {
         directory.report_wrong_address(1, found("new:1"));
         directory.group.name(vec![member(1, "newest:1")]);
         assert_eq!(directory.address(1), found("newest:1"), "the log is no longer behind");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn address_that_a_member_advertises_during_a_search_is_kept() {
+        let directory = MemberAddresses::default();
+        directory.group.name(vec![member(1, "old:1")]);
+        let fruitless_search = async {
+            directory.record_advertised(1, "node1", Some("new:1"));
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            None
+        };
+
+        directory.replace_wrong_address(1, directory.address(1), fruitless_search).await;
+
+        assert_eq!(directory.address(1).as_deref(), Some("new:1"));
     }
 
     #[tokio::test(start_paused = true)]

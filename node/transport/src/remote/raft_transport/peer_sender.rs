@@ -86,6 +86,8 @@ impl PeerSender {
     /// Sends messages until none arrive for [`IDLE_MAX`]. Returns the raft ID of the member.
     pub(super) async fn run(mut self) -> u64 {
         while let Ok(Some(first)) = timeout(IDLE_MAX, self.waiting.recv()).await {
+            let tried = self.config.directory.address(self.to);
+
             match self.connect().await {
                 Ok((address, connection)) => {
                     self.on_reachable();
@@ -99,8 +101,8 @@ impl PeerSender {
                     self.on_unreachable(&error);
                     self.report_lost(&first).await;
                     if self.is_reported_unreachable {
-                        let found = self.resolve().await;
-                        self.config.directory.report_wrong_address(self.to, found);
+                        let search = Box::pin(self.resolve());
+                        self.config.directory.replace_wrong_address(self.to, tried, search).await;
                     }
                     self.back_off().await;
                 }
