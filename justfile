@@ -105,7 +105,7 @@ soak-setups:
 
 # 50 fixed seeds of each story.
 soak-stories:
-    for story in data writers copies engines automation images deployments restarts; do {{checked_sim}} --seeds 50 --story $story || exit; done
+    for story in data writers copies engines automation images deployments restarts commands; do {{checked_sim}} --seeds 50 --story $story || exit; done
 
 # What breaks programs that use the public crates of the last release. Needs cargo-semver-checks.
 api-check release=last_release:

@@ -5,7 +5,9 @@
 
 pub use actors_agent::agent;
 pub use actors_loops::{orchestrator, roles, volumes};
-pub use actors_manager::{control, http, images, leadership, local_volumes, monitor, stacks, tree};
+pub use actors_manager::{
+    control, http, images, leadership, local_volumes, monitor, project_commands, stacks, tree,
+};
 pub use actors_placement::{allocator, bindings, scheduler};
 pub use actors_runtime::{csi, environment, injected_bug, injected_bugs, supervised, supervision};
 pub use actors_security::{access, ca};

@@ -1,14 +1,15 @@
 //! What leaders and nodes do differently for the services of a Compose project.
-//!
-//! They recognize these services by labels, because a change of labels replaces no task.
 
 use std::time::Duration;
 
+pub use crate::released::labels::{
+    FRESH_START_LABEL, GROUP_LABEL, NEEDS_HEALTHY_LABEL, PRE_START_LABEL, REMOVED_RUN_LABEL,
+    RESTARTS_WITH_LABEL, RUNS_SERVER_LABEL, SENT_FILE_LABEL,
+};
 use crate::{
     container_option::Instruction,
     image::is_host,
     wire::{Annotations, Mount, ServiceSpec, mount::Type},
-    writers::COMPOSE_LABEL,
 };
 
 /// The feature of a leader whose rollouts run a service again if the client raises its counter of forced updates.
@@ -17,40 +18,12 @@ pub const RERUNS_FEATURE: &str = "reruns";
 /// The feature of a manager that can continue every step of a deployment's plan, should it become the leader.
 pub const PLANS_FEATURE: &str = "plans";
 
-/// The label of a secret that carries a sent file. Those of release 0.3 lack it.
-pub const SENT_FILE_LABEL: &str = "swarm.sent-file";
-
-/// The label with which a deployment lets a service create a deleted folder again. Each value counts once.
-pub const FRESH_START_LABEL: &str = "swarm.stack.fresh-start";
-
-/// The label with the group of a service, whose members form one clustered program.
-pub const GROUP_LABEL: &str = "swarm.stack.group";
-
-/// The label with the services that must be healthy before this one starts, separated by commas.
-pub const NEEDS_HEALTHY_LABEL: &str = "swarm.stack.needs-healthy";
-
-/// The label with the dependencies that have `restart: true`, separated by commas.
-pub const RESTARTS_WITH_LABEL: &str = "swarm.stack.restarts-with";
-
-/// The label of a job that stands for a `pre_start` hook, with the name of the hook's service.
-pub const PRE_START_LABEL: &str = "swarm.stack.pre-start-of";
-
-/// The label of a one-off job whose task is removed as soon as it has ended.
-pub const REMOVED_RUN_LABEL: &str = "swarm.stack.removed-run";
-
-/// The label of a one-off job that runs the program of a server, with the ID of that service.
-pub const RUNS_SERVER_LABEL: &str = "swarm.stack.runs-server";
-
-/// The label with the progress deadline of a service in seconds. A node sees the labels of a task's service, but not
-/// its settings for updates.
-const DEADLINE_LABEL: &str = "swarm.stack.progress-deadline-seconds";
-
 /// How long a container may take to pass its first health check if its service has no progress deadline.
 const FIRST_HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Whether the service with these annotations is from `swarmctl up`.
 pub fn is_of_project(service: &Annotations) -> bool {
-    service.labels.contains_key(COMPOSE_LABEL)
+    service.is_of_project()
 }
 
 impl Mount {
@@ -60,9 +33,16 @@ impl Mount {
     }
 }
 
+impl ServiceSpec {
+    /// Whether a new task can run beside the task that it replaces.
+    pub fn has_overlapping_tasks(&self) -> bool {
+        self.uses_canaries() || self.has_start_first_order()
+    }
+}
+
 /// Returns the names of the services whose new tasks give this one new tasks too.
 pub fn restarts_with(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    spec.label(RESTARTS_WITH_LABEL).into_iter().flat_map(|names| names.split(','))
+    spec.annotations.iter().flat_map(Annotations::restarting_dependencies)
 }
 
 /// Returns the alias that Compose gives to the first container of a service, such as `shop-web-1`.
@@ -91,8 +71,7 @@ pub fn first_health_timeout(service: &Annotations) -> Duration {
         return Duration::ZERO;
     }
 
-    let seconds = service.labels.get(DEADLINE_LABEL).and_then(|text| text.parse().ok());
-    seconds.map_or(FIRST_HEALTH_TIMEOUT, Duration::from_secs)
+    service.progress_deadline().unwrap_or(FIRST_HEALTH_TIMEOUT)
 }
 
 /// Copies the progress deadline of a service into its labels, where [`first_health_timeout`] finds it.
@@ -100,15 +79,13 @@ pub fn label_progress_deadline(spec: &mut ServiceSpec) {
     let deadline = spec.update.and_then(|update| update.progress_deadline);
     let Some(deadline) = deadline.filter(|deadline| deadline.seconds > 0) else { return };
 
-    let labels = &mut spec.annotations.get_or_insert_default().labels;
-    labels.insert(DEADLINE_LABEL.to_owned(), deadline.seconds.to_string());
+    spec.annotations.get_or_insert_default().set_progress_deadline(deadline.seconds);
 }
 
 /// Lets the tasks of a service hand on the volumes that the image declares, as Compose does. That excludes jobs,
 /// processes, and tasks that overlap and would have the volumes open together.
 pub fn keep_image_volumes(spec: &mut ServiceSpec) {
-    let has_overlapping_tasks = spec.uses_canaries() || spec.has_start_first_order();
-    if has_overlapping_tasks || spec.is_job() {
+    if spec.has_overlapping_tasks() || spec.is_job() {
         return;
     }
 
@@ -124,8 +101,7 @@ mod tests {
     #[test]
     fn progress_deadline_replaces_the_ten_minutes_for_a_first_health_check() {
         let mut spec = ServiceSpec::default();
-        let labels = &mut spec.annotations.get_or_insert_default().labels;
-        labels.insert(COMPOSE_LABEL.to_owned(), "true".to_owned());
+        spec.annotations.get_or_insert_default().mark_as_of_project();
         let timeout = |spec: &ServiceSpec| first_health_timeout(spec.annotations.as_ref().unwrap());
         assert_eq!(timeout(&spec), Duration::from_secs(600));
 

@@ -27,17 +27,21 @@ pub const LASTING_CONTAINERS: &str = "lasting-containers";
 /// The feature of nodes that know hooks, mounted images, operations on containers, runs with options, and stops of any service.
 pub const COMPOSE_COMMANDS: &str = "compose-commands";
 
+/// The feature of managers that execute the commands of projects, such as `stop` and `down`.
+pub const PROJECT_COMMANDS: &str = "project-commands";
+
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 12] = [
+const OTHERS: [&str; 13] = [
     cluster_image::FEATURE,
     COMPOSE_COMMANDS,
     exec::SETTINGS_FEATURE,
     LASTING_CONTAINERS,
     NETWORK_OF,
     PLANS_FEATURE,
+    PROJECT_COMMANDS,
     PROJECT_PATHS,
     RERUNS_FEATURE,
     RunStreams::FEATURE,

@@ -172,6 +172,8 @@ finding_codes! {
     HalfInitialised = "half-initialised", Danger;
     /// Two services write to the same data.
     SecondWriter = "second-writer", Danger;
+    /// A member of a group stops while another member is not ready.
+    GroupOutage = "group-outage", Danger;
     /// A service will have no running task.
     ServiceStops = "service-stops", Danger;
     /// A route loses its password or its `allow` list.

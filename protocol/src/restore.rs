@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use prost::Message;
 
-use crate::{state::State, swarm::VolumeRecord, wire::Resource};
+use crate::{
+    state::State,
+    swarm::{ProjectCommand, VolumeRecord},
+    wire::Resource,
+};
 
 /// The status message of a worker that has not registered since the restore. It has more time for that than
 /// after an election, because an operator may have to give it the address of the new manager.
@@ -24,11 +28,27 @@ pub fn mark_volumes(resources: &mut [Resource]) {
     }
 }
 
+/// Drops the commands of projects from the resources of a backup. An unfinished `down --volumes` would otherwise delete
+/// the volumes that have its names now.
+pub fn drop_project_commands(resources: &mut Vec<Resource>) {
+    resources.retain(|resource| resource.kind != ProjectCommand::KIND);
+}
+
 #[cfg(test)]
 mod tests {
     use prost_types::Any;
 
     use super::*;
+
+    #[test]
+    fn commands_of_projects_are_dropped() {
+        let resource = |kind: &str| Resource { kind: kind.into(), ..Default::default() };
+        let mut resources = vec![resource(ProjectCommand::KIND), resource(VolumeRecord::KIND)];
+
+        drop_project_commands(&mut resources);
+
+        assert_eq!(resources, [resource(VolumeRecord::KIND)]);
+    }
 
     #[test]
     fn only_readable_records_of_volumes_are_marked() {

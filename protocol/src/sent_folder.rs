@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+pub use crate::released::labels::RESTORATION_LABEL;
 use crate::swarm::{FolderListing, ListedEntry, listed_entry::Kind};
 
 /// The feature of nodes that bring later changes into such a volume.
@@ -21,10 +22,6 @@ pub const RULES_BYTES_MAX: usize = 192 << 10;
 
 /// The most files, folders and links in a listing.
 pub const ENTRIES_MAX: usize = 500_000;
-
-/// The label with which a rollback has a service restore its folders. Its value is a number, which is higher for each
-/// rollback.
-pub const RESTORATION_LABEL: &str = "swarm.stack.restores-folders";
 
 /// The permission of the owner to execute, and all permissions of other users. Those of the group differ between
 /// checkouts.

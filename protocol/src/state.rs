@@ -5,8 +5,9 @@
 use prost::Message;
 
 use crate::swarm::{
-    CopyRecord, HostCertificate, HttpIssuer, MountedFiles, ProjectData, ServiceImages, Stack,
-    StackPart, StackPlaces, StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
+    CopyRecord, HostCertificate, HttpIssuer, MountedFiles, ProjectCommand, ProjectData,
+    ServiceImages, Stack, StackPart, StackPlaces, StoredImage, VolumeBinding, VolumeMove,
+    VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -32,6 +33,10 @@ impl State for HttpIssuer {
 
 impl State for MountedFiles {
     const KIND: &'static str = "swarm.state.mounted-files";
+}
+
+impl State for ProjectCommand {
+    const KIND: &'static str = "swarm.state.project-command";
 }
 
 impl State for ProjectData {

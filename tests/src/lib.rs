@@ -11,6 +11,7 @@ pub mod cargo;
 pub mod checkers;
 pub mod clock;
 pub mod cluster;
+mod commands;
 pub mod counts;
 pub mod data;
 mod deployments;

@@ -4,7 +4,7 @@ use std::{panic::catch_unwind, thread, time::Duration};
 
 use clap::ValueEnum;
 
-use crate::{automation, data, deployments, images, run::wall_clock};
+use crate::{automation, commands, data, deployments, images, run::wall_clock};
 
 /// The subject of a simulation without a plan of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -26,6 +26,8 @@ pub enum Story {
     Deployments,
     /// Containers of a Compose project that crash, with and without managers.
     Restarts,
+    /// `stop`, `start`, `restart` and `down`, whose client is killed and whose leader crashes.
+    Commands,
 }
 
 impl Story {
@@ -40,6 +42,7 @@ impl Story {
             Self::Engines => data::engines::run(seed),
             Self::Deployments => deployments::run(seed),
             Self::Restarts => data::lasting::run(seed),
+            Self::Commands => commands::run(seed),
         });
 
         // A violation is a panic. Its message is a `&str` if it is a literal, and a `String` if it

@@ -174,6 +174,8 @@ fn every_injected_bug_of_a_story_is_found() {
         (Bug::LostImageNotFetched, Story::Images, "IMAGE-2"),
         (Bug::ObstaclesIgnored, Story::Deployments, "WAIT-1"),
         (Bug::HandoverLeftToClient, Story::Deployments, "PLAN-1"),
+        (Bug::CommandLeftToClient, Story::Commands, "PLAN-2"),
+        (Bug::CommandNotContinued, Story::Commands, "PLAN-2"),
         (Bug::StoppedTaskRestarted, Story::Restarts, "LAST-1"),
         (Bug::RestartsBesideSurvivor, Story::Restarts, "LAST-2"),
         (Bug::AddressHeldTwice, Story::Restarts, "LAST-3"),

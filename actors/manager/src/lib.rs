@@ -14,5 +14,6 @@ pub mod images;
 pub mod leadership;
 pub mod local_volumes;
 pub mod monitor;
+pub mod project_commands;
 pub mod stacks;
 pub mod tree;

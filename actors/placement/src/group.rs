@@ -1,12 +1,12 @@
 //! The services that form one clustered program, and should therefore run on different nodes.
 
 use actors_state::store::View;
-use protocol::{compose_project::GROUP_LABEL, id::ServiceId, objects::Task};
+use protocol::{id::ServiceId, objects::Task};
 use rollout::group::group_of;
 
 /// Whether a task was created for a member of a group.
 pub(crate) fn is_member(task: &Task) -> bool {
-    task.service_annotations.labels.contains_key(GROUP_LABEL)
+    task.service_annotations.group().is_some()
 }
 
 /// Returns all services of a task's group, or none if it has no group.

@@ -8,7 +8,6 @@ use std::{collections::BTreeSet, fmt};
 
 use actors_state::store::View;
 use protocol::{
-    compose_project::{PRE_START_LABEL, RUNS_SERVER_LABEL},
     id::NodeId,
     objects::{Task, TaskState},
     writers::{Writer, WrittenData},
@@ -55,21 +54,15 @@ pub(crate) fn awaited<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<
     }
 
     // A run without a command is the same server, on the same data.
-    let runs_server = |other: &Task| {
-        other
-            .service_annotations
-            .labels
-            .get(RUNS_SERVER_LABEL)
-            .is_some_and(|id| id == service.id.as_str())
-    };
+    let runs_server =
+        |other: &Task| other.service_annotations.server_of_run() == Some(service.id.as_str());
     if let Some(run) = view.tasks_on_node(node).find(|other| is_live(other) && runs_server(other)) {
         return Some(EarlierWriter { task: run, data: taken_over.pop_first()? });
     }
 
     // A service that had the data before takes nothing over. It restarts beside the other users.
     // A hook takes the data over from its service each time.
-    let last =
-        last_started(view, task, node).filter(|_| service.spec.label(PRE_START_LABEL).is_none());
+    let last = last_started(view, task, node).filter(|_| service.spec.hook_owner().is_none());
     let had_before = last.map(written_by).unwrap_or_default();
     taken_over.retain(|data| !data.overlaps_any(&had_before));
     if taken_over.is_empty() {

@@ -135,6 +135,10 @@ mod bugs {
         ObstaclesIgnored,
         /// The leader leaves it to the client to give a renamed service its routes.
         HandoverLeftToClient,
+        /// The leader does only the first stage of a project's command, and leaves the others to the client.
+        CommandLeftToClient,
+        /// A new leader does not continue a command that its predecessor has begun.
+        CommandNotContinued,
         /// A node restarts a container although its task was told to stop.
         StoppedTaskRestarted,
         /// A node restarts a container while a process of its last run is left.

@@ -25,8 +25,8 @@ mod yaml;
 pub use self::{
     context::{FileReader, read_file},
     convert::{
-        Build, COMPOSE_LABEL, Condition, Declared, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX,
-        PayloadSet, SECRET_BYTES_MAX, Stack, StackService, convert,
+        Build, Condition, Declared, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, PayloadSet,
+        SECRET_BYTES_MAX, Stack, StackService, convert,
         data_settings::{DataSettings, FileRole},
         default_image, overlay_subnets, project_service_name,
     },

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use protocol::compose_project::PRE_START_LABEL;
-
 use crate::{
     Diagnostic, Project, Stack, StackService,
     diagnostic::{Place, suggestion},
@@ -124,7 +122,7 @@ fn used_names(services: &[StackService]) -> BTreeSet<&str> {
 impl StackService {
     /// Returns the full name of the service, or for the job of a hook that of its service.
     pub fn owner_name(&self) -> &str {
-        self.spec.label(PRE_START_LABEL).unwrap_or(self.spec.name())
+        self.spec.hook_owner().unwrap_or(self.spec.name())
     }
 
     /// Returns the names of the networks, volumes, secrets and configs that the service refers to.

@@ -10,7 +10,7 @@ use protocol::{
 use swarm_client::{self, Error, spec_warnings};
 
 use super::{
-    aftermath,
+    aftermath, command_runner,
     deployment::Deployment,
     files::{ComposeFiles, file_findings},
     images::ImageResolution,
@@ -67,7 +67,7 @@ async fn attempt(
     }
 
     let client = &mut connection.open().await?;
-    let stored = objects::stored_stack(client, &stack.name).await?;
+    let stored = command_runner::await_removal(client, &stack.name).await?;
     client.check_reads_values().await?;
     let running = objects::services(client, &stack.name).await?;
 

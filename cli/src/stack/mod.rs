@@ -3,7 +3,9 @@
 mod aftermath;
 mod changes;
 mod command_line;
+mod command_runner;
 mod commands;
+mod containers;
 mod deploy;
 mod deployment;
 mod files;
@@ -24,7 +26,6 @@ mod staging;
 
 #[cfg(test)]
 mod tests;
-mod transition;
 
 use std::collections::BTreeMap;
 

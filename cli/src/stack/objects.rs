@@ -6,8 +6,8 @@ use compose::{NAMESPACE_LABEL, plan::is_of_stack};
 use protocol::{
     swarm::{GetStackRequest, GetStackResponse},
     wire::{
-        ListNetworksRequest, ListServicesRequest, Network, Service, Task, list_networks_request,
-        list_services_request, list_tasks_request,
+        ListNetworksRequest, ListServicesRequest, Network, Service, ServiceSpec, Task,
+        list_networks_request, list_services_request, list_tasks_request,
     },
 };
 pub(super) use rollout::object::listed;
@@ -108,4 +108,8 @@ pub(super) async fn stored_stack(
         Err(status) if status.code() == Code::Unimplemented => Ok(GetStackResponse::default()),
         answer => Ok(answer?.into_inner()),
     }
+}
+
+pub(super) fn spec_of(service: &Service) -> &ServiceSpec {
+    service.spec.as_ref().expect("a service of a stack has a spec with its label")
 }

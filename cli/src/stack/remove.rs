@@ -34,8 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(PartialEq, Eq)]
 pub(super) enum TaskWait {
     UntilStopped,
-    /// The services of each group, given by their names, stop before those of the next are removed.
-    InTurns(Vec<BTreeSet<String>>),
     Detached,
 }
 
@@ -60,7 +58,7 @@ pub(super) async fn remove(
         // Without revisions, no rollout creates the removed services again.
         let answer = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await;
         if removal.may_continue(stack, answer.err())? {
-            removal.remove_services(client, stack, wait).await?;
+            removal.remove_services(client, stack).await?;
             forgotten.push(stack);
         }
     }
@@ -84,17 +82,7 @@ pub(super) async fn remove(
     Error::combined(removal.errors)
 }
 
-/// Removes some services of a stack and waits until their tasks have stopped. Its other objects stay.
-pub(super) async fn remove_some(client: &mut Client, services: Vec<Service>) -> Result<(), Error> {
-    let mut removal = StackRemoval::default();
-    removal.remove_each(client, "", services).await?;
-
-    await_stopped(client, &removal.removed_services).await?;
-    Error::combined(removal.errors)
-}
-
 /// The progress of one `stack rm`.
-#[derive(Default)]
 struct StackRemoval<'s> {
     /// The stacks in which no object was found so far.
     empty_stacks: BTreeSet<&'s str>,
@@ -122,38 +110,8 @@ impl StackRemoval<'_> {
 
     /// Removes the services of a stack, and records them so that the caller can wait until their tasks have
     /// stopped.
-    async fn remove_services(
-        &mut self,
-        client: &mut Client,
-        stack: &str,
-        wait: &TaskWait,
-    ) -> Result<(), Error> {
-        let mut services = objects::services(client, stack).await?;
-
-        if let TaskWait::InTurns(groups) = wait {
-            for group in groups {
-                let turn =
-                    services.extract_if(.., |service| group.contains(name(service))).collect();
-                self.remove_each(client, stack, turn).await?;
-
-                // A task that does not stop must not keep the others running. The final wait reports it.
-                if !services.is_empty()
-                    && await_stopped(client, &self.removed_services).await.is_err()
-                {
-                    break;
-                }
-            }
-        }
-        self.remove_each(client, stack, services).await
-    }
-
-    async fn remove_each(
-        &mut self,
-        client: &mut Client,
-        stack: &str,
-        services: Vec<Service>,
-    ) -> Result<(), Error> {
-        for service in services {
+    async fn remove_services(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
+        for service in objects::services(client, stack).await? {
             self.announce(stack, "service", name(&service))?;
 
             let request = RemoveServiceRequest { service_id: service.id.clone() };
@@ -209,19 +167,9 @@ impl StackRemoval<'_> {
 }
 
 /// Waits until no node that is up has a task of the services. Such tasks hold ports, addresses and volumes.
-pub(super) async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), Error> {
-    await_stopped_within(client, services, Duration::ZERO).await
-}
-
-/// The same for tasks that have got more time to stop than their specs give them.
-pub(super) async fn await_stopped_within(
-    client: &mut Client,
-    services: &[Service],
-    extra: Duration,
-) -> Result<(), Error> {
+async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), Error> {
     let tasks = services.iter().filter_map(|service| service.spec.as_ref()?.task.as_ref());
-    let limit = (REPORT_TIMEOUT + extra)
-        .saturating_add(tasks.map(stop::deadline).max().unwrap_or_default());
+    let limit = REPORT_TIMEOUT.saturating_add(tasks.map(stop::deadline).max().unwrap_or_default());
     let start = Instant::now();
     loop {
         let poll_start = Instant::now();
@@ -245,7 +193,7 @@ pub(super) async fn await_stopped_within(
 }
 
 /// Removes a network. A manager refuses that until it has marked the tasks of removed services.
-async fn remove_network(client: &mut Client, id: &str) -> Result<(), Error> {
+pub(super) async fn remove_network(client: &mut Client, id: &str) -> Result<(), Error> {
     let start = Instant::now();
     loop {
         let request = RemoveNetworkRequest { network_id: id.to_owned(), ..Default::default() };

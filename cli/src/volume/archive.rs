@@ -208,7 +208,7 @@ async fn only_node_with(client: &mut Client, volume: &str) -> Result<String, Err
     let copies = Vec::from_iter(listed.volumes.iter().filter(|copy| copy.name == volume));
 
     match copies[..] {
-        [only] if listed.warnings.is_empty() => Ok(only.node_id.clone()),
+        [only] if listed.has_all_answers() => Ok(only.node_id.clone()),
         _ => Err(Error::usage(format!(
             "name the node that receives volume {volume} with --node: see `swarmctl volume ls`"
         ))),

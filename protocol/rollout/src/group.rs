@@ -1,6 +1,6 @@
 //! Groups: the services of a stack that are the members of one clustered program, such as etcd.
 
-use protocol::{compose_project::GROUP_LABEL, wire::ServiceSpec};
+use protocol::wire::ServiceSpec;
 
 use crate::NAMESPACE_LABEL;
 
@@ -14,8 +14,5 @@ pub struct Group<'s> {
 
 /// Returns the group of which a service is a member.
 pub fn group_of(spec: &ServiceSpec) -> Option<Group<'_>> {
-    Some(Group {
-        name: spec.label(GROUP_LABEL)?,
-        stack: spec.label(NAMESPACE_LABEL).unwrap_or_default(),
-    })
+    Some(Group { name: spec.group()?, stack: spec.label(NAMESPACE_LABEL).unwrap_or_default() })
 }

@@ -4,7 +4,6 @@ use std::hash::{Hash, Hasher};
 
 use super::{RolloutPhase, TaskRole};
 use crate::{
-    compose_project::{REMOVED_RUN_LABEL, RUNS_SERVER_LABEL},
     container_option::{KEEP_IMAGE_VOLUMES, PORT_ADDRESS},
     docker_api::ROLE_LABEL,
     image::is_host,
@@ -79,16 +78,18 @@ impl StartRunRequest {
         let mut labels = source.annotations.clone().unwrap_or_default().labels;
         // Only the label with the tasks' role at the Docker API stays.
         labels.retain(|key, _| key == ROLE_LABEL);
+
+        let mut annotations = Annotations { name, labels, ..Default::default() };
         if self.has_default_command() && !source.is_job() {
-            labels.insert(RUNS_SERVER_LABEL.to_owned(), service.id.to_string());
+            annotations.set_server_of_run(service.id.as_str());
         }
         if options.is_removed {
-            labels.insert(REMOVED_RUN_LABEL.to_owned(), true.to_string());
+            annotations.mark_as_removed_run();
         }
 
         let single_task = ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         ServiceSpec {
-            annotations: Some(Annotations { name, labels, ..Default::default() }),
+            annotations: Some(annotations),
             task: Some(task),
             mode: Some(Mode::ReplicatedJob(single_task)),
             // With DNS round robin, the job gets no virtual IP.

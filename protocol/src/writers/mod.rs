@@ -9,6 +9,7 @@ mod tests;
 use std::{collections::BTreeSet, fmt, path::Path};
 
 pub use self::order::{StopFirstNotice, enforce_stop_first};
+pub use crate::released::labels::COMPOSE_LABEL;
 use crate::{
     local_volume::is_system_path,
     objects,
@@ -16,9 +17,6 @@ use crate::{
     template::{Context, expand},
     wire::{self, Annotations, Mount, ServiceSpec, TaskSpec, mount::Type},
 };
-
-/// The label of services whose files were read as Compose does.
-pub const COMPOSE_LABEL: &str = "swarm.stack.compose";
 
 /// How the names of settings, certificates, scripts and pages end. Projects often mount these without `:ro`,
 /// although their programs only read them.
@@ -146,7 +144,7 @@ impl<'s> Writer<'s> {
 
     /// Whether the service belongs to a Compose project.
     pub fn is_of_project(self) -> bool {
-        self.service.labels.contains_key(COMPOSE_LABEL)
+        self.service.is_of_project()
     }
 
     /// Whether a mount is a folder of the node in which a Compose project can keep data.

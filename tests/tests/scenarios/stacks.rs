@@ -354,3 +354,10 @@ fn automatic_rollback_keeps_the_allow_list() {
         assert_eq!(restored.http[0].allow, ["10.0.0.0/8"]);
     });
 }
+
+#[test]
+fn commands_of_a_project_need_no_client() {
+    for seed in 1..=4 {
+        assert_eq!(Story::Commands.failure(seed), None, "seed {seed}");
+    }
+}

@@ -68,6 +68,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("backup", &[]),
     ("logins", &[]),
     ("rollout", &["logins"]),
+    ("projects", &["rollout"]),
     ("actors-runtime", &[]),
     ("actors-agent", &["actors-runtime"]),
     ("actors-state", &["actors-runtime"]),
@@ -75,7 +76,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("actors-placement", &["actors-runtime", "actors-state", "rollout"]),
     ("actors-loops", &["actors-placement", "actors-runtime", "actors-state", "rollout"]),
     ("actors-sessions", &["actors-agent", "actors-placement", "actors-runtime", "actors-state"]),
-    ("actors-manager", &["actors-*", "rollout"]),
+    ("actors-manager", &["actors-*", "projects", "rollout"]),
     ("actors", &["actors-*"]),
     ("network", &["actors-agent", "actors-runtime", "node-os"]),
     ("node-os", &["actors-runtime"]),
@@ -123,7 +124,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("compose", &["rollout"]),
     ("swarm-client", &["compose", "rollout"]),
     ("swarm-ui", &["swarm-client"]),
-    ("swarmctl", &["backup", "compose", "logins", "rollout", "swarm-*"]),
+    ("swarmctl", &["backup", "compose", "logins", "projects", "rollout", "swarm-*"]),
     ("tests", &["actors", "compose", "network", "rollout", "swarmd"]),
 ];
 

@@ -33,6 +33,7 @@ use super::meter::NodeMeter;
 use crate::{
     http::{CertificateKeeper, traits::SharedAuthorities},
     local_volumes::{ChoreRunner, VolumeBinder, VolumeMover, VolumeSurveyor},
+    project_commands::CommandRunner,
     stacks::StackController,
 };
 
@@ -166,6 +167,7 @@ impl LeaderLoops {
         control_loop!(move |_| VolumeSurveyor::new(surveyed.clone()));
         let stacks = control_loop!(StackController::new);
         start_chore_runner(&tree, store, dependencies);
+        start_command_runner(&tree, store, dependencies);
 
         // The loops for the certificates and roles of nodes.
         let (signs, reads) = (signer.clone(), signer.clone());
@@ -250,6 +252,16 @@ fn start_chore_runner(tree: &Tree, store: &Store, dependencies: &LeaderDependenc
 
     ControlLoop::start(tree, store, &dependencies.environment, move |environment| {
         ChoreRunner::new(own_store.clone(), broker.clone(), environment.clone())
+    });
+}
+
+/// Starts the loop that executes the commands of projects.
+fn start_command_runner(tree: &Tree, store: &Store, dependencies: &LeaderDependencies) {
+    let own_store = store.clone();
+    let broker = dependencies.dispatcher_handle.exec_broker().clone();
+
+    ControlLoop::start(tree, store, &dependencies.environment, move |environment| {
+        CommandRunner::new(own_store.clone(), broker.clone(), environment.clone())
     });
 }
 

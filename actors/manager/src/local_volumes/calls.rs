@@ -114,7 +114,7 @@ impl VolumeCalls {
     }
 
     /// Asks a node which of these volumes it has. Each of its executors can have a copy.
-    pub(super) async fn find(
+    pub(crate) async fn find(
         &self,
         node: &str,
         volumes: &[String],
@@ -197,7 +197,7 @@ impl VolumeCalls {
             return Ok(Err(error));
         }
         if keeps_other_copy {
-            return Ok(Ok(None));
+            return Ok(Ok(standing::describe_protection(&view, &name)));
         }
 
         let warning = standing::describe_removal(&view, &name, &node);

@@ -154,6 +154,9 @@ impl VolumeCalls {
         request: ReceiveVolume,
         mut parts: mpsc::Receiver<ArchivePart>,
     ) -> Result<Option<LocalVolume>, Error> {
+        let name = request.volume.name.clone();
+        self.write(move |tx| transfer::record_fill(tx, &name)).await?;
+
         let node = NodeId::from(request.volume.node_id.as_str());
         let archive = stream::poll_fn(move |context| parts.poll_recv(context)).boxed();
 

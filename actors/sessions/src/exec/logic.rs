@@ -72,7 +72,8 @@ pub(super) fn check_answer(
     Ok(())
 }
 
-fn check_switch(view: &View) -> Result<(), Error> {
+/// Fails if the cluster lets no client reach into containers.
+pub fn check_switch(view: &View) -> Result<(), Error> {
     let is_off = view.default_cluster().is_some_and(|cluster| cluster.spec.exec == Some(false));
     if is_off { Err(Error::SwitchedOff) } else { Ok(()) }
 }

@@ -32,6 +32,7 @@ use tokio::sync::mpsc;
 pub use error::Error;
 pub use handle::ExecBrokerHandle;
 pub use lease::{HoldLease, STALL_TIMEOUT};
+pub use logic::check_switch;
 
 use self::session::{ExecClient, ExecSession};
 

@@ -13,7 +13,7 @@ use protocol::{
     local_volume::FEATURE,
     swarm::{
         ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, ProjectPath,
-        RemoveLocalVolumeRequest,
+        RemoveLocalVolumeRequest, UnansweredNodes,
     },
 };
 
@@ -69,18 +69,24 @@ impl NodeCalls {
         let mut answers = self.fan_out(view, nodes, request, LISTING_TIMEOUT, add);
 
         let mut response = ListLocalVolumesResponse::default();
+        let mut unanswered = UnansweredNodes::default();
         while let Some(answer) = answers.next().await {
             response.volumes.extend(answer.value);
             match answer.outcome {
                 Ok(()) => {}
                 Err(NodeCallError::Broker(error)) => return Err(error),
-                Err(error) => response.warnings.push(format!("cannot list volumes of {error}")),
+                Err(error) => {
+                    response.warnings.push(format!("cannot list volumes of {error}"));
+                    unanswered.ids.push(answer.node.to_string());
+                }
             }
         }
 
         let order = |one: &LocalVolume| (one.name.clone(), one.node_id.clone());
         response.volumes.sort_by_cached_key(order);
         response.warnings.sort();
+        unanswered.ids.sort();
+        response.unanswered = Some(unanswered);
         Ok(response)
     }
 

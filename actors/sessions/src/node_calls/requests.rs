@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
-        ArchivePart, CompareFolderRequest, FolderComparison, GetUsageRequest,
+        ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, GetUsageRequest,
         ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeUsage,
         ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input,
         exec_output::Output, volume_transfer::Action,
@@ -91,6 +91,21 @@ impl NodeRequest for MarkCopyRequest {
 
     fn encode(self) -> Input {
         Input::MarkCopy(self)
+    }
+
+    fn decode(_: Output) -> Option<Infallible> {
+        None
+    }
+}
+
+/// An operation on the container of a task that has no input and no output.
+impl NodeRequest for ExecStart {
+    type Response = Infallible;
+
+    const DOCKER_COMMAND: &'static str = "container";
+
+    fn encode(self) -> Input {
+        Input::Start(self)
     }
 
     fn decode(_: Output) -> Option<Infallible> {

@@ -150,6 +150,15 @@ impl ServicePoller {
     }
 }
 
+impl Client {
+    /// Returns a service with its tasks, as a wait judges it.
+    pub async fn observe_service(&mut self, id: &str) -> Result<ServiceSnapshot, Error> {
+        let mut poller = ServicePoller::without_watch(id);
+        let (seen, _) = within(POLL_TIMEOUT, poller.poll(self)).await?;
+        Ok(seen)
+    }
+}
+
 /// Watches a service, its tasks, and the nodes, because tasks on lost nodes are not waited for.
 async fn watch_service(client: &mut Client, id: &str) -> ChangeSignal {
     let selected = [

@@ -43,7 +43,6 @@ pub use self::{
     networks::overlay_subnets,
     order::Condition,
     payloads::SECRET_BYTES_MAX,
-    project::COMPOSE_LABEL,
     scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, project_service_name},
 };
 

@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 
 use protocol::{
     compose_container::is_container_name,
-    compose_project::{
-        NEEDS_HEALTHY_LABEL, RESTARTS_WITH_LABEL, keep_image_volumes, label_progress_deadline,
-    },
+    compose_project::{keep_image_volumes, label_progress_deadline},
     container_option::Instruction,
     image::is_host,
     swarm::Sticky,
@@ -24,9 +22,6 @@ use crate::{
     tree::{Field, Node},
 };
 
-/// The label of services whose files were read as Compose does.
-pub const COMPOSE_LABEL: &str = protocol::writers::COMPOSE_LABEL;
-
 /// The most ports in `expose`. They are all in one label.
 const EXPOSED_PORTS_MAX: usize = 1000;
 
@@ -40,8 +35,7 @@ pub(super) fn complete(
     check_fixed_address(service, &spec)?;
     interfaces::add(service, &mut spec, scope)?;
 
-    let labels = &mut spec.annotations.get_or_insert_default().labels;
-    labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
+    spec.annotations.get_or_insert_default().mark_as_of_project();
     set_default_restart(service, &mut spec);
     label_progress_deadline(&mut spec);
     label_dependencies(service, &mut spec, scope);
@@ -94,19 +88,17 @@ fn label_dependencies(service: &Node, spec: &mut ServiceSpec, scope: &StackScope
         return;
     }
 
-    let mut label = |label: &str, is_listed: fn(&Node) -> bool| {
+    let names_of = |is_listed: fn(&Node) -> bool| {
         let dependencies = service.get("depends_on").and_then(Node::as_map).into_iter().flatten();
         let listed = dependencies.filter(|(_, dependency)| is_listed(dependency));
-        let names = Vec::from_iter(listed.map(|(key, _)| scope.service_name(key)));
-        if !names.is_empty() {
-            spec.annotations
-                .get_or_insert_default()
-                .labels
-                .insert(label.to_owned(), names.join(","));
-        }
+        Vec::from_iter(listed.map(|(key, _)| scope.service_name(key)))
     };
-    label(NEEDS_HEALTHY_LABEL, |dependency| dependency.text_of("condition") == "service_healthy");
-    label(RESTARTS_WITH_LABEL, |dependency| Field(dependency.get("restart")).flag() == Ok(true));
+    let healthy = names_of(|dependency| dependency.text_of("condition") == "service_healthy");
+    let restarting = names_of(|dependency| Field(dependency.get("restart")).flag() == Ok(true));
+
+    let annotations = spec.annotations.get_or_insert_default();
+    annotations.set_healthy_dependencies(&healthy);
+    annotations.set_restarting_dependencies(&restarting);
 }
 
 /// Adds the labels that give a container the labels, the name and the exposed ports that it has under Compose.

@@ -1,7 +1,6 @@
 //! `x-swarm`: the settings that Docker does not have.
 
 use protocol::{
-    compose_project::GROUP_LABEL,
     settings::{self, SERVICE},
     swarm::HttpRoute,
     wire::ServiceSpec,
@@ -95,7 +94,7 @@ fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
         return Err(node.error("a job cannot be a member of a group: remove this key"));
     }
 
-    spec.annotations.get_or_insert_default().labels.insert(GROUP_LABEL.to_owned(), name.to_owned());
+    spec.annotations.get_or_insert_default().set_group(name);
     Ok(())
 }
 

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::{
-    compose_project::SENT_FILE_LABEL,
-    wire::{Secret, SecretSpec},
-};
+use protocol::wire::{Secret, SecretSpec};
 use rollout::payload::{PayloadKind, versions};
 
 use super::{
@@ -78,19 +75,18 @@ impl StackPlan {
         self.references.add(kind, &wanted.name, version_of(kept));
 
         let mut relabelled = kept.clone();
-        let labels =
-            &mut relabelled.spec.get_or_insert_default().annotations.get_or_insert_default().labels;
-        if let Some(shared_name) = labels.get(versions::SHARED_NAME) {
+        let stored = relabelled.spec.get_or_insert_default().annotations.get_or_insert_default();
+        if let Some(shared_name) = stored.labels.get(versions::SHARED_NAME) {
             wanted.labels.insert(versions::SHARED_NAME.to_owned(), shared_name.clone());
         }
         // An unchanged file needs no write, even if an earlier release has sent it without the label.
-        if !labels.contains_key(SENT_FILE_LABEL) {
-            wanted.labels.remove(SENT_FILE_LABEL);
+        if !stored.is_sent_file() {
+            wanted.set_sent_file(false);
         }
 
         // Stacks can share an object through `name`. It stays with the first one.
-        if is_own(kept, stack) && *labels != wanted.labels {
-            *labels = wanted.labels;
+        if is_own(kept, stack) && stored.labels != wanted.labels {
+            stored.labels = wanted.labels;
             self.payloads.push((kind, PayloadWrite::Relabel(relabelled)));
         }
     }

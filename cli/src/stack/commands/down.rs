@@ -1,36 +1,39 @@
 //! `swarmctl down` and `rm`: remove services of a project, clients before their databases.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    io::{self, IsTerminal},
+};
 
 use clap::{Args, ValueEnum};
-use compose::Dependencies;
-use protocol::{container_option::HookPhase, wire::Service};
-use rollout::{
-    compare::named_image,
-    health::{ReplicaCondition, replica_conditions},
+use compose::{Dependencies, Stack};
+use projects::{deleted_volumes, steps};
+use protocol::{
+    swarm::{
+        CommandRequest, Project, RemoveVerb, VolumeCopy, command_request::Verb, remove_verb::Scope,
+    },
+    wire::Service,
 };
+use rollout::compare::named_image;
 use swarm_client::{Client, Error, object::service::name};
 
 use super::{
     ServiceKeys,
     images::has_default_name,
-    lifecycle::{chosen_services, stop::stop_services},
-    order::DependencyGraph,
+    lifecycle::chosen_services,
+    request,
     scope::RemovalScope,
-    stop_manner::StopTimeout,
+    stop_timeout::StopTimeout,
     target::{DeployedProject, hook_owner},
-    volumes::{ProjectVolumes, confirm_removal},
 };
 use crate::{
     connection::Connection,
-    image::builder::Builder,
-    permissions::GuardedKind,
+    image::{builder::Builder, push::blocking},
     stack::{
+        command_runner::{self, CommandProgress},
         files::ProjectFiles,
         objects,
         project::left_by_removal,
-        remove::{TaskWait, remove, remove_some},
-        transition::spec_of,
     },
     text,
 };
@@ -86,35 +89,32 @@ pub(super) async fn remove_stopped(
     connection: &Connection,
 ) -> Result<(), Error> {
     let mut project = DeployedProject::open(&files, connection).await?;
-    let tasks = project.tasks().await?;
-    let has_ended = |service: &Service| {
-        let replicas = replica_conditions(service, &tasks);
-        let all_have_ended = !replicas.is_empty()
-            && replicas.iter().all(|replica| matches!(replica, ReplicaCondition::Ended(_)));
-        spec_of(service).is_stopped() || (all_have_ended && !spec_of(service).has_schedule())
-    };
+    let candidates = chosen_services(&mut project, &files, &flags.services.keys).await?;
 
-    let mut services = chosen_services(&mut project, &files, &flags.services.keys).await?;
-    services.retain(|service| hook_owner(service).is_none() && (flags.stop || has_ended(service)));
+    let scope = if flags.stop { Scope::ServicesWithoutRuns } else { Scope::EndedServices };
+    let verb = Verb::Remove(RemoveVerb { scope: scope.into(), ..Default::default() });
+    let mut request = request::for_services(&project, &files, &candidates, verb);
 
-    // A run belongs to the project only through its service.
-    for job in objects::runs_of(&mut project.client, &services).await? {
-        if let Some(active) = job.runs().filter(|runs| runs.results.is_empty()) {
-            text::report_line(format!("Keeping the service of the active run {}", name(&job)));
-            services.retain(|service| service.id != active.source_id);
-        }
-    }
+    let progress = CommandProgress::default();
+    let planned = command_runner::plan(&mut project.client, &request).await?;
+    progress.show_findings(&planned.findings);
+
+    let mut services = project.services.clone();
+    services.retain(|service| steps(&planned).any(|step| step.id == service.id));
     if services.is_empty() {
         text::report_line("No service is stopped");
         return Ok(());
     }
 
-    let keys = Vec::from_iter(services.iter().map(|service| project.key_of(service).to_owned()));
     if !flags.force {
+        let without_hooks = services.iter().filter(|service| hook_owner(service).is_none());
+        let keys = Vec::from_iter(without_hooks.map(|service| project.key_of(service)));
         confirm_removal(&format!("Remove {}?", keys.join(", ")), "add --force").await?;
     }
-    run(DownProject { services: ServiceKeys { keys }, ..Default::default() }, files, connection)
-        .await
+
+    progress.show_findings(&left_by_removal(&mut project.client, &services).await);
+    request.services = services.iter().map(|service| name(service).to_owned()).collect();
+    command_runner::run(&mut project.client, &request, &progress).await.map(drop)
 }
 
 /// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`
@@ -137,60 +137,98 @@ pub(super) async fn run(
 
     let images =
         flags.rmi.map(|kind| image_names(kind, &files, &flags.services.keys)).transpose()?;
-    let runs = if with_orphans {
-        objects::runs_of(&mut project.client, &removed).await?
-    } else {
-        Vec::new()
-    };
 
-    let mut volumes = ProjectVolumes::default();
+    let scope = if part.is_some() { Scope::NamedServices } else { Scope::WholeProject };
+    let mut verb = RemoveVerb {
+        scope: scope.into(),
+        ends_runs: with_orphans,
+        deletes_volumes: flags.volumes,
+        confirmed_volumes: Vec::new(),
+    };
+    let mut request = request::for_services(&project, &files, &removed, Verb::Remove(verb.clone()));
+    request.manner = Some(flags.timeout.manner());
+
+    let progress = CommandProgress::default();
+    progress.show_findings(&findings);
+
     if flags.volumes {
-        let search = ProjectVolumes::find(
-            &mut project,
-            &files,
-            part.as_deref(),
-            &runs,
-            &record,
-            &mut findings,
-        );
-        volumes = search.await?;
+        request.files = files_for_volumes(&files, part.as_deref())?;
+        verb.confirmed_volumes =
+            confirmed_volumes(&mut project.client, &request, &progress, flags.yes).await?;
+        request.verb = Some(Verb::Remove(verb));
     } else {
-        findings.extend(left_by_removal(&mut project.client, &removed).await);
+        progress.show_findings(&left_by_removal(&mut project.client, &removed).await);
     }
 
-    text::findings::print_all(&findings);
-    volumes.announce();
-    if !flags.yes {
-        volumes.confirm().await?;
+    let completed = command_runner::run(&mut project.client, &request, &progress).await?;
+    // Only the steps for revisions and volumes have no ID.
+    if scope == Scope::WholeProject && steps(&completed).all(|step| step.id.is_empty()) {
+        text::report_line(format!("Nothing found in stack: {}", project.name));
     }
-
-    remove_in_turns(&mut project.client, vec![runs]).await?;
-
-    // The task of a removed service vanishes, and so does the error of its hook.
-    let has_hooks = |service| {
-        spec_of(service)
-            .container()
-            .is_some_and(|container| container.has_hooks(HookPhase::PreStop))
-    };
-    if flags.timeout.is_set() || removed.iter().any(has_hooks) {
-        let mut running = removed.clone();
-        running.retain(|service| !spec_of(service).is_stopped());
-        stop_services(&mut project, &files, running, flags.timeout.manner()).await?;
-    }
-
-    let graph = DependencyGraph::read(&mut project, &files).await;
-    let mut levels = graph.levels(removed);
-    levels.reverse();
-    if part.is_some() {
-        remove_in_turns(&mut project.client, levels).await?;
-    } else {
-        let names = |level: &Vec<Service>| level.iter().map(|one| name(one).to_owned()).collect();
-        let wait = TaskWait::InTurns(levels.iter().map(names).collect());
-        remove(&mut project.client, &[project.name], &wait).await?;
-    }
-
-    volumes.delete(&project.client).await?;
     images.as_ref().map_or(Ok(()), remove_local_images)
+}
+
+/// Returns the files that say which volumes belong to the project, or to a `part` of its services. Fails if they exist,
+/// but cannot be read.
+fn files_for_volumes(
+    files: &ProjectFiles,
+    part: Option<&[Service]>,
+) -> Result<Option<Project>, Error> {
+    if files.outline()?.is_none() {
+        return Ok(None);
+    }
+
+    let stack = match part {
+        Some(part) => stack_around(part, files)?,
+        None => files.stack_without_warnings()?,
+    };
+    Ok(Some(request::typed_project(&stack)))
+}
+
+/// Reads the files with all profiles, because a part can share volumes with the services of any. If another profile
+/// cannot be read on this machine, the given ones will do, provided that they have the part.
+fn stack_around(part: &[Service], files: &ProjectFiles) -> Result<Stack, Error> {
+    files.with_all_profiles().stack_without_warnings().or_else(|error| {
+        let stack = files.stack_without_warnings()?;
+        let lacks_part = part.iter().any(|service| stack.inactive_services.contains(name(service)));
+        if lacks_part { Err(error) } else { Ok(stack) }
+    })
+}
+
+/// Lists the volumes that a request would delete, and returns them once the user has agreed.
+async fn confirmed_volumes(
+    client: &mut Client,
+    request: &CommandRequest,
+    progress: &CommandProgress,
+    has_agreed: bool,
+) -> Result<Vec<VolumeCopy>, Error> {
+    let planned = command_runner::plan(client, request).await?;
+    progress.show_findings(&planned.findings);
+
+    let copies = Vec::from_iter(deleted_volumes(&planned).cloned());
+    for copy in &copies {
+        text::report_line(format!("To be deleted: volume {} on {}", copy.name, copy.node_name));
+    }
+
+    if !has_agreed && !copies.is_empty() {
+        let remedy = "add --yes to delete these volumes with their data";
+        confirm_removal("Delete these volumes with their data?", remedy).await?;
+    }
+    Ok(copies)
+}
+
+/// Fails unless the user answers a question with yes. `remedy` is for a user without a terminal.
+async fn confirm_removal(question: &str, remedy: &str) -> Result<(), Error> {
+    if !io::stdin().is_terminal() {
+        return Err(Error::Failed(format!("nothing was removed: {remedy}")));
+    }
+
+    text::report_line(format!("{question} [y/N]"));
+    let answer = blocking(|| Ok(io::stdin().lines().next())).await?;
+    match answer {
+        Some(Ok(line)) if ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) => Ok(()),
+        Some(_) | None => Err(Error::Failed("nothing was removed".to_owned())),
+    }
 }
 
 fn image_names(
@@ -217,17 +255,6 @@ fn remove_local_images(names: &BTreeSet<String>) -> Result<(), Error> {
             Ok(()) => text::print_line(format!("Removing image {name}"))?,
             Err(error) => text::report_line(format!("Keeping image {name}: {error}")),
         }
-    }
-    Ok(())
-}
-
-/// Removes groups of services, each after the tasks of the one before have stopped.
-async fn remove_in_turns(client: &mut Client, groups: Vec<Vec<Service>>) -> Result<(), Error> {
-    let ids = Vec::from_iter(groups.iter().flatten().map(|service| service.id.clone()));
-    GuardedKind::Service.check_all(client, &ids).await?;
-
-    for group in groups {
-        remove_some(client, group).await?;
     }
     Ok(())
 }

@@ -22,10 +22,14 @@ use swarm_client::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{containers::started_tasks, target::DeployedProject};
+use super::target::DeployedProject;
 use crate::{
     connection::Connection,
-    stack::{files::ProjectFiles, objects, transition::spec_of},
+    stack::{
+        containers::started_tasks,
+        files::ProjectFiles,
+        objects::{self, spec_of},
+    },
     task::{
         exec::{self, CommandSettings, ExecArguments, StreamFlags},
         lost::condition,

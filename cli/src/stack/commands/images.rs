@@ -15,9 +15,8 @@ use crate::{
     service::pinning,
     stack::{
         files::ProjectFiles,
-        objects,
+        objects::{self, spec_of},
         project::{ProjectImages, PulledServices},
-        transition::spec_of,
     },
     text,
 };

@@ -29,7 +29,11 @@ use super::{ServiceKeys, exec::running_task, target::DeployedProject};
 use crate::{
     connection::Connection,
     output::{FORMAT_HELP, Filter, Format, json},
-    stack::{files::ProjectFiles, objects, project::is_compose, transition::spec_of},
+    stack::{
+        files::ProjectFiles,
+        objects::{self, spec_of},
+        project::is_compose,
+    },
     task::published_ports,
     text::{
         self, Page, human,

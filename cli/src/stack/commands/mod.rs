@@ -2,7 +2,6 @@
 //! keys in the files.
 
 mod config;
-mod containers;
 mod copy;
 mod down;
 mod exec;
@@ -10,17 +9,14 @@ mod images;
 mod lifecycle;
 mod listings;
 mod logs;
-mod order;
-mod own_volumes;
 mod processes;
-mod protection;
 mod ps;
+mod request;
 mod run;
 mod scope;
-mod stop_manner;
+mod stop_timeout;
 mod target;
 mod up;
-mod volumes;
 mod wait;
 
 use clap::{Args, Subcommand};
@@ -48,7 +44,7 @@ pub(crate) enum ProjectCommand {
     Run(run::RunInProject),
     /// Copy files between this machine and the containers of a service
     Cp(copy::CopyFiles),
-    /// Replace the tasks of the project with new tasks; edited mounted files arrive, but changes to the compose files do not
+    /// Restart the containers of the project; edited mounted files arrive, but changes to the compose files do not
     Restart(start::RestartProject),
     /// Stop the services of the project; `start` or `up` brings them back
     Stop(stop::StopProject),

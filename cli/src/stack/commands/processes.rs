@@ -3,10 +3,8 @@
 use protocol::swarm::exec_start::Operation;
 use swarm_client::{Error, object::task::service_name};
 
-use super::{
-    containers::{check_nodes, operate, started_tasks},
-    target::DeployedProject,
-};
+use super::target::DeployedProject;
+use crate::stack::containers::{check_nodes, operate, started_tasks};
 use crate::{
     connection::Connection,
     stack::files::ProjectFiles,

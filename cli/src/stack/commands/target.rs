@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use compose::project_service_name;
 use protocol::{
-    compose_project::PRE_START_LABEL,
     features::COMPOSE_COMMANDS,
     wire::{RemoveServiceRequest, Service, Task},
 };
@@ -13,7 +12,11 @@ use tonic::Code;
 
 use crate::{
     connection::Connection,
-    stack::{files::ProjectFiles, objects, project::is_compose, transition::spec_of},
+    stack::{
+        files::ProjectFiles,
+        objects::{self, spec_of},
+        project::is_compose,
+    },
     text,
 };
 
@@ -168,5 +171,5 @@ impl DeployedProject {
 
 /// Returns the full name of the service whose `pre_start` hook a job is.
 pub(super) fn hook_owner(job: &Service) -> Option<&str> {
-    spec_of(job).label(PRE_START_LABEL)
+    spec_of(job).hook_owner()
 }

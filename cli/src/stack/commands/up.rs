@@ -4,25 +4,26 @@ use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
 use compose::{Condition, Dependencies, Stack, StackService};
-use protocol::finding::FindingCode;
+use protocol::{
+    finding::FindingCode,
+    swarm::{StartVerb, command_request::Verb},
+};
 use rollout::health::is_active;
 use swarm_client::Error;
 
 use super::{
-    ServiceKeys,
-    lifecycle::start::ServiceStart,
-    order::DependencyGraph,
-    stop_manner::{StopTimeout, with_manner},
+    ServiceKeys, lifecycle::start::START_TIMEOUT, request, stop_timeout::StopTimeout,
     target::DeployedProject,
 };
 use crate::{
     connection::Connection,
     stack::{
+        command_runner::{self, CommandProgress, with_manner},
         deploy::deploy_stack,
         files::{ProjectFiles, without_refusals},
         images::ImageResolution,
+        objects::spec_of,
         options::{BuildPolicy, DeployOptions},
-        transition::{Transition, spec_of},
     },
     text,
     value::Invalid,
@@ -163,6 +164,10 @@ pub(super) async fn run(
     let mut stack = flags.selected_stack(&files)?;
     flags.complete_options(&stack, &files);
 
+    if flags.no_start || flags.no_recreate {
+        // Both leave out the services that are deployed.
+        command_runner::await_removal(&mut connection.open().await?, &stack.name).await?;
+    }
     if flags.no_start {
         flags.stop_in_advance(&mut stack, &files, connection).await?;
     } else if flags.no_recreate {
@@ -173,8 +178,9 @@ pub(super) async fn run(
     let removes_runs = is_real && flags.options.prune == Some(true);
     let deployment = Box::pin(deploy_stack(stack, flags.options, connection));
     if is_real && flags.timeout.is_set() {
-        let project = DeployedProject::open(&files, connection).await?;
-        with_manner(project.client, &project.services, flags.timeout.manner(), deployment).await?;
+        let mut project = DeployedProject::open(&files, connection).await?;
+        with_manner(&mut project.client, &project.services, flags.timeout.manner(), deployment)
+            .await?;
     } else {
         deployment.await?;
     }
@@ -287,7 +293,7 @@ impl UpProject {
         let find =
             |name: &str| project.named(name).filter(|deployed| !spec_of(deployed).is_placeholder());
 
-        let mut start = ServiceStart::new(Transition::Start);
+        let mut start = StartVerb { wait_seconds: START_TIMEOUT.as_secs(), ..Default::default() };
         let mut deployed = Vec::new();
         for spec in stack.services.iter().map(|service| &service.spec) {
             deployed.extend(find(spec.name()).cloned());
@@ -299,7 +305,11 @@ impl UpProject {
         }
         stack.retain(|service| find(service.owner_name()).is_none());
 
-        let graph = DependencyGraph::read(&mut project, files).await;
-        start.run(&mut project, &graph, deployed).await
+        if deployed.is_empty() {
+            return Ok(());
+        }
+        let request = request::for_services(&project, files, &deployed, Verb::Start(start));
+        let progress = CommandProgress::default();
+        Box::pin(command_runner::run(&mut project.client, &request, &progress)).await.map(drop)
     }
 }

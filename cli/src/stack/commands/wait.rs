@@ -21,7 +21,10 @@ use super::{
 };
 use crate::{
     connection::Connection,
-    stack::{files::ProjectFiles, objects, transition::spec_of},
+    stack::{
+        files::ProjectFiles,
+        objects::{self, spec_of},
+    },
     text,
 };
 

@@ -5,8 +5,10 @@ use std::{collections::BTreeSet, iter};
 use futures_util::stream;
 use protocol::{
     finding::{Finding, FindingCode},
-    swarm::{ImportVolumeRequest, LocalVolume, ProjectFacts, ReplaceCause},
-    wire::ServiceSpec,
+    swarm::{
+        CommandRequest, ImportVolumeRequest, LocalVolume, ProjectFacts, ReplaceCause, StopVerb,
+        command_request::Verb,
+    },
 };
 use rollout::plan::{Executor, emptying_import, stop_obstacle};
 use swarm_client::{Client, Error, object::service::name};
@@ -14,9 +16,8 @@ use swarm_client::{Client, Error, object::service::name};
 use crate::{
     permissions,
     stack::{
+        command_runner::{self, CommandProgress},
         objects,
-        remove::await_stopped,
-        transition::{self, spec_of},
     },
 };
 
@@ -84,16 +85,12 @@ impl OwnRenewals {
         if let Some(obstacle) = services.iter().find_map(|service| stop_obstacle(service, &tasks)) {
             return Err(Error::Failed(obstacle));
         }
-        services.retain(|service| !spec_of(service).is_job());
 
-        let stop = |spec: &mut ServiceSpec| {
-            spec.stop();
-            Ok(())
+        let request = CommandRequest {
+            services: self.services.iter().cloned().collect(),
+            ..command_runner::new_request(stack, Verb::Stop(StopVerb {}))
         };
-        for service in &services {
-            transition::write(client, service, stop).await?;
-        }
-        await_stopped(client, &services).await
+        Box::pin(command_runner::run(client, &request, &CommandProgress::silent())).await.map(drop)
     }
 }
 

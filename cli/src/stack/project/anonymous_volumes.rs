@@ -12,7 +12,7 @@ const ASIDE_MARK: &str = ".before-";
 /// Lists the volumes of all nodes. Fails unless every node answers.
 pub(super) async fn all_copies(client: &mut Client) -> Result<Vec<LocalVolume>, Error> {
     let listed = client.local_volumes(None).await?;
-    if listed.warnings.is_empty() {
+    if listed.has_all_answers() {
         return Ok(listed.volumes);
     }
 

@@ -4,7 +4,6 @@ use std::{env, path::Path, time::SystemTime};
 
 use compose::Stack;
 use protocol::{
-    compose_project::FRESH_START_LABEL,
     finding::Finding,
     swarm::{DataFacts, ProjectData, ProjectOrigin, StackPlaces},
     wire::ServiceSpec,
@@ -62,8 +61,9 @@ impl LocalData {
         let permission = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
             if self.changes.deleted_paths.iter().any(|path| expects_data_in(spec, path)) {
-                let labels = &mut spec.annotations.get_or_insert_default().labels;
-                labels.insert(FRESH_START_LABEL.to_owned(), permission.to_string());
+                spec.annotations
+                    .get_or_insert_default()
+                    .permit_fresh_start(&permission.to_string());
             }
         }
 

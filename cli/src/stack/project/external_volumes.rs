@@ -20,7 +20,7 @@ pub(super) async fn check(
     let names = stack.external_volumes.keys().cloned().collect();
     let answer = client.search_local_volumes(names).await?;
 
-    let start_nodes = if answer.warnings.is_empty() { "" } else { "start all nodes, " };
+    let start_nodes = if answer.has_all_answers() { "" } else { "start all nodes, " };
     for (name, place) in &stack.external_volumes {
         if answer.absent_names.contains(name) {
             let mut clauses = vec![format!(

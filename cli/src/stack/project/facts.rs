@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, env};
 
 use compose::Stack;
 use protocol::{
-    compose_project::FRESH_START_LABEL,
     finding::Finding,
     swarm::{ProjectFacts, ReplaceCause, ServiceFacts},
     wire::{Service, ServiceSpec, Task},
@@ -104,7 +103,8 @@ impl FactSources<'_> {
 
         // A task that waits for a deleted folder lacks the permission to create it.
         let mut own = tasks.iter().filter(|task| task.service_id == deployed.id);
-        let awaits_folder = wanted.label(FRESH_START_LABEL).is_some() && !own.any(is_running);
+        let permission = wanted.annotations.as_ref().and_then(|own| own.fresh_start_permission());
+        let awaits_folder = permission.is_some() && !own.any(is_running);
 
         if self.options.recreated.contains(name) {
             ReplaceCause::Forced

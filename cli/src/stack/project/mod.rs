@@ -21,7 +21,7 @@ mod stale_mounts;
 
 use std::collections::BTreeSet;
 
-use compose::{COMPOSE_LABEL, Stack};
+use compose::Stack;
 use protocol::{
     finding::Finding,
     local_volume::is_name,
@@ -65,7 +65,7 @@ pub(super) struct PreparedProject {
 
 /// Whether a service is from `swarmctl up`.
 pub(super) fn is_compose(service: &Service) -> bool {
-    service.spec.as_ref().is_some_and(|spec| spec.label(COMPOSE_LABEL).is_some())
+    service.spec.as_ref().is_some_and(|spec| spec.is_of_project())
 }
 
 /// Fails if the running services are from the other reading of the files. Those in the files count first.
@@ -210,7 +210,7 @@ async fn new_folder_volumes(client: &Client, stack: &Stack) -> Result<BTreeSet<S
 
     let answer = client.search_local_volumes(names.into_iter().collect()).await?;
     // A node that has not answered may have the volumes.
-    let is_certain = answer.warnings.is_empty();
+    let is_certain = answer.has_all_answers();
     Ok(answer.absent_names.into_iter().filter(|_| is_certain).collect())
 }
 

@@ -7,7 +7,6 @@ use std::{
 
 use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
 use protocol::{
-    compose_project::SENT_FILE_LABEL,
     container_option::{Instruction, volume_name},
     finding::{Finding, FindingCode},
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
@@ -98,9 +97,9 @@ fn secret_name(sent: &SentFile, covered: &[PathBuf]) -> String {
 }
 
 fn secret_spec(stack: &str, name: &str, data: Vec<u8>) -> SecretSpec {
-    let labels = [(NAMESPACE_LABEL, stack), (SENT_FILE_LABEL, "true")];
-    let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    let annotations = Annotations { name: name.to_owned(), labels, ..Default::default() };
+    let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
+    let mut annotations = Annotations { name: name.to_owned(), labels, ..Default::default() };
+    annotations.set_sent_file(true);
 
     SecretSpec { annotations: Some(annotations), data: data.into(), ..Default::default() }
 }

@@ -86,6 +86,7 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "VolumeData/ImportVolume" => LocalVolume,
         "Exec/Run" => Exec,
         "Plans/Deploy"
+        | "Projects/Submit"
         | "Stacks/Deploy"
         | "Stacks/Rollback"
         | "Stacks/Forget"

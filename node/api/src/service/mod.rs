@@ -33,6 +33,7 @@ mod operator_turns;
 mod operators;
 mod partition;
 mod permissions;
+mod projects;
 mod proxy;
 mod raft;
 mod raft_reader;
@@ -67,10 +68,10 @@ use protocol::{
         extensions_server::ExtensionsServer, folder_merges_server::FolderMergesServer,
         ingress_server::IngressServer, local_volumes_server::LocalVolumesServer,
         networks_server::NetworksServer, permissions_server::PermissionsServer,
-        plans_server::PlansServer, replication_server::ReplicationServer,
-        sent_folders_server::SentFoldersServer, stacks_server::StacksServer,
-        summaries_server::SummariesServer, updates_server::UpdatesServer,
-        usage_server::UsageServer, viewer_server::ViewerServer,
+        plans_server::PlansServer, projects_server::ProjectsServer,
+        replication_server::ReplicationServer, sent_folders_server::SentFoldersServer,
+        stacks_server::StacksServer, summaries_server::SummariesServer,
+        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
         volume_backups_server::VolumeBackupsServer, volume_data_server::VolumeDataServer,
         volume_moves_server::VolumeMovesServer,
     },
@@ -236,6 +237,7 @@ impl Services {
             FolderMergesServer::new(folder_merges::MergePreviews::new(volumes.clone()));
         let sent_folders = SentFoldersServer::new(volumes.clone());
         let volume_moves = VolumeMovesServer::new(volumes.clone());
+        let projects = ProjectsServer::new(projects::ProjectCalls::new(volumes.clone()));
         let volumes = LocalVolumesServer::new(volumes);
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),
@@ -250,6 +252,7 @@ impl Services {
             .add_service(limited!(PermissionsServer::new(permissions)))
             .add_service(limited!(stacks).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(plans).max_encoding_message_size(ANSWER_BYTES_MAX))
+            .add_service(limited!(projects).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(conditions).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(SummariesServer::new(self.monitor.clone())))
             .add_service(limited!(UsageServer::new(self.monitor.clone())))

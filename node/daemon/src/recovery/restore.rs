@@ -15,7 +15,7 @@ use node_images::{BlobStore, BlobWriter};
 use node_os::clock::SystemClock;
 use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::{
-    restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT, mark_volumes},
+    restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT, drop_project_commands, mark_volumes},
     swarm::{BackupHeader, BlobPart},
     wire::{NodeRole, StoreSnapshot, node_status::State},
 };
@@ -192,9 +192,10 @@ fn check_empty(folder: &Path) -> Result<()> {
 }
 
 /// Marks the workers that were up, so that their tasks are not replaced before they find the new manager. Also marks the
-/// volumes, of which these workers may have newer copies.
+/// volumes, of which these workers may have newer copies, and drops the commands that were meant for the old data.
 fn await_workers(objects: &mut StoreSnapshot) {
     mark_volumes(&mut objects.resources);
+    drop_project_commands(&mut objects.resources);
 
     let workers = objects.nodes.iter_mut().filter(|node| node.role() == NodeRole::Worker);
     for status in

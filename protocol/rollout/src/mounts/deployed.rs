@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{
-    wire::{Mount, Service, ServiceSpec, Task},
-    writers::COMPOSE_LABEL,
-};
+use protocol::wire::{Mount, Service, ServiceSpec, Task};
 
 use crate::object::task::is_wanted;
 
@@ -38,7 +35,7 @@ impl DeployedMounts {
         let is_bound_by_image = has_image_volumes && spec.binds_image_volumes();
         Some(Self {
             node_id: only_node.map(ToString::to_string),
-            is_compose: spec.label(COMPOSE_LABEL).is_some(),
+            is_compose: spec.is_of_project(),
             is_bound: is_bound_by_image || mounts.iter().any(Mount::binds),
             is_pinned: spec.constraints().iter().any(|rule| rule.starts_with("node.id==")),
             mounts,

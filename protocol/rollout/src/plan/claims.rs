@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{swarm::DeployStackRequest, wire::ServiceSpec, writers::COMPOSE_LABEL};
+use protocol::{swarm::DeployStackRequest, wire::ServiceSpec};
 
 use super::snapshot::{ClusterFacts, pruning_command, wanted_specs};
 use crate::planner::ports_conflict;
@@ -20,7 +20,7 @@ pub(super) fn check(
             continue;
         }
 
-        for wanted in wanted_specs(request).filter(|spec| spec.label(COMPOSE_LABEL).is_some()) {
+        for wanted in wanted_specs(request).filter(|spec| spec.is_of_project()) {
             if let Some(claim) =
                 shared_route(holder, wanted).or_else(|| shared_port(holder, wanted))
             {

@@ -7,7 +7,6 @@ use protocol::{
     objects::Node,
     swarm::{RolloutStep, rollout_step::Action},
     wire::{ServiceSpec, node_spec::Availability, node_status::State},
-    writers::COMPOSE_LABEL,
 };
 
 use super::snapshot::ClusterFacts;
@@ -86,7 +85,10 @@ fn keeps_tasks(node: &Node) -> bool {
 
 /// Names a service of a project whose number of replicas changes, because that may undo a `--scale`.
 fn other_replicas(deployed: &ServiceSpec, wanted: &ServiceSpec) -> Option<Finding> {
-    wanted.label(COMPOSE_LABEL)?;
+    if !wanted.is_of_project() {
+        return None;
+    }
+
     let before = deployed.replicas()?;
     let after = wanted.replicas()?;
     if before == 0 || before == after || wanted.is_autoscaled() {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    compose_project::PRE_START_LABEL,
     finding::{Finding, FindingCode},
     swarm::{ReplaceCause, RolloutChores, VolumeRenewal},
     wire::ServiceSpec,
@@ -20,8 +19,7 @@ pub(super) fn stop_writers(
     chores: &mut RolloutChores,
     causes: &mut BTreeMap<String, ReplaceCause>,
 ) -> Vec<Finding> {
-    let with_hooks =
-        BTreeSet::from_iter(wanted.iter().filter_map(|spec| spec.label(PRE_START_LABEL)));
+    let with_hooks = BTreeSet::from_iter(wanted.iter().filter_map(|spec| spec.hook_owner()));
 
     let mut findings = Vec::new();
     for spec in wanted

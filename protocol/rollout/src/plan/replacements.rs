@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    compose_project::{PRE_START_LABEL, restarts_with},
+    compose_project::restarts_with,
     finding::{Finding, FindingCode},
     swarm::{MountedFiles, ProjectFacts, ReplaceCause, ServiceFacts, StackService},
     wire::{Service, ServiceSpec},
@@ -72,7 +72,7 @@ pub(super) fn plan(
 
     // Each service comes after those on which its cause depends. Only a hook precedes its service.
     let mut specs = Vec::from_iter(services.iter_mut().filter_map(|service| service.spec.as_mut()));
-    specs.sort_by_key(|spec| spec.label(PRE_START_LABEL).is_some());
+    specs.sort_by_key(|spec| spec.hook_owner().is_some());
 
     let mut causes = BTreeMap::new();
     for spec in specs {
@@ -144,7 +144,7 @@ impl CauseSearch<'_> {
     fn cause(&self, spec: &ServiceSpec, facts: &ServiceFacts) -> Option<ReplaceCause> {
         let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
 
-        if let Some(owner) = spec.label(PRE_START_LABEL) {
+        if let Some(owner) = spec.hook_owner() {
             self.starting.contains(owner).then_some(ReplaceCause::DueHook)
         } else if spec.has_schedule() {
             Some(facts.requested()).filter(|cause| *cause == ReplaceCause::Forced)

@@ -5,7 +5,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     swarm::DeployStackRequest,
     wire::ServiceSpec,
-    writers::{COMPOSE_LABEL, enforce_stop_first},
+    writers::enforce_stop_first,
 };
 
 use super::snapshot::{ClusterFacts, pruning_command};
@@ -21,7 +21,7 @@ pub fn keep_one_writer(
     is_required_by_default: bool,
 ) -> Option<Finding> {
     let notice = enforce_stop_first(deployed, spec, is_required_by_default)?;
-    if spec.label(COMPOSE_LABEL).is_some() {
+    if spec.is_of_project() {
         keep_image_volumes(spec);
     }
 

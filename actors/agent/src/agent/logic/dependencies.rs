@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use prost_types::Timestamp;
-use protocol::{
-    compose_project::NEEDS_HEALTHY_LABEL, id::TaskId, restarts::time_between,
-    swarm::container_exit::Cause,
-};
+use protocol::{id::TaskId, restarts::time_between, swarm::container_exit::Cause};
 
 use super::TaskTable;
 
@@ -26,10 +23,10 @@ impl TaskTable {
             return None;
         }
 
-        let needed = own.task.service_annotations.as_ref()?.labels.get(NEEDS_HEALTHY_LABEL)?;
+        let service = own.task.service_annotations.as_ref()?;
         let restarting = self.unfinished().filter(|other| other.status.is_restarting());
         let mut names = restarting
             .filter_map(|other| Some(other.task.service_annotations.as_ref()?.name.as_str()));
-        names.find(|name| needed.split(',').any(|dependency| dependency == *name))
+        names.find(|name| service.healthy_dependencies().any(|dependency| dependency == *name))
     }
 }

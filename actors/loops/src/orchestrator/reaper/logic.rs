@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use actors_placement::kept_container::has_container;
 use actors_state::{
     reconciler::TransactionCapacity,
     store::{Changes, Error, ObjectChange, Transaction, View},
@@ -69,7 +70,7 @@ pub(super) fn targets(view: &View, task: &Task) -> impl Iterator<Item = ReapTarg
 }
 
 /// Whether a change may make tasks deletable: a new task is not the first of its instance, or a task has ended,
-/// has become removable, or no longer waits for an evicted one.
+/// has become removable, has got its container, or no longer waits for an evicted one.
 fn affects_history(view: &View, ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bool {
     let Some(after) = after else { return false };
     let instance_tasks = || Instance::in_view(view, after).tasks(view, &after.service_id);
@@ -80,6 +81,7 @@ fn affects_history(view: &View, ObjectChange { before, after, .. }: &ObjectChang
     let has_evicted = || instance_tasks().into_iter().any(|task| is_evicted(task));
     is_removable(before) != is_removable(after)
         || is_over(before) != is_over(after)
+        || has_container(before) != has_container(after)
         || (is_waiting(before) && !is_waiting(after) && has_evicted())
 }
 
@@ -143,8 +145,10 @@ fn reap_history(view: &View, id: &ServiceId, instance: &Instance) -> Vec<TaskId>
     // Until a successor runs, the last abandoned task tells which nodes the slot has tried.
     let mut since_last_run = tasks.iter().copied().rev().take_while(|task| task.running_since == 0);
     let abandoned = since_last_run.find(|task| task.is_abandoned());
+    // Deleting this task would remove the container that its successor takes over.
+    let with_container = tasks.iter().copied().rfind(|task| has_container(task));
     let is_needed = |task: &Task| {
-        let mut needed = [newest, of_update, abandoned].into_iter().flatten();
+        let mut needed = [newest, of_update, abandoned, with_container].into_iter().flatten();
         has_completed(service, task) || !is_lost && needed.any(|needed| needed.id == task.id)
     };
     // An evicted task may still run. Without it, a task that waits would start beside it. It is

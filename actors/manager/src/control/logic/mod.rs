@@ -15,6 +15,7 @@ pub mod plan;
 mod readonly_devices;
 pub mod rebalance;
 pub mod resource;
+pub(crate) mod restart_counters;
 pub mod runs;
 pub mod secret;
 pub mod service;

@@ -10,7 +10,6 @@ use actors_runtime::injected_bug;
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
-    compose_project::RUNS_SERVER_LABEL,
     id::ServiceId,
     objects::{Service, TaskState},
     swarm::{JobRun, StartRunRequest, Sticky, StopRunRequest},
@@ -137,7 +136,8 @@ fn create_one_off(
 /// Refuses to start the program of a server beside its tasks or another such run, on the data that they write to.
 fn check_no_second_server(view: &View, source: &Service, job: &ServiceSpec) -> Result<(), Error> {
     let runs_server = |other: &Service| {
-        other.spec.label(RUNS_SERVER_LABEL) == Some(source.id.as_str())
+        let server = other.spec.annotations.as_ref().and_then(|job| job.server_of_run());
+        server == Some(source.id.as_str())
             && other.runs().is_some_and(|runs| runs.results.is_empty())
     };
     let is_running = view.tasks_of_service(&source.id).any(|task| is_live(task) || is_wanted(task))

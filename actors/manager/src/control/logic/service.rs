@@ -25,7 +25,9 @@ use protocol::{
     writers::enforce_stop_first,
 };
 
-use super::{features::check_settings, http, readonly_devices, updates, workloads};
+use super::{
+    features::check_settings, http, readonly_devices, restart_counters, updates, workloads,
+};
 use crate::control::{Error, validate::ValidService};
 
 /// Returns a service by its id.
@@ -136,6 +138,7 @@ pub fn update(
     follow_stable_spec(transaction, &stored, &mut service);
     follow_canary_spec(&stored, &mut service, valid.is_restored, now);
     workloads::check_trial(&stored, &service)?;
+    restart_counters::forget_if_reused(transaction, &stored, &service)?;
 
     let specs_max = updates::specs_max(transaction);
     service.history = history_up_to(specs_max, &stored, &service, now);

@@ -242,6 +242,7 @@ pub(crate) fn release(
         is_released: true,
         constraints: stored.constraints,
         former_node_ids: stored.former_node_ids,
+        filled_at_index: tx.index() + 1,
         ..Default::default()
     };
     Ok(tx.put_state(name, &released)?)

@@ -219,7 +219,11 @@ impl SearchResult {
             return Ok(());
         }
 
-        let record = VolumeRecord { hold_id: stored.hold_id.clone(), ..self.record.clone() };
+        let record = VolumeRecord {
+            hold_id: stored.hold_id.clone(),
+            filled_at_index: stored.filled_at_index,
+            ..self.record.clone()
+        };
         if let [only_node] = record.found_node_ids.as_slice()
             && describe_ambiguity(tx, volume, &record).is_none()
             && !record.is_remote

@@ -10,10 +10,11 @@ use actors_state::store::View;
 use protocol::swarm::{CopyFault, CopyRecord, CopyReport, ListLocalVolumesResponse, LocalVolume};
 
 use super::{generations::present_fault, group::VolumeGroup, listing::NOT_LISTED};
+use crate::stacks::logic::data_record;
 
 /// Fills in the standing of each copy in a listing.
 pub(crate) fn fill(view: &View, listing: &mut ListLocalVolumesResponse) {
-    let has_all_answers = listing.warnings.is_empty();
+    let has_all_answers = listing.has_all_answers();
 
     for copy in &mut listing.volumes {
         let fault = if copy.binding == NOT_LISTED {
@@ -121,8 +122,22 @@ pub(crate) fn describe_ignored_copy(view: &View, copy: &LocalVolume) -> Option<S
     ))
 }
 
-/// Says what the removal of a copy means for the next tasks; `None` if no user is bound to the copy.
+/// Returns the warning for an admin who has deleted a copy: that its project is protected, and what becomes of its tasks.
 pub(crate) fn describe_removal(view: &View, volume: &str, node_id: &str) -> Option<String> {
+    let warnings = [describe_protection(view, volume), describe_lost_data(view, volume, node_id)];
+    let warnings = Vec::from_iter(warnings.into_iter().flatten());
+
+    (!warnings.is_empty()).then(|| warnings.join("; "))
+}
+
+/// Says that a deleted volume has belonged to a protected project, if it has.
+pub(crate) fn describe_protection(view: &View, volume: &str) -> Option<String> {
+    let project = data_record::protecting_projects(view, &[volume.to_owned()]).remove(volume)?;
+    Some(format!("volume {volume} belonged to the protected project {project}"))
+}
+
+/// Says what the removal of a copy means for the next tasks; `None` if no user is bound to the copy.
+fn describe_lost_data(view: &View, volume: &str, node_id: &str) -> Option<String> {
     if !copies::is_bound(view, volume, node_id) {
         return None;
     }

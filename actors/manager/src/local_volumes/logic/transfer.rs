@@ -179,3 +179,12 @@ fn describe_superseded(view: &View, home: &VolumeHome, node_id: &str) -> String 
 pub(crate) fn aside_name(volume: &str, id: &str) -> String {
     format!("{volume:.200}.before-{id:.8}")
 }
+
+/// Records that a copy of a volume gets other content, so that no container from before runs on that content. A volume
+/// without a record has had no task.
+pub(crate) fn record_fill(tx: &mut Transaction, volume: &str) -> Result<(), Error> {
+    let Some(mut record) = tx.state::<VolumeRecord>(volume) else { return Ok(()) };
+
+    record.filled_at_index = tx.index() + 1;
+    Ok(tx.put_state(volume, &record)?)
+}

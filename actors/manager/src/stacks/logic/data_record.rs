@@ -1,12 +1,14 @@
 //! Stores the record of a project's data. Only Compose projects have one.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use actors_state::store::{self, Transaction, View};
+use projects::protection::protected_volumes;
 use prost::Message;
 use protocol::{
     finding::FindingCode,
     swarm::{ProjectData, Stack},
     wire::ServiceSpec,
-    writers::COMPOSE_LABEL,
 };
 use rollout::{
     plan::data::{record_after_removal, review_data},
@@ -31,8 +33,24 @@ pub(super) fn is_kept<'s>(
     stack: &str,
     mut specs: impl Iterator<Item = &'s ServiceSpec>,
 ) -> bool {
-    view.state_version::<ProjectData>(stack).is_some()
-        || specs.any(|spec| spec.label(COMPOSE_LABEL).is_some())
+    view.state_version::<ProjectData>(stack).is_some() || specs.any(ServiceSpec::is_of_project)
+}
+
+/// Returns those of some volumes that a project protects, each with the name of that project.
+pub fn protecting_projects(view: &View, volumes: &[String]) -> BTreeMap<String, String> {
+    let asked = BTreeSet::from_iter(volumes.iter().map(String::as_str));
+    let mut projects = BTreeMap::new();
+
+    for (project, _) in view.states::<ProjectData>("") {
+        let record = view.state(project).unwrap_or_default();
+
+        for volume in protected_volumes(&record) {
+            if asked.contains(volume) {
+                projects.insert(volume.to_owned(), project.to_owned());
+            }
+        }
+    }
+    projects
 }
 
 /// Refuses a record that the managers have no room for.

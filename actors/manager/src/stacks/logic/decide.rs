@@ -11,11 +11,7 @@ use std::{
 
 use actors_runtime::environment::PlanTime;
 use actors_state::store::View;
-use protocol::{
-    objects::Node,
-    swarm::{RevisionKind, RolloutStep, Stack, StackRevision, rollout_options::Wait},
-    wire::node_status,
-};
+use protocol::swarm::{RevisionKind, RolloutStep, Stack, StackRevision, rollout_options::Wait};
 use rollout::{
     convergence::{ServiceWait, Stage, Step},
     group::group_of,
@@ -36,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL_PER_TASK: Duration = Duration::from_micros(100);
 
 /// How long nodes that have not reported to this leader yet keep a rollout from failing.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the rollout of a stack without any service can wait for its start.
 const BEGIN_SECONDS_MAX: i64 = 120;
@@ -266,16 +262,10 @@ impl FollowedRollout {
         (!sweep.is_empty()).then_some(StackWrite::Sweep { sweep, end: None })
     }
 
-    /// Whether a failure may only mean that nodes have yet to report to this leader. After an election, a healthy node
-    /// is UNKNOWN until it calls the new leader. A busy node can be READY before it has described itself.
+    /// Whether a failure may only mean that nodes have yet to report to this leader.
     fn is_waiting_for_nodes(&self, view: &View, now: Instant) -> bool {
-        let is_awaited = |node: &Arc<Node>| match node.status.state() {
-            node_status::State::Unknown => true,
-            node_status::State::Ready => node.description.is_none(),
-            node_status::State::Down | node_status::State::Disconnected => false,
-        };
-
-        now - self.start < RECONNECT_TIMEOUT && view.nodes().any(is_awaited)
+        now - self.start < RECONNECT_TIMEOUT
+            && view.nodes().any(|node| observe::has_yet_to_report(node))
     }
 
     /// Whether the polls so far have seen a written service at a stage, or beyond it.

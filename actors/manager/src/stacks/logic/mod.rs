@@ -4,14 +4,15 @@
 mod advance;
 pub(crate) mod chores;
 mod cluster_snapshot;
+pub(crate) mod commands;
 pub mod content;
-pub(crate) mod data_record;
+pub mod data_record;
 mod data_snapshot;
-pub(super) mod decide;
+pub(crate) mod decide;
 mod deferred_order;
 pub(crate) mod ending;
 mod handover;
-mod observe;
+pub(crate) mod observe;
 pub mod read;
 mod reruns;
 pub(super) mod restored_folders;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use actors_state::store::View;
 use protocol::{
-    objects::Service,
+    objects::{Node, Service},
     swarm::{RolloutStep, Stack, rollout_step::Action},
+    wire::node_status,
 };
 use rollout::{NAMESPACE_LABEL, convergence::ServiceSnapshot, planner::Running};
 
@@ -16,7 +17,7 @@ use crate::control::logic::{observation, service::to_response};
 
 /// Returns all existing services with the label of a stack, as a client would list them. "Running" sets them apart from
 /// the specs of a revision; their tasks need not run.
-pub(super) fn running(view: &View, stack: &str) -> Running {
+pub(crate) fn running(view: &View, stack: &str) -> Running {
     view.services()
         .filter(|service| service.spec.label(NAMESPACE_LABEL) == Some(stack))
         .map(|service| (service.name().to_owned(), to_response(service)))
@@ -29,7 +30,7 @@ pub(super) fn service<'v>(view: &'v View, step: &RolloutStep) -> Option<&'v Arc<
 }
 
 /// Returns a service with its tasks, as a wait judges it.
-pub(super) fn snapshot(view: &View, service: &Service) -> ServiceSnapshot {
+pub(crate) fn snapshot(view: &View, service: &Service) -> ServiceSnapshot {
     let mut seen = ServiceSnapshot::from(observation::observe(view, service));
 
     if injected_bug!(ObstaclesIgnored) {
@@ -83,4 +84,14 @@ fn had_same_tasks_at(service: &Service, version: u64) -> bool {
     history
         .chain(previous)
         .any(|(earlier, spec)| earlier == version && spec.task == service.spec.task)
+}
+
+/// Whether a node has yet to report to this leader. After an election, a healthy node is UNKNOWN until it calls the new
+/// leader. A busy node can be READY before it has described itself.
+pub(crate) fn has_yet_to_report(node: &Node) -> bool {
+    match node.status.state() {
+        node_status::State::Unknown => true,
+        node_status::State::Ready => node.description.is_none(),
+        node_status::State::Down | node_status::State::Disconnected => false,
+    }
 }

@@ -22,7 +22,7 @@ use protocol::{
 use rand::RngCore;
 use rollout::{NAMESPACE_LABEL, compare, planner::Running};
 
-use super::{content, observe, restored_specs, revisions};
+use super::{commands, content, observe, restored_specs, revisions};
 use crate::control::Error;
 
 /// The number by which a request asks for the newest revision.
@@ -57,6 +57,7 @@ pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, E
             stack: view.state(name),
             places: view.state(name),
             data: view.state(name).map(Box::new),
+            is_being_removed: commands::is_being_removed(view, name),
             ..Default::default()
         });
     }

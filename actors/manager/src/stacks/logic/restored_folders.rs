@@ -6,10 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors_state::store::View;
-use protocol::{
-    container_option::VolumeFill, sent_folder::RESTORATION_LABEL, swarm::StackContent,
-    wire::ServiceSpec,
-};
+use protocol::{container_option::VolumeFill, swarm::StackContent, wire::ServiceSpec};
 use rollout::plan::force_new_tasks;
 
 use super::content;
@@ -31,12 +28,11 @@ pub(crate) fn request(view: &View, content: &mut StackContent) {
         };
 
         // A service that has the label was written by this rollback, before the leader changed.
-        let restoration = version.to_string();
-        if keeps_images && running.label(RESTORATION_LABEL) != Some(&restoration) {
+        let requested = running.annotations.as_ref().and_then(|own| own.folder_restoration());
+        if keeps_images && requested != Some(*version) {
             force_new_tasks(spec, running);
         }
-        let labels = &mut spec.annotations.get_or_insert_default().labels;
-        labels.insert(RESTORATION_LABEL.to_owned(), restoration);
+        spec.annotations.get_or_insert_default().set_folder_restoration(*version);
     }
 }
 

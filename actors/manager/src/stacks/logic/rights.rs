@@ -51,12 +51,12 @@ pub fn author(view: &View, caller: &Caller) -> Result<RevisionAuthor, Error> {
     Ok(RevisionAuthor { name, ..Default::default() })
 }
 
-fn revoked(name: &str) -> Error {
+pub(crate) fn revoked(name: &str) -> Error {
     Error::PermissionDenied(format!("Permission denied: operator {name} may no longer deploy"))
 }
 
 /// What an author may do in one state of the store.
-pub(super) enum AuthorRights<'v> {
+pub(crate) enum AuthorRights<'v> {
     /// The author is an admin or a manager.
     Unlimited,
     Deployer {
@@ -70,7 +70,7 @@ pub(super) enum AuthorRights<'v> {
 impl<'v> AuthorRights<'v> {
     /// Returns the rights of the lower of two roles: the one that the revision has recorded, and
     /// the one that its author has now.
-    pub(super) fn new(view: &'v View, author: &RevisionAuthor) -> Self {
+    pub(crate) fn new(view: &'v View, author: &RevisionAuthor) -> Self {
         let is_manager = author.operator_id.is_empty();
         if is_manager {
             return Self::Unlimited;
@@ -102,7 +102,7 @@ impl<'v> AuthorRights<'v> {
     }
 
     /// Checks that the author may give the service with a name this spec or, without a spec, remove it.
-    pub(super) fn check_spec(
+    pub(crate) fn check_spec(
         &self,
         service: &str,
         spec: Option<&ServiceSpec>,
@@ -157,7 +157,7 @@ pub(super) fn check_facts(
 
 /// Checks that an author may end the rollout in progress. A deployer may do so only with the rights
 /// for every write that the rollout, or its automatic rollback, can still make.
-pub(super) fn check_takeover(
+pub(crate) fn check_takeover(
     view: &View,
     author: &RevisionAuthor,
     stack: &Stack,

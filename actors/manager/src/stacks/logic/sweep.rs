@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actors_state::store::{CHANGES_PER_TRANSACTION, Transaction, View};
 use protocol::{
-    compose_project::SENT_FILE_LABEL,
     defaults::SHARED_NAME_LABEL,
     swarm::{ListUnusedResponse, Stack},
     wire::Annotations,
@@ -82,7 +81,7 @@ fn unused_sent_files(view: &View, stack: &str) -> BTreeMap<String, String> {
     let own = Vec::from_iter(annotated.filter(|(_, secret)| is_own(secret)));
 
     // The versions from release 0.3 lack the label, and are known by the name that they share with later ones.
-    let labelled = own.iter().filter(|(_, secret)| secret.labels.contains_key(SENT_FILE_LABEL));
+    let labelled = own.iter().filter(|(_, secret)| secret.is_sent_file());
     let sent_names = BTreeSet::from_iter(labelled.map(|(_, secret)| shared_name(secret)));
     if sent_names.is_empty() {
         return BTreeMap::new();

@@ -6,6 +6,7 @@
 //! identifies the deployment and records its start.
 
 mod chores;
+mod commands;
 mod data_model;
 mod handover;
 mod new_nodes;

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use actors_placement::{bindings::copies, lasting};
+use actors_placement::{bindings::copies, lasting, permit::permit};
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
@@ -156,7 +156,7 @@ impl AssignmentSet {
             let after: Option<&Task> = task.map(AsRef::as_ref);
             bytes += self.payload_users.replace(known.as_deref(), after, &mut payloads, view);
             let has_new_permit =
-                self.replace_permit(&id, after.and_then(|task| lasting::permit(view, task)));
+                self.replace_permit(&id, after.and_then(|task| permit(view, task)));
             match (known, task) {
                 (Some(known), Some(task))
                     if !has_new_permit && is_unchanged_for_node(&known, task) => {}

@@ -20,11 +20,8 @@ use protocol::{
 use swarm_client::{Client, Error, object::task::is_wanted};
 
 use self::archive::Owners;
-use super::{
-    containers::{check_nodes, operate, started_tasks, transfer},
-    exec::running_task,
-    target::DeployedProject,
-};
+use super::{exec::running_task, target::DeployedProject};
+use crate::stack::containers::{check_nodes, operate, started_tasks, transfer};
 use crate::{
     connection::Connection,
     image::{archive::scratch_file, push::blocking},

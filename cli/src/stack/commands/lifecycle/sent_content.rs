@@ -4,12 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    compose_project::SENT_FILE_LABEL,
-    container_option::{FILL_VOLUME, Instruction, UNPACK},
-    wire::{
-        ContainerSpec, SecretReference, Service, ServiceSpec, list_secrets_request::Filters,
-        secret_reference::Target,
-    },
+    swarm::SentContent,
+    wire::{ContainerSpec, Service, list_secrets_request::Filters, secret_reference::Target},
 };
 use swarm_client::{Error, payload::PayloadKind};
 
@@ -17,93 +13,73 @@ use crate::stack::{
     commands::target::DeployedProject,
     files::ProjectFiles,
     images::ImageResolution,
-    objects,
+    objects::{self, spec_of},
     options::{BuildPolicy, DeployOptions},
     staging::stage,
-    transition::spec_of,
 };
 
-/// The containers that `up` would deploy, by the names of their services. All their secrets are sent files.
-#[derive(Default)]
-pub(super) struct SentContent(BTreeMap<String, ContainerSpec>);
-
-impl SentContent {
-    /// Sends the files of those services that have got any, if the compose files are here.
-    pub(super) async fn send(
-        project: &mut DeployedProject,
-        files: &ProjectFiles,
-        services: &[Service],
-    ) -> Result<Self, Error> {
-        let keys = keys_with_sent_content(project, services).await?;
-        if keys.is_empty() {
-            return Ok(Self::default());
-        }
-
-        let mut stack = files.stack_for(&keys, |_| Ok(())).map_err(|error| with_way_out(&error))?;
-        stack.retain(|service| keys.contains(&service.key));
-        stack.secrets = Default::default();
-        stack.configs = Default::default();
-
-        let options = DeployOptions {
-            builds: BuildPolicy::Nothing,
-            resolve_image: Some(ImageResolution::Never),
-            is_named: files.has_project_name(),
-            ..Default::default()
-        };
-        let specs = Box::pin(stage(&mut project.client, stack, &options))
-            .await
-            .map_err(|error| with_way_out(&error))?;
-
-        Ok(Self(
-            specs
-                .iter()
-                .filter_map(|spec| Some((spec.name().to_owned(), spec.container()?.clone())))
-                .collect(),
-        ))
+/// Sends the files of the services that mount sent files, if the compose files are here. Returns what was sent, by the
+/// full names of the services.
+pub(super) async fn send(
+    project: &mut DeployedProject,
+    files: &ProjectFiles,
+    services: &[Service],
+) -> Result<BTreeMap<String, SentContent>, Error> {
+    let keys = keys_with_sent_content(project, services).await?;
+    if keys.is_empty() {
+        return Ok(BTreeMap::new());
     }
 
-    /// Gives a deployed spec the new content of the files and folders that it mounts already.
-    pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), String> {
-        let Some(new) = self.0.get(spec.name()) else { return Ok(()) };
-        let Some(container) = spec.container_mut() else { return Ok(()) };
-        let old = container.clone();
+    let mut stack = files.stack_for(&keys, |_| Ok(())).map_err(|error| with_way_out(&error))?;
+    stack.retain(|service| keys.contains(&service.key));
+    stack.secrets = Default::default();
+    stack.configs = Default::default();
 
-        container.secrets.clear();
-        container.remove_option(UNPACK);
-        for secret in &old.secrets {
-            let target = target_of(secret);
-            let sent = new.secrets.iter().find(|sent| target_of(sent) == target);
-            container.secrets.push(sent.unwrap_or(secret).clone());
+    let options = DeployOptions {
+        builds: BuildPolicy::Nothing,
+        resolve_image: Some(ImageResolution::Never),
+        is_named: files.has_project_name(),
+        ..Default::default()
+    };
+    let staged = Box::pin(stage(&mut project.client, stack, &options)).await;
 
-            let origin = if sent.is_some() { new } else { &old };
-            if origin.instructions().is_packed(target) {
-                container.add_instruction(Instruction::Unpack { target })?;
-            }
+    let mut sent = BTreeMap::new();
+    for spec in staged.map_err(|error| with_way_out(&error))? {
+        if let Some(container) = spec.container() {
+            sent.insert(spec.name().to_owned(), content_of(container));
         }
-
-        container.remove_option(FILL_VOLUME);
-        for volume in old.mounts.iter().map(|mount| mount.source.as_str()) {
-            if let Some(fill) =
-                new.instructions().fill_of(volume).or(old.instructions().fill_of(volume))
-            {
-                container.add_instruction(Instruction::FillVolume { volume, image: fill.image })?;
-            }
-        }
-        Ok(())
     }
+    Ok(sent)
+}
+
+/// Returns the content of a staged container, all of whose secrets are sent files.
+fn content_of(container: &ContainerSpec) -> SentContent {
+    let instructions = container.instructions();
+    let mut content = SentContent { files: container.secrets.clone(), ..Default::default() };
+
+    for Target::File(file) in container.secrets.iter().filter_map(|secret| secret.target.as_ref()) {
+        if instructions.is_packed(&file.name) {
+            content.packed_targets.push(file.name.clone());
+        }
+    }
+    for fill in instructions.volume_fills() {
+        content.folder_images.insert(fill.volume.to_owned(), fill.image.to_owned());
+    }
+    content
 }
 
 async fn keys_with_sent_content(
     project: &mut DeployedProject,
     services: &[Service],
 ) -> Result<Vec<String>, Error> {
-    let mut labels = objects::label(&project.name);
-    labels.insert(SENT_FILE_LABEL.to_owned(), true.to_string());
-    let sent_files = project
-        .client
-        .payloads(PayloadKind::Secret, Filters { labels, ..Default::default() })
-        .await?;
-    let sent_ids = BTreeSet::from_iter(sent_files.into_iter().map(|secret| secret.id));
+    let filters = Filters { labels: objects::label(&project.name), ..Default::default() };
+    let mut sent_ids = BTreeSet::new();
+
+    for secret in project.client.payloads(PayloadKind::Secret, filters).await? {
+        if secret.spec.unwrap_or_default().annotations.unwrap_or_default().is_sent_file() {
+            sent_ids.insert(secret.id);
+        }
+    }
 
     let has_sent_content = |container: &ContainerSpec| {
         container.instructions().volume_fills().next().is_some()
@@ -115,10 +91,6 @@ async fn keys_with_sent_content(
 
     let keys = receivers.map(|service| project.key_of(service).to_owned());
     Ok(keys.filter(|key| project.defined_keys.contains(key)).collect())
-}
-
-fn target_of(secret: &SecretReference) -> &str {
-    secret.target.as_ref().map_or("", |Target::File(file)| &file.name)
 }
 
 fn with_way_out(error: &Error) -> Error {

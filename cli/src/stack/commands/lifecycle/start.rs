@@ -1,37 +1,27 @@
 //! `swarmctl start` and `restart`.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use clap::Args;
 use protocol::{
-    compose_project::GROUP_LABEL,
-    wire::{Service, ServiceSpec, Task},
+    swarm::{StartVerb, command_request::Verb, start_verb::Companions},
+    wire::Service,
 };
-use rollout::health::{has_ended, has_failed_update, has_turned_unhealthy, is_active};
-use swarm_client::{
-    Client, Error,
-    convergence::{ServiceWaits, Stage},
-    object::{mode::scale_spec, service::name, task::is_running},
-};
-use tokio::time::timeout;
+use swarm_client::Error;
 
-use super::{announce, checked_levels, chosen_services, sent_content::SentContent};
+use super::{chosen_services, sent_content};
 use crate::{
     connection::Connection,
     stack::{
-        commands::{
-            SelectedServices,
-            order::DependencyGraph,
-            stop_manner::{StopTimeout, with_manner},
-            target::{DeployedProject, hook_owner},
-        },
+        command_runner::{self, CommandProgress},
+        commands::{SelectedServices, request, stop_timeout::StopTimeout, target::DeployedProject},
         files::ProjectFiles,
-        transition::{Transition, spec_of, write},
+        objects::spec_of,
     },
     value,
 };
 
-/// How long the services of one level may take to run.
+/// How long the services of one stage may take to run.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// `swarmctl start`.
@@ -63,18 +53,17 @@ pub(crate) async fn start(
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.selected.files);
     let mut project = DeployedProject::open(&files, connection).await?;
-    let chosen = startable_services(&mut project, &files, &flags.selected.services.keys).await?;
+    let services = startable_services(&mut project, &files, &flags.selected.services.keys).await?;
 
-    let graph = DependencyGraph::read(&mut project, &files).await;
-    let needed = graph.with_dependencies(&chosen);
-    let services = Vec::from_iter(needed.iter().filter_map(|name| project.named(name)).cloned());
-
-    let limit = match flags.wait_timeout {
-        Some(Duration::ZERO) => Duration::MAX,
-        given => given.unwrap_or(START_TIMEOUT),
+    let limit = flags.wait_timeout.unwrap_or(START_TIMEOUT);
+    let verb = StartVerb {
+        companions: Companions::Dependencies.into(),
+        wait_seconds: limit.as_secs_f64().ceil() as u64,
+        ..Default::default()
     };
-    let start = ServiceStart { limit, ..ServiceStart::new(Transition::Start) };
-    start.run(&mut project, &graph, services).await
+
+    let request = request::for_services(&project, &files, &services, Verb::Start(verb));
+    command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
 }
 
 pub(crate) async fn restart(
@@ -84,25 +73,26 @@ pub(crate) async fn restart(
 ) -> Result<(), Error> {
     let files = files.followed_by(flags.selected.files);
     let mut project = DeployedProject::open(&files, connection).await?;
-    let mut services =
-        startable_services(&mut project, &files, &flags.selected.services.keys).await?;
+    let services = startable_services(&mut project, &files, &flags.selected.services.keys).await?;
 
-    let graph = DependencyGraph::read(&mut project, &files).await;
-    if !flags.no_deps {
-        services = graph
-            .with_followers(&services)
-            .iter()
-            .filter_map(|name| project.named(name))
-            .cloned()
-            .collect();
-    }
+    let companions = if flags.no_deps { Companions::None } else { Companions::Followers };
+    let mut verb = StartVerb {
+        companions: companions.into(),
+        is_restart: true,
+        wait_seconds: START_TIMEOUT.as_secs(),
+        ..Default::default()
+    };
+    let mut request = request::for_services(&project, &files, &services, Verb::Start(verb.clone()));
+    request.manner = Some(flags.timeout.manner());
 
-    let content = SentContent::send(&mut project, &files, &services).await?;
-    let restart = ServiceStart { content, ..ServiceStart::new(Transition::Restart) };
+    // Only the plan knows which other services restart too, and so need their files.
+    let planned = command_runner::plan(&mut project.client, &request).await?;
+    let restarted = projects::steps(&planned).filter_map(|step| project.named(&step.name));
+    let restarted = Vec::from_iter(restarted.cloned());
 
-    let client = project.client.clone();
-    let work = Box::pin(restart.run(&mut project, &graph, services.clone()));
-    with_manner(client, &services, flags.timeout.manner(), work).await
+    verb.sent_content = sent_content::send(&mut project, &files, &restarted).await?;
+    request.verb = Some(Verb::Start(verb));
+    command_runner::run(&mut project.client, &request, &CommandProgress::default()).await.map(drop)
 }
 
 /// Like `chosen_services`, but fails unless the named services are deployed.
@@ -121,154 +111,4 @@ async fn startable_services(
     }
 
     chosen_services(project, files, keys).await
-}
-
-/// How deployed services are started or restarted.
-pub(crate) struct ServiceStart {
-    transition: Transition,
-    limit: Duration,
-    content: SentContent,
-    /// The replicas that services get, by their full names.
-    pub(crate) replicas: BTreeMap<String, u64>,
-}
-
-impl ServiceStart {
-    pub(crate) fn new(transition: Transition) -> Self {
-        Self {
-            transition,
-            limit: START_TIMEOUT,
-            content: SentContent::default(),
-            replicas: BTreeMap::new(),
-        }
-    }
-
-    /// Changes services. Each level runs before the next begins.
-    pub(crate) async fn run(
-        &self,
-        project: &mut DeployedProject,
-        graph: &DependencyGraph,
-        mut services: Vec<Service>,
-    ) -> Result<(), Error> {
-        let tasks = project.tasks().await?;
-        services.retain(|service| is_affected(service, project, &tasks));
-        let levels = checked_levels(project, graph, &services).await?;
-
-        let client = &mut project.client;
-        for turn in levels.into_iter().flat_map(|level| turns(level, &tasks)) {
-            let mut waits = ServiceWaits::default();
-            for service in &turn {
-                let needs_rerun = has_ended(service, &tasks) || has_failed_update(service);
-                let written = write(client, service, |spec| self.edit(spec, needs_rerun)).await?;
-                announce(service, written.map(|_| self.transition))?;
-
-                let goal =
-                    if spec_of(service).is_job() { Stage::Converged } else { Stage::Running };
-                waits.add(name(service), &service.id, written, goal);
-            }
-            await_running(client, waits, self.limit).await?;
-        }
-        Ok(())
-    }
-
-    fn edit(&self, spec: &mut ServiceSpec, needs_rerun: bool) -> Result<(), Error> {
-        self.transition.apply(spec, needs_rerun);
-        if let Some(&replicas) = self.replicas.get(spec.name()) {
-            scale_spec(spec, replicas).map_err(Error::usage)?;
-        }
-        self.content.apply(spec).map_err(Error::Failed)
-    }
-}
-
-/// Whether a start concerns a service. A `pre_start` hook runs only while no replica of its service does.
-fn is_affected(service: &Service, project: &DeployedProject, tasks: &[Task]) -> bool {
-    if let Some(owner) = hook_owner(service) {
-        return project.named(owner).is_some_and(|owner| !is_active(owner, tasks));
-    }
-
-    let spec = spec_of(service);
-    !spec.has_schedule() && !spec.is_placeholder()
-}
-
-/// Splits a level, so that the running members of groups follow the other services: the unhealthy members together, and
-/// then the serving ones, one at a time.
-fn turns(level: Vec<Service>, tasks: &[Task]) -> Vec<Vec<Service>> {
-    let has_task = |service: &Service, is_meant: fn(&Task) -> bool| {
-        tasks.iter().any(|task| task.service_id == service.id && is_meant(task))
-    };
-
-    let mut others = Vec::new();
-    let mut unhealthy = Vec::new();
-    let mut serving = Vec::new();
-    for service in level {
-        if spec_of(&service).label(GROUP_LABEL).is_none() || !has_task(&service, is_running) {
-            others.push(service);
-        } else if has_task(&service, has_turned_unhealthy) {
-            unhealthy.push(service);
-        } else {
-            serving.push(vec![service]);
-        }
-    }
-
-    let mut turns = vec![others, unhealthy];
-    turns.extend(serving);
-    turns.retain(|turn| !turn.is_empty());
-    turns
-}
-
-pub(crate) async fn await_running(
-    client: &mut Client,
-    mut waits: ServiceWaits,
-    limit: Duration,
-) -> Result<(), Error> {
-    if let Ok(outcome) = timeout(limit, waits.finish(client)).await {
-        return outcome;
-    }
-
-    Err(Error::Failed(format!(
-        "timed out after {} s waiting for a service, so the services that depend on it were not \
-         started; last status of {}",
-        limit.as_secs(),
-        waits.status().unwrap_or_default()
-    )))
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::wire::{ContainerStatus, TaskState, task_status::RuntimeStatus};
-
-    use super::*;
-
-    fn member(id: &str) -> Service {
-        let mut spec = ServiceSpec::default();
-        spec.annotations.get_or_insert_default().labels.insert(GROUP_LABEL.into(), "etcd".into());
-        Service { id: id.into(), spec: Some(spec), ..Default::default() }
-    }
-
-    fn running(service: &str) -> Task {
-        let mut task = Task { service_id: service.into(), ..Default::default() };
-        task.set_desired_state(TaskState::Running);
-        task.status.get_or_insert_default().set_state(TaskState::Running);
-        task
-    }
-
-    #[test]
-    fn running_members_restart_one_at_a_time_after_the_stopped_ones() {
-        let turns = turns(["a", "b", "c", "d"].map(member).into(), &["a", "b"].map(running));
-
-        let ids =
-            |turn: &Vec<Service>| String::from_iter(turn.iter().map(|service| service.id.as_str()));
-        assert_eq!(Vec::from_iter(turns.iter().map(ids)), ["cd", "a", "b"]);
-    }
-
-    #[test]
-    fn unhealthy_member_restarts_before_the_serving_ones() {
-        let mut tasks = ["a", "b"].map(running);
-        let container = ContainerStatus { is_unhealthy: true, ..Default::default() };
-        tasks[1].status.get_or_insert_default().runtime_status =
-            Some(RuntimeStatus::Container(container));
-
-        let turns = turns(["a", "b"].map(member).into(), &tasks);
-
-        assert_eq!(turns, [[member("b")], [member("a")]]);
-    }
 }

@@ -17,23 +17,19 @@ use swarm_client::{
     Error,
     convergence::{ServiceWaits, Stage},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Preparation;
 use crate::{
     connection::Connection,
     service::ApplyOptions,
     stack::{
-        commands::{
-            lifecycle::start::{START_TIMEOUT, await_running},
-            target::DeployedProject,
-        },
+        commands::{lifecycle::start::START_TIMEOUT, target::DeployedProject},
         deploy::deploy_stack,
         files::{ProjectFiles, file_findings, without_refusals},
-        objects,
+        objects::{self, spec_of},
         options::{BuildPolicy, DeployOptions},
         staging::stage,
-        transition::spec_of,
     },
     text,
 };
@@ -219,5 +215,13 @@ async fn await_dependencies(
     if let Some(status) = waits.status() {
         text::report_line(format!("Waiting for {status}"));
     }
-    await_running(&mut project.client, waits, START_TIMEOUT).await
+
+    if let Ok(outcome) = timeout(START_TIMEOUT, waits.finish(&mut project.client)).await {
+        return outcome;
+    }
+    Err(Error::Failed(format!(
+        "timed out after {} s waiting for a dependency, so the run was not started; last status of {}",
+        START_TIMEOUT.as_secs(),
+        waits.status().unwrap_or_default()
+    )))
 }

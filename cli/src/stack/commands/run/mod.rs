@@ -22,7 +22,7 @@ use super::{
 use crate::{
     connection::Connection,
     service::runs::{self, RunFlags},
-    stack::{files::ProjectFiles, transition::spec_of},
+    stack::{files::ProjectFiles, objects::spec_of},
     task::exec::StreamFlags,
     text, value,
 };

@@ -170,7 +170,7 @@ impl ImageVolumes {
 /// Warns before services are removed that their successors will not get the volumes of their images.
 pub(crate) async fn left_by_removal(client: &mut Client, services: &[Service]) -> Vec<Finding> {
     let mut specs = services.iter().filter_map(|service| service.spec.as_ref());
-    if specs.all(|spec| spec.label(compose::COMPOSE_LABEL).is_none()) {
+    if specs.all(|spec| !spec.is_of_project()) {
         return Vec::new();
     }
 

@@ -47,12 +47,8 @@ impl ProjectImages<'_> {
             }
 
             for mount in named.image_mounts() {
-                service
-                    .spec
-                    .annotations
-                    .get_or_insert_default()
-                    .labels
-                    .insert(name_label(mount), mount.image.to_owned());
+                let annotations = service.spec.annotations.get_or_insert_default();
+                annotations.set_mounted_image_name(mount.target, mount.image);
             }
         }
         Ok(())
@@ -84,11 +80,6 @@ impl ProjectImages<'_> {
     }
 }
 
-/// Returns the label that records what the files call a mounted image.
-fn name_label(mount: ImageMount<'_>) -> String {
-    format!("swarm.stack.mounted-image.{}", mount.target)
-}
-
 /// Returns the image of the cluster that a deployed service mounts under the same name.
 fn deployed_image(
     running: &[Service],
@@ -97,7 +88,9 @@ fn deployed_image(
 ) -> DeployedImage {
     let mut specs = running.iter().filter_map(|service| service.spec.as_ref());
     let deployed = specs.find(|spec| {
-        spec.name() == wanted.name() && spec.label(&name_label(mount)) == Some(mount.image)
+        let annotations = spec.annotations.as_ref();
+        let name_in_files = annotations.and_then(|own| own.mounted_image_name(mount.target));
+        spec.name() == wanted.name() && name_in_files == Some(mount.image)
     });
     let mut mounts = deployed
         .and_then(ServiceSpec::container)

@@ -194,6 +194,7 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     record.service_files.clear();
     record.moved_folders.clear();
     record.relocations.clear();
+    record.restarts.clear();
 
     let is_needed =
         record.is_protected || !record.uses.is_empty() || !record.own_volumes.is_empty();

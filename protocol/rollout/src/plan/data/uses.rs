@@ -10,7 +10,6 @@ use protocol::{
     local_volume::{SLOT_SUFFIX, is_system_path},
     swarm::{DataFacts, DataUse, ImagePaths, ProjectData, Sticky, data_use::Kind},
     wire::{Mount, Service, ServiceSpec, mount::Type},
-    writers::COMPOSE_LABEL,
 };
 
 use super::DataSnapshot;
@@ -61,7 +60,7 @@ impl<'s> ServiceMounts<'s> {
     ) -> Self {
         let mut mounts = Self {
             name: spec.name(),
-            is_compose: spec.label(COMPOSE_LABEL).is_some(),
+            is_compose: spec.is_of_project(),
             written: Vec::new(),
             others: Vec::new(),
             image: image.cloned(),

@@ -15,7 +15,6 @@ use actors_state::{
 };
 use prost::Message;
 use protocol::{
-    compose_project::REMOVED_RUN_LABEL,
     id::ServiceId,
     objects::{Kind, Service, Task, TaskState},
     swarm::{JobRun, JobRuns},
@@ -101,7 +100,7 @@ pub(super) fn decide(view: &View, stored: &Service, now: i64) -> Option<RunStep>
 /// Removes the tasks of `run --rm` once it has ended. The job stays, so that a repeated request is recognized (RUN-1).
 fn removal_of_tasks(view: &View, job: &Service) -> Option<RunStep> {
     let has_ended = removal_time(job.runs()?).is_some();
-    if !has_ended || job.spec.label(REMOVED_RUN_LABEL).is_none() {
+    if !has_ended || !job.spec.annotations.as_ref()?.is_removed_run() {
         return None;
     }
 

@@ -280,7 +280,11 @@ impl VolumeGroup {
                 VolumeRecord { silent_node_ids: stored.silent_node_ids, ..Default::default() }
             }
         };
-        Ok(tx.put_state(volume, &VolumeRecord { former_node_ids: latest_former, ..kept })?)
+        let filled_at_index = tx.index() + 1;
+        Ok(tx.put_state(
+            volume,
+            &VolumeRecord { former_node_ids: latest_former, filled_at_index, ..kept },
+        )?)
     }
 
     /// Returns the nodes whose copies of a volume the new bindings supersede. A choice settles all conflicts, so it also

@@ -103,7 +103,8 @@ impl GroupMove {
         for name in self.found_paths.iter().map(ProjectPath::name) {
             // After a restore of the managers, the record from an earlier hold would wait for reports.
             let hold_id = record(tx, &name).hold_id;
-            tx.put_state(&name, &VolumeRecord { hold_id, ..Default::default() })?;
+            let filled_at_index = tx.index() + 1;
+            tx.put_state(&name, &VolumeRecord { hold_id, filled_at_index, ..Default::default() })?;
 
             // An earlier move may have left a volume with this name, which no service mounts.
             let users = of_volume(tx, &name).map(|(user, _)| user).chain([MAIN]);

@@ -266,7 +266,7 @@ fn check_stored_facts(plan: &Plan) -> Result<(), Error> {
     )))
 }
 
-fn check_name(name: &str) -> Result<(), Error> {
+pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if !is_word || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Err(Error::invalid(format!(

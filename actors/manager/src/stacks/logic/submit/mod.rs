@@ -28,9 +28,11 @@ use rollout::{
     planner::{Planner, is_change},
 };
 
+pub(crate) use self::deployment::check_name;
 pub use self::{deployment::unsupported_beyond, dry_run::ServiceRefusal};
 use super::{
     chores,
+    commands::{self, Intention},
     content::{self, KeyedPart},
     data_record, observe, revisions,
     rights::{self, AuthorRights},
@@ -128,6 +130,7 @@ impl Submission {
         }
 
         check_not_relocated(tx, &self.name, &self.ticket)?;
+        self.overrule_commands(tx)?;
         self.store_places(tx)?;
         self.store_data_record(tx)?;
         if tx.state::<MountedFiles>(&self.name).unwrap_or_default() != self.plan.mounted_files {
@@ -146,6 +149,19 @@ impl Submission {
             self.add_revisions(tx, &mut stack, steps)?;
         }
         Ok(tx.put_state(&stack.name, &stack)?)
+    }
+
+    /// Keeps unfinished commands from undoing this revision. Cancelling the stop of a service needs the right to change it,
+    /// even if its spec stays the same.
+    fn overrule_commands(&self, tx: &mut Transaction) -> Result<(), Error> {
+        let running = self.plan.planner.specs().iter().filter(|spec| !spec.is_stopped());
+        let names = running.map(|spec| spec.name()).collect();
+
+        commands::drop_outdated_changes(tx, &self.name, &names)?;
+        for service in commands::overrule(tx, &self.name, Intention::Run, &names)? {
+            AuthorRights::new(tx, &self.author()).check_spec(&service, None)?;
+        }
+        Ok(())
     }
 
     fn store_data_record(&self, tx: &mut Transaction) -> Result<(), Error> {

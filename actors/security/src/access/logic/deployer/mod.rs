@@ -49,6 +49,8 @@ pub fn check(deployer: &str, rpc: &Rpc, message: &[u8], view: &View) -> Result<(
         | "/swarm.v1.Stacks/Deploy"
         | "/swarm.v1.Stacks/Rollback"
         | "/swarm.v1.Stacks/Forget" => Ok(()),
+        // Each step of the command is checked like the call that would do the same.
+        "/swarm.v1.Projects/Submit" => Ok(()),
         // The transactions of these calls protect the images and tags of admins.
         "/swarm.v1.ClusterImages/UploadBlob"
         | "/swarm.v1.ClusterImages/CommitPush"

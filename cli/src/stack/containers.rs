@@ -2,9 +2,9 @@
 
 use std::io::{self, Read, Write};
 
+use projects::check_operations;
 use protocol::{
     exec::DATA_BYTES_MAX,
-    features::COMPOSE_COMMANDS,
     swarm::{
         ExecInput, ExecStart, exec_client::ExecClient, exec_input::Input, exec_output::Output,
         exec_start::Operation,
@@ -15,7 +15,7 @@ use swarm_client::{Client, Error, object::task::state};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::stack::objects;
+use super::objects;
 
 /// Returns the tasks of some services that have started and not ended, in the order of their slots.
 pub(super) async fn started_tasks(
@@ -30,17 +30,8 @@ pub(super) async fn started_tasks(
 
 /// Fails if a manager or the node of one of these tasks knows no operations.
 pub(super) async fn check_nodes(client: &mut Client, tasks: &[Task]) -> Result<(), Error> {
-    for node in client.all_nodes().await? {
-        let takes_part =
-            node.manager_status.is_some() || tasks.iter().any(|task| task.node_id == node.id);
-        if takes_part && node.lacks_feature(COMPOSE_COMMANDS) {
-            let hostname = node.description.unwrap_or_default().hostname;
-            return Err(Error::Failed(format!(
-                "this needs swarmd 0.5.0 on node {hostname}: upgrade it"
-            )));
-        }
-    }
-    Ok(())
+    let nodes = client.all_nodes().await?;
+    check_operations(&nodes, &Vec::from_iter(tasks)).map_err(Error::Failed)
 }
 
 /// Runs an operation that has no input, and returns its short output.

@@ -1,0 +1,7 @@
+//! The decisions about the commands of projects: `submit` for calls, `writes` and `progress` for the control loop.
+
+pub(super) mod progress;
+pub(super) mod rights;
+mod snapshot;
+pub mod submit;
+pub(super) mod writes;

@@ -1,0 +1,58 @@
+//! Stores how far a command has come, and decides how long it is kept.
+
+use std::time::Duration;
+
+use actors_state::store::{Transaction, View};
+use projects::Interruption;
+use prost_types::Timestamp;
+use protocol::swarm::{ProjectCommand, project_command::State};
+
+use crate::{control::Error, stacks::logic::commands};
+
+/// How long a client can still read the outcome of a command.
+const RETENTION: Duration = Duration::from_secs(300);
+
+/// How long after its last progress a leader still continues a command. By then, its user may want something else.
+const CONTINUATION_TIMEOUT: Duration = Duration::from_secs(3600);
+
+fn time_since_progress(command: &ProjectCommand, now: Timestamp) -> Duration {
+    let advanced_at = command.advanced_at.unwrap_or_default();
+    Duration::from_secs(now.seconds.abs_diff(advanced_at.seconds))
+}
+
+/// Returns how much longer an ended command is kept.
+pub(crate) fn time_to_keep(command: &ProjectCommand, now: Timestamp) -> Duration {
+    RETENTION.saturating_sub(time_since_progress(command, now))
+}
+
+/// Whether a command is too old to be continued, as after a long time without a leader.
+pub(crate) fn is_abandoned(command: &ProjectCommand, now: Timestamp) -> bool {
+    time_since_progress(command, now) > CONTINUATION_TIMEOUT
+}
+
+pub(crate) fn give_up(command: &mut ProjectCommand) {
+    command.errors.push("no leader has continued the command in time: run it again".to_owned());
+    command.set_state(State::Failed);
+}
+
+/// Fails if a command has ended, or has lost steps to a later request, since a run has read it.
+pub(crate) fn check_current(view: &View, command: &ProjectCommand) -> Result<(), Interruption> {
+    let stored = view.state::<ProjectCommand>(&commands::key(&command.project, &command.id));
+
+    match stored {
+        Some(stored) if stored.state() == State::Running && stored.stages == command.stages => {
+            Ok(())
+        }
+        Some(_) | None => Err(Interruption("the command has changed".to_owned())),
+    }
+}
+
+/// Stores a command that has begun a stage, or has ended.
+pub(crate) fn store(
+    tx: &mut Transaction,
+    mut command: ProjectCommand,
+    now: Timestamp,
+) -> Result<(), Error> {
+    command.advanced_at = Some(now);
+    Ok(tx.put_state(&commands::key(&command.project, &command.id), &command)?)
+}

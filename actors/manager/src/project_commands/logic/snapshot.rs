@@ -1,0 +1,93 @@
+//! Reads from the store what the plan of a command needs.
+
+use std::collections::BTreeMap;
+
+use actors_state::store::View;
+use projects::{DeployedProject, NamedObject};
+use protocol::{
+    objects,
+    swarm::{CommandRequest, Stack, command_request::Verb, command_step::RemovedKind},
+    wire::{Annotations, ManagerStatus, Node, NodeRole, Task},
+};
+use rollout::NAMESPACE_LABEL;
+
+use crate::{
+    control::logic::service::to_response,
+    stacks::logic::{content, observe},
+};
+
+/// Returns the project of a request, without the volumes of the nodes.
+pub(super) fn take(view: &View, request: &CommandRequest) -> DeployedProject {
+    let name = &request.project;
+    let services = Vec::from_iter(observe::running(view, name).into_values());
+
+    let mut tasks = Vec::new();
+    for service in &services {
+        let of_service = view.tasks_of_service(&service.id.as_str().into());
+        tasks.extend(of_service.map(|task| Task::from(&**task)));
+    }
+
+    let mut project = DeployedProject {
+        name: name.clone(),
+        record: view.state(name).unwrap_or_default(),
+        services,
+        tasks,
+        dependencies: dependencies(view, name),
+        nodes: view.nodes().map(|node| with_manager_status(node)).collect(),
+        ..Default::default()
+    };
+
+    if let Some(Verb::Remove(_)) = request.verb {
+        let others =
+            view.services().filter(|service| service.spec.label(NAMESPACE_LABEL) != Some(name));
+        project.other_services = others.map(|service| to_response(service)).collect();
+        project.objects = objects_of(view, name);
+    }
+    project
+}
+
+/// Returns the dependencies in the newest revision. A project whose revision is lost can still be stopped and removed.
+fn dependencies(view: &View, project: &str) -> BTreeMap<String, Vec<String>> {
+    let stack: Stack = view.state(project).unwrap_or_default();
+    let Some(newest) = stack.revisions.first() else { return BTreeMap::new() };
+
+    let mut dependencies = BTreeMap::new();
+    for service in content::load(view, project, newest).unwrap_or_default().services {
+        let name = service.spec.unwrap_or_default().name().to_owned();
+        dependencies.insert(name, service.depends_on.into_keys().collect());
+    }
+    dependencies
+}
+
+/// Returns a node as a client would list it. A plan only asks whether it has the status of a manager.
+fn with_manager_status(node: &objects::Node) -> Node {
+    let mut listed = Node::from(node);
+    listed.manager_status = (listed.role() == NodeRole::Manager).then(ManagerStatus::default);
+    listed
+}
+
+/// Returns the secrets, configs and networks that a project has created, in this order.
+fn objects_of(view: &View, project: &str) -> Vec<NamedObject> {
+    let mut objects = Vec::new();
+    let mut add_if_own = |kind: RemovedKind, id: &str, annotations: Option<&Annotations>| {
+        let Some(annotations) = annotations else { return };
+
+        if annotations.labels.get(NAMESPACE_LABEL).is_some_and(|owner| owner == project) {
+            objects.push(NamedObject { kind, id: id.to_owned(), name: annotations.name.clone() });
+        }
+    };
+
+    for secret in view.secrets() {
+        let annotations = secret.body.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+        add_if_own(RemovedKind::Secret, secret.id.as_str(), annotations);
+    }
+    for config in view.configs() {
+        let annotations = config.body.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+        add_if_own(RemovedKind::Config, config.id.as_str(), annotations);
+    }
+    for network in view.networks() {
+        let annotations = network.body.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+        add_if_own(RemovedKind::Network, network.id.as_str(), annotations);
+    }
+    objects
+}

@@ -1,0 +1,86 @@
+//! The transactions of single steps. They do what the calls of the control API do, and can be repeated.
+
+use std::sync::Arc;
+
+use actors_state::store::{Transaction, View};
+use projects::{Fault, edited_spec};
+use prost_types::Timestamp;
+use protocol::{
+    objects::Service,
+    settings::RELEASED_LEVEL,
+    swarm::{CommandStep, ProjectCommand, command_step::RemovedKind},
+};
+
+use super::rights::CommandRights;
+use crate::{
+    control::{
+        Error,
+        logic::{
+            config, network, restart_counters, secret,
+            service::{self, UpdateKind},
+        },
+        validate::ValidService,
+    },
+    stacks::logic::submit::forget,
+};
+
+/// Stops, starts or restarts the service of a step. Returns the version of its spec.
+pub(crate) fn change_service(
+    tx: &mut Transaction,
+    command: &ProjectCommand,
+    step: &CommandStep,
+    now: Timestamp,
+) -> Result<u64, Error> {
+    let before = service::get(tx, &step.id)?.clone();
+    let spec = edited_spec(step, &before.spec).map_err(Error::invalid)?;
+
+    if spec != *before.spec {
+        CommandRights::new(tx, command).check_step(step)?;
+
+        // The spec is the stored one, so the level of settings makes no difference.
+        let valid =
+            ValidService::try_from(Some(spec))?.with_settings(tx, &step.id, RELEASED_LEVEL)?;
+        service::update(tx, &step.id, before.meta.version, &valid, UpdateKind::Update, now)?;
+
+        let after = service::get(tx, &step.id)?.clone();
+        restart_counters::record(tx, &before, &after)?;
+    }
+    Ok(service::get(tx, &step.id)?.spec_version.unwrap_or_default())
+}
+
+/// Removes the object of a step.
+pub(crate) fn remove(
+    tx: &mut Transaction,
+    command: &ProjectCommand,
+    kind: RemovedKind,
+    step: &CommandStep,
+) -> Result<(), Error> {
+    CommandRights::new(tx, command).check_step(step)?;
+
+    match kind {
+        RemovedKind::Service => service::remove(tx, &step.id),
+        RemovedKind::Revisions => Ok(forget(tx, &step.name)?),
+        RemovedKind::Secret => secret::remove(tx, &step.id),
+        RemovedKind::Config => config::remove(tx, &step.id),
+        RemovedKind::Network => network::remove(tx, &step.id),
+    }
+}
+
+/// Fails while a network is in use. Tasks soon release it, but a service of another project does not.
+pub(crate) fn check_network_released(view: &View, id: &str) -> Result<(), Fault> {
+    let uses_network = |service: &&Arc<Service>| {
+        network::networks(&service.spec).iter().any(|attachment| attachment.target == id)
+    };
+    if let Some(user) = view.services().find(uses_network) {
+        let user = user.name();
+        return Err(Fault::Refused(format!(
+            "service {user} uses it; remove that service, and try again"
+        )));
+    }
+
+    match network::check_unused(view, id) {
+        Ok(()) => Ok(()),
+        Err(Error::NotFound(text)) => Err(Fault::Gone(text)),
+        Err(error) => Err(Fault::Busy(error.to_string())),
+    }
+}

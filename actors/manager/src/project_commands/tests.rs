@@ -1,0 +1,360 @@
+//! Tests of the submission of commands, and of their writes. The story `commands` of the simulation covers the loop.
+
+use actors_state::store::{Transaction, View};
+use projects::steps;
+use prost_types::Timestamp;
+use protocol::{
+    id::Id,
+    objects::{Extension, Node, Resource},
+    operator::{self, Operator, OperatorRole},
+    swarm::{
+        CommandRequest, ListLocalVolumesResponse, LocalVolume, Project, ProjectCommand,
+        ProjectData, ProjectService, RemoveVerb, RestartCounters, RevisionAuthor, RolloutStep,
+        Stack, StackRevision, StartVerb, StopVerb, command_request::Verb, remove_verb::Scope,
+        rollout_step, stack_revision,
+    },
+    wire::{self, NodeRole, service_spec::Mode, task_spec::Runtime},
+};
+use rand::{SeedableRng, rngs::StdRng};
+use rollout::NAMESPACE_LABEL;
+
+use super::logic::{
+    progress,
+    submit::{PlannedCommand, find},
+    writes,
+};
+use crate::{
+    control::{Error, logic::service},
+    stacks::logic::commands::is_being_removed,
+};
+
+const NOW: Timestamp = Timestamp { seconds: 0, nanos: 0 };
+
+const PROJECT: &str = "shop";
+
+/// A store with the project `shop`, whose services are `db` and `web`. Their IDs are their names.
+struct CommandRig {
+    view: View,
+    random: StdRng,
+    author: RevisionAuthor,
+}
+
+impl CommandRig {
+    fn new() -> Self {
+        let random = StdRng::seed_from_u64(1);
+        let mut rig = Self { view: View::default(), random, author: RevisionAuthor::default() };
+
+        rig.add_service("db", "postgres");
+        rig.add_service("web", "nginx");
+        rig.write(|tx| tx.put_state(PROJECT, &ProjectData::default())).unwrap();
+        rig
+    }
+
+    fn write<T>(&mut self, change: impl FnOnce(&mut Transaction) -> T) -> T {
+        let mut tx = Transaction::begin(&self.view);
+        let outcome = change(&mut tx);
+        self.view = tx.seal(self.view.index() + 1, NOW).view;
+        outcome
+    }
+
+    fn add_service(&mut self, name: &str, image: &str) {
+        let labels = [(NAMESPACE_LABEL.into(), PROJECT.into())].into();
+        let container = wire::ContainerSpec { image: image.into(), ..Default::default() };
+        let spec = wire::ServiceSpec {
+            annotations: Some(wire::Annotations {
+                name: name.into(),
+                labels,
+                ..Default::default()
+            }),
+            task: Some(wire::TaskSpec {
+                runtime: Some(Runtime::Container(container)),
+                ..Default::default()
+            }),
+            mode: Some(Mode::Replicated(wire::ReplicatedService { replicas: 1 })),
+            ..Default::default()
+        };
+
+        let valid = Some(spec).try_into().unwrap();
+        self.write(|tx| service::create(tx, name.into(), &valid, NOW)).unwrap();
+    }
+
+    /// Makes a deployer the author of the following commands.
+    fn act_as_deployer(&mut self) {
+        let annotations =
+            Some(wire::Annotations { name: operator::KIND.into(), ..Default::default() });
+        let kind_of_operators = wire::Extension { annotations, ..Default::default() };
+        self.write(|tx| tx.create(Extension::from(kind_of_operators))).unwrap();
+
+        let role = OperatorRole::Deployer;
+        let operator = Operator { name: "ci".into(), role, public_key: Default::default() };
+        let resource = wire::Resource { id: "ci".into(), ..operator.to_resource() };
+        self.write(|tx| tx.create(Resource::from(resource))).unwrap();
+
+        self.author =
+            RevisionAuthor { name: "ci".into(), operator_id: "ci".into(), is_deployer: true };
+    }
+
+    fn request(&mut self, verb: Verb, services: &[&str]) -> CommandRequest {
+        CommandRequest {
+            project: PROJECT.into(),
+            id: Id::random(&mut self.random).to_string(),
+            services: services.iter().map(ToString::to_string).collect(),
+            verb: Some(verb),
+            ..Default::default()
+        }
+    }
+
+    /// Plans a request. The only volume of the cluster is `data`.
+    fn plan(&self, request: &CommandRequest) -> Result<PlannedCommand, Error> {
+        let data = LocalVolume { name: "data".into(), node_id: "n1".into(), ..Default::default() };
+        let volumes = ListLocalVolumesResponse { volumes: vec![data], ..Default::default() };
+
+        PlannedCommand::new(&self.view, request, self.author.clone(), volumes)
+    }
+
+    fn submit(&mut self, verb: Verb, services: &[&str]) -> Result<ProjectCommand, Error> {
+        let request = self.request(verb, services);
+        let planned = self.plan(&request)?;
+
+        self.write(|tx| planned.commit(tx, NOW))?;
+        Ok(self.stored(&request.id))
+    }
+
+    fn stored(&self, id: &str) -> ProjectCommand {
+        find(&self.view, PROJECT, id).expect("the command is stored")
+    }
+
+    fn do_changes(&mut self, command: &ProjectCommand) -> Result<(), Error> {
+        for step in steps(command) {
+            self.write(|tx| writes::change_service(tx, command, step, NOW))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the request for `down --volumes`, whose files give `db` the volume `data`.
+    fn down_with_volumes(&mut self) -> CommandRequest {
+        let scope = Scope::WholeProject.into();
+        let verb = RemoveVerb { scope, deletes_volumes: true, ..Default::default() };
+        let db = ProjectService { volumes: vec!["data".into()], ..Default::default() };
+        let files = Project { services: [("db".into(), db)].into(), ..Default::default() };
+
+        CommandRequest { files: Some(files), ..self.request(Verb::Remove(verb), &[]) }
+    }
+
+    /// Stores a rollout that has yet to update `web`.
+    fn begin_rollout(&mut self) {
+        let action = rollout_step::Action::Update.into();
+        let stack = Stack {
+            name: PROJECT.into(),
+            revisions: vec![StackRevision { number: 1, ..Default::default() }],
+            steps: vec![RolloutStep { name: "web".into(), action, ..Default::default() }],
+            ..Default::default()
+        };
+        self.write(|tx| tx.put_state(PROJECT, &stack)).unwrap();
+    }
+
+    fn rollout_state(&self) -> stack_revision::State {
+        self.view.state::<Stack>(PROJECT).unwrap().revisions[0].state()
+    }
+}
+
+fn stop() -> Verb {
+    Verb::Stop(StopVerb {})
+}
+
+fn start() -> Verb {
+    Verb::Start(StartVerb::default())
+}
+
+fn restart() -> Verb {
+    Verb::Start(StartVerb { is_restart: true, ..Default::default() })
+}
+
+fn remove() -> Verb {
+    Verb::Remove(RemoveVerb::default())
+}
+
+fn step_names(command: &ProjectCommand) -> Vec<&str> {
+    steps(command).map(|step| step.name.as_str()).collect()
+}
+
+#[test]
+fn later_start_takes_only_its_service_out_of_an_unfinished_stop() {
+    let mut rig = CommandRig::new();
+    let earlier = rig.submit(stop(), &["db", "web"]).unwrap();
+
+    rig.submit(start(), &["web"]).unwrap();
+
+    let overruled = rig.stored(&earlier.id);
+    assert_eq!(step_names(&overruled), ["db"]);
+    assert_eq!(overruled.errors, ["a later command has started service web"]);
+    assert!(progress::check_current(&rig.view, &earlier).is_err(), "its run must begin again");
+}
+
+#[test]
+fn two_stops_do_not_conflict() {
+    let mut rig = CommandRig::new();
+    let earlier = rig.submit(stop(), &["web"]).unwrap();
+
+    rig.submit(stop(), &["web"]).unwrap();
+
+    assert_eq!(rig.stored(&earlier.id), earlier);
+}
+
+#[test]
+fn nothing_starts_during_a_removal() {
+    let mut rig = CommandRig::new();
+    rig.submit(remove(), &["web"]).unwrap();
+
+    let refusal = rig.submit(start(), &["web"]).unwrap_err();
+
+    assert!(refusal.to_string().contains("are being removed"), "{refusal}");
+    assert!(is_being_removed(&rig.view, PROJECT));
+}
+
+#[test]
+fn stop_ends_only_a_rollout_that_would_start_its_service_again() {
+    let mut rig = CommandRig::new();
+    rig.begin_rollout();
+
+    rig.submit(stop(), &["db"]).unwrap();
+    assert_eq!(rig.rollout_state(), stack_revision::State::RollingOut);
+
+    rig.submit(stop(), &["web"]).unwrap();
+    assert_eq!(rig.rollout_state(), stack_revision::State::Superseded);
+}
+
+#[test]
+fn command_is_refused_if_a_service_was_created_since_its_plan() {
+    let mut rig = CommandRig::new();
+    let request = rig.request(stop(), &["web"]);
+    let planned = rig.plan(&request).unwrap();
+
+    rig.add_service("cache", "redis");
+
+    assert!(rig.write(|tx| planned.commit(tx, NOW)).is_err());
+}
+
+#[test]
+fn repeated_restart_step_raises_the_counter_once_and_records_it() {
+    let mut rig = CommandRig::new();
+
+    for _ in 0..2 {
+        let command = rig.submit(restart(), &["web"]).unwrap();
+        rig.do_changes(&command).unwrap();
+        rig.do_changes(&command).unwrap();
+    }
+
+    let record: ProjectData = rig.view.state(PROJECT).unwrap();
+    assert_eq!(record.restarts["web"], RestartCounters { first: 0, last: 2 });
+}
+
+#[test]
+fn deployer_cannot_stop_a_project_with_a_service_of_admins() {
+    let mut rig = CommandRig::new();
+    rig.add_service("agent", "host");
+    rig.act_as_deployer();
+
+    assert!(rig.submit(stop(), &["web"]).is_ok());
+    assert!(matches!(rig.submit(stop(), &["web", "agent"]), Err(Error::PermissionDenied(_))));
+}
+
+#[test]
+fn steps_of_a_removed_operator_are_refused() {
+    let mut rig = CommandRig::new();
+    rig.act_as_deployer();
+    let command = rig.submit(stop(), &["web"]).unwrap();
+
+    rig.write(|tx| tx.remove(protocol::objects::Kind::Resource, &"ci".into())).unwrap();
+
+    assert!(matches!(rig.do_changes(&command), Err(Error::PermissionDenied(_))));
+}
+
+#[test]
+fn deployer_cannot_delete_the_volumes_of_a_lasting_project() {
+    let mut rig = CommandRig::new();
+    rig.act_as_deployer();
+    let request = rig.down_with_volumes();
+
+    assert!(matches!(rig.plan(&request), Err(Error::PermissionDenied(_))));
+}
+
+#[test]
+fn volume_is_deleted_only_if_the_user_has_confirmed_it() {
+    let mut rig = CommandRig::new();
+    let mut request = rig.down_with_volumes();
+    let planned = rig.plan(&request).unwrap();
+    assert!(planned.check_confirmed(&request).is_err());
+
+    let Some(Verb::Remove(removal)) = &mut request.verb else { unreachable!() };
+    removal.confirmed_volumes = projects::deleted_volumes(&planned.command).cloned().collect();
+    assert!(planned.check_confirmed(&request).is_ok());
+}
+
+#[test]
+fn volume_that_another_project_protects_is_not_deleted() {
+    let mut rig = CommandRig::new();
+    let record =
+        ProjectData { is_protected: true, own_volumes: vec!["data".into()], ..Default::default() };
+    rig.write(|tx| tx.put_state("bank", &record)).unwrap();
+    let request = rig.down_with_volumes();
+
+    let Err(refusal) = rig.plan(&request) else { panic!("the volume would be deleted") };
+
+    assert!(refusal.to_string().contains("protected project bank"), "{refusal}");
+}
+
+#[test]
+fn client_executes_the_command_while_a_manager_is_older() {
+    let mut rig = CommandRig::new();
+    let role = NodeRole::Manager.into();
+    let description = Some(wire::NodeDescription::default());
+    let old_manager = wire::Node { id: "m1".into(), role, description, ..Default::default() };
+    rig.write(|tx| tx.create(Node::from(old_manager))).unwrap();
+
+    assert!(matches!(rig.submit(stop(), &["web"]), Err(Error::Unimplemented(_))));
+}
+
+#[test]
+fn ended_commands_make_room_for_new_ones() {
+    let mut rig = CommandRig::new();
+
+    for _ in 0..100 {
+        let mut command = rig.submit(stop(), &["web"]).unwrap();
+        progress::give_up(&mut command);
+        rig.write(|tx| progress::store(tx, command, NOW)).unwrap();
+    }
+
+    assert_eq!(rig.view.states::<ProjectCommand>("").count(), 32);
+}
+
+#[test]
+fn unfinished_start_does_not_undo_a_later_number_of_replicas() {
+    let mut rig = CommandRig::new();
+    let start_with = |replicas: u64| {
+        Verb::Start(StartVerb { replicas: [("web".into(), replicas)].into(), ..Default::default() })
+    };
+    let earlier = rig.submit(start_with(2), &["web"]).unwrap();
+    let later = rig.submit(start_with(3), &["web"]).unwrap();
+
+    rig.do_changes(&later).unwrap();
+    rig.do_changes(&rig.stored(&earlier.id)).unwrap();
+
+    assert_eq!(service::get(&rig.view, "web").unwrap().spec.replicas(), Some(3));
+}
+
+#[test]
+fn forced_update_after_a_rollback_is_not_taken_for_the_restart() {
+    let mut rig = CommandRig::new();
+    let command = rig.submit(restart(), &["web"]).unwrap();
+    rig.do_changes(&command).unwrap();
+    let restarted = wire::ServiceSpec::clone(&service::get(&rig.view, "web").unwrap().spec);
+    let forced = Some(restarted).try_into().unwrap();
+
+    for kind in [service::UpdateKind::Rollback, service::UpdateKind::Update] {
+        let version = service::get(&rig.view, "web").unwrap().meta.version;
+        rig.write(|tx| service::update(tx, "web", version, &forced, kind, NOW)).unwrap();
+    }
+
+    assert!(rig.view.state::<ProjectData>(PROJECT).unwrap().restarts.is_empty());
+}

@@ -1,0 +1,338 @@
+//! Decides whether a new task of a project takes over the container of an earlier task in its slot, as after `stop`,
+//! `restart` or a backup (`docs/internals/design/lasting-containers.md#takeovers`).
+
+use actors_state::store::View;
+use protocol::{
+    docker_api::SocketRole,
+    objects::{Service, Task, TaskState},
+    swarm::{ProjectData, container_exit::Cause},
+    wire::{ContainerSpec, TaskSpec},
+};
+use rollout::NAMESPACE_LABEL;
+
+use crate::bindings::{VolumeUser, record, ties::tie_of};
+
+/// Whether a task of a project has, or has had, a container that a successor could take over.
+pub fn has_container(task: &Task) -> bool {
+    let container = task.status.container.as_ref();
+
+    task.service_annotations.is_of_project()
+        && task.job_iteration.is_none()
+        && container.is_some_and(|container| !container.container_id.is_empty())
+}
+
+/// Returns the task whose container a task takes over when it starts. `None` if it gets a new container.
+pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
+    if task.status.state > TaskState::STARTING {
+        return None;
+    }
+    let service = view.service(&task.service_id)?;
+    let earlier = last_with_container(view, task)?;
+
+    let is_kept = earlier.desired_state < TaskState::REMOVE
+        && is_same_container(earlier, task)
+        && !task.spec.container().is_some_and(names_its_task)
+        && !is_forced_to_change(view, service, earlier, task)
+        && !runs_beside(service, earlier, task)
+        && !keeps_crashing(earlier)
+        && !has_failed_without_request(earlier, task)
+        && !has_new_data(view, earlier, task);
+    is_kept.then_some(earlier)
+}
+
+/// Returns the newest earlier task with a container in the slot of a task or, for a global service, on its node.
+fn last_with_container<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
+    let is_in_place = |other: &Task| task.has_slot() || other.node_id == task.node_id;
+    let in_slot = view.tasks_in_slot(&task.service_id, task.slot).map(|other| &**other);
+
+    in_slot
+        .filter(|other| other.created_index < task.created_index)
+        .filter(|other| is_in_place(other) && has_container(other))
+        .max_by_key(|other| other.created_index)
+}
+
+/// Whether two tasks would get the same container from the same engine.
+fn is_same_container(earlier: &Task, task: &Task) -> bool {
+    // Neither the counter of forced updates nor the constraints reach the engine.
+    let container_settings =
+        |task: &Task| TaskSpec { force_update: 0, placement: None, ..TaskSpec::clone(&task.spec) };
+    let ports = |task: &Task| task.endpoint.as_ref().map(|endpoint| endpoint.ports.clone());
+    let socket_role = |task: &Task| SocketRole::of(Some(&task.service_annotations));
+
+    earlier.node_id == task.node_id
+        && container_settings(earlier) == container_settings(task)
+        && ports(earlier).unwrap_or_default() == ports(task).unwrap_or_default()
+        && socket_role(earlier) == socket_role(task)
+        && earlier.log_driver == task.log_driver
+        && earlier.assigned_generic_resources == task.assigned_generic_resources
+        && earlier.volumes == task.volumes
+}
+
+/// Whether a template puts the ID or the name of the task into the settings of its container.
+fn names_its_task(container: &ContainerSpec) -> bool {
+    let mut texts = vec![&container.hostname];
+    texts.extend(&container.env);
+
+    for mount in &container.mounts {
+        texts.extend([&mount.source, &mount.target]);
+    }
+    texts.iter().any(|text| text.contains(".Task.ID") || text.contains(".Task.Name"))
+}
+
+/// Whether something other than `restart` or `start` has forced the new task, such as `up --force-recreate`.
+fn is_forced_to_change(view: &View, service: &Service, earlier: &Task, task: &Task) -> bool {
+    let counters = [earlier.spec.force_update, task.spec.force_update];
+    if counters[0] == counters[1] {
+        return false;
+    }
+
+    let project = service.spec.label(NAMESPACE_LABEL).unwrap_or_default();
+    let record: ProjectData = view.state(project).unwrap_or_default();
+    let Some(restarts) = record.restarts.get(service.id.as_str()) else { return true };
+
+    !counters.iter().all(|counter| (restarts.first..=restarts.last).contains(counter))
+}
+
+/// Whether the earlier task still needs its container when the new one starts, as with the order start-first.
+fn runs_beside(service: &Service, earlier: &Task, task: &Task) -> bool {
+    let is_earlier_wanted = earlier.desired_state <= TaskState::RUNNING;
+    let may_start = task.desired_state >= TaskState::RUNNING;
+
+    is_earlier_wanted && (may_start || service.spec.has_overlapping_tasks())
+}
+
+/// Whether a container is not ready again after a crash. Its own files may be the cause, such as a stale PID file.
+fn keeps_crashing(task: &Task) -> bool {
+    let Some(restarts) = task.restarts() else { return false };
+    let has_crashed = restarts.last_exit.as_ref().is_some_and(|exit| exit.cause() == Cause::Crash);
+
+    restarts.is_in_progress() && has_crashed
+}
+
+/// Whether the restart policy replaces a failed task, as opposed to a user who has asked for another start.
+fn has_failed_without_request(earlier: &Task, task: &Task) -> bool {
+    let has_failed = [TaskState::FAILED, TaskState::REJECTED].contains(&earlier.status.state);
+    let is_requested =
+        earlier.is_stopped_with_service() || earlier.spec.force_update != task.spec.force_update;
+
+    has_failed && !is_requested
+}
+
+/// Whether an import, a restore or a move has replaced data of a task since the earlier one began. A journal in the old
+/// container would damage the new data.
+fn has_new_data(view: &View, earlier: &Task, task: &Task) -> bool {
+    let mut names = Vec::from_iter(task.spec.binding_mounts().map(|mount| mount.source.clone()));
+
+    if let Some(user) = VolumeUser::of(view, task) {
+        names.extend(user.volumes.into_iter().map(|volume| volume.name));
+    }
+    if let Some(tie) = view.service(&task.service_id).and_then(|service| tie_of(view, service)) {
+        names.extend(tie.paths.iter().map(|path| path.name()));
+    }
+
+    names.iter().any(|name| record(view, name).filled_at_index > earlier.created_index)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use actors_state::store::Transaction;
+    use prost_types::Timestamp;
+    use protocol::{
+        swarm::{
+            ContainerExit, ContainerRestarts, RestartCounters, VolumeRecord,
+            container_restarts::Phase,
+        },
+        wire::{
+            self, Annotations, ContainerStatus, Mount, ServiceSpec, UpdateConfig, mount::Type,
+            service_spec::Mode, task_spec::Runtime, update_config::UpdateOrder,
+        },
+    };
+
+    use super::*;
+
+    /// The index of the transaction that creates the old task.
+    const OLD_TASK_INDEX: u64 = 1;
+
+    /// A service whose task `old` has stopped, and whose task `new` is about to start on the same node.
+    struct Succession {
+        spec: ServiceSpec,
+        old: Task,
+        new: Task,
+        restarts: Option<RestartCounters>,
+        filled_at_index: u64,
+    }
+
+    impl Succession {
+        fn new() -> Self {
+            let labels = [(NAMESPACE_LABEL.into(), "shop".into())].into();
+            let mut annotations =
+                Annotations { name: "shop_db".into(), labels, ..Default::default() };
+            annotations.mark_as_of_project();
+
+            let data =
+                Mount { r#type: Type::Volume.into(), source: "data".into(), ..Default::default() };
+            let container = ContainerSpec { mounts: vec![data], ..Default::default() };
+            let task_spec =
+                TaskSpec { runtime: Some(Runtime::Container(container)), ..Default::default() };
+
+            let task = |id: &str, created_index: u64| Task {
+                id: id.into(),
+                service_id: "db".into(),
+                slot: 1,
+                node_id: "n1".into(),
+                spec: Arc::new(task_spec.clone()),
+                service_annotations: Arc::new(annotations.clone()),
+                desired_state: TaskState::RUNNING,
+                created_index,
+                ..Task::default()
+            };
+
+            let mut old =
+                Task { desired_state: TaskState::SHUTDOWN, ..task("old", OLD_TASK_INDEX) };
+            old.status.state = TaskState::SHUTDOWN;
+            old.status.container =
+                Some(Arc::new(ContainerStatus { container_id: "c1".into(), ..Default::default() }));
+            let new = task("new", 20);
+
+            let spec = ServiceSpec {
+                annotations: Some(annotations),
+                task: Some(task_spec),
+                mode: Some(Mode::Replicated(Default::default())),
+                ..Default::default()
+            };
+            Self { spec, old, new, restarts: None, filled_at_index: 0 }
+        }
+
+        fn force_new_task(&mut self, counter: u64) {
+            Arc::make_mut(&mut self.new.spec).force_update = counter;
+        }
+
+        fn keeps_container(&self) -> bool {
+            let service = wire::Service {
+                id: "db".into(),
+                spec: Some(self.spec.clone()),
+                ..Default::default()
+            };
+            let restarts = self.restarts.map(|counters| ("db".to_owned(), counters));
+            let project =
+                ProjectData { restarts: restarts.into_iter().collect(), ..Default::default() };
+            let volume =
+                VolumeRecord { filled_at_index: self.filled_at_index, ..Default::default() };
+
+            let mut tx = Transaction::begin(&View::default());
+            tx.create(Service::from(service)).unwrap();
+            tx.create(self.old.clone()).unwrap();
+            tx.put_state("shop", &project).unwrap();
+            tx.put_state("data", &volume).unwrap();
+            let view = tx.seal(OLD_TASK_INDEX, Timestamp::default()).view;
+
+            predecessor(&view, &self.new).is_some()
+        }
+    }
+
+    #[test]
+    fn unchanged_task_keeps_the_container() {
+        assert!(Succession::new().keeps_container());
+    }
+
+    #[test]
+    fn changed_spec_gets_a_new_container() {
+        let mut succession = Succession::new();
+        Arc::make_mut(&mut succession.new.spec).log_driver = Some(Default::default());
+
+        assert!(!succession.keeps_container());
+    }
+
+    #[test]
+    fn task_on_another_node_gets_a_new_container() {
+        let mut succession = Succession::new();
+        succession.new.node_id = "n2".into();
+
+        assert!(!succession.keeps_container());
+    }
+
+    #[test]
+    fn only_the_forced_updates_of_restarts_keep_the_container() {
+        let mut succession = Succession::new();
+        succession.force_new_task(2);
+        assert!(!succession.keeps_container(), "no restart is recorded");
+
+        succession.restarts = Some(RestartCounters { first: 0, last: 2 });
+        assert!(succession.keeps_container(), "two restarts");
+
+        succession.restarts = Some(RestartCounters { first: 1, last: 2 });
+        assert!(!succession.keeps_container(), "a forced update, and then a restart");
+    }
+
+    #[test]
+    fn task_that_starts_first_gets_a_new_container() {
+        let mut succession = Succession::new();
+        succession.old.desired_state = TaskState::RUNNING;
+        succession.new.desired_state = TaskState::READY;
+        assert!(succession.keeps_container(), "the old task stops first");
+
+        let order = UpdateOrder::StartFirst.into();
+        succession.spec.update = Some(UpdateConfig { order, ..Default::default() });
+        assert!(!succession.keeps_container());
+    }
+
+    #[test]
+    fn failed_task_keeps_its_container_only_for_a_requested_start() {
+        let mut succession = Succession::new();
+        succession.old.status.state = TaskState::FAILED;
+        assert!(!succession.keeps_container());
+
+        succession.force_new_task(1);
+        succession.restarts = Some(RestartCounters { first: 0, last: 1 });
+        assert!(succession.keeps_container());
+    }
+
+    #[test]
+    fn container_that_keeps_crashing_is_replaced() {
+        let mut succession = Succession::new();
+        let exit = ContainerExit { cause: Cause::Crash.into(), ..Default::default() };
+        let restarts = ContainerRestarts {
+            phase: Phase::Waiting.into(),
+            last_exit: Some(exit),
+            ..Default::default()
+        };
+        let container = succession.old.status.container.as_mut().unwrap();
+        Arc::make_mut(container).restarts = Some(Box::new(restarts));
+
+        assert!(!succession.keeps_container());
+    }
+
+    #[test]
+    fn container_is_replaced_after_a_restore_of_its_data() {
+        let mut succession = Succession::new();
+        succession.filled_at_index = OLD_TASK_INDEX;
+        assert!(succession.keeps_container());
+
+        succession.filled_at_index = OLD_TASK_INDEX + 1;
+        assert!(!succession.keeps_container());
+    }
+
+    #[test]
+    fn container_of_a_removed_slot_is_not_kept() {
+        let mut succession = Succession::new();
+        succession.old.desired_state = TaskState::REMOVE;
+
+        assert!(!succession.keeps_container());
+    }
+
+    #[test]
+    fn container_with_the_name_of_its_task_as_hostname_is_replaced() {
+        let mut succession = Succession::new();
+
+        for task in [&mut succession.old, &mut succession.new] {
+            let Some(Runtime::Container(container)) = &mut Arc::make_mut(&mut task.spec).runtime
+            else {
+                unreachable!("the task is a container")
+            };
+            container.hostname = "{{.Task.Name}}".into();
+        }
+        assert!(!succession.keeps_container());
+    }
+}

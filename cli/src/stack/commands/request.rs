@@ -1,0 +1,100 @@
+//! Builds the request for a command, with what the compose files say about its project.
+
+use compose::{DataSettings, Declared, Stack};
+use protocol::{
+    swarm::{CommandRequest, Project, ProjectService, command_request::Verb, project::Protection},
+    wire::Service,
+};
+use swarm_client::object::service::name;
+
+use super::target::DeployedProject;
+use crate::stack::{command_runner, files::ProjectFiles};
+
+/// Returns the request that applies a verb to some services. The files only add dependencies, so they may be absent or
+/// broken.
+pub(super) fn for_services(
+    project: &DeployedProject,
+    files: &ProjectFiles,
+    services: &[Service],
+    verb: Verb,
+) -> CommandRequest {
+    let with_all_profiles = files.with_all_profiles().stack_without_warnings();
+    let stack = with_all_profiles.or_else(|_| files.stack_without_warnings());
+
+    CommandRequest {
+        files: stack.as_ref().ok().map(typed_project),
+        services: services.iter().map(|service| name(service).to_owned()).collect(),
+        ..command_runner::new_request(&project.name, verb)
+    }
+}
+
+/// Returns what a plan needs of the compose files. They are read as they are written, so a volume that stands for a bind
+/// mount is not among their volumes.
+pub(super) fn typed_project(stack: &Stack) -> Project {
+    let mut project = Project {
+        external_volumes: stack.external_volumes.keys().cloned().collect(),
+        protection: protection(&stack.data),
+        ..Default::default()
+    };
+
+    for service in &stack.services {
+        let mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
+        let typed = ProjectService {
+            depends_on: service.depends_on.keys().cloned().collect(),
+            volumes: mounts.map(|mount| mount.source.clone()).collect(),
+        };
+
+        project.services.insert(service.spec.name().to_owned(), typed);
+    }
+    project
+}
+
+fn protection(settings: &DataSettings) -> Option<Protection> {
+    if let Some(Declared { place, value: true }) = &settings.protect {
+        return Some(Protection::ProtectingFile(place.file_name().to_string()));
+    }
+
+    let warning = settings.unread_protection.as_ref()?;
+    Some(Protection::UnreadProtection(warning.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use protocol::{container_option::volume_name, local_volume::SLOT_SUFFIX};
+
+    use super::*;
+
+    fn project_of(file: &str) -> Project {
+        let read = |path: &Path| Ok(if path.ends_with("a.yml") { file.into() } else { Vec::new() });
+        let options = compose::Options { files: vec!["a.yml".into()], ..Default::default() };
+        let loaded = compose::load_as_compose(&options, Some("p"), &read).unwrap();
+
+        typed_project(&compose::convert(loaded, "p").unwrap())
+    }
+
+    #[test]
+    fn project_has_the_named_and_anonymous_volumes_but_none_for_a_folder() {
+        let project = project_of(
+            "{services: {a: {image: a, scale: 2, volumes: [data:/a, shared:/b, ./dir:/c, /d]}},
+              volumes: {data: {}, shared: {external: true}}}",
+        );
+        let volumes = &project.services["p_a"].volumes;
+
+        assert!(volumes.contains(&"p_data".to_owned()));
+        assert!(volumes.contains(&format!("p_{}{SLOT_SUFFIX}", volume_name("a", "/d"))));
+        assert!(!volumes.contains(&volume_name("p", "dir")));
+        assert_eq!(project.external_volumes, ["shared"]);
+    }
+
+    #[test]
+    fn project_names_the_file_that_protects_it() {
+        let project = project_of("{services: {a: {image: a}}, x-swarm: {protect: true}}");
+
+        let Some(Protection::ProtectingFile(file)) = project.protection else {
+            panic!("unprotected")
+        };
+        assert!(file.ends_with("a.yml"), "{file}");
+    }
+}

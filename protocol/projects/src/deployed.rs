@@ -1,0 +1,90 @@
+//! What a plan knows about a project in the cluster.
+
+use std::collections::BTreeMap;
+
+use protocol::{
+    features::COMPOSE_COMMANDS,
+    swarm::{ListLocalVolumesResponse, ProjectData, command_step::RemovedKind},
+    wire::{Node, Service, ServiceSpec, Task, TaskState},
+};
+use rollout::object::{service::name, task::state};
+
+/// A project at the moment of a plan.
+#[derive(Debug, Default)]
+pub struct DeployedProject {
+    pub name: String,
+    pub record: ProjectData,
+    /// Sorted by name.
+    pub services: Vec<Service>,
+    /// The tasks of these services.
+    pub tasks: Vec<Task>,
+    /// The dependencies of each service in the newest revision, by their full names.
+    pub dependencies: BTreeMap<String, Vec<String>>,
+    pub nodes: Vec<Node>,
+
+    /// The other services of the cluster, which include the one-off runs of the project. Only a removal needs this and
+    /// the following fields.
+    pub other_services: Vec<Service>,
+    /// The secrets, configs and networks of the project.
+    pub objects: Vec<NamedObject>,
+    /// The volumes of all nodes, if the command deletes volumes.
+    pub volumes: ListLocalVolumesResponse,
+    /// Whether the user may delete any volume, and not only those of a disposable project.
+    pub may_delete_any_volume: bool,
+}
+
+/// A secret, a config or a network.
+#[derive(Clone, Debug)]
+pub struct NamedObject {
+    pub kind: RemovedKind,
+    pub id: String,
+    pub name: String,
+}
+
+impl DeployedProject {
+    /// Returns the service with a full name.
+    pub(crate) fn service(&self, wanted: &str) -> Option<&Service> {
+        self.services.iter().find(|service| name(service) == wanted)
+    }
+
+    /// Returns the deployed services among some full names.
+    pub(crate) fn services_named(&self, names: &[String]) -> Vec<&Service> {
+        let is_named = |service: &&Service| names.iter().any(|wanted| wanted == name(service));
+        self.services.iter().filter(is_named).collect()
+    }
+
+    pub(crate) fn tasks_of<'p>(&'p self, service: &'p Service) -> impl Iterator<Item = &'p Task> {
+        self.tasks.iter().filter(|task| task.service_id == service.id)
+    }
+
+    /// Returns the hostname of a node, or else its ID.
+    pub(crate) fn node_name<'p>(&'p self, id: &'p str) -> &'p str {
+        let node = self.nodes.iter().find(|node| node.id == id);
+        let description = node.and_then(|node| node.description.as_ref());
+
+        description.map_or(id, |description| &description.hostname)
+    }
+}
+
+pub(crate) fn spec_of(service: &Service) -> &ServiceSpec {
+    service.spec.as_ref().expect("a stored service has a spec")
+}
+
+/// Whether the container of a task may be running.
+pub(crate) fn has_started(task: &Task) -> bool {
+    matches!(state(task), TaskState::Starting | TaskState::Running)
+}
+
+/// Fails if a manager, or the node of one of these tasks, is too old to operate on containers.
+pub fn check_operations(nodes: &[Node], tasks: &[&Task]) -> Result<(), String> {
+    for node in nodes {
+        let has_task = tasks.iter().any(|task| task.node_id == node.id);
+        let takes_part = has_task || node.manager_status.is_some();
+
+        if takes_part && node.lacks_feature(COMPOSE_COMMANDS) {
+            let hostname = node.description.clone().unwrap_or_default().hostname;
+            return Err(format!("this needs swarmd 0.5.0 on node {hostname}: upgrade it"));
+        }
+    }
+    Ok(())
+}

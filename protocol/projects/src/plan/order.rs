@@ -1,0 +1,96 @@
+//! Orders the services of a project by their dependencies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{compose_project::restarts_with, swarm::Project, wire::Service};
+use rollout::object::service::name;
+
+use crate::deployed::{DeployedProject, spec_of};
+
+/// For the full name of each service, the full names of some others.
+type Edges<'p> = BTreeMap<&'p str, BTreeSet<&'p str>>;
+
+/// How the services of a project depend on each other.
+pub(super) struct DependencyGraph<'p> {
+    services: &'p [Service],
+    dependencies: Edges<'p>,
+    /// The services that depend on each one with `restart: true`.
+    followers: Edges<'p>,
+}
+
+impl<'p> DependencyGraph<'p> {
+    /// Both the newest revision and the files count. The revision lacks the dependencies of services that its deployment
+    /// has left out, and the files may be absent.
+    pub(super) fn new(project: &'p DeployedProject, files: Option<&'p Project>) -> Self {
+        let services_in_files = files.into_iter().flat_map(|files| &files.services);
+        let in_files = services_in_files.map(|(name, service)| (name, &service.depends_on));
+
+        let mut dependencies = Edges::new();
+        for (service, needed) in project.dependencies.iter().chain(in_files) {
+            dependencies.entry(service).or_default().extend(needed.iter().map(String::as_str));
+        }
+
+        let mut followers = Edges::new();
+        for spec in project.services.iter().map(spec_of).filter(|spec| !spec.is_stopped()) {
+            for followed in restarts_with(spec) {
+                followers.entry(followed).or_default().insert(spec.name());
+            }
+        }
+
+        Self { services: &project.services, dependencies, followers }
+    }
+
+    /// Returns some services together with all that they depend on.
+    pub(super) fn with_dependencies(&self, services: &[&'p Service]) -> Vec<&'p Service> {
+        self.reachable(&self.dependencies, services)
+    }
+
+    /// Returns some services together with all that restart with them.
+    pub(super) fn with_followers(&self, services: &[&'p Service]) -> Vec<&'p Service> {
+        self.reachable(&self.followers, services)
+    }
+
+    fn reachable(&self, edges: &Edges<'p>, from: &[&'p Service]) -> Vec<&'p Service> {
+        let mut found = BTreeSet::new();
+        let mut unvisited = Vec::from_iter(from.iter().map(|service| name(service)));
+
+        while let Some(next) = unvisited.pop() {
+            let is_new = found.insert(next);
+            if is_new && let Some(neighbours) = edges.get(next) {
+                unvisited.extend(neighbours);
+            }
+        }
+
+        self.services.iter().filter(|service| found.contains(name(service))).collect()
+    }
+
+    /// Groups the `chosen` services into levels, each of which depends only on earlier levels. A dependency counts even
+    /// if it leads through a service that is not chosen. The services of a cycle, and their dependents, come last.
+    pub(super) fn levels(&self, chosen: &[&Service]) -> Vec<Vec<&'p Service>> {
+        let chosen_ids = BTreeSet::from_iter(chosen.iter().map(|service| &service.id));
+        let mut remaining = Vec::from_iter(self.services);
+        let mut levels = Vec::new();
+
+        while !remaining.is_empty() {
+            let mut level = self.take_next_level(&mut remaining);
+            level.retain(|service| chosen_ids.contains(&service.id));
+
+            if !level.is_empty() {
+                levels.push(level);
+            }
+        }
+        levels
+    }
+
+    /// Removes and returns the services that depend on none of the `remaining` ones, or all if they form a cycle.
+    fn take_next_level(&self, remaining: &mut Vec<&'p Service>) -> Vec<&'p Service> {
+        let remaining_names = BTreeSet::from_iter(remaining.iter().map(|service| name(service)));
+        let is_free = |service: &mut &Service| {
+            let needed = self.dependencies.get(name(service));
+            needed.is_none_or(|needed| needed.is_disjoint(&remaining_names))
+        };
+
+        let free = Vec::from_iter(remaining.extract_if(.., is_free));
+        if free.is_empty() { std::mem::take(remaining) } else { free }
+    }
+}

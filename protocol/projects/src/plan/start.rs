@@ -1,0 +1,159 @@
+//! Plans `start` and `restart`. Each service starts after its dependencies run.
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{
+        CommandStage, CommandStep, ServiceStart, StartVerb, command_step::Action,
+        start_verb::Companions,
+    },
+    wire::Service,
+};
+use rollout::{
+    health::{
+        ReplicaCondition, has_ended, has_failed_update, has_turned_unhealthy, is_active,
+        replica_conditions,
+    },
+    object::{service::name, task::is_running},
+};
+
+use super::context::{PlanContext, service_step};
+use crate::{
+    deployed::{DeployedProject, spec_of},
+    edit::edited_spec,
+};
+
+pub(super) fn plan(
+    context: &mut PlanContext<'_>,
+    verb: &StartVerb,
+) -> Result<Vec<CommandStage>, String> {
+    let project = context.project;
+    let named = context.named_services();
+
+    let mut services = match verb.companions() {
+        Companions::None => named,
+        Companions::Dependencies => context.graph.with_dependencies(&named),
+        Companions::Followers => context.graph.with_followers(&named),
+    };
+    services.retain(|service| is_startable(project, service));
+
+    if verb.is_restart {
+        for service in &services {
+            context.findings.extend(group_outage(project, service, &services));
+            context.findings.extend(replaced_containers(service));
+        }
+    }
+
+    let mut stages = Vec::new();
+    for level in context.graph.levels(&services) {
+        for batch in split_by_groups(project, level) {
+            let steps = batch.iter().map(|service| start_step(project, service, verb));
+
+            stages.push(CommandStage {
+                steps: steps.collect::<Result<_, _>>()?,
+                needs_success: true,
+                wait_seconds: verb.wait_seconds,
+            });
+        }
+    }
+    Ok(stages)
+}
+
+/// Whether a start concerns a service. A `pre_start` hook runs only while no replica of its service does.
+fn is_startable(project: &DeployedProject, service: &Service) -> bool {
+    let spec = spec_of(service);
+
+    if let Some(owner_name) = spec.hook_owner() {
+        let owner = project.service(owner_name);
+        return owner.is_some_and(|owner| !is_active(owner, &project.tasks));
+    }
+    !spec.has_schedule() && !spec.is_placeholder()
+}
+
+/// Splits a level into batches, so that the running members of groups do not restart together.
+///
+/// All other services come first. The unhealthy members follow together, because they may be copying their data to one
+/// of those. Each serving member then has a batch of its own.
+fn split_by_groups<'p>(
+    project: &DeployedProject,
+    level: Vec<&'p Service>,
+) -> Vec<Vec<&'p Service>> {
+    let mut others = Vec::new();
+    let mut unhealthy_members = Vec::new();
+    let mut serving_members = Vec::new();
+
+    for service in level {
+        if !is_running_member(project, service) {
+            others.push(service);
+        } else if project.tasks_of(service).any(has_turned_unhealthy) {
+            unhealthy_members.push(service);
+        } else {
+            serving_members.push(service);
+        }
+    }
+
+    let mut batches = vec![others, unhealthy_members];
+    batches.extend(serving_members.into_iter().map(|member| vec![member]));
+    batches
+}
+
+fn is_running_member(project: &DeployedProject, service: &Service) -> bool {
+    spec_of(service).group().is_some() && project.tasks_of(service).any(is_running)
+}
+
+fn start_step(
+    project: &DeployedProject,
+    service: &Service,
+    verb: &StartVerb,
+) -> Result<CommandStep, String> {
+    let spec = spec_of(service);
+    let interrupts_tasks = verb.is_restart && !spec.is_stopped();
+    let has_broken_tasks = has_ended(service, &project.tasks) || has_failed_update(service);
+    let counter = spec.task.as_ref().map_or(0, |task| task.force_update);
+
+    let start = ServiceStart {
+        is_restart: verb.is_restart,
+        is_job: spec.is_job(),
+        replicas: verb.replicas.get(spec.name()).copied(),
+        force_update: (interrupts_tasks || has_broken_tasks).then(|| counter.saturating_add(1)),
+        sent_content: verb.sent_content.get(spec.name()).cloned(),
+    };
+
+    let mut step = service_step(service, Action::Start(start));
+    step.changes_nothing = edited_spec(&step, spec)? == *spec;
+    Ok(step)
+}
+
+/// Warns if a running member of a group restarts while another member is down, and the command does not start that one.
+fn group_outage(
+    project: &DeployedProject,
+    member: &Service,
+    restarted: &[&Service],
+) -> Option<Finding> {
+    if !is_running_member(project, member) {
+        return None;
+    }
+
+    let stays_down = |other: &&Service| {
+        let is_in_group = spec_of(other).group() == spec_of(member).group();
+        let is_restarted = restarted.iter().any(|service| service.id == other.id);
+        let serves = replica_conditions(other, &project.tasks).contains(&ReplicaCondition::Serving);
+
+        is_in_group && !is_restarted && !serves
+    };
+    let absent = name(project.services.iter().find(stays_down)?);
+
+    let statement =
+        format!("restarts while {absent} is not ready, so their group may stop serving");
+    Some(FindingCode::GroupOutage.of_service(name(member), statement))
+}
+
+/// Says that a restart gives a service new containers, because its new tasks start beside the old ones.
+fn replaced_containers(service: &Service) -> Option<Finding> {
+    let spec = spec_of(service);
+    if spec.is_stopped() || !spec.has_overlapping_tasks() {
+        return None;
+    }
+
+    let statement = "gets new containers, because they start before the old ones stop";
+    Some(FindingCode::NewTasks.of_service(spec.name(), statement))
+}

@@ -1,0 +1,85 @@
+//! Plans `stop` and `kill`. Each service stops before its dependencies, and none waits for the readiness of another.
+
+use protocol::{
+    container_option::HookPhase,
+    features::COMPOSE_COMMANDS,
+    finding::{Finding, FindingCode},
+    swarm::{CommandStage, CommandStep, ServiceStop, command_step::Action},
+    wire::Service,
+};
+use rollout::{object::service::name, plan::stop_obstacle};
+
+use super::context::{PlanContext, service_step};
+use crate::deployed::{DeployedProject, has_started, spec_of};
+
+pub(super) fn plan(context: &mut PlanContext<'_>) -> Result<Vec<CommandStage>, String> {
+    let services = context.named_services();
+
+    for service in &services {
+        check_can_stop(context.project, service)?;
+
+        if spec_of(service).has_schedule() {
+            context.findings.push(kept_schedule(service));
+        }
+    }
+
+    Ok(stages(context, services))
+}
+
+/// Returns the stages that stop the servers among some services. Jobs end by themselves.
+pub(super) fn stages(context: &PlanContext<'_>, mut services: Vec<&Service>) -> Vec<CommandStage> {
+    services.retain(|service| !spec_of(service).is_job());
+
+    let dependents_first = context.graph.levels(&services).into_iter().rev();
+    let step_for = |service: &Service| stop_step(context.project, service);
+
+    dependents_first.map(|level| context.ending_stage(&level, step_for)).collect()
+}
+
+pub(super) fn has_stop_hooks(service: &Service) -> bool {
+    let container = spec_of(service).container();
+    container.is_some_and(|container| container.has_hooks(HookPhase::PreStop))
+}
+
+fn stop_step(project: &DeployedProject, service: &Service) -> CommandStep {
+    let mut stop = ServiceStop::default();
+    if has_stop_hooks(service) {
+        let started = project.tasks_of(service).filter(|task| has_started(task));
+        stop.tasks_with_hooks = started.map(|task| task.id.clone()).collect();
+    }
+
+    let mut stopped_spec = spec_of(service).clone();
+    stopped_spec.stop();
+
+    let mut step = service_step(service, Action::Stop(stop));
+    step.changes_nothing = stopped_spec == *spec_of(service);
+    step
+}
+
+/// Fails for a job that is halfway done, and for a service that a manager before 0.5.0 would keep running.
+fn check_can_stop(project: &DeployedProject, service: &Service) -> Result<(), String> {
+    let spec = spec_of(service);
+    if spec.is_stopped() {
+        return Ok(());
+    }
+
+    let mut managers = project.nodes.iter().filter(|node| node.manager_status.is_some());
+    let has_old_manager = managers.any(|manager| manager.lacks_feature(COMPOSE_COMMANDS));
+    let is_stoppable_server = !spec.is_job() && !has_old_manager;
+    if is_stoppable_server {
+        return Ok(());
+    }
+
+    match stop_obstacle(service, &project.tasks) {
+        Some(obstacle) => Err(obstacle),
+        None => Ok(()),
+    }
+}
+
+fn kept_schedule(job: &Service) -> Finding {
+    let name = name(job);
+    let message = format!("{name} keeps its schedule");
+    let remedy = format!("pause it with `swarmctl service update {name} --schedule-paused true`");
+
+    FindingCode::ScheduleKept.about(name, message).with_remedy(remedy)
+}

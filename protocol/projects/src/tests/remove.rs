@@ -1,0 +1,80 @@
+//! The plans of `down` and `rm`, apart from volumes.
+
+use protocol::{
+    swarm::{
+        JobRuns, RemoveVerb, StopManner, command_request::Verb, command_step::RemovedKind,
+        remove_verb::Scope,
+    },
+    wire::Service,
+};
+
+use super::{messages, outline, request, service, shop, spec_mut};
+use crate::{NamedObject, plan};
+
+pub(super) fn removal(scope: Scope) -> RemoveVerb {
+    RemoveVerb { scope: scope.into(), ..Default::default() }
+}
+
+/// Returns an active run of the service with an ID.
+pub(super) fn active_run(source_id: &str) -> Service {
+    let mut job = service(&format!("{source_id}-run-1"));
+    let active = Some(Default::default());
+    let runs = JobRuns { source_id: source_id.into(), active, ..Default::default() };
+
+    job.workload.get_or_insert_default().runs = Some(runs);
+    job
+}
+
+#[test]
+fn whole_project_loses_its_revisions_first_and_its_networks_last() {
+    let mut project = shop();
+    let network = NamedObject { kind: RemovedKind::Network, id: "n".into(), name: "net".into() };
+    project.objects.push(network);
+
+    let command = plan(&request(Verb::Remove(removal(Scope::WholeProject)), &[]), &project);
+
+    let expected = [
+        "remove stack shop",
+        "remove service web",
+        "remove service api",
+        "remove service db",
+        "remove network net",
+    ];
+    assert_eq!(outline(&command.unwrap()), expected);
+}
+
+#[test]
+fn removal_with_a_timeout_begins_only_after_a_successful_stop() {
+    let mut request = request(Verb::Remove(removal(Scope::NamedServices)), &["web"]);
+    request.manner = Some(StopManner { grace_seconds: Some(1), is_kill: false });
+
+    let command = plan(&request, &shop()).unwrap();
+
+    assert_eq!(outline(&command), ["stop service web", "remove service web"]);
+    assert!(command.stages[1].needs_success);
+}
+
+#[test]
+fn runs_end_before_their_service_if_the_user_asks() {
+    let mut project = shop();
+    project.other_services.push(active_run("web"));
+    let verb = RemoveVerb { ends_runs: true, ..removal(Scope::NamedServices) };
+
+    let command = plan(&request(Verb::Remove(verb), &["web"]), &project).unwrap();
+
+    assert_eq!(outline(&command), ["remove service web-run-1", "remove service web"]);
+}
+
+#[test]
+fn rm_leaves_running_services_and_those_with_an_active_run() {
+    let mut project = shop();
+    spec_mut(&mut project, "api").stop();
+    spec_mut(&mut project, "web").stop();
+    project.other_services.push(active_run("web"));
+    let verb = Verb::Remove(removal(Scope::EndedServices));
+
+    let command = plan(&request(verb, &["api", "db", "web"]), &project).unwrap();
+
+    assert_eq!(outline(&command), ["remove service api"]);
+    assert_eq!(messages(&command), ["Keeping the service of the active run web-run-1"]);
+}
