@@ -78,13 +78,14 @@ pub struct SocketMount {
 }
 
 impl SocketMount {
-    pub(super) fn new(config: &Config, task: &wire::Task) -> Self {
+    /// Returns the socket of a task whose container was created for the task `creator`.
+    pub(super) fn new(config: &Config, task: &wire::Task, creator: &str) -> Self {
         let role = SocketRole::of(task.service_annotations.as_ref());
         let runtime = task.spec.as_ref().and_then(|spec| spec.runtime.as_ref());
         let is_named = matches!(runtime, Some(Runtime::Container(it)) if it.mounts.iter().any(is_engine_socket));
         let paths = paths(config).filter(|_| role != SocketRole::Engine);
         let paths = paths.map(|(folder, engine)| SocketPaths {
-            folder: folder.join(&task.id),
+            folder: folder.join(creator),
             engine: engine.to_owned(),
         });
         Self { task_id: task.id.clone(), role, is_named, paths, api: config.api.clone() }

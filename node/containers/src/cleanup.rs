@@ -33,11 +33,12 @@ pub(super) async fn containers_of_task(
     node: &NodeEngine,
     task_id: &str,
 ) -> Result<Vec<String>, EngineError> {
-    if !node.records.contains(task_id) {
+    let creator = node.takeovers.creator(task_id);
+    if !node.records.contains(&creator) {
         return Ok(Vec::new());
     }
     let mut labels = own_labels(&node.config.node_id);
-    labels.push(format!("{TASK_LABEL}={task_id}"));
+    labels.push(format!("{TASK_LABEL}={creator}"));
     containers(&node.engine, labels, |_| true).await
 }
 
@@ -89,12 +90,18 @@ async fn remove_unknown_later(node: Rc<NodeEngine>, known: BTreeSet<TaskId>) {
 /// Removes everything of this node that belongs neither to a known task nor to one that runs now.
 /// Tries every step and returns the first error.
 async fn remove_unknown(node: &NodeEngine, known: &BTreeSet<TaskId>) -> Result<(), ExecutorError> {
-    let is_known =
+    let is_known_task =
         |task: &str| known.contains(&TaskId::from(task)) || node.tasks.borrow().contains(task);
+    // Containers and files have the ID of their creator, which may be gone.
+    let is_known = |creator: &str| is_known_task(&node.takeovers.owner(creator));
+
     let files = payload_files::remove_unknown(&node.config.payload_folder, is_known);
     let sockets = node.config.socket_folder.as_ref();
     let sockets = sockets.map_or(Ok(()), |folder| payload_files::remove_unknown(folder, is_known));
     let containers = remove_unknown_containers(node, is_known).await;
+    if containers.is_ok() {
+        node.takeovers.retain(is_known_task);
+    }
 
     if node.was_reachable.get() == Some(true) {
         node.log_rotation.remove_leftover_probe().await;

@@ -50,6 +50,7 @@ mod sent_folder;
 pub mod socket_keeper;
 mod source_disks;
 mod stop_guard;
+mod takeovers;
 #[cfg(test)]
 mod tests;
 mod unfinished_request;
@@ -93,6 +94,7 @@ use self::{
     networks::EngineNetworks,
     pulled_images::PulledImages,
     records::ContainerRecords,
+    takeovers::Takeovers,
 };
 
 pub use self::{
@@ -102,7 +104,7 @@ pub use self::{
     engine_folders::EngineFolders,
     engine_settings::SETTINGS_FOLDER,
     kind::{ENGINE, ExecutorKind},
-    plan::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, tmpfs_flags},
+    plan::{NAME_LABEL, NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, tmpfs_flags},
 };
 pub use awaited_paths::store as await_paths;
 pub use container::create_folder;
@@ -179,6 +181,7 @@ struct NodeEngine {
     networks: EngineNetworks,
     network: Option<NodeNetwork>,
     records: ContainerRecords,
+    takeovers: Takeovers,
     /// Lets one search of `/proc` run at a time, since all containers die at once with their engine.
     process_searches: Semaphore,
     attached: AttachedContainers,
@@ -222,6 +225,7 @@ impl DockerExecutor {
             network,
             process_searches: Semaphore::new(1),
             records: ContainerRecords(config.record_folder.clone()),
+            takeovers: Takeovers::load(config.record_folder.with_extension("takeovers")),
             config,
             attached: AttachedContainers::default(),
             tasks: RefCell::default(),

@@ -1,6 +1,6 @@
 //! Reads the log of a task's container from the engine.
 
-use std::{collections::VecDeque, future::ready, mem, rc::Rc};
+use std::{collections::VecDeque, future::ready, mem, rc::Rc, time::SystemTime};
 
 use actors_agent::agent::traits::{ExecutorError, LogLine, LogOptions};
 use bollard::errors::Error;
@@ -20,6 +20,7 @@ use super::{
     cleanup::containers_of_task,
     engine::EngineError,
     observed_container::{ContainerPhase, ObservedContainer},
+    takeovers::Ownership,
 };
 
 /// The length of the time before each line, with the space behind it.
@@ -58,14 +59,26 @@ async fn open(
         // All lines of the container are new.
         options.tail = None;
     };
+
+    // A container has one log, of which each of its tasks shows its own part.
+    let Ownership { since, until } = node.takeovers.ownership(&task_id);
+    if let Some(since) = since.map(to_timestamp).filter(|since| !options.is_too_old(*since)) {
+        options.since = Some(since);
+    }
+    options.follow &= until.is_none();
+    let until = until.map(to_timestamp);
+
     let (tail, skipped) = match options.tail {
-        Some(count @ 1..) => last_lines(&node, &container, options, count).await?,
+        Some(count @ 1..) => last_lines(&node, &container, options, until, count).await?,
         tail => (tail, SkippedLines::default()),
     };
     let parts = request_parts(&node, &container, LogOptions { tail, ..options }).await?;
     let is_wanted = move |(number, line): (usize, Result<LogLine, ExecutorError>)| {
-        let is_left_out =
-            |line: &LogLine| skipped.contains(number, line) || options.is_too_old(line.time);
+        let is_left_out = |line: &LogLine| {
+            skipped.contains(number, line)
+                || options.is_too_old(line.time)
+                || is_of_successor(line, until)
+        };
         ready((!line.as_ref().is_ok_and(is_left_out)).then_some(line))
     };
     let lines = joined(parts).enumerate().filter_map(is_wanted);
@@ -74,6 +87,15 @@ async fn open(
     }
     let end = stream::once(check_ended(node, container));
     Ok(lines.chain(end.filter_map(|ended| ready(ended.err().map(Err)))).boxed_local())
+}
+
+/// Whether a line was written after a later task had taken the container over at `until`.
+fn is_of_successor(line: &LogLine, until: Option<Timestamp>) -> bool {
+    until.is_some_and(|until| (line.time.seconds, line.time.nanos) >= (until.seconds, until.nanos))
+}
+
+fn to_timestamp(time: OffsetDateTime) -> Timestamp {
+    SystemTime::from(time).into()
 }
 
 /// The first lines of a response, which are older than the requested tail.
@@ -90,12 +112,13 @@ impl SkippedLines {
     }
 }
 
-/// Finds the last `count` lines. The engine counts the parts of long lines, so this returns how many
+/// Finds the last `count` lines before `until`. The engine counts the parts of long lines, so this returns how many
 /// parts to ask for, and which of the lines in them to leave out.
 async fn last_lines(
     node: &NodeEngine,
     container: &str,
     options: LogOptions,
+    until: Option<Timestamp>,
     count: u64,
 ) -> Result<(Option<u64>, SkippedLines), ExecutorError> {
     // The first line of each stream may lack its beginning.
@@ -107,6 +130,9 @@ async fn last_lines(
         let (mut joiner, mut parts) = (LineJoiner::default(), 0_u64);
         let (mut times, mut skipped) = (VecDeque::new(), SkippedLines::default());
         let mut add = |line: LogLine| {
+            if is_of_successor(&line, until) {
+                return;
+            }
             times.push_back((line.time.seconds, line.time.nanos));
             if times.len() as u64 > count {
                 skipped.count += 1;
@@ -195,7 +221,9 @@ async fn started_container(
 ) -> Result<Option<String>, EngineError> {
     let Some(id) = containers_of_task(node, task_id).await?.pop() else { return Ok(None) };
     let container = ObservedContainer::look(&node.engine, &id).await?;
-    let has_started = container.is_some_and(|found| found.phase != ContainerPhase::Created);
+    let has_started = container.is_some_and(|found| {
+        found.phase != ContainerPhase::Created && !node.takeovers.awaits_start(task_id, &found)
+    });
     Ok(has_started.then_some(id))
 }
 

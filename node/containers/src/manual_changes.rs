@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use actors_agent::agent::traits::ExecutorError;
+use protocol::template::Context;
 use protocol::wire::{self, task_spec::Runtime};
 use serde_json::Value;
 
@@ -77,7 +78,10 @@ impl ChangeableSettings {
         has_ingress: bool,
     ) -> String {
         let mut changes = Vec::new();
-        if self.is_renamed && task.container_name() != Some(&self.name) {
+        // A task that takes a container over gives it its own name.
+        let is_named_by_cluster = task.container_name() == Some(&self.name)
+            || Context::of_task(task, node).task_name == self.name;
+        if self.is_renamed && !is_named_by_cluster {
             changes.push(format!("renamed to {}", self.name));
         }
         if let Some((wanted, found)) = self.networks(task, has_ingress) {

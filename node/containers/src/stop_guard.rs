@@ -55,7 +55,7 @@ async fn new_container(node: &NodeEngine, task_id: &str) -> Option<String> {
     }
 }
 
-/// Returns when the container is gone.
+/// Returns when the container is gone, or another task has taken it over.
 async fn keep_stopped(
     node: &NodeEngine,
     task_id: &str,
@@ -82,7 +82,7 @@ async fn keep_stopped(
     }
 }
 
-/// Kills the container if it runs. Returns whether it exists.
+/// Kills the container if it runs. Returns whether it exists, and still belongs to the task.
 async fn correct(
     node: &NodeEngine,
     task_id: &str,
@@ -92,6 +92,10 @@ async fn correct(
     let Some(container) = ObservedContainer::look(&node.engine, id).await? else {
         return Ok(false);
     };
+    if node.takeovers.has_successor(task_id) {
+        return Ok(false);
+    }
+
     container.remove_restart_policy(&node.engine).await;
     if container.is_running() {
         has_killed.set(true);

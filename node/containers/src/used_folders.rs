@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fs, io, path::Path};
 
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
-use protocol::{compose_project::FRESH_START_LABEL, wire::Task};
+use protocol::wire::Task;
 
 /// The name of the record in its folder.
 const FILE: &str = "used-folders.json";
@@ -57,5 +57,5 @@ fn stamp(task: &Task, source: &str) -> String {
 }
 
 fn permission(task: &Task) -> Option<&str> {
-    task.service_annotations.as_ref()?.labels.get(FRESH_START_LABEL).map(String::as_str)
+    task.service_annotations.as_ref()?.fresh_start_permission()
 }

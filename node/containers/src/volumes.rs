@@ -167,7 +167,7 @@ impl EngineVolumes {
             for mount in items(&container["Mounts"]) {
                 let Some(volume) = used_by(mount, volumes) else { continue };
                 match task {
-                    Some(task) => volume.task_ids.push(task.to_owned()),
+                    Some(creator) => volume.task_ids.push(self.node.takeovers.owner(creator)),
                     None => volume.containers.push(name.to_owned()),
                 }
                 // A volume cannot move while a running container has it open. If that container is no task, the

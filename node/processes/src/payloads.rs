@@ -82,7 +82,12 @@ pub(super) fn write(
     let files = task_files(task, folder).map_err(|error| refused(&error))?;
     // Templates cannot insert the control groups of the node.
     let node = describe(config, &CgroupHierarchies::default()).map_err(|error| unable(&error))?;
-    TaskPayloads { task, node: &node, payloads }.write(parent, FolderAccess::TaskUsers, &files)
+    TaskPayloads { task, node: &node, payloads }.write(
+        parent,
+        &task.id,
+        FolderAccess::TaskUsers,
+        &files,
+    )
 }
 
 /// Creates the links to the files of a task that starts. While it is prepared, the task that it

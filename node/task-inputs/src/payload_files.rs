@@ -46,14 +46,16 @@ pub fn remove(parent: &Path, task_id: &str) -> Result<(), ExecutorError> {
 }
 
 impl TaskPayloads<'_> {
-    /// Writes the files. If they exist, it does nothing, and no payload needs to have arrived.
+    /// Writes the files into the folder `name` in `parent`. If they exist, it does nothing, and no payload needs to have
+    /// arrived.
     pub fn write(
         &self,
         parent: &Path,
+        name: &str,
         access: FolderAccess,
         files: &[PayloadFile],
     ) -> Result<(), ExecutorError> {
-        let folder = parent.join(&self.task.id);
+        let folder = parent.join(name);
         if files.is_empty() || folder.exists() {
             return Ok(());
         }

@@ -100,7 +100,7 @@ impl TaskContainer {
         if succeeds_holder { NameClaim::Take } else { NameClaim::Wait }
     }
 
-    async fn rename(&self, id: &str, name: &str) -> Result<(), EngineError> {
+    pub(super) async fn rename(&self, id: &str, name: &str) -> Result<(), EngineError> {
         let options = RenameContainerOptionsBuilder::new().name(name).build();
         let rename = |docker: Docker| async move { docker.rename_container(id, options).await };
         self.node.engine.call(CALL_TIMEOUT, rename).await

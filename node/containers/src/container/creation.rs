@@ -2,13 +2,15 @@
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::{
-    Docker, models::NetworkConnectRequest, query_parameters::CreateContainerOptionsBuilder,
+    Docker,
+    models::{EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest},
+    query_parameters::CreateContainerOptionsBuilder,
 };
 use tokio::time::Instant;
 
 use super::{TaskContainer, start_failure};
 use crate::{
-    NodeEngine, answers::accepted, engine::EngineError, networks::NetworkGuard,
+    answers::accepted, engine::EngineError, networks::NetworkGuard,
     observed_container::ObservedContainer, plan::ContainerPlan, unfinished_request::CHANGE_TIMEOUT,
 };
 
@@ -20,29 +22,61 @@ impl TaskContainer {
 
     /// Whether this daemon or an earlier one may have asked the engine to create the container.
     pub(crate) fn may_exist(&self) -> bool {
-        self.node.records.contains(&self.task.id)
+        self.node.records.contains(&self.creator())
     }
 
-    /// Connects a container that has yet to start to the networks after its first one. It has not
-    /// used any before, so they may have been removed or replaced. Repetitions change nothing.
+    /// Connects a container that has yet to start to the networks after its first one. Repetitions change nothing.
     pub(super) async fn join_networks(
         &self,
         id: &str,
         plan: &ContainerPlan,
-    ) -> Result<Option<NetworkGuard>, ExecutorError> {
-        let NodeEngine { config, engine, networks, .. } = &*self.node;
-        let guard = networks.ensure(engine, &config.node_id, &plan.networks).await?;
+    ) -> Result<(), ExecutorError> {
         for (network, endpoint) in &plan.further_endpoints {
-            let endpoint_config = Some(endpoint.clone());
-            let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
-            let connect =
-                |docker: Docker| async move { docker.connect_network(network, request).await };
-            engine.call(CHANGE_TIMEOUT, connect).await?;
+            self.connect_to(network, id, endpoint).await?;
         }
-        Ok(guard)
+        Ok(())
     }
 
-    pub(super) async fn create(
+    /// Connects a container again, because it refers to networks by IDs, which change when they are created again. A
+    /// new task also has new addresses.
+    pub(super) async fn rejoin_networks(
+        &self,
+        id: &str,
+        plan: &ContainerPlan,
+    ) -> Result<(), ExecutorError> {
+        let configs = plan.body.networking_config.iter();
+        let first = configs.flat_map(|config| config.endpoints_config.iter().flatten());
+        let is_created = |name: &str| plan.networks.iter().any(|network| network.name == name);
+
+        for (network, endpoint) in
+            first.chain(&plan.further_endpoints).filter(|(name, _)| is_created(name))
+        {
+            // This fails if an interrupted call has disconnected the container already.
+            let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
+            let disconnect =
+                |docker: Docker| async move { docker.disconnect_network(network, request).await };
+            self.node.engine.call(CHANGE_TIMEOUT, disconnect).await.ok();
+
+            self.connect_to(network, id, endpoint).await?;
+        }
+        Ok(())
+    }
+
+    async fn connect_to(
+        &self,
+        network: &str,
+        id: &str,
+        endpoint: &EndpointSettings,
+    ) -> Result<(), EngineError> {
+        let endpoint_config = Some(endpoint.clone());
+        let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
+        let connect =
+            |docker: Docker| async move { docker.connect_network(network, request).await };
+
+        self.node.engine.call(CHANGE_TIMEOUT, connect).await
+    }
+
+    pub(super) async fn send_create(
         &self,
         plan: &ContainerPlan,
         networks: Option<NetworkGuard>,
@@ -67,7 +101,10 @@ impl TaskContainer {
         id: String,
         networks: Option<NetworkGuard>,
     ) -> Result<(), ExecutorError> {
+        self.guard.take();
+        self.forget_process();
         self.runs.begin();
+
         let start = move |docker: Docker| async move {
             let started = docker.start_container(&id, None).await;
             drop(networks);

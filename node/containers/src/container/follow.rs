@@ -119,10 +119,11 @@ impl TaskContainer {
     /// Waits until the container has lost one of its networks or its API socket, and returns the error.
     async fn lost_connection(&self, container: &ObservedContainer) -> ExecutorError {
         let overlays = self.overlays();
+        let api_socket = self.api_socket();
         tokio::select! {
             biased;
             error = overlays.disconnection(container) => error,
-            error = self.api_socket.loss() => error,
+            error = api_socket.loss() => error,
             error = Box::pin(self.loss_of_shared_network(container)) => error,
         }
     }

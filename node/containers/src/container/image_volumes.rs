@@ -19,7 +19,7 @@ impl TaskContainer {
     ///
     /// Engines 28.2 to 29.1.1 with the containerd store can omit `Config` when an image is inspected. The new
     /// container shows the volumes all the same, and is then created once more.
-    pub(crate) async fn prepare(&self) -> Result<(), ExecutorError> {
+    pub(super) async fn prepare_own_container(&self) -> Result<(), ExecutorError> {
         let prepared = self.prepare_container(&[]).await;
         let exists = matches!(prepared, Ok(()) | Err(ExecutorError::AlreadyPrepared));
         if !exists || !self.task.instructions().keeps_image_volumes() {

@@ -23,8 +23,10 @@ mod sent_files;
 mod shared_network;
 mod shutdown;
 mod start_failure;
+mod steps;
 mod stray_writers;
 mod streams;
+mod takeover;
 mod unattended;
 mod unhealthy;
 mod volume_fill;
@@ -32,6 +34,7 @@ mod volume_fill;
 use std::{
     cell::{Cell, RefCell},
     fs::File,
+    path::PathBuf,
     rc::Rc,
 };
 
@@ -62,6 +65,7 @@ use super::{
 };
 
 pub use self::mount_sources::create_folder;
+use self::steps::Occasion;
 
 /// The container of one task.
 pub(super) struct TaskContainer {
@@ -87,7 +91,7 @@ pub(super) struct TaskContainer {
     folder_remarks: RefCell<Vec<String>>,
     /// Keeps the container stopped before the start of the task and after its end.
     guard: RefCell<Option<StopGuard>>,
-    api_socket: SocketMount,
+    handover: takeover::Handover,
     /// The main process of the container, if this daemon can see it.
     process: watch::Sender<Option<ContainerProcess>>,
     /// Collects the events of the running container across all steps, also those that fail.
@@ -126,7 +130,7 @@ impl TaskContainer {
             unhealthy: unhealthy::UnhealthyState::new(&task),
             listener_search: hidden_listeners::ListenerSearch::default(),
             new_folders: RefCell::default(),
-            api_socket: SocketMount::new(&node.config, &task),
+            handover: takeover::Handover::new(&task),
             node,
             task,
             payloads,
@@ -143,6 +147,25 @@ impl TaskContainer {
 
     fn overlays(&self) -> TaskOverlays<'_> {
         TaskOverlays { node: &self.node, task: &self.task }
+    }
+
+    /// Returns the task for which the container was created. Its labels, its record and its mounted files have that ID.
+    fn creator(&self) -> String {
+        self.node.takeovers.creator(&self.task.id)
+    }
+
+    /// Whether a later task has taken the container over, so that this one must leave it alone.
+    fn has_successor(&self) -> bool {
+        self.node.takeovers.has_successor(&self.task.id)
+    }
+
+    fn api_socket(&self) -> SocketMount {
+        SocketMount::new(&self.node.config, &self.task, &self.creator())
+    }
+
+    /// Returns the folder with the secrets and configs of the container.
+    fn payload_folder(&self) -> PathBuf {
+        self.node.config.payload_folder.join(self.creator())
     }
 
     /// Gets the image. A spec that this node cannot run fails here already.
@@ -166,27 +189,15 @@ impl TaskContainer {
 
         self.shown.replace(Some(String::new()));
         self.unfinished.finish().await;
-        let container = self.look().await?.ok_or_else(destroyed)?;
+        let container = match self.look().await? {
+            Some(container) => container,
+            None => Box::pin(self.acquire_container()).await?,
+        };
+
         if container.phase == ContainerPhase::Created {
-            stray_writers::check(&self.node, &self.task).await?;
-
-            let routers = self.overlays().routers(Some(&container)).await?;
-            let mut plan = self.plan(&routers).await?;
-            let id = container.status.container_id.clone();
-
-            // A reboot deletes the files.
-            self.write_files(&plan).await?;
-            self.hand_over_private_files(&container, &plan).await?;
-            self.update_sent_folders().await?;
-            self.provide_parts(&mut plan).await?;
-            self.hand_over_new_folders(&container).await?;
-            self.claim_name(&container).await;
-            self.write_hosts(&id, &plan.body).await?;
-            self.overlays().set_name_sources(None).await;
-            self.plan_early_checks(&container).await;
-
-            let networks = self.join_networks(&id, &plan).await?;
-            self.send_start(id, networks).await?;
+            let is_taken_over = self.node.takeovers.contains(&self.task.id);
+            let occasion = if is_taken_over { Occasion::Takeover } else { Occasion::FirstStart };
+            Box::pin(self.run_start_steps(occasion, &container)).await?;
         }
 
         if !self.task.networks.is_empty() {
@@ -228,7 +239,7 @@ impl TaskContainer {
         &self,
         result: Result<(), ExecutorError>,
     ) -> Result<(), ExecutorError> {
-        if result.is_ok() {
+        if result.is_ok() && self.may_exist() {
             self.guard.replace(Some(StopGuard::new(self.node.clone(), self.task.id.clone(), None)));
         }
         self.end_on_failure(result)
@@ -250,31 +261,42 @@ impl TaskContainer {
         self.guard.take();
         self.history.take();
         self.unfinished.finish().await;
-        let NodeEngine { engine, networks, config, records, .. } = &*self.node;
+
         // If the removal fails, the agent has the rest removed as that of an unknown task.
         self.node.forget(&self.task.id);
+        self.forget_process();
+        let removed = if self.has_successor() { Ok(()) } else { self.remove_container().await };
+
+        self.node.images.remove_user(&self.task.id).await;
+        removed.inspect(|()| self.node.takeovers.forget(&self.task.id))
+    }
+
+    async fn remove_container(&self) -> Result<(), ExecutorError> {
+        let NodeEngine { engine, networks, config, records, .. } = &*self.node;
+        let creator = self.creator();
         if let Some(status) = self.container_status() {
             self.node.health.forget_early_pass(&status.container_id);
         }
 
         // First, because the engine may need long. A container that still runs keeps its mounts.
-        let files = payload_files::remove(&config.payload_folder, &self.task.id);
-        self.api_socket.remove();
-        if records.contains(&self.task.id) {
-            let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
-            let attached_ids: Vec<_> =
-                attached.map(|network| network.id.as_str()).chain([GATEWAY]).collect();
-            let remove = async || {
-                for id in containers_of_task(&self.node, &self.task.id).await? {
-                    remove_container(engine, &id).await?;
-                }
-                networks.remove_unused(engine, &config.node_id, &attached_ids).await
-            };
-            self.node.persist(remove).await?;
-            records.remove(&self.task.id)?;
+        let files = payload_files::remove(&config.payload_folder, &creator);
+        self.api_socket().remove();
+        if !records.contains(&creator) {
+            return files;
         }
 
-        self.node.images.remove_user(&self.task.id).await;
+        let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
+        let attached_ids: Vec<_> =
+            attached.map(|network| network.id.as_str()).chain([GATEWAY]).collect();
+        let remove = async || {
+            for id in containers_of_task(&self.node, &self.task.id).await? {
+                remove_container(engine, &id).await?;
+            }
+            networks.remove_unused(engine, &config.node_id, &attached_ids).await
+        };
+        self.node.persist(remove).await?;
+
+        records.remove(&creator)?;
         files
     }
 
@@ -303,7 +325,7 @@ impl TaskContainer {
         let mut plan = plan.map_err(|error| ExecutorError::Failed(error.to_string()))?;
         pass_block_volumes(&self.task, &mut plan.body, self.confinement()).await?;
         cdi::pass_devices(&self.node.engine, &self.task, &mut plan.body).await?;
-        self.api_socket.substitute(&mut plan.body)?;
+        self.api_socket().substitute(&mut plan.body)?;
         self.open_streams(&mut plan.body).await?;
         Ok(plan)
     }
@@ -320,7 +342,7 @@ impl TaskContainer {
     }
 
     async fn write_files(&self, plan: &ContainerPlan) -> Result<(), ExecutorError> {
-        self.api_socket.provide(&plan.body).await?;
+        self.api_socket().provide(&plan.body).await?;
         if plan.payloads.is_empty() {
             return Ok(());
         }
@@ -328,20 +350,28 @@ impl TaskContainer {
         let files = self.confinement().await?.with_host_owners(&plan.payloads)?;
         let node = &self.node.description().await?;
         let payloads = TaskPayloads { task: &self.task, node, payloads: &self.payloads };
-        let folder = &self.node.config.payload_folder;
-        payloads.write(folder, FolderAccess::Daemon, &files)?;
-        packed_files::unpack_all(&self.task, &folder.join(&self.task.id), &files)
+        let parent = &self.node.config.payload_folder;
+        payloads.write(parent, &self.creator(), FolderAccess::Daemon, &files)?;
+        packed_files::unpack_all(&self.task, &self.payload_folder(), &files)
     }
 
     /// Keeps the container of a task that has ended stopped, and deletes its secrets and configs.
     /// `remove` repeats the deletion.
     fn end(&self) {
         let task_id = &self.task.id;
-        self.node.images.pulled.end_user(task_id);
+        if !self.handover.is_service_stopped() {
+            self.node.images.pulled.end_user(task_id);
+        }
         self.keep_stopped();
+        self.runs.record_end_of_task();
+        if self.has_successor() {
+            return;
+        }
+
         self.forbid_starts();
-        self.api_socket.remove();
-        if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
+        self.api_socket().remove();
+        if let Err(error) = payload_files::remove(&self.node.config.payload_folder, &self.creator())
+        {
             tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
         }
     }
@@ -370,7 +400,12 @@ impl TaskContainer {
         };
         let Some(id) = id else { return Ok(None) };
         let container = ObservedContainer::look(&self.node.engine, &id).await?;
-        let container = container.map(|found| self.node.health.with_early_pass(found));
+        if self.has_successor() {
+            return Ok(None);
+        }
+
+        let container =
+            container.map(|found| self.after_takeover(self.node.health.with_early_pass(found)));
         if container.is_some() {
             self.observed.borrow_mut().clone_from(&container);
         }

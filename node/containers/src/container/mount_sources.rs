@@ -62,8 +62,16 @@ impl TaskContainer {
         Ok(())
     }
 
+    /// Returns a temporary error while the source of any mount lacks its data.
+    pub(super) async fn await_sources(&self, plan: &ContainerPlan) -> Result<(), ExecutorError> {
+        for mount in plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten()) {
+            self.await_source(mount).await?;
+        }
+        Ok(())
+    }
+
     /// Returns a temporary error while the source of a mount lacks its data.
-    pub(super) async fn await_source(&self, mount: &Mount) -> Result<(), ExecutorError> {
+    async fn await_source(&self, mount: &Mount) -> Result<(), ExecutorError> {
         let source = mount.source.as_deref().unwrap_or_default();
         if self.creates_local_folder(mount) && !is_system_path(source) {
             self.await_restore(source)?;

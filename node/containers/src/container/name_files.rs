@@ -57,12 +57,13 @@ impl TaskContainer {
 
         let mut mounts = Vec::new();
         if !is_mounted(plan, RESOLV_CONF) {
-            let file = self.write_name_file(records.path(&self.task.id), &resolv_conf).await?;
+            let file = self.write_name_file(records.path(&self.creator()), &resolv_conf).await?;
             mounts.push(bind(file, RESOLV_CONF));
         }
         if !is_mounted(plan, HOSTS) {
             // `write_hosts` completes this file when the container has its ID.
-            let file = self.write_name_file(records.hosts_path(&self.task.id), USUAL_HOSTS).await?;
+            let file =
+                self.write_name_file(records.hosts_path(&self.creator()), USUAL_HOSTS).await?;
             mounts.push(bind(file, HOSTS));
         }
         Ok(mounts)
@@ -109,7 +110,7 @@ impl TaskContainer {
             text += &format!("{}\t{names}\n", overlay.address);
         }
 
-        self.write_name_file(self.node.records.hosts_path(&self.task.id), &text).await?;
+        self.write_name_file(self.node.records.hosts_path(&self.creator()), &text).await?;
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use crate::{
     answers::accepted,
     engine::EngineError,
     images::is_present,
+    networks::NetworkGuard,
     packed_files,
     plan::{ContainerPlan, Routers, payload_mounts},
     unfinished_request::CHANGE_TIMEOUT,
@@ -28,7 +29,7 @@ impl TaskContainer {
 
         let routers = self.overlays().routers(None).await?;
         let plan = self.plan(&routers).await?;
-        let create = || Box::pin(self.create_with_inputs(plan.clone(), &routers, volume_paths));
+        let create = || Box::pin(self.run_creation_steps(plan.clone(), &routers, volume_paths));
 
         // The previous task has stopped, so nothing waits for the registry again, unless the image is gone.
         if self.is_pulled.get() {
@@ -50,44 +51,44 @@ impl TaskContainer {
         create().await
     }
 
-    /// Creates the files, volumes and networks of the container, and then the container.
-    async fn create_with_inputs(
-        &self,
-        mut plan: ContainerPlan,
-        routers: &Routers,
-        volume_paths: &[String],
-    ) -> Result<(), ExecutorError> {
-        let NodeEngine { config, engine, networks, records, .. } = &*self.node;
-
-        self.write_files(&plan).await?;
-        records.insert(&self.task.id)?;
+    /// Creates the volumes that have a driver configuration.
+    pub(super) async fn create_volumes(&self, plan: &ContainerPlan) -> Result<(), ExecutorError> {
         for volume in plan.volumes.clone() {
             let create =
                 |docker: Docker| async move { accepted(docker.create_volume(volume).await) };
-            engine.call(CHANGE_TIMEOUT, create).await?;
+            self.node.engine.call(CHANGE_TIMEOUT, create).await?;
         }
-        self.create_mount_sources(&plan).await?;
-        self.create_project_volumes().await?;
+        Ok(())
+    }
 
-        let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
+    /// Creates the networks of a plan, and keeps them while the guard lives. If `may_lose_ingress`, a container whose
+    /// ingress network cannot be created gets a plan without it.
+    pub(super) async fn ensure_networks(
+        &self,
+        plan: &mut ContainerPlan,
+        may_lose_ingress: bool,
+    ) -> Result<Option<NetworkGuard>, ExecutorError> {
+        let NodeEngine { config, engine, networks, .. } = &*self.node;
+
+        match networks.ensure(engine, &config.node_id, &plan.networks).await {
             // The engine may have another network with the name or the subnet of the ingress network.
             Err(ExecutorError::Failed(error))
-                if !routers.is_empty() && self.overlays().gives_up_ingress(&error) =>
+                if may_lose_ingress && self.overlays().gives_up_ingress(&error) =>
             {
-                plan = self.plan(&Routers::new()).await?;
-                networks.ensure(engine, &config.node_id, &plan.networks).await?
+                *plan = self.plan(&Routers::new()).await?;
+                networks.ensure(engine, &config.node_id, &plan.networks).await
             }
-            ensured => ensured?,
-        };
+            ensured => ensured,
+        }
+    }
 
-        self.mount_own_files(&mut plan).await?;
-        self.name_image_volumes(&mut plan, volume_paths).await?;
-        self.label_bind_mounts(&mut plan).await?;
-        self.provide_parts(&mut plan).await?;
-        self.mount_images(&mut plan).await?;
-        self.share_network(&mut plan).await?;
-
-        let created = self.create(&plan, networks).await;
+    /// Creates the container, and decides what a failure means.
+    pub(super) async fn create_container(
+        &self,
+        plan: &ContainerPlan,
+        networks: Option<NetworkGuard>,
+    ) -> Result<(), ExecutorError> {
+        let created = self.send_create(plan, networks).await;
         if created.as_ref().is_err_and(EngineError::is_not_found) {
             // Another task may pull the image again before anyone looks for it.
             self.is_pulled.set(false);
@@ -106,8 +107,11 @@ impl TaskContainer {
 
     /// Adds the mounts of the files that this daemon writes for the container: its secrets and
     /// configs, `resolv.conf` and `hosts`.
-    async fn mount_own_files(&self, plan: &mut ContainerPlan) -> Result<(), ExecutorError> {
-        let folder = self.node.config.payload_folder.join(&self.task.id);
+    pub(super) async fn mount_own_files(
+        &self,
+        plan: &mut ContainerPlan,
+    ) -> Result<(), ExecutorError> {
+        let folder = self.payload_folder();
         let mut mounts = payload_mounts(&folder, &plan.payloads);
         packed_files::redirect(&self.task, &mut mounts);
         mounts.extend(self.name_file_mounts(plan).await?);

@@ -3,18 +3,12 @@
 use std::fs;
 
 use actors_agent::agent::traits::ExecutorError;
-use bollard::{
-    Docker,
-    models::{NetworkConnectRequest, NetworkDisconnectRequest},
-};
 use protocol::{compose_project::is_of_project, swarm::container_exit::Cause, wire};
 
-use super::{TaskContainer, destroyed, runs::KnownRun, stray_writers};
+use super::{TaskContainer, destroyed, runs::KnownRun, steps::Occasion};
 use crate::{
     CALL_TIMEOUT,
     observed_container::{ContainerPhase, ObservedContainer},
-    plan::ContainerPlan,
-    unfinished_request::CHANGE_TIMEOUT,
 };
 
 /// Who has begun the present run of a container.
@@ -29,6 +23,7 @@ impl TaskContainer {
     pub(crate) fn set_permit(&self, task: &wire::Task) {
         self.runs.has_permit.set(task.restart_permit.is_some());
         self.unhealthy.update(task);
+        self.handover.update(task);
     }
 
     pub(crate) fn exit_cause(&self) -> Option<Cause> {
@@ -87,9 +82,8 @@ impl TaskContainer {
 
     /// Deletes a mounted file, so that the engine refuses `docker compose start` for the container of an ended task.
     pub(super) fn forbid_starts(&self) {
-        self.runs.record_end_of_task();
         if self.is_of_project() {
-            fs::remove_file(self.node.records.hosts_path(&self.task.id)).ok();
+            fs::remove_file(self.node.records.hosts_path(&self.creator())).ok();
         }
     }
 
@@ -105,85 +99,14 @@ impl TaskContainer {
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if !container.is_running() {
-            Box::pin(self.start_again(&container)).await?;
+            let has_crashed = self.exit_cause() == Some(Cause::Crash);
+            let occasion = if has_crashed { Occasion::Crash } else { Occasion::Interruption };
+            Box::pin(self.run_start_steps(occasion, &container)).await?;
         }
 
         self.target_wait.reset();
         self.own_stop.reset();
         self.runs.record_restart();
-        Ok(())
-    }
-
-    async fn start_again(&self, container: &ObservedContainer) -> Result<(), ExecutorError> {
-        let id = &container.status.container_id;
-        let routers = self.overlays().routers(Some(container)).await?;
-        let mut plan = self.plan(&routers).await?;
-
-        stray_writers::check(&self.node, &self.task).await?;
-        for mount in plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten()) {
-            self.await_source(mount).await?;
-        }
-        self.await_same_owner(container, &mut plan).await?;
-
-        let networks = self
-            .node
-            .networks
-            .ensure(&self.node.engine, &self.node.config.node_id, &plan.networks)
-            .await?;
-        if self.exit_cause() != Some(Cause::Crash) {
-            Box::pin(self.restore_surroundings(container, &plan)).await?;
-        }
-
-        Box::pin(self.plan_early_checks(container)).await;
-        self.guard.take();
-        self.forget_process();
-        self.overlays().set_name_sources(None).await;
-        self.send_start(id.clone(), networks).await
-    }
-
-    /// Provides what a reboot takes from a container: its secrets, files that were not synced, and its networks.
-    async fn restore_surroundings(
-        &self,
-        container: &ObservedContainer,
-        plan: &ContainerPlan,
-    ) -> Result<(), ExecutorError> {
-        let id = &container.status.container_id;
-
-        self.write_files(plan).await?;
-        self.hand_over_private_files(container, plan).await?;
-        self.name_file_mounts(plan).await?;
-        self.write_hosts(id, &plan.body).await?;
-
-        self.rejoin_networks(id, plan).await
-    }
-
-    /// Connects a container again, because it refers to networks by IDs, which change when they are created again.
-    async fn rejoin_networks(&self, id: &str, plan: &ContainerPlan) -> Result<(), ExecutorError> {
-        let engine = &self.node.engine;
-        let first = plan
-            .body
-            .networking_config
-            .iter()
-            .flat_map(|config| config.endpoints_config.iter().flatten());
-        let is_created = |name: &str| plan.networks.iter().any(|network| network.name == name);
-
-        for (network, endpoint) in
-            first.chain(&plan.further_endpoints).filter(|(name, _)| is_created(name))
-        {
-            // This fails if an interrupted call has disconnected the container already.
-            let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
-            let disconnect =
-                |docker: Docker| async move { docker.disconnect_network(network, request).await };
-            engine.call(CHANGE_TIMEOUT, disconnect).await.ok();
-
-            let request = NetworkConnectRequest {
-                container: id.to_owned(),
-                endpoint_config: Some(endpoint.clone()),
-            };
-            let connect =
-                |docker: Docker| async move { docker.connect_network(network, request).await };
-            engine.call(CHANGE_TIMEOUT, connect).await?;
-        }
         Ok(())
     }
 }

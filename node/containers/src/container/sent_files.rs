@@ -11,11 +11,7 @@ use actors_agent::agent::traits::ExecutorError;
 use bollard::{Docker, query_parameters::DownloadFromContainerOptionsBuilder};
 use futures_util::{StreamExt, TryStreamExt};
 use node_task_inputs::payloads::{PayloadFile, PayloadReference};
-use protocol::{
-    compose_project::{SENT_FILE_LABEL, is_of_project},
-    project_path::FILE_NAME,
-    sent_folder::RESTORATION_LABEL,
-};
+use protocol::{compose_project::is_of_project, project_path::FILE_NAME};
 use walkdir::WalkDir;
 
 use super::TaskContainer;
@@ -41,8 +37,7 @@ impl TaskContainer {
             return Ok(());
         };
 
-        let restoration =
-            service.labels.get(RESTORATION_LABEL).and_then(|number| number.parse().ok());
+        let restoration = service.folder_restoration();
         let mut remarks = Vec::new();
         for fill in self.task.instructions().volume_fills() {
             // A deployer may name any volume in the instruction, but mount only some.
@@ -74,7 +69,7 @@ impl TaskContainer {
         container: &ObservedContainer,
         plan: &ContainerPlan,
     ) -> Result<(), ExecutorError> {
-        let folder = self.node.config.payload_folder.join(&self.task.id);
+        let folder = self.payload_folder();
         let sent = plan.payloads.iter().filter_map(|file| self.sent_content(&folder, file));
         let private = Vec::from_iter(sent.flat_map(|content| private_entries(&content)));
         if private.is_empty() {
@@ -101,7 +96,7 @@ impl TaskContainer {
 
         let PayloadReference::Secret { id, .. } = &file.reference else { return None };
         let annotations = self.payloads.secret(&self.task.id, id)?.spec?.annotations?;
-        annotations.labels.contains_key(SENT_FILE_LABEL).then_some(path)
+        annotations.is_sent_file().then_some(path)
     }
 
     /// Returns the number of the container's user. For a name, it is read from the image.

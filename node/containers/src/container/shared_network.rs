@@ -25,7 +25,17 @@ impl TaskContainer {
         &self,
         plan: &mut ContainerPlan,
     ) -> Result<(), ExecutorError> {
-        let Some(service) = self.task.instructions().network_owner() else { return Ok(()) };
+        if let Some(id) = self.running_network_owner().await? {
+            plan.body.host_config.get_or_insert_default().network_mode =
+                Some(format!("container:{id}"));
+        }
+        Ok(())
+    }
+
+    /// Returns the ID of the container whose network the task shares; `None` if it shares none. Fails with a temporary
+    /// error until that container runs.
+    pub(super) async fn running_network_owner(&self) -> Result<Option<String>, ExecutorError> {
+        let Some(service) = self.task.instructions().network_owner() else { return Ok(None) };
 
         let mut labels = own_labels(&self.node.config.node_id);
         labels.push(format!("{SERVICE_LABEL}={service}"));
@@ -39,9 +49,7 @@ impl TaskContainer {
             && let Some(owner) = ObservedContainer::look(&self.node.engine, id).await?
             && self.node.health.with_early_pass(owner).phase == ContainerPhase::Running
         {
-            plan.body.host_config.get_or_insert_default().network_mode =
-                Some(format!("container:{id}"));
-            return Ok(());
+            return Ok(Some(id.to_owned()));
         }
         Err(ExecutorError::Temporary(format!(
             "waiting for {service} to run on this node, because it shares its network"
@@ -75,13 +83,13 @@ impl TaskContainer {
     pub(super) async fn await_same_owner(
         &self,
         container: &ObservedContainer,
-        plan: &mut ContainerPlan,
     ) -> Result<(), ExecutorError> {
-        let Some(id) = &container.network_owner else { return Ok(()) };
-        self.share_network(plan).await?;
+        if container.network_owner.is_none() {
+            return Ok(());
+        }
 
-        let mode = plan.body.host_config.as_ref().and_then(|host| host.network_mode.as_ref());
-        if mode == Some(&format!("container:{id}")) { Ok(()) } else { Err(self.lost_network()) }
+        let is_same = container.network_owner == self.running_network_owner().await?;
+        if is_same { Ok(()) } else { Err(self.lost_network()) }
     }
 
     fn lost_network(&self) -> ExecutorError {

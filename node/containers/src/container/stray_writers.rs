@@ -56,8 +56,9 @@ fn is_stray(node: &NodeEngine, task: &wire::Task, container: &Value) -> bool {
     let labels = &container["Labels"];
     if labels[NODE_LABEL] == node.config.node_id {
         // A restored manager assigns its old tasks again, but has no records of their containers.
-        let task_id = text(&labels[TASK_LABEL]);
-        return !node.tasks.borrow().contains(task_id) || !node.records.contains(task_id);
+        let creator = text(&labels[TASK_LABEL]);
+        let owner = node.takeovers.owner(creator);
+        return !node.tasks.borrow().contains(&owner) || !node.records.contains(creator);
     }
 
     // Where nodes share an engine, the other replicas of the service run in it too.

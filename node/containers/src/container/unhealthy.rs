@@ -6,8 +6,7 @@ use std::cell::{Cell, RefCell};
 
 use actors_agent::agent::traits::ExecutorError;
 use protocol::{
-    compose_project::GROUP_LABEL, local_volume::is_system_path, swarm::UnhealthyPolicy,
-    unhealthy::KEPT_RUNNING, wire,
+    local_volume::is_system_path, swarm::UnhealthyPolicy, unhealthy::KEPT_RUNNING, wire,
 };
 
 use crate::observed_container::ObservedContainer;
@@ -49,7 +48,7 @@ impl UnhealthyRule {
     fn by_default(task: &wire::Task) -> Self {
         let Some(permit) = &task.restart_permit else {
             let service = task.service_annotations.as_ref();
-            let is_member = service.is_some_and(|service| service.labels.contains_key(GROUP_LABEL));
+            let is_member = service.is_some_and(|service| service.group().is_some());
             return if is_member { Self::Keep } else { Self::Stop };
         };
 

@@ -21,6 +21,7 @@ use crate::{
     engine::{Engine, EngineError},
     plan::TASK_LABEL,
     read,
+    takeovers::Takeovers,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -92,7 +93,7 @@ pub(crate) async fn keep_collecting(node: Rc<NodeEngine>) {
         let Some(folders) = node.folders.borrow().clone() else { continue };
         let level = async || measure_space(folders.images.clone(), &was_low).await;
         if pulled.has_pull_lacked_space.get() || level().await >= SpaceLevel::Short {
-            if let Err(error) = collect(pulled, &node.engine, level).await {
+            if let Err(error) = collect(pulled, &node.takeovers, &node.engine, level).await {
                 tracing::debug!(%error, "removal of unused images failed, retrying");
             }
             sleep(COLLECTION_DELAY).await;
@@ -115,6 +116,7 @@ async fn measure_space(folder: PathBuf, was_low: &Cell<bool>) -> SpaceLevel {
 /// costs all images that serve no rollback, or else one that does.
 pub(super) async fn collect(
     pulled: &PulledImages,
+    takeovers: &Takeovers,
     engine: &Engine,
     level: impl AsyncFn() -> SpaceLevel,
 ) -> Result<(), EngineError> {
@@ -140,7 +142,7 @@ pub(super) async fn collect(
         }
 
         let image = candidate.image;
-        match remove_if_unused(pulled, engine, &image, &containers).await {
+        match remove_if_unused(pulled, takeovers, engine, &image, &containers).await {
             Ok(is_removed) => has_removed |= is_removed,
             // For example, the user has just created a container of the image.
             Err(error @ EngineError::Refused { .. }) => {
@@ -156,6 +158,7 @@ pub(super) async fn collect(
 /// engine protects a container that is newer than the list.
 async fn remove_if_unused(
     pulled: &PulledImages,
+    takeovers: &Takeovers,
     engine: &Engine,
     image: &PulledImage,
     containers: &[Value],
@@ -163,7 +166,8 @@ async fn remove_if_unused(
     let _removal = pulled.removal.lock().await;
     let its_containers: Vec<_> =
         containers.iter().filter(|container| container["ImageID"] == image.id).collect();
-    let is_in_use = its_containers.iter().any(|container| !is_disposable(pulled, container));
+    let is_in_use =
+        its_containers.iter().any(|container| !is_disposable(pulled, takeovers, container));
     if is_in_use || pulled.is_needed(image) {
         return Ok(false);
     }
@@ -205,9 +209,10 @@ async fn remove_name(engine: &Engine, name: &str, image_id: &str) -> Result<(), 
 }
 
 /// Whether a listed container only keeps the log of a task of this node that has ended.
-fn is_disposable(pulled: &PulledImages, container: &Value) -> bool {
-    let task_id = text(&container["Labels"][TASK_LABEL]);
-    let has_ended = pulled.users.borrow().get(task_id).is_some_and(|user| !user.needs_image());
+fn is_disposable(pulled: &PulledImages, takeovers: &Takeovers, container: &Value) -> bool {
+    let owner = takeovers.owner(text(&container["Labels"][TASK_LABEL]));
+    let users = pulled.users.borrow();
+    let has_ended = users.get(&owner).is_some_and(|user| !user.needs_image());
     let is_stopped = matches!(text(&container["State"]), "created" | "exited");
 
     has_ended && is_stopped && !has_anonymous_volume(container)

@@ -110,7 +110,9 @@ impl PulledImages {
             self.record.borrow_mut().add_use(used.clone());
         }
 
-        let ended_at = (state > TaskState::Running).then(Instant::now);
+        // The container of a stopped service starts again.
+        let has_ended = state > TaskState::Running && !task.is_stopped_with_service();
+        let ended_at = has_ended.then(Instant::now);
         let mounted = container.image_mounts().map(|mount| mount.image.to_owned()).collect();
         self.users.borrow_mut().insert(task.id.clone(), ImageUser { used, mounted, ended_at });
     }

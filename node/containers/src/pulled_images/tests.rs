@@ -62,7 +62,8 @@ async fn collect_at(
     level: impl Fn() -> SpaceLevel,
 ) -> Vec<String> {
     sleep(REMOVAL_DELAY).await;
-    collect(pulled, &Engine::new(fake.address()), async || level()).await.unwrap();
+    let no_takeovers = crate::takeovers::Takeovers::load(Default::default());
+    collect(pulled, &no_takeovers, &Engine::new(fake.address()), async || level()).await.unwrap();
     removed(fake)
 }
 

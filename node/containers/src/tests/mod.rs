@@ -18,6 +18,7 @@ mod pulls;
 mod restarts;
 mod route_targets;
 mod stray_writers;
+mod takeovers;
 mod unhealthy;
 mod volumes;
 

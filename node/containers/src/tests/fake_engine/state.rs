@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::sync::mpsc::UnboundedSender;
 
 /// The parameters of a call.
@@ -216,7 +217,11 @@ impl State {
         match (method, action) {
             ("GET", ["json"]) => return (200, container.clone()),
             ("POST", ["start"]) if is_running => return (304, Value::Null),
-            ("POST", ["start"]) => self.start(name),
+            ("POST", ["start"]) => {
+                let now = OffsetDateTime::now_utc().format(&Rfc3339).expect("a time of this era");
+                self.set_state(name, json!({ "StartedAt": now }));
+                self.start(name);
+            }
             ("POST", ["stop"]) if !is_running => return (304, Value::Null),
             ("POST", ["stop"]) => {
                 self.exit(name, 143);

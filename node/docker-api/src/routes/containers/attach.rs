@@ -1,7 +1,7 @@
 //! Asks the cluster for an attachment: a task that prepares a network of the cluster on this node,
 //! and reserves an address in it for a container.
 
-use node_containers::TASK_LABEL;
+use node_containers::{NAME_LABEL, TASK_LABEL};
 use protocol::{docker_api::NAME_SERVERS_OPTION, wire::NetworkAttachmentConfig};
 use serde_json::Value;
 
@@ -74,6 +74,15 @@ impl JoiningContainer<'_> {
         // container can have a copy of the label.
         if let Some(task_id) = self.container["Config"]["Labels"][TASK_LABEL].as_str()
             && self.name().ends_with(task_id)
+        {
+            return task_id;
+        }
+
+        // A task that takes a container over puts its own ID into the name.
+        let first_name = text(&self.container["Config"]["Labels"][NAME_LABEL]);
+        if let Some((slot, _)) = first_name.rsplit_once('.')
+            && let Some((same_slot, task_id)) = self.name().rsplit_once('.')
+            && slot == same_slot
         {
             return task_id;
         }

@@ -1,0 +1,150 @@
+//! Lets a task take over the stopped container of its predecessor, which the leader names in the task's permit.
+//!
+//! The predecessor may run until the task starts. So the preparation does nothing, and the start either takes the
+//! container over or creates a new one.
+
+use std::cell::{Cell, RefCell};
+
+use actors_agent::agent::traits::ExecutorError;
+use network::ContainerSetup;
+use protocol::wire;
+
+use super::{TaskContainer, destroyed};
+use crate::{
+    cleanup::containers_of_task,
+    observed_container::{ContainerPhase, ObservedContainer},
+    plan::{ContainerPlan, INGRESS_LABEL},
+};
+
+/// What the last assignment of a task says about the tasks before and after it.
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The ID of the task whose container this one should take over.
+    predecessor: RefCell<Option<String>>,
+    /// Whether the task ends with its whole service, whose next start takes the container over.
+    is_service_stopped: Cell<bool>,
+}
+
+impl Handover {
+    pub(super) fn new(task: &wire::Task) -> Self {
+        let handover = Self::default();
+        handover.update(task);
+        handover
+    }
+
+    pub(super) fn update(&self, task: &wire::Task) {
+        let named = task.restart_permit.as_ref().map(|permit| permit.takes_over_task_id.clone());
+
+        self.predecessor.replace(named.filter(|id| !id.is_empty()));
+        self.is_service_stopped.set(task.is_stopped_with_service());
+    }
+
+    pub(super) fn is_service_stopped(&self) -> bool {
+        self.is_service_stopped.get()
+    }
+
+    fn predecessor(&self) -> Option<String> {
+        self.predecessor.borrow().clone()
+    }
+}
+
+impl TaskContainer {
+    /// Creates the container and what it needs, unless the task is to take one over.
+    pub(crate) async fn prepare(&self) -> Result<(), ExecutorError> {
+        let is_taken_over = self.node.takeovers.contains(&self.task.id);
+        let awaits_takeover = self.handover.predecessor().is_some() && !self.may_exist();
+
+        if is_taken_over || awaits_takeover {
+            return Ok(());
+        }
+        self.prepare_own_container().await
+    }
+
+    /// Gives a container to a task of a project that starts without one. Fails if the task has had one.
+    pub(super) async fn acquire_container(&self) -> Result<ObservedContainer, ExecutorError> {
+        let has_had_container =
+            self.observed.borrow().is_some() || self.node.takeovers.contains(&self.task.id);
+        if !self.runs.has_permit.get() || has_had_container {
+            return Err(destroyed());
+        }
+
+        let is_taken_over = match self.handover.predecessor().filter(|_| !self.may_exist()) {
+            Some(predecessor) => self.take_over(&predecessor).await?,
+            None => false,
+        };
+        if !is_taken_over {
+            match self.prepare_own_container().await {
+                Ok(()) | Err(ExecutorError::AlreadyPrepared) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.look().await?.ok_or_else(destroyed)
+    }
+
+    /// Takes over the container of a task. Returns false if that container is gone, or cannot serve this task.
+    async fn take_over(&self, predecessor: &str) -> Result<bool, ExecutorError> {
+        let Some(id) = containers_of_task(&self.node, predecessor).await?.pop() else {
+            return Ok(false);
+        };
+        let Some(container) = ObservedContainer::look(&self.node.engine, &id).await? else {
+            return Ok(false);
+        };
+        if container.is_running() {
+            let text = "waiting for the container of the previous task to stop";
+            return Err(ExecutorError::Temporary(text.to_owned()));
+        }
+
+        let plan = self.plan(&self.overlays().routers(None).await?).await?;
+        let is_usable = matches!(container.phase, ContainerPhase::Ended(_))
+            && container.has_ingress == has_ingress(&plan)
+            && container.network_owner == self.running_network_owner().await?;
+
+        // The removal of a task begins by forgetting it, and would go on to remove its container.
+        let is_being_removed = !self.node.tasks.borrow().contains(predecessor);
+        if !is_usable || is_being_removed {
+            return Ok(false);
+        }
+
+        self.node.takeovers.record(&self.task.id, predecessor, &container).map_err(|error| {
+            ExecutorError::Temporary(format!("cannot record the takeover of a container: {error}"))
+        })?;
+        self.node.images.pulled.end_user(predecessor);
+        Ok(true)
+    }
+
+    /// Gives the container the name of this task, unless it already has that name or its `container_name`.
+    pub(super) async fn rename_after_task(&self, container: &ObservedContainer, name: &str) {
+        let has_name = container.settings.name == name
+            || self.task.container_name() == Some(&container.settings.name);
+        if has_name {
+            return;
+        }
+
+        if let Err(error) = self.rename(&container.status.container_id, name).await {
+            tracing::warn!(task_id = self.task.id, name, %error, "container not renamed");
+        }
+    }
+
+    /// Returns a container as this task sees it. One that it has taken over has the task's address, and counts as new
+    /// until the task has started it.
+    pub(super) fn after_takeover(&self, mut container: ObservedContainer) -> ObservedContainer {
+        if !self.node.takeovers.contains(&self.task.id) {
+            return container;
+        }
+
+        if let Some(ingress) =
+            ContainerSetup::of(&self.task).ingress.filter(|_| container.has_ingress)
+        {
+            container.ports.get_or_insert_default().relay = ingress.address.to_string();
+        }
+        if self.node.takeovers.awaits_start(&self.task.id, &container) {
+            container.phase = ContainerPhase::Created;
+            container.failed_checks = None;
+        }
+        container
+    }
+}
+
+fn has_ingress(plan: &ContainerPlan) -> bool {
+    plan.body.labels.as_ref().is_some_and(|labels| labels.contains_key(INGRESS_LABEL))
+}
