@@ -17,6 +17,7 @@ mod swarm;
 mod system;
 mod tasks;
 mod viewer;
+mod volume_deletion;
 mod volumes;
 
 use std::sync::{Arc, LazyLock};

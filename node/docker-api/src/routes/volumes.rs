@@ -11,7 +11,7 @@ use protocol::wire::{
 };
 use serde_json::{Value, json};
 
-use super::{check_is_create, viewer::visible_volume};
+use super::{check_is_create, viewer::visible_volume, volume_deletion};
 use crate::{
     call::{Call, JsonBody},
     cluster::ControlApi,
@@ -22,7 +22,7 @@ use crate::{
     response,
 };
 
-/// The API version that has added cluster volumes, and from which a prune keeps named volumes.
+/// The API version that has added cluster volumes.
 const CLUSTER_VOLUMES_VERSION: u32 = 42;
 
 /// Returns the control API if the client knows cluster volumes.
@@ -94,6 +94,7 @@ pub(super) async fn remove(call: Call, request: Request) -> Result<Response> {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     call.engine().ping().await.map_err(|_| missing(&call))?;
+    volume_deletion::check_unprotected(&call, &call.id).await?;
     call.engine().forward(call.version, request).await
 }
 
@@ -108,7 +109,7 @@ pub(super) async fn update(call: Call, body: JsonBody) -> Result<()> {
 
 pub(super) async fn create_or_prune(call: Call, request: Request) -> Result<Response> {
     if call.id == "prune" {
-        return prune(&call, request).await;
+        return volume_deletion::prune(&call, request).await;
     }
     check_is_create(&call)?;
     let body = JsonBody::from_request(request, &()).await?;
@@ -122,24 +123,4 @@ pub(super) async fn create_or_prune(call: Call, request: Request) -> Result<Resp
     }
     let volume: Volume = control.one("Create", CreateVolumeRequest { spec: Some(spec) }).await?;
     Ok((StatusCode::CREATED, response::object(volume)).into_response())
-}
-
-/// An engine that is older than its client would also remove the named volumes.
-async fn prune(call: &Call, request: Request) -> Result<Response> {
-    let engine = call.engine();
-    if call.version < CLUSTER_VOLUMES_VERSION
-        || engine.ping().await?.version >= CLUSTER_VOLUMES_VERSION
-    {
-        return engine.forward(call.version, request).await;
-    }
-    let filters = call.filters()?;
-    if filters.get("all").is_empty() || !filters.accepts_flag("all", true) {
-        return Err(Error::invalid(
-            "the engine of this node cannot prune anonymous volumes alone: add --all to remove the \
-             unused named volumes too",
-        ));
-    }
-    let query = serde_urlencoded::to_string([("filters", filters.text_without("all"))]);
-    let target = format!("/volumes/prune?{}", query.expect("a pair of strings"));
-    engine.ask(call.version, Method::POST, &target, None).await
 }

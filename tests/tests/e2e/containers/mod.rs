@@ -13,6 +13,7 @@ mod networks;
 mod payloads;
 mod project;
 mod project_changes;
+mod project_commands;
 mod project_conditions;
 mod project_containers;
 mod project_data;
