@@ -9,6 +9,7 @@ mod interfaces;
 mod operating;
 mod output;
 mod references;
+mod released;
 mod sources;
 mod subsystems;
 mod tasks;
