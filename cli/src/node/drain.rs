@@ -9,9 +9,11 @@ use protocol::{
     finding::FindingCode,
     swarm::{DrainedTask, PlanDrainResponse},
     wire::{
-        Node, Service, Task, TaskState, list_tasks_request, node_spec::Availability, select_by::By,
+        Annotations, Node, Service, Task, TaskState, list_tasks_request, node_spec::Availability,
+        select_by::By,
     },
 };
+use rollout::health::TaskCondition;
 use serde_json::Value;
 use swarm_client::{
     Client, Error,
@@ -69,7 +71,7 @@ pub(crate) struct DrainOptions {
     /// First move the local volumes of services to other nodes
     #[arg(long, conflicts_with = "dry_run")]
     move_volumes: bool,
-    /// Wait until no task runs on the node, and the services with moved volumes run again
+    /// Wait until no task runs on the node, and the moved services of projects, and those with moved volumes, run again
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait, 0 for no limit; implies --wait [default: 10m after the deadline]
@@ -157,6 +159,54 @@ async fn wanted_tasks(client: &mut Client, node_id: &str) -> Result<BTreeMap<Str
     Ok(wanted.map(|task| (task.id.clone(), task)).collect())
 }
 
+/// Returns the tasks on a node that serve as replicas of Compose projects.
+async fn serving_tasks_of_projects(client: &mut Client, node_id: &str) -> Result<Vec<Task>, Error> {
+    let is_replica_of_project = |task: &Task| {
+        let is_of_project =
+            task.service_annotations.as_ref().is_some_and(Annotations::is_of_project);
+        is_of_project && task.has_slot() && task.job_iteration.is_none()
+    };
+
+    let tasks = wanted_tasks(client, node_id).await?.into_values();
+    Ok(tasks
+        .filter(|task| is_replica_of_project(task) && TaskCondition::of(task).is_serving())
+        .collect())
+}
+
+/// Adds the services of drained tasks to the waits. Those with a replica that no node can take would never serve again,
+/// and are left out.
+async fn add_successors(
+    client: &mut Client,
+    drained: &[Task],
+    waits: &mut ServiceWaits,
+) -> Result<(), Error> {
+    let names_by_id =
+        BTreeMap::from_iter(drained.iter().map(|task| (&task.service_id, service_name(task))));
+
+    for (service_id, name) in names_by_id {
+        let filters = list_tasks_request::Filters {
+            service_ids: vec![service_id.clone()],
+            ..Default::default()
+        };
+        let tasks = client.tasks(filters).await?;
+
+        let has_placed_successor = |old: &Task| {
+            let mut in_slot = tasks.iter().filter(|task| task.slot == old.slot);
+            in_slot.any(|task| is_wanted(task) && !task.node_id.is_empty())
+        };
+        if drained.iter().filter(|old| old.service_id == *service_id).all(has_placed_successor) {
+            waits.add(name, service_id, None, Stage::Running);
+        } else {
+            let finding =
+                FindingCode::NodeChange.of_service(name, "has a replica that no other node runs");
+            text::findings::print(&[
+                finding.with_remedy(format!("see `swarmctl service explain {name}`"))
+            ]);
+        }
+    }
+    Ok(())
+}
+
 async fn await_moved(
     client: &mut Client,
     mut waits: ServiceWaits,
@@ -187,7 +237,8 @@ async fn drain(
             print_left_volumes(&plan.tasks);
         }
     }
-    let moved_services = moved?;
+    let mut moved_services = moved?;
+    let serving = serving_tasks_of_projects(client, &node.id).await?;
 
     // `update` refuses a node that is already drained. The user should get that error, unless the command has
     // another purpose: to wait (up to `limit`) or to move volumes.
@@ -202,6 +253,7 @@ async fn drain(
     if let Some(limit) = limit {
         let start = Instant::now();
         wait(client, &node, limit).await?;
+        add_successors(client, &serving, &mut moved_services).await?;
         await_moved(client, moved_services, limit.saturating_sub(start.elapsed())).await?;
         text::report_line(format!("Node {name} is drained"));
     }

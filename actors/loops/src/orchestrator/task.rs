@@ -72,9 +72,12 @@ pub(super) fn starts_first(service: &Service) -> bool {
 }
 
 /// Whether the update settings of a service stop old tasks first, and only some at a time. A service
-/// without settings has no pace.
+/// without settings has no pace, unless it belongs to a project: then it has that of its updates, one task at a time.
 pub(super) fn stops_in_turns(service: &Service) -> bool {
-    !starts_first(service) && service.spec.update.is_some_and(|update| update.parallelism > 0)
+    match service.spec.update {
+        Some(update) => !starts_first(service) && update.parallelism > 0,
+        None => service.spec.is_of_project(),
+    }
 }
 
 /// Whether a task runs on a drained node until the updater replaces it. The restart supervisor
@@ -83,7 +86,9 @@ pub(super) fn is_leaving(task: &Task, service: &Service, node: Option<&Arc<Node>
     let Some(node) = node.filter(|node| is_drained(node) && !is_down(node)) else { return false };
     let restart = task.spec.restart.as_ref();
     let is_final = restart.is_some_and(|restart| restart.condition() == RestartCondition::None);
-    let has_turn = node.spec.paced_drain && stops_in_turns(service) && !is_final;
+    // A drain by Docker's client stops other services at once, as Docker does.
+    let is_paced = node.spec.paced_drain || service.spec.is_of_project();
+    let has_turn = is_paced && stops_in_turns(service) && !is_final;
     (starts_first(service) || has_turn)
         && replicas(service).is_some()
         && service.role_of(task) == TaskRole::Regular
@@ -256,6 +261,19 @@ mod tests {
             let row = format!("{state:?}, {availability:?}, {constraint}");
             assert_eq!(accepts_global_tasks(&service, &node), expected, "{row}");
         }
+    }
+
+    #[test]
+    fn replicas_of_a_project_leave_a_drained_node_in_turns_without_update_settings() {
+        let mut of_project = service(2, &TaskSpec::default());
+        Arc::make_mut(&mut of_project.spec)
+            .annotations
+            .get_or_insert_default()
+            .mark_as_of_project();
+        let task = &tasks("1:running", &TaskSpec::default())[0];
+        let drained = Arc::new(node("n", State::Ready, Availability::Drain));
+
+        assert!(is_leaving(task, &of_project, Some(&drained)));
     }
 
     #[test]

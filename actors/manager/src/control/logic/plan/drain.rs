@@ -11,7 +11,7 @@ use protocol::{
     wire::node_spec::Availability,
 };
 
-use super::drained_data;
+use super::{drained_data, drained_groups};
 use crate::control::{
     Error,
     logic::{
@@ -42,7 +42,10 @@ pub fn answer(
     let tasks = tasks.filter(|task| is_wanted(task) && task.status.state <= TaskState::RUNNING);
     let mut tasks: Vec<_> = tasks.filter_map(|task| plan_task(view, &drained, task, now)).collect();
     tasks.sort_by(|one, other| (&one.service, one.slot).cmp(&(&other.service, other.slot)));
-    Ok(PlanDrainResponse { tasks, warnings: drained_data::warnings(view, stored) })
+
+    let mut warnings = drained_data::warnings(view, stored);
+    warnings.extend(drained_groups::warnings(view, &stored.id));
+    Ok(PlanDrainResponse { tasks, warnings })
 }
 
 /// Returns what becomes of one task. `drained` is `view` after the drain has begun.

@@ -4,6 +4,7 @@
 mod changes;
 pub mod drain;
 mod drained_data;
+mod drained_groups;
 pub mod node_change;
 mod placement;
 
