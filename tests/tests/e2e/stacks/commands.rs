@@ -42,7 +42,7 @@ sleep 1000 & wait
 impl Project<'_> {
     /// Checks what the services have done since the last check.
     #[track_caller]
-    fn assert_events(&self, expected: &str) {
+    pub(super) fn assert_events(&self, expected: &str) {
         eventually(expected, || {
             let text = fs::read_to_string(self.path("events")).unwrap_or_default();
             let events = Vec::from_iter(text.lines()).join(" ");

@@ -2,6 +2,7 @@
 
 mod commands;
 mod docker;
+mod drains;
 mod objects;
 mod one_writer;
 mod protection;
