@@ -1,6 +1,6 @@
 //! Decides what an operator has changed in a running container with Docker's own commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use actors_agent::agent::traits::ExecutorError;
 use protocol::template::Context;
@@ -26,6 +26,8 @@ pub(super) struct ChangeableSettings {
     is_renamed: bool,
     /// The names of its networks, if the engine lists them.
     pub(super) networks: Option<BTreeSet<String>>,
+    /// By the names of the networks.
+    mac_addresses: BTreeMap<String, String>,
     memory: Option<i64>,
     memory_reservation: Option<i64>,
     memory_swap: Option<i64>,
@@ -41,6 +43,9 @@ impl ChangeableSettings {
         let names = name.zip(config["Labels"][NAME_LABEL].as_str());
         let networks = container["NetworkSettings"]["Networks"].as_object();
         let networks = networks.filter(|_| config["NetworkDisabled"] != true);
+        let endpoints = networks.into_iter().flatten();
+        let mac_addresses = endpoints
+            .map(|(network, endpoint)| (network.clone(), text(&endpoint["MacAddress"]).to_owned()));
         // The engine drops a limit that the kernel lacks.
         let limit = |name: &str| host[name].as_i64().filter(|limit| *limit > 0);
         Self {
@@ -49,6 +54,7 @@ impl ChangeableSettings {
             name: name.unwrap_or_default().to_owned(),
             is_renamed: names.is_some_and(|(now, first)| now != first),
             networks: networks.map(|networks| networks.keys().cloned().collect()),
+            mac_addresses: mac_addresses.collect(),
             memory: limit("Memory"),
             memory_reservation: limit("MemoryReservation"),
             memory_swap: limit("MemorySwap"),
@@ -108,6 +114,22 @@ impl ChangeableSettings {
         });
         let paused = self.is_paused.then(|| PAUSED.to_owned());
         Vec::from_iter(paused.into_iter().chain(changes)).join("; ")
+    }
+
+    /// Says that the container lacks a MAC address of its spec. Older engines ignore one, or lose it at a reboot.
+    pub(super) fn describe_lost_mac_address(&self, task: &wire::Task) -> Option<String> {
+        let container = task.container()?;
+
+        for (network, found) in &self.mac_addresses {
+            let Some(wanted) = container.mac_address(network) else { continue };
+            if !found.is_empty() && !found.eq_ignore_ascii_case(&wanted.replace('-', ":")) {
+                return Some(format!(
+                    "its Docker engine has given it the MAC address {found} instead of {wanted}: \
+                     with Engine 28 or later, `swarmctl restart` restores it"
+                ));
+            }
+        }
+        None
     }
 
     /// Returns the networks that the container should have, and those that it has.

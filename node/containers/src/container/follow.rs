@@ -196,6 +196,7 @@ impl TaskContainer {
         let mut remarks = Vec::from_iter(Box::pin(self.known_route_obstacle(container)).await);
         remarks.extend(self.unhealthy.remark());
         remarks.push(settings.describe(&self.task, &node, has_ingress));
+        remarks.extend(settings.describe_lost_mac_address(&self.task));
         remarks.extend(name_remark);
         remarks.extend(self.folder_remarks.borrow().iter().cloned());
         remarks.retain(|remark| !remark.is_empty());

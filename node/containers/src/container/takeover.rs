@@ -16,6 +16,9 @@ use crate::{
     plan::{ContainerPlan, INGRESS_LABEL},
 };
 
+/// The minor version of the API from which an engine applies a MAC address when it connects a container to a network.
+const RECONNECTS_WITH_MAC_SINCE: usize = 54;
+
 /// What the last assignment of a task says about the tasks before and after it.
 #[derive(Default)]
 pub(super) struct Handover {
@@ -95,7 +98,10 @@ impl TaskContainer {
         }
 
         let plan = self.plan(&self.overlays().routers(None).await?).await?;
+        let would_lose_mac_address = plan.has_mac_address()
+            && self.node.engine.version().await?.minor_version < RECONNECTS_WITH_MAC_SINCE;
         let is_usable = matches!(container.phase, ContainerPhase::Ended(_))
+            && !would_lose_mac_address
             && container.has_ingress == has_ingress(&plan)
             && container.network_owner == self.running_network_owner().await?;
 

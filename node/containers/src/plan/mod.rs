@@ -101,6 +101,16 @@ pub(super) struct ContainerPlan {
     pub(super) grace_period_seconds: i32,
 }
 
+impl ContainerPlan {
+    /// Whether the container has a MAC address from the files of its project.
+    pub(super) fn has_mac_address(&self) -> bool {
+        let configs = self.body.networking_config.iter();
+        let mut endpoints = configs.flat_map(|config| config.endpoints_config.iter().flatten());
+
+        endpoints.any(|(_, endpoint)| endpoint.mac_address.is_some())
+    }
+}
+
 /// Returns how to run a task as a container of the described node, whose engine speaks this
 /// version of the API.
 pub(super) fn container_plan(
@@ -126,7 +136,7 @@ pub(super) fn container_plan(
         networks.apply_interface_settings(&container);
         networks.name_interfaces();
     }
-    let first = networks.mode.as_ref().and_then(|mode| networks.endpoints.remove_entry(mode));
+    let initial_endpoints = networks.take_initial_endpoints();
 
     let grace_period = container.stop_grace_period.as_ref().map_or(GRACE_PERIOD_MS, milliseconds);
     // Rounded up, because the engine kills a container at once if it has 0 seconds.
@@ -140,9 +150,7 @@ pub(super) fn container_plan(
             network_mode: networks.mode,
             ..host_config(task, &container, node)
         }),
-        networking_config: Some(NetworkingConfig {
-            endpoints_config: first.map(|endpoint| [endpoint].into()),
-        }),
+        networking_config: Some(NetworkingConfig { endpoints_config: map(initial_endpoints) }),
         ..container_config(task, &container, &context)
     };
     let host = body.host_config.get_or_insert_default();

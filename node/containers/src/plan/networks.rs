@@ -156,6 +156,15 @@ impl ContainerNetworks {
         }
     }
 
+    /// Removes and returns the endpoints with which the container is created: the first one, and those with a MAC address,
+    /// which older engines ignore when they connect a container later.
+    pub(super) fn take_initial_endpoints(&mut self) -> BTreeMap<String, EndpointSettings> {
+        let is_initial = |network: &String, endpoint: &mut EndpointSettings| {
+            self.mode.as_ref() == Some(network) || endpoint.mac_address.is_some()
+        };
+        self.endpoints.extract_if(.., is_initial).collect()
+    }
+
     /// The engine gets no aliases: our resolver has the names.
     fn join_router(&mut self, name: &str, address: &TaskAddress, is_ingress: bool) {
         let ipv4_address = Some(address.address.to_string());

@@ -7,6 +7,7 @@ use super::{
     container::{connected_task, started},
     *,
 };
+use crate::manual_changes::ChangeableSettings;
 
 const NAME: &str = "web.1.t";
 const MINUTE: Duration = Duration::from_secs(60);
@@ -169,4 +170,21 @@ fn container_that_is_disconnected_from_a_network_fails() {
             assert_eq!(node.state(NAME), "exited");
         });
     }
+}
+
+#[test]
+fn mac_address_that_the_engine_has_not_kept_is_reported() {
+    let mut task = task("t");
+    let container = task.spec.as_mut().and_then(|spec| spec.container_mut()).unwrap();
+    container.set_mac_address("lan", "02-42-AC-11-00-09");
+    let remark = |found: &str| {
+        let networks = json!({ "lan": { "MacAddress": found } });
+        let inspected = json!({ "NetworkSettings": { "Networks": networks } });
+        ChangeableSettings::new(&inspected).describe_lost_mac_address(&task)
+    };
+
+    assert_eq!(remark("02:42:ac:11:00:09"), None);
+
+    let lost = remark("02:42:ac:11:00:02").unwrap();
+    assert!(lost.contains("02:42:ac:11:00:02 instead of 02-42-AC-11-00-09"), "{lost}");
 }

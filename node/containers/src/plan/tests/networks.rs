@@ -120,6 +120,21 @@ fn container_joins_several_networks() {
 }
 
 #[test]
+fn container_is_created_in_every_network_where_it_has_a_mac_address() {
+    let mut task = attached(vec![network("b", "bridge"), network("a", "bridge")]);
+    assert!(!plan(&task).has_mac_address());
+
+    let mut container = plain();
+    container.set_mac_address("a", "02:42:ac:11:00:09");
+    task.spec.as_mut().unwrap().runtime = Some(Runtime::Container(container));
+
+    let pointer = "/NetworkingConfig/EndpointsConfig/a/MacAddress";
+    check_task(&task, pointer, json!("02:42:ac:11:00:09"));
+    assert!(plan(&task).further_endpoints.is_empty());
+    assert!(plan(&task).has_mac_address());
+}
+
+#[test]
 fn service_is_found_by_its_name_and_has_the_addresses_of_its_spec() {
     let mut task = attached(vec![network("backend", "bridge")]);
     task.spec.as_mut().unwrap().networks = vec![wire::NetworkAttachmentConfig {
