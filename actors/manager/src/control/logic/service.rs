@@ -26,7 +26,8 @@ use protocol::{
 };
 
 use super::{
-    features::check_settings, http, readonly_devices, restart_counters, updates, workloads,
+    features::check_settings, http, moved_volumes, readonly_devices, restart_counters, updates,
+    workloads,
 };
 use crate::control::{Error, validate::ValidService};
 
@@ -240,6 +241,7 @@ fn with_earlier_spec(
     service.spec = workloads::with_kept_replicas(&stored.spec, &service.spec);
     let restored = Arc::make_mut(&mut service.spec);
     enforce_stop_first(Some(&*stored.spec), restored, is_required_by_default(view));
+    moved_volumes::follow(view, get(view, stored.id.as_str())?, restored);
 
     // What the previous spec refers to may have been removed since.
     check_references(view, &service.spec)?;

@@ -1,5 +1,5 @@
 //! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, sends no service
-//! back to a lost node or a moved folder, and restores sent folders.
+//! back to a lost node or to one that its data has left, and restores sent folders.
 //! The stored revision stays as it is. Adapting it again halfway
 //! through the rollback, as a new leader does, gives the same specs.
 
@@ -20,6 +20,7 @@ use rollout::{
 };
 
 use super::{content, restored_folders};
+use crate::control::logic::moved_volumes;
 
 /// Changes the specs of a revision into those that a rollback to it writes.
 pub(super) fn adapt(view: &View, content: &mut StackContent) {
@@ -40,6 +41,7 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
 
         if let Some(running) = running {
             keep_moved_pin(view, running, spec);
+            moved_volumes::follow(view, running, spec);
         }
     }
     restored_folders::request(view, content);

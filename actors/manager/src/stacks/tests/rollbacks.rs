@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use actors_placement::bindings;
 use protocol::{
     objects::Service,
-    swarm::Sticky,
+    swarm::{Sticky, VolumeBinding},
     wire::{ServiceSpec, update_config::UpdateOrder},
 };
 use rollout::mounts::relocation::move_pin;
@@ -67,6 +68,50 @@ impl StackRig {
 
         assert_eq!(self.web().spec.container().unwrap().image, "old");
     }
+}
+
+/// Returns a rig whose service was tied to `n1` in its first revision, and has since moved to `n2` with its volume.
+fn rig_after_move(is_pin_generated: bool) -> StackRig {
+    let mut rig = StackRig::new();
+    let mut tied = writer("old", UpdateOrder::StopFirst);
+    tied.task
+        .as_mut()
+        .unwrap()
+        .placement
+        .get_or_insert_default()
+        .constraints
+        .push("node.id==n1".into());
+    rig.roll_out(tied);
+    rig.roll_out(writer("new", UpdateOrder::StopFirst));
+
+    let binding = VolumeBinding { node_id: "n2".into(), ..Default::default() };
+    rig.write(|tx, _| tx.put_state(&bindings::key("data", "a_web.1"), &binding)).unwrap();
+    if is_pin_generated {
+        let places = StackPlaces {
+            services: [("a_web".into(), String::new())].into(),
+            ..Default::default()
+        };
+        rig.write(|tx, _| tx.put_state(STACK, &places)).unwrap();
+    }
+    rig
+}
+
+#[test]
+fn rollback_does_not_tie_a_service_to_the_node_that_its_volume_has_left() {
+    let mut rig = rig_after_move(true);
+
+    rig.roll_back();
+
+    assert_eq!(rig.web().spec.constraints(), [""; 0]);
+}
+
+#[test]
+fn rollback_restores_a_constraint_of_the_user() {
+    let mut rig = rig_after_move(false);
+
+    rig.roll_back();
+
+    assert_eq!(rig.web().spec.constraints(), ["node.id==n1"]);
 }
 
 #[test]
