@@ -132,6 +132,8 @@ finding_codes! {
     MountElsewhere = "mount-elsewhere", Warning;
     /// A service calls its own machine, and can run on any.
     HostGateway = "host-gateway", Warning;
+    /// A service may run on a node that lacks a path which it mounts, or the address of its port.
+    MissingOnNode = "missing-on-node", Warning;
     /// Traefik may not reach a service.
     Traefik = "traefik", Warning;
     /// A volume or folder is not deleted.

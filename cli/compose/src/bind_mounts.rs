@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use protocol::finding::Finding;
+use protocol::{finding::Finding, swarm::MissingPaths};
 use rollout::mounts::{
     self, ClusterSnapshot, DeclaredSources, FileFacts, FileKind, MountPlan, ProjectFolder,
     bind_mounts,
@@ -18,6 +18,7 @@ impl Stack {
     pub fn plan_mounts(
         &mut self,
         cluster: &ClusterSnapshot<'_>,
+        missing_paths: &MissingPaths,
     ) -> Result<(MountPlan, Vec<Finding>), Diagnostic> {
         let Some(path) = &self.project_folder else { return Ok(Default::default()) };
 
@@ -37,10 +38,17 @@ impl Stack {
             ProjectFolder { stack: &self.name, path, relative_sources, unselected, files };
 
         let specs = self.services.iter_mut().map(|service| &mut service.spec).collect();
-        mounts::plan_with_findings(&project, specs, cluster, &declared).map_err(|refusal| {
-            let refused = self.service(&refusal.service).expect("the plan has got only these");
-            refused.place.diagnostic(refusal.reason)
-        })
+        mounts::plan_with_missing_paths(&project, specs, cluster, &declared, missing_paths).map_err(
+            |refusal| {
+                let refused = self.service(&refusal.service).expect("the plan has got only these");
+                refused.place.diagnostic(refusal.reason)
+            },
+        )
+    }
+
+    /// Whether the files name the source of a bind mount by a path such as `../shared` or `~/data`.
+    pub fn is_written_as_relative(&self, source: &str) -> bool {
+        self.relative_sources.contains_key(source)
     }
 
     /// Sorts sources by the longest declaration that covers them.

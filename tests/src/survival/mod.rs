@@ -128,7 +128,10 @@ fn read_project(options: &compose::Options, nodes: &[NodeProfile]) -> Result<Sta
     let listed = listed_nodes(nodes);
     let first_manager = nodes.iter().position(|node| node.is_manager);
     let local_node = first_manager.map(|position| listed[position].id.as_str());
-    stack.plan_mounts(&ClusterSnapshot { nodes: &listed, local_node, ..Default::default() })?;
+    stack.plan_mounts(
+        &ClusterSnapshot { nodes: &listed, local_node, ..Default::default() },
+        &Default::default(),
+    )?;
     Ok(stack)
 }
 

@@ -7,6 +7,7 @@ mod calls;
 mod export;
 mod import;
 mod logic;
+mod missing_paths;
 mod mover;
 mod moves;
 mod outside_users;

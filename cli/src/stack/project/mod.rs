@@ -9,6 +9,7 @@ mod facts;
 mod failures;
 mod image_volumes;
 mod local_engine;
+mod missing_paths;
 mod mounted_files;
 mod named_images;
 mod origin;
@@ -185,14 +186,19 @@ async fn plan_mounts(
     let mounts_of =
         |service| Some((name(service).to_owned(), DeployedMounts::of(service, deployed.tasks)?));
     let new_folder_volumes = new_folder_volumes(client, stack).await?;
-    let (plan, of_mounts) = stack.plan_mounts(&ClusterSnapshot {
+    // On a manager, a service with bind mounts runs there, as under Compose.
+    let missing_paths =
+        if has_folder { Default::default() } else { missing_paths::find(client, stack).await };
+
+    let cluster = ClusterSnapshot {
         new_folder_volumes,
         nodes,
         local_node: has_folder.then_some(client.node_id.as_str()),
         places: if flags.reset_mounts { StackPlaces::default() } else { stored.clone() },
         resets_places: flags.reset_mounts,
         deployed: deployed.services.iter().filter_map(mounts_of).collect(),
-    })?;
+    };
+    let (plan, of_mounts) = stack.plan_mounts(&cluster, &missing_paths)?;
     findings.extend(of_mounts);
     sent::add_secrets(stack, &plan, findings)?;
     Ok(plan)

@@ -7,8 +7,9 @@ use actors_manager::{
 };
 use actors_state::api::Caller;
 use protocol::swarm::{
-    CommandRequest, FindProtectedVolumesRequest, FindProtectedVolumesResponse, GetCommandRequest,
-    ListLocalVolumesRequest, ListLocalVolumesResponse, ProjectCommand, projects_server::Projects,
+    CommandRequest, FindMissingPathsRequest, FindProtectedVolumesRequest,
+    FindProtectedVolumesResponse, GetCommandRequest, ListLocalVolumesRequest,
+    ListLocalVolumesResponse, MissingPaths, ProjectCommand, projects_server::Projects,
 };
 use tonic::{Request, Response, Status};
 
@@ -106,6 +107,14 @@ impl Projects for ProjectCalls {
         let stored = find(&self.volumes.control.read().await?, &project, &id);
 
         checked(stored.ok_or_else(|| unknown_command(&project))).map(Response::new)
+    }
+
+    async fn find_missing_paths(
+        &self,
+        request: Request<FindMissingPathsRequest>,
+    ) -> Result<Response<MissingPaths>, Status> {
+        let calls = self.volumes.calls().await?;
+        checked(calls.find_missing_paths(&request.get_ref().paths).await).map(Response::new)
     }
 
     async fn find_protected_volumes(

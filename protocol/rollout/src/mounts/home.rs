@@ -10,7 +10,7 @@ use protocol::{
     wire::{Mount, Node, ServiceSpec, node_spec::Availability, service_spec::Mode},
 };
 
-use super::{MountPlanner, RESET_ADVICE, bind_mounts};
+use super::{FileKind, MountPlanner, RESET_ADVICE, bind_mounts};
 use crate::{group::group_of, object::node};
 
 /// Whether a node could run the containers of a service, as far as the node describes itself.
@@ -39,6 +39,18 @@ pub(super) fn shares_loopback(specs: &[&ServiceSpec]) -> bool {
 
 fn has_port_address(spec: &ServiceSpec) -> bool {
     spec.task.as_ref().is_some_and(|task| task.instructions().port_addresses().next().is_some())
+}
+
+/// Returns the addresses to which the ports of a service are limited. Every node has the loopback addresses.
+pub(super) fn port_addresses(spec: &ServiceSpec) -> Vec<&str> {
+    let Some(container) = spec.container() else { return Vec::new() };
+    let addresses = container.instructions().port_addresses().map(|port| port.address);
+
+    addresses.filter(|address| !address.starts_with("127.") && *address != "::1").collect()
+}
+
+pub(super) fn has_address(node: &Node, address: &str) -> bool {
+    node.status.as_ref().is_some_and(|status| status.addr == address)
 }
 
 fn is_on_host(spec: &ServiceSpec) -> bool {
@@ -100,6 +112,15 @@ impl MountPlanner<'_> {
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
             || self.runs_beside_traefik(spec);
+
+        if let Some(node) = self.node_with_needs(spec) {
+            // A pin would replace the tasks of a service that runs in the right place without one.
+            let runs_without_home = self.present_node(spec) == Some(&node.id)
+                && self.has_records(spec)
+                && !has_port_address(spec);
+            return Ok((needs_node || !runs_without_home).then(|| node.id.clone()));
+        }
+
         let node_of_volumes = self.node_of_volumes(spec);
         if needs_node && let Some(node_id) = node_of_volumes {
             return Ok(Some(node_id.to_owned()));
@@ -143,7 +164,7 @@ impl MountPlanner<'_> {
         let of_service = self.plan.places.services.get(spec.name());
 
         let mut homes = BTreeSet::from_iter(places.map(|place| &place.node_id));
-        homes.extend(of_service.filter(|node_id| self.is_allowed_on(spec, node_id)));
+        homes.extend(of_service.filter(|node_id| self.keeps_home(spec, node_id)));
         // An empty ID records that any node will do.
         homes.retain(|node_id| !node_id.is_empty());
 
@@ -156,6 +177,31 @@ impl MountPlanner<'_> {
             )),
             (home, _) => Ok(home.cloned()),
         }
+    }
+
+    /// Whether a service stays on the node that was recorded for it, if no writable path keeps it there.
+    fn keeps_home(&self, spec: &ServiceSpec, node_id: &str) -> bool {
+        let lacks_address =
+            self.node(node_id).is_some_and(|node| self.lacks_port_address(spec, node));
+
+        self.is_allowed_on(spec, node_id) && !lacks_address && !self.is_freed_member(spec, node_id)
+    }
+
+    /// Whether only read-only files tie a member of a group to the node of another member. The files are then sent
+    /// instead, so that each member can move alone.
+    fn is_freed_member(&self, spec: &ServiceSpec, home: &str) -> bool {
+        let is_read_only_file = |mount: &Mount| {
+            let is_file = self.kind_of(mount) == Some(FileKind::Other);
+            is_file && !self.sources.is_of_node(mount) && !self.sources.is_writable(mount)
+        };
+        let has_only_files = bind_mounts(spec).all(is_read_only_file) && !has_port_address(spec);
+        let has_other_node =
+            self.cluster.nodes.iter().any(|node| node.id != home && can_run(node, spec));
+
+        self.crowded_members.contains(spec.name())
+            && bind_mounts(spec).next().is_some()
+            && has_only_files
+            && has_other_node
     }
 
     /// Fails if a service could never run on its home. A node that is down may still return.
@@ -219,18 +265,10 @@ impl MountPlanner<'_> {
         spec.constraints().is_empty() || self.node(node_id).is_some_and(|node| can_run(node, spec))
     }
 
-    /// Returns the node that has the address of one of a service's ports. Every node has the loopback addresses.
+    /// Returns the node that has the address of one of a service's ports.
     fn owner_of_port_address(&self, spec: &ServiceSpec) -> Option<&Node> {
-        let addresses =
-            spec.container()?.instructions().port_addresses().map(|limit| limit.address);
-        let mut addresses =
-            addresses.filter(|address| !address.starts_with("127.") && *address != "::1");
-
-        addresses.find_map(|address| {
-            let has_address =
-                |node: &&Node| node.status.as_ref().is_some_and(|status| status.addr == address);
-            self.cluster.nodes.iter().find(has_address)
-        })
+        let owner_of = |address| self.cluster.nodes.iter().find(|node| has_address(node, address));
+        port_addresses(spec).into_iter().find_map(owner_of)
     }
 
     fn oldest_node_for(&self, spec: &ServiceSpec) -> Result<String, String> {

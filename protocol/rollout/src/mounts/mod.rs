@@ -9,6 +9,7 @@ mod deployed;
 mod home;
 pub mod moves;
 mod nested;
+mod node_needs;
 mod parts;
 pub mod relocation;
 mod rewrite;
@@ -24,7 +25,7 @@ use std::{
 
 use protocol::{
     finding::Finding,
-    swarm::StackPlaces,
+    swarm::{MissingPaths, StackPlaces},
     wire::{Node, ServiceSpec},
 };
 
@@ -143,9 +144,21 @@ pub fn plan(
 /// As [`plan`], and also returns the notes and warnings as findings.
 pub fn plan_with_findings(
     project: &ProjectFolder<'_>,
+    specs: Vec<&mut ServiceSpec>,
+    cluster: &ClusterSnapshot<'_>,
+    declared: &DeclaredSources,
+) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
+    plan_with_missing_paths(project, specs, cluster, declared, &MissingPaths::default())
+}
+
+/// As [`plan_with_findings`], and keeps services off the nodes that lack their paths. Only for our own programs.
+#[doc(hidden)]
+pub fn plan_with_missing_paths(
+    project: &ProjectFolder<'_>,
     mut specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
     declared: &DeclaredSources,
+    missing_paths: &MissingPaths,
 ) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
     let all = [&wanted[..], &project.unselected].concat();
@@ -153,6 +166,8 @@ pub fn plan_with_findings(
         project,
         cluster,
         declared,
+        missing_paths,
+        crowded_members: together::crowded_members(&all, &cluster.places),
         parts: BTreeSet::new(),
         sources: Sources::new(project, &all, &cluster.deployed),
         shares_loopback: home::shares_loopback(&all),
@@ -196,6 +211,9 @@ struct MountPlanner<'p> {
     project: &'p ProjectFolder<'p>,
     cluster: &'p ClusterSnapshot<'p>,
     declared: &'p DeclaredSources,
+    missing_paths: &'p MissingPaths,
+    /// The members of groups whose recorded home is also that of another member.
+    crowded_members: BTreeSet<String>,
     sources: Sources,
     /// The sources that are mounted as parts of an outer volume.
     parts: BTreeSet<String>,

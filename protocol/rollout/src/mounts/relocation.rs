@@ -23,7 +23,9 @@ pub fn pinned_node(spec: &ServiceSpec) -> Option<&str> {
     spec.constraints().iter().map(String::as_str).find_map(node_of_pin)
 }
 
-fn node_of_pin(constraint: &str) -> Option<&str> {
+/// Returns the ID in a constraint `node.id==ID`. Only for our own programs.
+#[doc(hidden)]
+pub fn node_of_pin(constraint: &str) -> Option<&str> {
     let (key, value) = constraint.split_once("==")?;
     (key.trim() == "node.id").then_some(value.trim())
 }

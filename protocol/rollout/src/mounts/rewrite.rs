@@ -57,6 +57,8 @@ impl MountPlanner<'_> {
         let name = spec.name().to_owned();
         let home = self.home(spec)?;
         let reason = self.reason_for_home(spec);
+        self.find_unmet_needs(spec, home.as_deref());
+
         self.plan.places.services.insert(name.clone(), home.clone().unwrap_or_default());
         if self.is_local(home.as_deref()) {
             self.note_followed_sources(spec);

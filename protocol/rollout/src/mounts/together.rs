@@ -1,9 +1,11 @@
 //! Keeps services on one node that need each other there: those that share a network, and Traefik with the containers
 //! that it finds through the socket of its engine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::{docker_api::is_engine_socket, finding::FindingCode, wire::ServiceSpec};
+use protocol::{
+    docker_api::is_engine_socket, finding::FindingCode, swarm::StackPlaces, wire::ServiceSpec,
+};
 
 use super::{MountPlanner, RESET_ADVICE, can_run, home::is_active};
 
@@ -22,6 +24,19 @@ pub(super) fn network_groups(specs: &[&ServiceSpec]) -> Vec<Vec<ServiceSpec>> {
         }
     }
     groups
+}
+
+/// Returns the names of the members of groups that have the same recorded home as another member of their group.
+pub(super) fn crowded_members(specs: &[&ServiceSpec], places: &StackPlaces) -> BTreeSet<String> {
+    let mut by_group_and_home = BTreeMap::<_, Vec<String>>::new();
+
+    for spec in specs {
+        let home = places.services.get(spec.name()).filter(|home| !home.is_empty());
+        if let Some(group_and_home) = spec.group().zip(home) {
+            by_group_and_home.entry(group_and_home).or_default().push(spec.name().to_owned());
+        }
+    }
+    by_group_and_home.into_values().filter(|members| members.len() > 1).flatten().collect()
 }
 
 fn network_owner(spec: &ServiceSpec) -> Option<&str> {
