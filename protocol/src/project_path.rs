@@ -5,9 +5,7 @@ use std::path::Path;
 
 use crate::{
     container_option::volume_name,
-    features,
-    local_volume::is_name,
-    objects,
+    features, objects,
     swarm::{MountPlace, ProjectPath},
     wire::{Mount, NodeDescription, TaskSpec, mount::Type},
 };
@@ -50,17 +48,6 @@ impl MountPlace {
 }
 
 impl Mount {
-    /// Whether this is a volume as [`volume_of`] names it. Unlike an anonymous volume, it gets no files from the image.
-    pub fn stands_for_project_path(&self) -> bool {
-        let ending = self.source.rsplit('-').next().unwrap_or_default();
-        let has_checksum =
-            ending.len() == 8 && ending.bytes().all(|digit| digit.is_ascii_hexdigit());
-
-        let Some(options) = &self.volume_options else { return false };
-        let is_named_volume = self.r#type() == Type::Volume && is_name(&self.source);
-        is_named_volume && has_checksum && options.nocopy && options.driver_config.is_none()
-    }
-
     /// Returns the path of the mounted part within its volume.
     pub fn project_part(&self) -> Option<&str> {
         let subpath = &self.volume_options.as_ref()?.subpath;
@@ -72,10 +59,8 @@ impl TaskSpec {
     /// Whether the task has a bind mount, and a home as `swarmctl up` sets it.
     pub fn may_mount_project_paths(&self) -> bool {
         let mut mounts = self.container().into_iter().flat_map(|container| &container.mounts);
-        let mut constraints = self.placement.iter().flat_map(|placement| &placement.constraints);
 
-        mounts.any(|mount| mount.r#type() == Type::Bind)
-            && constraints.any(|rule| rule.starts_with("node.id=="))
+        mounts.any(|mount| mount.r#type() == Type::Bind) && self.pins().next().is_some()
     }
 }
 

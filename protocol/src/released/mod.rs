@@ -5,4 +5,6 @@
 
 pub(crate) mod labels;
 mod listing;
+mod path_volumes;
+mod pins;
 mod stopped;

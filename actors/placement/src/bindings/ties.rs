@@ -9,13 +9,7 @@ use protocol::{
     swarm::{ProjectPath, StackPlaces},
     wire::ServiceSpec,
 };
-use rollout::{
-    NAMESPACE_LABEL,
-    mounts::{
-        bind_mounts,
-        relocation::{change_home, pinned_node},
-    },
-};
+use rollout::{NAMESPACE_LABEL, mounts::bind_mounts};
 
 use super::project_paths;
 use crate::spec::satisfies_constraints;
@@ -30,17 +24,27 @@ pub struct Tie {
     pub paths: Vec<ProjectPath>,
 }
 
-/// Returns the tie of a service. A one-off run has the home of the service from which it was made.
-pub fn tie_of(view: &View, service: &Arc<Service>) -> Option<Tie> {
-    let node = pinned_node(&service.spec)?;
-    let source = service.runs().and_then(|runs| view.service(&runs.source_id.as_str().into()));
-    let deployed = source.unwrap_or(service);
+/// Returns the node to which `swarmctl up` has pinned a service. A pin that only its user has written does not count.
+pub fn home_of<'s>(view: &View, service: &'s Service) -> Option<&'s str> {
+    let node = service.spec.pins().last()?;
+    let deployed = source_of_run(view, service).unwrap_or(service);
+    let places: StackPlaces = view.state(deployed.spec.label(NAMESPACE_LABEL)?)?;
 
+    (places.services.get(deployed.name())? == node).then_some(node)
+}
+
+/// Returns the service from which a one-off run was made. The run has the home of that service.
+fn source_of_run<'v>(view: &'v View, run: &Service) -> Option<&'v Service> {
+    let source_id = run.runs()?.source_id.as_str().into();
+    view.service(&source_id).map(Arc::as_ref)
+}
+
+/// Returns the tie of a service, if it has a home.
+pub fn tie_of(view: &View, service: &Arc<Service>) -> Option<Tie> {
+    let node = home_of(view, service)?;
+    let deployed = source_of_run(view, service).unwrap_or(service);
     let project = deployed.spec.label(NAMESPACE_LABEL)?;
     let places: StackPlaces = view.state(project)?;
-    if places.services.get(deployed.name())? != node {
-        return None;
-    }
 
     let of_project = project_paths::on_node(view, project, &places, node);
     let mut sources = Vec::from_iter(bind_mounts(&service.spec).map(|mount| mount.source.as_str()));
@@ -61,7 +65,7 @@ pub fn tie_of(view: &View, service: &Arc<Service>) -> Option<Tie> {
 
 /// Returns the ties to a node.
 pub fn ties_to(view: &View, node: &str) -> Vec<Tie> {
-    let pinned = view.services().filter(|service| pinned_node(&service.spec) == Some(node));
+    let pinned = view.services().filter(|service| service.spec.pins().last() == Some(node));
     pinned.filter_map(|service| tie_of(view, service)).collect()
 }
 
@@ -108,7 +112,7 @@ impl Tie {
     fn allows_other_node(&self, view: &View) -> bool {
         view.nodes().filter(|node| node.id.as_str() != self.node_id).any(|node| {
             let mut spec = ServiceSpec::clone(&self.service.spec);
-            change_home(&mut spec, &self.node_id, node.id.as_str());
+            spec.change_last_pin(&self.node_id, node.id.as_str());
             spec.task.is_some_and(|task| satisfies_constraints(&task, node))
         })
     }

@@ -179,7 +179,9 @@ fn mount(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
             if definition.is_external && !definition.name.contains("{{") {
                 scope.external_volumes.insert(definition.name.clone(), definition.place.clone());
             }
+            let key = key.to_owned();
             mount.source = definition.name;
+            mount.mark_as_named_by_user(&key);
         }
     }
     for options in [bind, volume, tmpfs, image] {

@@ -20,27 +20,15 @@ const SENDABLE_BYTES_MAX: u64 = 500 << 10;
 
 /// Returns the ID of the node to which a spec is pinned.
 pub fn pinned_node(spec: &ServiceSpec) -> Option<&str> {
-    spec.constraints().iter().map(String::as_str).find_map(node_of_pin)
+    spec.pins().next()
 }
 
-/// Returns the ID in a constraint `node.id==ID`. Only for our own programs.
-#[doc(hidden)]
-pub fn node_of_pin(constraint: &str) -> Option<&str> {
-    let (key, value) = constraint.split_once("==")?;
-    (key.trim() == "node.id").then_some(value.trim())
-}
-
-/// Moves a pin from the node `lost` to the node `target`, on which its volumes were restored.
+/// Moves the generated pin from the node `lost` to the node `target`, on which its volumes were restored.
 pub fn move_pin(spec: &mut ServiceSpec, lost: &str, target: &str) {
-    let Some(task) = &mut spec.task else { return };
-    for constraint in task.placement.iter_mut().flat_map(|placement| &mut placement.constraints) {
-        if node_of_pin(constraint) == Some(lost) {
-            *constraint = format!("node.id=={target}");
-        }
-    }
+    spec.change_last_pin(lost, target);
 
     // The backup may lack a mounted path, so a task must fail rather than start with a new, empty folder.
-    for mount in task.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
+    for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
         if let Some(options) = &mut mount.bind_options {
             options.createmountpoint = false;
         }
@@ -75,16 +63,7 @@ pub fn apply(relocation: &Relocation, spec: &mut ServiceSpec) {
 
 /// Changes the pin that `swarmctl up` has added after the user's own constraints. Returns whether there was one.
 pub fn change_home(spec: &mut ServiceSpec, from: &str, to: &str) -> bool {
-    let Some(placement) = spec.task.as_mut().and_then(|task| task.placement.as_mut()) else {
-        return false;
-    };
-    let Some(pin) = placement.constraints.iter_mut().rfind(|rule| node_of_pin(rule) == Some(from))
-    else {
-        return false;
-    };
-
-    *pin = format!("node.id=={to}");
-    true
+    spec.change_last_pin(from, to)
 }
 
 fn provider<'p>(paths: &'p [ProjectPath], mount: &Mount) -> Option<&'p ProjectPath> {

@@ -51,6 +51,7 @@ impl MountPlanner<'_> {
     /// Replaces the bind mounts of a service, and ties it to its home if it has one.
     pub(super) fn add_service(&mut self, spec: &mut ServiceSpec) -> Result<(), String> {
         if !self.may_need_home(spec) {
+            self.forget_home_of_own_pin(spec);
             return Ok(());
         }
 
@@ -93,9 +94,18 @@ impl MountPlanner<'_> {
         let statement = format!("runs on {node}, {reason}");
         self.findings.push(FindingCode::HomeNode.of_service(&name, statement));
 
-        let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
-        placement.constraints.push(format!("node.id=={home}"));
+        spec.add_pin(&home);
         Ok(())
+    }
+
+    /// Forgets the former home of a service whose user now pins it there, because that pin would count as generated.
+    fn forget_home_of_own_pin(&mut self, spec: &ServiceSpec) {
+        let homes = &mut self.plan.places.services;
+        let Some(former_home) = homes.get(spec.name()) else { return };
+
+        if spec.pins().any(|node_id| node_id == former_home) {
+            homes.remove(spec.name());
+        }
     }
 
     /// Whether a service with this home runs on the node that has the project's folder.

@@ -13,19 +13,18 @@ use protocol::{
         ContainerSpec, Mount, SecretReference, ServiceSpec, mount::Type, secret_reference::Target,
     },
 };
-use rollout::{NAMESPACE_LABEL, mounts::relocation::node_of_pin};
+use rollout::NAMESPACE_LABEL;
 
 /// Gives an earlier spec the home and the sent files of the running service, if its own home no longer has the data.
 pub(crate) fn follow(view: &View, running: &Arc<Service>, earlier: &mut ServiceSpec) {
-    let Some(old_home) = generated_home(view, earlier) else { return };
-    if !has_volume_elsewhere(view, running, earlier, old_home) {
+    let Some(old_home) = generated_home(view, earlier).map(str::to_owned) else { return };
+    if !has_volume_elsewhere(view, running, earlier, &old_home) {
         return;
     }
 
-    let placement = earlier.task.get_or_insert_default().placement.get_or_insert_default();
-    placement.constraints.pop();
-    if generated_home(view, &running.spec).is_some() {
-        placement.constraints.extend(running.spec.constraints().last().cloned());
+    earlier.remove_last_pin(&old_home);
+    if let Some(present_home) = generated_home(view, &running.spec) {
+        earlier.add_pin(present_home);
     }
 
     if let Some((present, container)) = running.spec.container().zip(earlier.container_mut()) {
@@ -36,7 +35,7 @@ pub(crate) fn follow(view: &View, running: &Arc<Service>, earlier: &mut ServiceS
 /// Returns the node to which `swarmctl up` has tied a service. It adds that constraint after those of the user, and only
 /// to the services in its record of places.
 fn generated_home<'s>(view: &View, spec: &'s ServiceSpec) -> Option<&'s str> {
-    let home = node_of_pin(spec.constraints().last()?)?;
+    let home = spec.pins().last()?;
     let places: StackPlaces = view.state(spec.label(NAMESPACE_LABEL)?)?;
 
     places.services.contains_key(spec.name()).then_some(home)

@@ -67,8 +67,9 @@ fn pin(tx: &mut Transaction, name: &str) {
     });
     tx.update(service).unwrap();
 
-    let services = [(name.into(), "down".into())].into();
-    tx.put_state("shop", &StackPlaces { services, ..Default::default() }).unwrap();
+    let mut places: StackPlaces = tx.state("shop").unwrap_or_default();
+    places.services.insert(name.into(), "down".into());
+    tx.put_state("shop", &places).unwrap();
 }
 
 #[test]
@@ -260,6 +261,19 @@ fn pinned_service_follows_its_volume_and_creates_no_empty_folder() {
     assert_eq!(spec.constraints(), ["node.id==a"]);
     assert!(!spec.container().unwrap().mounts[1].bind_options.unwrap().createmountpoint);
     assert_eq!(tx.state::<StackPlaces>("shop").unwrap().services["db"], "a");
+}
+
+#[test]
+fn restore_does_not_change_a_pin_that_the_user_has_written() {
+    let mut tx = cluster_bound_to("down");
+    pin(&mut tx, "db");
+    tx.put_state("shop", &StackPlaces::default()).unwrap();
+
+    let restore = restore_of(&tx, "down");
+    let checked = restore.check_target(&tx, tx.node(&"a".into()).unwrap(), NOW, &mut random());
+
+    let refusal = checked.unwrap_err().to_string();
+    assert!(refusal.contains("the constraints of db exclude it"), "{refusal}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! The stored revision stays as it is. Adapting it again halfway
 //! through the rollback, as a new leader does, gives the same specs.
 
-use actors_placement::succession::is_required_by_default;
+use actors_placement::{bindings::ties::home_of, succession::is_required_by_default};
 use actors_state::store::View;
 use protocol::{
     finding::Finding,
@@ -70,7 +70,7 @@ pub(super) fn keep_restrictions(
 /// Gives an earlier spec the pin of the running service, if `volume restore` has moved that pin off a lost node.
 fn keep_moved_pin(view: &View, running: &Service, earlier: &mut ServiceSpec) {
     let Some(old_node) = pinned_node(earlier).map(str::to_owned) else { return };
-    let Some(present_node) = pinned_node(&running.spec) else { return };
+    let Some(present_node) = home_of(view, running) else { return };
 
     // A restore changes all specs that a service keeps. If one still has the old pin, an operator has changed the
     // pin, and a rollback undoes that.

@@ -92,8 +92,7 @@ impl Overrides {
         let mut spec = compose::convert(loaded, name)?.services.remove(0).spec;
 
         if client.is_local() && bind_mounts(&spec).next().is_some() {
-            let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
-            placement.constraints.push(format!("node.id=={}", client.node_id));
+            spec.add_pin(&client.node_id);
         }
         Ok(spec)
     }

@@ -1,9 +1,10 @@
 //! Lets services follow restored volumes although a *pin*, the constraint `node.id==ID`, ties them to a lost node.
-//! `swarmctl up` adds pins for bind mounts and port addresses, and remembers them in `StackPlaces`.
+//! `swarmctl up` adds pins for bind mounts and port addresses, and remembers them in `StackPlaces`. A user's own pin
+//! never changes.
 
 use std::collections::BTreeSet;
 
-use actors_placement::bindings::{VolumeUser, users_on};
+use actors_placement::bindings::{VolumeUser, ties::home_of, users_on};
 use actors_state::store::{Error, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -17,7 +18,7 @@ use rollout::{
     NAMESPACE_LABEL,
     mounts::{
         bind_mounts,
-        relocation::{move_pin, pinned_node, record_data},
+        relocation::{move_pin, record_data},
     },
 };
 
@@ -35,7 +36,7 @@ impl PinChange {
     pub(crate) fn users(&self, view: &View, volumes: &[String]) -> BTreeSet<ServiceId> {
         let users = volumes.iter().flat_map(|volume| users_on(view, volume, &self.lost));
         users
-            .filter(|user| self.is_pinned(&user.service))
+            .filter(|user| self.is_pinned(view, &user.service))
             .map(|user| user.service.id.clone())
             .collect()
     }
@@ -53,15 +54,15 @@ impl PinChange {
         stacks.extend(paths.iter().map(|path| path.project.clone()));
 
         view.services()
-            .filter(|service| self.is_pinned(service))
+            .filter(|service| self.is_pinned(view, service))
             .filter(|service| stack_of(service).is_some_and(|stack| stacks.contains(&stack)))
             .filter(|service| VolumeUser::in_slot(view, service, 1).is_none())
             .map(|service| service.id.clone())
             .collect()
     }
 
-    fn is_pinned(&self, service: &Service) -> bool {
-        pinned_node(&service.spec) == Some(self.lost.as_str())
+    fn is_pinned(&self, view: &View, service: &Service) -> bool {
+        home_of(view, service) == Some(self.lost.as_str())
     }
 
     /// Pins a service to the target, and replaces its tasks.
@@ -101,8 +102,9 @@ impl PinChange {
 
         // A path stays with the services that have yet to follow their own data.
         let others = places.services.keys().filter_map(|name| tx.service_named(name));
-        let of_others =
-            others.filter(|other| self.is_pinned(other)).flat_map(|other| bind_mounts(&other.spec));
+        let of_others = others
+            .filter(|other| self.is_pinned(tx, other))
+            .flat_map(|other| bind_mounts(&other.spec));
         let awaited = BTreeSet::from_iter(of_others.map(|mount| &mount.source));
 
         let moved = places.paths.values_mut().filter(|place| !awaited.contains(&place.path));
