@@ -7,7 +7,6 @@ pub mod address;
 pub mod backup_due;
 pub mod bulk;
 pub mod cluster_image;
-pub mod compose_container;
 pub mod compose_project;
 pub mod condition;
 pub mod constraint;
@@ -59,6 +58,8 @@ mod volume_copy;
 pub mod wire;
 pub mod workload;
 pub mod writers;
+
+pub use self::released::compose_container;
 
 /// The compiled descriptors of every `.proto` file, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

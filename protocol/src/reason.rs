@@ -3,6 +3,7 @@
 //! this file reads them. The module also cuts a task's error to the part that users with the role
 //! viewer may read.
 
+pub use crate::released::obstacles::{ContainerObstacle, EXIT_CODE_AWAITED, NOT_HEALTHY_YET};
 use crate::{disk, image::PULLED, objects::Task};
 
 /// The message of [`StatusReason::Evicted`].
@@ -22,12 +23,6 @@ pub const DATA_LEFT: &str = "data stayed behind";
 
 /// How the error of [`StatusReason::DataAwaited`] begins.
 pub const DATA_AWAITED: &str = "waiting for its data";
-
-/// The error of a running task whose container is dead, while only its engine could tell whether it has completed.
-pub const EXIT_CODE_AWAITED: &str = "the container has ended, waiting for its exit code";
-
-/// How the error of a starting task begins whose container runs, and has only failed its health checks so far.
-pub const NOT_HEALTHY_YET: &str = "not healthy yet";
 
 /// The beginnings of errors whose colon does not yet introduce the cause.
 const ERROR_PREFIXES: [&str; 2] = ["task: ", "dockerexec: "];

@@ -4,30 +4,12 @@ use std::time::Duration;
 
 use prost_types::Timestamp;
 
+pub use crate::released::obstacles::split_error;
 use crate::{
     objects::{Task, TaskState, unix_nanos},
     swarm::{ContainerExit, ContainerRestarts, container_restarts::Phase},
     wire,
 };
-
-/// How the error of a task begins in the phases `Waiting` and `Started`. Summaries and older clients have only the text.
-const RESTARTING: &str = "Restarting (";
-const RESTARTED: &str = "Restarted (";
-
-const DETAIL_SEPARATOR: &str = "; ";
-
-/// Returns the phase that the error of a task shows, and the rest of the error.
-pub fn split_error(error: &str) -> (Phase, &str) {
-    let detail = || error.split_once(DETAIL_SEPARATOR).map_or("", |(_, detail)| detail);
-
-    if error.starts_with(RESTARTING) {
-        (Phase::Waiting, detail())
-    } else if error.starts_with(RESTARTED) {
-        (Phase::Started, detail())
-    } else {
-        (Phase::Ready, error)
-    }
-}
 
 /// Returns the time between two readings of a clock, or zero if the clock was set back.
 pub fn time_between(earlier: &Timestamp, later: &Timestamp) -> Duration {
@@ -36,24 +18,6 @@ pub fn time_between(earlier: &Timestamp, later: &Timestamp) -> Duration {
 }
 
 impl ContainerRestarts {
-    /// Returns the error of the task, such as `Restarting (3), exit 1`. [`split_error`] reads it.
-    pub fn error_with(&self, detail: &str) -> String {
-        let count = self.count;
-        let code = self.last_exit.as_ref().map_or(0, |exit| exit.code);
-        let mut summary = match self.phase() {
-            Phase::Ready => return detail.to_owned(),
-            Phase::Waiting => format!("{RESTARTING}{count}), exit {code}"),
-            Phase::Started => format!("{RESTARTED}{count}), not ready yet"),
-        };
-
-        let stop_reason = self.last_exit.as_ref().map(ContainerExit::stop_reason);
-        if let Some(stop) = stop_reason.unwrap_or_default().describe_past_stop() {
-            summary = format!("{summary}, {stop}");
-        }
-
-        if detail.is_empty() { summary } else { format!("{summary}{DETAIL_SEPARATOR}{detail}") }
-    }
-
     /// Whether the container has ended, and is not ready again.
     pub fn is_in_progress(&self) -> bool {
         self.phase() != Phase::Ready

@@ -1,9 +1,11 @@
 //! When a container with routes is ready: once it accepts connections on the path that requests take.
 //!
-//! The node decides that, and says in the status of the task what is in the way, for as long as it is. This module
-//! writes and recognizes these texts.
+//! The node decides that, and says in the status of the task what is in the way, for as long as it is.
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+
+use crate::released::obstacles::ContainerObstacle;
+pub use crate::released::obstacles::WRONG_TARGET;
 
 /// The label of a task that is to replace a running one. Such a task waits for its target without a limit, because
 /// its predecessor serves meanwhile.
@@ -17,12 +19,6 @@ pub const TARGET_TIMEOUT: Duration = Duration::from_secs(60);
 /// metrics long before their main one.
 pub const WRONG_TARGET_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How the error of a task begins whose container listens, but not where its routes lead.
-pub const WRONG_TARGET: &str = "the route does not reach the container";
-
-/// How the error of a task begins whose container does not listen yet.
-const NO_LISTENER: &str = "waiting for the container to listen";
-
 /// How many of a container's ports an error names.
 const NAMED_PORTS_MAX: usize = 5;
 
@@ -35,23 +31,23 @@ pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<String> {
         return None;
     }
     if let Some(on_loopback) = private.into_iter().find(is_on_target) {
-        return Some(format!(
-            "{WRONG_TARGET}: it listens only on {on_loopback}; have it listen on 0.0.0.0"
-        ));
+        return Some(ContainerObstacle::describe_wrong_target(format!(
+            "it listens only on {on_loopback}; have it listen on 0.0.0.0"
+        )));
     }
 
     let target = targets.first()?;
     let ports = BTreeSet::from_iter(open.into_iter().map(SocketAddr::port));
     if ports.is_empty() {
-        return Some(format!("{NO_LISTENER} on port {target}"));
+        return Some(ContainerObstacle::describe_no_listener(*target));
     }
 
     let named = Vec::from_iter(ports.iter().take(NAMED_PORTS_MAX).map(u16::to_string));
-    Some(format!(
-        "{WRONG_TARGET}: it listens on port {}, and not on {target}; correct the target, as in \
+    Some(ContainerObstacle::describe_wrong_target(format!(
+        "it listens on port {}, and not on {target}; correct the target, as in \
          HOST:PORT, or add a health check if it starts slowly",
         named.join(", ")
-    ))
+    )))
 }
 
 /// Says why a container that has these listening sockets has accepted no connection on `target`.
@@ -62,16 +58,19 @@ pub fn explain_refusal(target: u32, listeners: &[SocketAddr]) -> String {
 
     let on_target = listeners.iter().filter(|listener| u32::from(listener.port()) == target);
     let addresses = Vec::from_iter(on_target.take(NAMED_PORTS_MAX).map(SocketAddr::to_string));
-    format!(
-        "{WRONG_TARGET}: it listens on {}, and accepts no connection from the proxy; have it \
+    ContainerObstacle::describe_wrong_target(format!(
+        "it listens on {}, and accepts no connection from the proxy; have it \
          listen on 0.0.0.0, or see `swarmctl network check ingress`",
         addresses.join(", ")
-    )
+    ))
 }
 
 /// Whether the error of a task says that its container runs, and lacks only an open target.
 pub fn is_obstacle(error: &str) -> bool {
-    error.starts_with(NO_LISTENER) || error.starts_with(WRONG_TARGET)
+    matches!(
+        ContainerObstacle::in_error(error),
+        Some(ContainerObstacle::NoListener | ContainerObstacle::WrongTarget)
+    )
 }
 
 #[cfg(test)]
@@ -90,7 +89,9 @@ mod tests {
 
     #[test]
     fn container_with_only_a_helper_on_loopback_is_still_starting() {
-        assert!(obstacle_for_port_80(&["127.0.0.1:6379"]).unwrap().starts_with(NO_LISTENER));
+        let text = obstacle_for_port_80(&["127.0.0.1:6379"]).unwrap();
+
+        assert_eq!(ContainerObstacle::in_error(&text), Some(ContainerObstacle::NoListener));
     }
 
     #[test]

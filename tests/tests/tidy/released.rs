@@ -39,6 +39,20 @@ const EXCEPTIONS: [&str; 4] = [
     "protocol/src/writers/mod.rs",
 ];
 
+/// What else only that folder may contain: the pin, the labels of containers, and the texts of obstacles.
+const OTHER_ENCODINGS: [&str; 10] = [
+    "\"node.id==",
+    "\"swarmctl.container-name",
+    "\"swarmctl.expose",
+    "\"swarmctl.interface-name",
+    "\"swarmctl.mac-address",
+    "\"swarmctl.mount-options",
+    "(EXIT_CODE_AWAITED",
+    "(WRONG_TARGET)",
+    "{NOT_HEALTHY_YET}",
+    "{WRONG_TARGET}",
+];
+
 fn is_shipped(source: &Source) -> bool {
     let path = &source.path;
     let is_test =
@@ -81,4 +95,19 @@ fn only_the_released_module_reads_and_writes_the_labels() {
     }
 
     assert_none("labels outside of `released/`: call a method of `Annotations`", &complaints);
+}
+
+#[test]
+fn only_the_released_module_has_pins_container_labels_and_texts_of_obstacles() {
+    let mut complaints = Vec::new();
+
+    for source in sources().iter().filter(|source| is_shipped(source)) {
+        if source.path.starts_with(RELEASED_FOLDER) {
+            continue;
+        }
+        let found = OTHER_ENCODINGS.iter().filter(|text| source.shipped().contains(**text));
+        complaints.extend(found.map(|text| format!("{}: {text}", source.path)));
+    }
+
+    assert_none("encodings outside of `released/`: call one of its methods", &complaints);
 }

@@ -8,7 +8,7 @@ use actors_agent::agent::traits::ExecutorError;
 use node_task_inputs::values::INTERRUPTED;
 use protocol::{
     compose_project::first_health_timeout,
-    reason::NOT_HEALTHY_YET,
+    reason::ContainerObstacle,
     swarm::{StopReason, container_exit::Cause},
 };
 use tokio::time::timeout;
@@ -98,7 +98,7 @@ impl TaskContainer {
         is_starting: bool,
     ) -> Result<(), ExecutorError> {
         if is_starting && self.may_still_become_healthy(container) {
-            return Err(ExecutorError::Temporary(format!("{NOT_HEALTHY_YET}: {error}")));
+            return Err(ExecutorError::Temporary(ContainerObstacle::describe_health_check(error)));
         }
 
         let is_failed_successor =

@@ -6,7 +6,9 @@
 use std::{cell::Cell, fs, future::pending, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
-use protocol::{swarm::container_exit::Cause, wire::restart_policy::RestartCondition};
+use protocol::{
+    reason::ContainerObstacle, swarm::container_exit::Cause, wire::restart_policy::RestartCondition,
+};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::TaskContainer;
@@ -203,7 +205,7 @@ impl TaskContainer {
 
         if is_decisive && !self.event_history().is_stopped() {
             self.completion_deadline.set(Some(Instant::now() + COMPLETION_TIMEOUT));
-            return Err(ExecutorError::Temporary(protocol::reason::EXIT_CODE_AWAITED.to_owned()));
+            return Err(ExecutorError::Temporary(ContainerObstacle::describe_dead()));
         }
         Ok(())
     }

@@ -14,7 +14,8 @@ use actors_agent::agent::traits::ExecutorError;
 use futures_util::future::join_all;
 use node_os::{blocking::spawn_blocking, listening_sockets};
 use protocol::{
-    http::readiness::{self, SUCCESSOR_LABEL, TARGET_TIMEOUT, WRONG_TARGET},
+    http::readiness::{self, SUCCESSOR_LABEL, TARGET_TIMEOUT},
+    reason::ContainerObstacle,
     wire::{PortConfig, port_config::Protocol},
 };
 use tokio::{
@@ -75,7 +76,9 @@ impl TargetWait {
     /// taken to be open.
     fn record(&self, obstacle: &str, published: &[PortConfig], now: Instant) {
         let has_other_protocol = published.iter().any(|port| port.protocol() != Protocol::Tcp);
-        let has_other_port = has_other_protocol || obstacle.starts_with(WRONG_TARGET);
+        let listens_elsewhere =
+            ContainerObstacle::in_error(obstacle) == Some(ContainerObstacle::WrongTarget);
+        let has_other_port = has_other_protocol || listens_elsewhere;
 
         let since = self.has_other_port_since.get().unwrap_or(now);
         self.has_other_port_since.set(has_other_port.then_some(since));
@@ -185,7 +188,8 @@ impl TaskContainer {
             return Probe::default();
         }
         let Some(address) = self.overlays().proxy_address(container) else {
-            let obstacle = format!("{WRONG_TARGET}: it has not joined the ingress network");
+            let obstacle =
+                ContainerObstacle::describe_wrong_target("it has not joined the ingress network");
             return Probe { obstacle: Some(obstacle), has_reached_any: false };
         };
 

@@ -2,11 +2,8 @@
 //! down, or a route that does not reach it.
 
 use protocol::{
-    http::readiness::{self, WRONG_TARGET},
     objects,
-    reason::{EXIT_CODE_AWAITED, NOT_HEALTHY_YET},
-    restarts,
-    swarm::container_restarts::Phase,
+    reason::ContainerObstacle,
     wire::{Task, TaskState},
 };
 
@@ -108,31 +105,36 @@ impl<'t> TaskCondition<'t> {
     /// The same for the state and the error of a task. These do not tell that it is unhealthy, or being stopped.
     pub fn of_status(state: TaskState, message: &'t str) -> Self {
         let waiting = |kind| Self::Waiting(Obstacle { kind, message });
-        let unready = |kind| Self::unready(kind, message);
-        let (restart_phase, _) = restarts::split_error(message);
 
-        match state {
-            TaskState::Complete => Self::Completed,
-            TaskState::Failed | TaskState::Rejected => Self::Failed,
-            TaskState::Shutdown | TaskState::Remove | TaskState::Orphaned => Self::Stopped,
+        let without_obstacle = match state {
+            TaskState::Complete => return Self::Completed,
+            TaskState::Failed | TaskState::Rejected => return Self::Failed,
+            TaskState::Shutdown | TaskState::Remove | TaskState::Orphaned => return Self::Stopped,
 
-            _ if restart_phase == Phase::Waiting => waiting(ObstacleKind::BetweenStarts),
-            _ if restart_phase == Phase::Started => unready(ObstacleKind::Restarted),
-            _ if message == EXIT_CODE_AWAITED => unready(ObstacleKind::DeadContainer),
-            TaskState::Running if readiness::is_obstacle(message) => unready(ObstacleKind::Route),
-            // Any other error of a running task is only a remark.
+            // Without an obstacle, the error of a running task is only a remark.
             TaskState::Running => Self::Serving,
-
             _ if message.is_empty() => Self::Starting,
-            _ if message.starts_with(WRONG_TARGET) => unready(ObstacleKind::Route),
-            _ if readiness::is_obstacle(message) => unready(ObstacleKind::NoListener),
-            _ if message.starts_with(NOT_HEALTHY_YET) => unready(ObstacleKind::HealthCheck),
             TaskState::New | TaskState::Pending => waiting(ObstacleKind::Placement),
             TaskState::Assigned
             | TaskState::Accepted
             | TaskState::Preparing
             | TaskState::Ready
             | TaskState::Starting => waiting(ObstacleKind::Preparation),
+        };
+
+        let Some(obstacle) = ContainerObstacle::in_error(message) else { return without_obstacle };
+        let has_been_ready = state == TaskState::Running;
+        let unready = |kind| Self::unready(kind, message);
+
+        match obstacle {
+            ContainerObstacle::BetweenStarts => waiting(ObstacleKind::BetweenStarts),
+            ContainerObstacle::Restarted => unready(ObstacleKind::Restarted),
+            ContainerObstacle::Dead => unready(ObstacleKind::DeadContainer),
+            ContainerObstacle::WrongTarget => unready(ObstacleKind::Route),
+            ContainerObstacle::NoListener if has_been_ready => unready(ObstacleKind::Route),
+            ContainerObstacle::NoListener => unready(ObstacleKind::NoListener),
+            ContainerObstacle::HealthCheck if !has_been_ready => unready(ObstacleKind::HealthCheck),
+            _ => without_obstacle,
         }
     }
 
@@ -180,7 +182,9 @@ pub fn has_turned_unhealthy(task: &Task) -> bool {
 #[cfg(test)]
 mod tests {
     use protocol::{
-        swarm::StopReason,
+        http::readiness,
+        reason::EXIT_CODE_AWAITED,
+        swarm::{StopReason, container_restarts::Phase},
         wire::{ContainerStatus, TaskStatus, task_status::RuntimeStatus},
     };
 

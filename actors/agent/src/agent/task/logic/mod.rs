@@ -85,7 +85,9 @@ pub(super) struct TaskLifecycle {
 
 impl TaskLifecycle {
     /// Continues a task from its status. Also returns the first commands.
-    pub(super) fn begin(assignment: Assignment) -> (Self, Vec<Command>) {
+    pub(super) fn begin(mut assignment: Assignment) -> (Self, Vec<Command>) {
+        assignment.status.remove_restart_summary();
+
         let needs_cleanup = has_ended(assignment.status.state());
         let mut lifecycle = Self {
             assignment,
@@ -214,7 +216,7 @@ impl TaskLifecycle {
             commands.push(Command::Finish { clean: succeeded });
         } else if self.assignment.is_assigned && self.assignment.status != before {
             self.phase = TaskPhase::Publishing(decision);
-            commands.push(Command::Publish(self.assignment.status.clone()));
+            commands.push(Command::Publish(self.assignment.status.clone().with_restart_summary()));
         } else {
             commands.extend(self.continue_with(decision));
         }

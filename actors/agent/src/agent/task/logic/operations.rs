@@ -266,6 +266,8 @@ fn add_runtime_status(status: &mut wire::TaskStatus, mut runtime: RuntimeStatus,
         if exit_code != 0 {
             container.exit_code = exit_code;
         }
+        // The agent keeps this record, and the controller does not know it.
+        container.restarts = status.restarts().cloned().map(Box::new);
         status.runtime_status = Some(wire::task_status::RuntimeStatus::Container(container));
     }
     if runtime.ports.is_some() {

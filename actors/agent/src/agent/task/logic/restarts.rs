@@ -5,7 +5,7 @@
 use prost_types::Timestamp;
 use protocol::{
     reason::DATA_AWAITED,
-    restarts::{split_error, time_between},
+    restarts::time_between,
     swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},
     wire::{self, TaskState, task_status},
 };
@@ -55,7 +55,8 @@ pub(super) fn apply_result(
         return operations::apply_result(status, operation, result, runtime, now);
     }
 
-    let mut restart = Restart { task, record: detach(status), state_before: status.state(), now };
+    let mut restart =
+        Restart { task, record: record_of(status), state_before: status.state(), now };
     let has_succeeded = matches!(result, Ok(()) | Err(ExecutorError::AlreadyStarted));
     let exit_cause =
         runtime.exit_cause.filter(|_| matches!(operation, Operation::Start | Operation::Wait));
@@ -71,7 +72,9 @@ pub(super) fn apply_result(
         restart.record_success(status, operation);
     }
 
-    attach(status, restart.record);
+    if restart.record != ContainerRestarts::default() {
+        container_of(status).restarts = Some(Box::new(restart.record));
+    }
     decision
 }
 
@@ -177,27 +180,15 @@ impl Restart<'_> {
     }
 }
 
-/// Takes the record of restarts, and its part of the error, out of a status.
-fn detach(status: &mut wire::TaskStatus) -> ContainerRestarts {
-    if status.restarts().is_none() {
-        // A task that already runs gets its first permit in an upgrade.
-        let ready_since = status.timestamp.filter(|_| status.state() == TaskState::Running);
-        return ContainerRestarts { ready_since, ..Default::default() };
+/// Returns the record of restarts in a status, or else a first record.
+fn record_of(status: &wire::TaskStatus) -> ContainerRestarts {
+    if let Some(record) = status.restarts() {
+        return record.clone();
     }
 
-    let (_, detail) = split_error(&status.err);
-    status.err = detail.to_owned();
-    *container_of(status).restarts.take().unwrap_or_default()
-}
-
-/// Reverts [`detach`].
-fn attach(status: &mut wire::TaskStatus, record: ContainerRestarts) {
-    if !has_ended(status.state()) {
-        status.err = record.error_with(&status.err);
-    }
-    if record != ContainerRestarts::default() {
-        container_of(status).restarts = Some(Box::new(record));
-    }
+    // A task that already runs gets its first permit in an upgrade.
+    let ready_since = status.timestamp.filter(|_| status.state() == TaskState::Running);
+    ContainerRestarts { ready_since, ..Default::default() }
 }
 
 fn container_of(status: &mut wire::TaskStatus) -> &mut wire::ContainerStatus {
