@@ -36,6 +36,7 @@ pub mod project_path;
 pub mod raftpb;
 pub mod reason;
 mod released;
+pub mod restart_policy;
 pub mod restarts;
 pub mod restore;
 pub mod rpc;

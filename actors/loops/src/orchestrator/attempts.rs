@@ -17,7 +17,7 @@ use protocol::{
     wire::{RestartPolicy, TaskSpec},
 };
 
-use super::{task::creation_order, time};
+use super::task::creation_order;
 
 pub use actors_placement::attempts::restarts;
 
@@ -28,11 +28,6 @@ const TIMES_MAX: u32 = 100;
 /// Returns the restart policy of a spec if it limits the attempts.
 pub(super) fn limited(spec: &TaskSpec) -> Option<&RestartPolicy> {
     spec.restart.as_ref().filter(|restart| restart.max_attempts > 0)
-}
-
-/// Returns the restart window; `None` if all attempts count.
-pub(super) fn window(restart: &RestartPolicy) -> Option<Duration> {
-    time::duration(restart.window.as_ref()).filter(|window| !window.is_zero())
 }
 
 /// Returns the task that records the `deleted` ones of an instance; `None` if nothing has to be recorded.
@@ -62,7 +57,7 @@ pub(super) fn counting(task: &Task, deleted: &[Arc<Task>]) -> Task {
         }
     }
     if let Some(restart) = limited(&task.spec) {
-        attempts = compact(attempts, window(restart));
+        attempts = compact(attempts, restart.attempt_window());
     }
     Task { deleted_attempts: Some(Arc::new(attempts)), ..task.clone() }
 }

@@ -6,7 +6,6 @@ use prost_types::Timestamp;
 use protocol::{
     objects::{Service, Task},
     swarm::drained_task::Action,
-    wire::restart_policy::RestartCondition,
 };
 
 use super::{
@@ -53,8 +52,7 @@ pub fn predict(
     }
 
     if !should_restart(task, tasks_beside(view, task)) {
-        let has_attempts =
-            task.spec.restart.is_some_and(|restart| restart.condition() != RestartCondition::None);
+        let has_attempts = !task.spec.is_never_restarted();
         let reason = if has_attempts {
             "the restart attempts are used up"
         } else {
@@ -70,6 +68,7 @@ pub fn predict(
 
 #[cfg(test)]
 mod tests {
+    use protocol::wire::restart_policy::RestartCondition;
     use std::sync::Arc;
 
     use protocol::wire::{UpdateConfig, UpdateStatus, update_status::UpdateState};

@@ -5,11 +5,12 @@ use std::{sync::Arc, time::Duration};
 use protocol::{
     defaults,
     objects::{Task, TaskState},
-    wire::{TaskSpec, restart_policy::RestartCondition},
+    restart_policy::Ending,
+    wire::TaskSpec,
 };
 
 use super::{
-    attempts::{limited, restarts, window},
+    attempts::{limited, restarts},
     task::{is_rejected_by_unfit_node, last_updated},
     time,
 };
@@ -48,16 +49,16 @@ pub(super) fn should_restart_since<'t>(
     if is_rejected_by_unfit_node(task) {
         return true;
     }
-    let Some(restart) = &task.spec.restart else { return true };
-    match restart.condition() {
-        RestartCondition::None => return false,
-        RestartCondition::OnFailure if task.status.state == TaskState::COMPLETE => return false,
-        RestartCondition::OnFailure | RestartCondition::Any => {}
+
+    let ending = Ending::of(task.status.state == TaskState::COMPLETE);
+    if !task.spec.restart_policy().restarts_after(ending) {
+        return false;
     }
+
     let restart = limited(&task.spec).filter(|_| !injected_bug!(AttemptsUnlimited));
     let Some(restart) = restart else { return true };
     let ended = last_updated(task);
-    let counts = |created: i128| match window(restart) {
+    let counts = |created: i128| match restart.attempt_window() {
         Some(window) if ended != i128::MIN => {
             let began = ended.saturating_sub_unsigned(window.as_nanos());
             began < created && created < ended
@@ -67,6 +68,5 @@ pub(super) fn should_restart_since<'t>(
     let is_later = |created: i128| since.is_none_or(|since| created > since);
     let counted = restarts(task, instance).into_iter();
     let counted = counted.filter(|(created, _)| is_later(*created) && counts(*created));
-    let counted = counted.map(|(_, count)| count).fold(0, u64::saturating_add);
-    counted < restart.max_attempts
+    restart.allows_attempt_after(counted.map(|(_, count)| count))
 }

@@ -13,10 +13,7 @@ use protocol::{
     id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState},
     reason::StatusReason,
-    wire::{
-        node_spec::Availability, node_status, restart_policy::RestartCondition, service_spec::Mode,
-        update_config::UpdateOrder,
-    },
+    wire::{node_spec::Availability, node_status, service_spec::Mode, update_config::UpdateOrder},
     workload::TaskRole,
 };
 use rollout::health::TaskCondition;
@@ -84,8 +81,7 @@ pub(super) fn stops_in_turns(service: &Service) -> bool {
 /// stops all other tasks of a drained node at once.
 pub(super) fn is_leaving(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> bool {
     let Some(node) = node.filter(|node| is_drained(node) && !is_down(node)) else { return false };
-    let restart = task.spec.restart.as_ref();
-    let is_final = restart.is_some_and(|restart| restart.condition() == RestartCondition::None);
+    let is_final = task.spec.is_never_restarted();
     // A drain by Docker's client stops other services at once, as Docker does.
     let is_paced = node.spec.paced_drain || service.spec.is_of_project();
     let has_turn = is_paced && stops_in_turns(service) && !is_final;

@@ -6,9 +6,7 @@
 use std::{cell::Cell, fs, future::pending, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
-use protocol::{
-    reason::ContainerObstacle, swarm::container_exit::Cause, wire::restart_policy::RestartCondition,
-};
+use protocol::{reason::ContainerObstacle, swarm::container_exit::Cause, wire::TaskSpec};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::TaskContainer;
@@ -66,8 +64,7 @@ impl TaskContainer {
 
     /// Whether the task is a job or runs only once, as opposed to a server.
     pub(super) fn is_expected_to_finish(&self) -> bool {
-        let policy = self.task.spec.as_ref().and_then(|spec| spec.restart.as_ref());
-        let runs_once = policy.is_some_and(|policy| policy.condition() == RestartCondition::None);
+        let runs_once = self.task.spec.as_ref().is_some_and(TaskSpec::is_never_restarted);
         runs_once || self.task.job_iteration.is_some()
     }
 

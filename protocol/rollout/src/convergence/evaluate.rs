@@ -5,10 +5,9 @@ use std::{collections::BTreeSet, fmt::Write, time::Duration};
 use protocol::{
     defaults,
     http::readiness::WRONG_TARGET_TIMEOUT,
+    restart_policy::Ending,
     stop,
-    wire::{
-        Service, Task, TaskSpec, TaskState, restart_policy::RestartCondition, service_spec::Mode,
-    },
+    wire::{Service, Task, TaskSpec, TaskState, service_spec::Mode},
 };
 
 use super::{
@@ -334,10 +333,8 @@ fn restart_delay(service: &Service, task: &Task) -> Option<Duration> {
     let Some(restart) = spec.and_then(|spec| spec.restart) else {
         return Some(defaults::RESTART_DELAY);
     };
-    match restart.condition() {
-        RestartCondition::None => return None,
-        RestartCondition::OnFailure if state(task) == TaskState::Complete => return None,
-        RestartCondition::OnFailure | RestartCondition::Any => {}
+    if !restart.restarts_after(Ending::of(state(task) == TaskState::Complete)) {
+        return None;
     }
     Some(restart.delay.map_or(defaults::RESTART_DELAY, duration))
 }

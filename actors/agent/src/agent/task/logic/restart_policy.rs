@@ -5,8 +5,9 @@ use std::time::Duration;
 use actors_runtime::supervision::ExponentialBackoff;
 use protocol::{
     objects::unix_nanos,
+    restart_policy::Ending,
     swarm::{ContainerExit, ContainerRestarts, container_exit::Cause},
-    wire::{self, RestartPolicy, restart_policy::RestartCondition},
+    wire::{self, RestartPolicy, TaskSpec},
 };
 
 /// The delays of a policy that sets none.
@@ -20,13 +21,15 @@ const RECOVERY_TIME: Duration = Duration::from_secs(60);
 const ATTEMPT_TIMES_MAX: usize = 100;
 
 fn policy_of(task: &wire::Task) -> RestartPolicy {
-    let default = RestartPolicy { condition: RestartCondition::Any.into(), ..Default::default() };
-    task.spec.as_ref().and_then(|spec| spec.restart).unwrap_or(default)
+    match &task.spec {
+        Some(spec) => spec.restart_policy(),
+        None => TaskSpec::default().restart_policy(),
+    }
 }
 
 /// Returns the time after which attempts count, in nanoseconds since 1970. `None` if all do.
 fn window_start(policy: &RestartPolicy, exit: &ContainerExit) -> Option<i64> {
-    let window = Duration::try_from(policy.window?).ok().filter(|window| !window.is_zero())?;
+    let window = policy.attempt_window()?;
     unix_nanos(&exit.at?).checked_sub(window.as_nanos().try_into().ok()?)
 }
 
@@ -39,19 +42,17 @@ pub(super) fn allows(
     let Some(permit) = &task.restart_permit else { return false };
     let policy = policy_of(task);
 
-    match policy.condition() {
-        RestartCondition::None => return false,
-        RestartCondition::OnFailure if exit.error.is_empty() => return false,
-        RestartCondition::OnFailure | RestartCondition::Any => {}
+    if !policy.restarts_after(Ending::of(exit.error.is_empty())) {
+        return false;
     }
-    if policy.max_attempts == 0 || exit.cause() != Cause::Crash {
+    if exit.cause() != Cause::Crash {
         return true;
     }
 
     let start = window_start(&policy, exit);
     let attempts = permit.other_attempts.iter().chain(&restarts.attempts);
     let recent = attempts.filter(|(at, _)| start.is_none_or(|start| **at > start));
-    recent.map(|(_, count)| *count).fold(0, u64::saturating_add) < policy.max_attempts
+    policy.allows_attempt_after(recent.map(|(_, count)| *count))
 }
 
 /// Counts an exit that leads to a restart. Only a crash costs an attempt, and lengthens the delay.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use protocol::{
     local_volume::is_system_path,
-    wire::{self, mount, restart_policy::RestartCondition},
+    wire::{self, mount},
 };
 
 use super::operations::{Operation, RuntimeStatus};
@@ -98,9 +98,7 @@ fn may_wait_for_disk(task: &wire::Task) -> bool {
 /// Whether it is harmless if the task runs beside its successor until the engine answers again.
 fn can_run_twice(task: &wire::Task) -> bool {
     let Some(spec) = &task.spec else { return false };
-    let is_never_restarted =
-        spec.restart.as_ref().is_some_and(|restart| restart.condition() == RestartCondition::None);
-    let runs_once = is_never_restarted || task.job_iteration.is_some();
+    let runs_once = spec.is_never_restarted() || task.job_iteration.is_some();
 
     let mut mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
     let writes_data = mounts.any(|mount| !mount.readonly && mount.r#type() != mount::Type::Tmpfs);

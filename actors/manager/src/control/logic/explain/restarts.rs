@@ -15,8 +15,9 @@ use actors_placement::{
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
+    restart_policy::Ending,
     swarm::{TaskEnd, TaskExplanation, task_explanation::Restart},
-    wire::{node_status::State, restart_policy::RestartCondition},
+    wire::node_status::State,
 };
 
 use super::nodes::is_excluded;
@@ -108,15 +109,13 @@ fn restart(view: &View, task: &Task) -> Restart {
     let Some(policy) = policy.filter(|_| is_stopped && is_last() && !is_skipped()) else {
         return Restart::Allowed;
     };
-    match policy.condition() {
-        RestartCondition::None => Restart::Excluded,
-        RestartCondition::OnFailure if task.status.state == TaskState::COMPLETE => {
-            Restart::Excluded
-        }
-        RestartCondition::OnFailure | RestartCondition::Any if policy.max_attempts > 0 => {
-            Restart::GaveUp
-        }
-        RestartCondition::OnFailure | RestartCondition::Any => Restart::Allowed,
+
+    if !policy.restarts_after(Ending::of(task.status.state == TaskState::COMPLETE)) {
+        Restart::Excluded
+    } else if policy.max_attempts > 0 {
+        Restart::GaveUp
+    } else {
+        Restart::Allowed
     }
 }
 
