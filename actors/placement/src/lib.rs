@@ -11,6 +11,7 @@ pub mod bindings;
 pub mod canary;
 pub mod former_addresses;
 mod group;
+pub mod group_outage;
 pub mod kept_container;
 pub mod lasting;
 pub mod lasting_address;

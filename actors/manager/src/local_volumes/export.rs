@@ -6,6 +6,7 @@ use tokio::sync::mpsc;
 
 use super::{
     calls::VolumeCalls,
+    group_members::outage_warnings,
     logic::{
         backup::catalog::describe_lost_data, group::VolumeGroup, image_warnings, refused,
         requests::node_or_main, transfer::check_source,
@@ -39,11 +40,16 @@ impl VolumeCalls {
             warnings.push(format!("the archive lacks {lost}"));
         }
 
+        if request.stop {
+            warnings.extend(outage_warnings(&self.store.view(), &group, "export"));
+        }
+
         let work = async {
             for warning in warnings {
                 parts.send(ArchivePart { warning, ..Default::default() }).await.ok();
             }
             if request.stop {
+                self.wait_for_other_members(&group, &lease).await;
                 self.stop_tasks(&group, &lease).await?;
             } else if volume.is_open {
                 parts.send(in_use_warning(&volume.name)).await.ok();

@@ -5,6 +5,7 @@ mod backup;
 mod binder;
 mod calls;
 mod export;
+mod group_members;
 mod import;
 mod logic;
 mod missing_paths;

@@ -90,7 +90,11 @@ pub(super) async fn save(
     stop: bool,
     sink: &mut BackupSink,
 ) -> Result<(), Error> {
-    let mut catalog = VolumeCatalog { groups: Vec::new(), omissions: plan.omissions };
+    if stop {
+        text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&plan.stop_warnings));
+    }
+
+    let mut catalog = VolumeCatalog { omissions: plan.omissions, ..Default::default() };
     for group in plan.groups {
         let subject = format!("{} on {}", group.label(), group.node_name);
         text::report_line(format!("saving {subject}"));

@@ -3,6 +3,7 @@
 mod commands;
 mod docker;
 mod drains;
+mod groups;
 mod objects;
 mod one_writer;
 mod protection;

@@ -6,11 +6,12 @@ use actors_sessions::{
     exec::HoldLease,
     node_calls::{SendMode, SendVolume},
 };
+use actors_state::store::View;
 use futures_util::TryStreamExt;
 use protocol::{
     id::NodeId,
     swarm::{
-        BackupOmission, ListGroupsRequest, LocalVolume, ProjectPath, SaveGroupRequest,
+        BackupOmission, ListGroupsRequest, LocalVolume, ProjectPath, SaveGroupRequest, SavedGroup,
         VolumeCatalog, VolumePart, volume_part::Content,
     },
 };
@@ -23,6 +24,7 @@ use crate::{
     control::Error,
     local_volumes::{
         calls::VolumeCalls,
+        group_members::outage_warnings,
         logic::{
             backup::{catalog, paths},
             group::{Reach, VolumeGroup},
@@ -42,7 +44,13 @@ impl VolumeCalls {
     pub fn list_groups(&self, request: ListGroupsRequest) -> VolumeCatalog {
         let view = self.store.view();
         let written = if request.with_project_paths { paths::savable(&view) } else { Vec::new() };
-        catalog::plan(&view, &written)
+
+        let mut catalog = catalog::plan(&view, &written);
+        if view.services().any(|service| service.spec.group().is_some()) {
+            let warnings = catalog.groups.iter().flat_map(|saved| stop_warnings(&view, saved));
+            catalog.stop_warnings = warnings.collect();
+        }
+        catalog
     }
 
     /// Sends the archives of a group. If its tasks are to stop, they stop once for all archives.
@@ -72,11 +80,12 @@ impl VolumeCalls {
                 .await;
         }
 
-        let reach = if request.with_project_paths { Reach::Data } else { Reach::Volumes };
+        let reach = reach_of_stop(request.with_project_paths);
         let group =
             VolumeGroup::reaching(&self.store.view(), &request.name, &request.node_id, reach)?;
         let running_before = self.running_count(&group);
         let work = async {
+            self.wait_for_other_members(&group, &lease).await;
             self.stop_tasks(&group, &lease).await?;
             self.send_archives(copies, mode, &lease, &parts).await
         };
@@ -172,6 +181,22 @@ impl VolumeCalls {
             }
         }
         Ok(())
+    }
+}
+
+fn reach_of_stop(with_project_paths: bool) -> Reach {
+    if with_project_paths { Reach::Data } else { Reach::Volumes }
+}
+
+/// Returns the outages that the stop for one part of a backup would cause now.
+fn stop_warnings(view: &View, saved: &SavedGroup) -> Vec<String> {
+    let Some(first) = saved.volumes.first() else { return Vec::new() };
+    let reach = reach_of_stop(saved.with_project_paths);
+
+    match VolumeGroup::reaching(view, &first.name, &saved.node_id, reach) {
+        Ok(volumes) => outage_warnings(view, &volumes, "backup"),
+        // Saving these volumes reports the error, and stops nothing.
+        Err(_) => Vec::new(),
     }
 }
 

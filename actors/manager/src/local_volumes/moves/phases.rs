@@ -9,6 +9,7 @@ use crate::{
     control::Error,
     local_volumes::{
         VolumeCalls,
+        group_members::outage_warnings,
         logic::{moves, refused, relocation::GroupMove, transfer::begin_hold},
     },
 };
@@ -29,6 +30,7 @@ impl VolumeCalls {
     ) -> Result<(), Error> {
         let preparation = async {
             let plan = self.check_move(stored, lease).await?;
+            self.spare_groups(&plan, lease).await?;
             self.stop_for_move(&plan, lease).await?;
             self.copy_all(&plan, lease).await?;
             Ok(plan)
@@ -55,6 +57,21 @@ impl VolumeCalls {
 
         lease.renew();
         Ok(MovePlan { moved, copies, target })
+    }
+
+    /// Names the groups that the move may take down, and waits for their other members. The move can still be cancelled.
+    async fn spare_groups(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
+        let warnings = outage_warnings(&self.store.view(), &plan.moved.group, "move");
+        if warnings.is_empty() {
+            return Ok(());
+        }
+
+        let id = lease.id.clone();
+        self.write(move |tx| moves::update(tx, &id, |stored| stored.steps.extend(warnings)))
+            .await?;
+
+        self.wait_for_other_members(&plan.moved.group, lease).await;
+        Ok(())
     }
 
     /// The phase `STOPPING`: holds the volumes, and waits for the end of their tasks.

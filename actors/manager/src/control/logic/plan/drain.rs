@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use actors_loops::orchestrator::{drain::predict, task::is_wanted};
+use actors_placement::group_outage;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -11,7 +12,7 @@ use protocol::{
     wire::node_spec::Availability,
 };
 
-use super::{drained_data, drained_groups};
+use super::drained_data;
 use crate::control::{
     Error,
     logic::{
@@ -44,7 +45,9 @@ pub fn answer(
     tasks.sort_by(|one, other| (&one.service, one.slot).cmp(&(&other.service, other.slot)));
 
     let mut warnings = drained_data::warnings(view, stored);
-    warnings.extend(drained_groups::warnings(view, &stored.id));
+    for outage in group_outage::outages(view, |task| task.node_id == stored.id) {
+        warnings.push(outage.describe("drain"));
+    }
     Ok(PlanDrainResponse { tasks, warnings })
 }
 

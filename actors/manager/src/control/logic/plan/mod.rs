@@ -4,7 +4,6 @@
 mod changes;
 pub mod drain;
 mod drained_data;
-mod drained_groups;
 pub mod node_change;
 mod placement;
 
