@@ -155,6 +155,9 @@ fn stack_rollback_keeps_a_pin_that_a_restore_has_moved() {
     let mut restored = rig.web();
     move_pin(Arc::make_mut(&mut restored.spec), "lost", "spare");
     rig.write(|tx, _| tx.update(restored)).unwrap();
+    let homes = [("a_web".to_owned(), "spare".to_owned())].into();
+    let places = StackPlaces { services: homes, ..Default::default() };
+    rig.write(|tx, _| tx.put_state(STACK, &places)).unwrap();
     rig.roll_out(pinned("new", "spare"));
 
     rig.roll_back();

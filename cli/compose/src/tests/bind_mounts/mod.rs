@@ -1,9 +1,11 @@
 //! What becomes of the bind mounts of a project, in a cluster of the nodes `n1` at 192.0.2.1 and `n2` at 192.0.2.2.
 
+mod nodes;
+
 use std::{fs, os::unix::fs::symlink, path::Path};
 
 use protocol::{
-    swarm::{MissingPaths, MountPlace, StackPlaces, missing_paths::Nodes},
+    swarm::{MissingPaths, MountPlace, StackPlaces},
     wire::{Mount, Node, NodeDescription, PluginDescription, mount::Type, node_status::State},
 };
 use rollout::mounts::{ClusterSnapshot, DeployedMounts, MountPlan};
@@ -165,61 +167,6 @@ fn writable_absolute_path_stays_on_the_oldest_suitable_node() {
 #[test]
 fn read_only_and_system_paths_need_no_node() {
     check("volumes: [/srv:/a:ro, /var/run/docker.sock:/b]", &[(LAPTOP, "BIND BIND"); 2]);
-}
-
-/// Returns a cluster in which these nodes lack `/srv`.
-fn without_srv(node_ids: &[&str]) -> Cluster {
-    let nodes = Nodes { ids: node_ids.iter().map(ToString::to_string).collect() };
-    Cluster {
-        missing_paths: MissingPaths { nodes: [("/srv".into(), nodes)].into() },
-        ..Cluster::default()
-    }
-}
-
-#[test]
-fn reader_of_an_absolute_path_runs_on_a_node_that_has_it() {
-    let mut cluster = without_srv(&["n2"]);
-    assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "node.id==n1 BIND");
-}
-
-#[test]
-fn absolute_path_that_no_node_has_is_a_warning() {
-    let mut cluster = without_srv(&["n1", "n2"]);
-    assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "BIND warning");
-}
-
-#[test]
-fn deployed_reader_on_a_node_with_the_path_is_not_replaced() {
-    let mut cluster = without_srv(&["n1"]);
-    cluster.places.services.insert("p_a".into(), String::new());
-
-    assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "BIND warning");
-}
-
-#[test]
-fn service_runs_on_the_node_with_the_address_of_its_port() {
-    let keys = "ports: ['192.0.2.2:80:80'], volumes: [./dir:/a]";
-    check(keys, &[(N1, "node.id==n2 VOLUME"); 2]);
-}
-
-#[test]
-fn service_that_was_put_on_a_node_without_its_address_moves() {
-    let mut cluster = Cluster::default();
-    cluster.places.services.insert("p_a".into(), "n1".into());
-
-    assert_eq!(cluster.deploy("ports: ['192.0.2.2:80:80']", N1), "node.id==n2");
-}
-
-#[test]
-fn read_only_file_ties_no_members_of_a_group_together() {
-    let members = |group: &str| {
-        let keys = format!("volumes: [./compose.yml:/a:ro]{group}");
-        format!("{keys}}}, b: {{image: a, {keys}")
-    };
-    let mut cluster = Cluster::default();
-
-    assert_eq!(cluster.deploy(&members(""), N1), "node.id==n1 BIND");
-    assert_eq!(cluster.deploy(&members(", x-swarm: {group: nats}"), N1), "SECRET SECRET");
 }
 
 #[test]
@@ -511,4 +458,17 @@ fn inner_folder_keeps_its_volume_after_an_upgrade_of_the_engines() {
 
     cluster.engine_version = "26.1.5";
     assert_eq!(cluster.plan(folder.path(), LAPTOP).unwrap().plan.fills.len(), 2);
+}
+
+#[test]
+fn named_volume_that_looks_generated_is_not_taken_for_a_folder() {
+    let folder = checkout("");
+    let file = "services: {a: {image: a, volumes: ['pg-20260101:/a:nocopy', './dir:/b']}}
+volumes: {pg-20260101: }";
+    fs::write(folder.path().join("compose.yml"), file).unwrap();
+
+    let stack = Cluster::default().plan(folder.path(), LAPTOP).unwrap().stack;
+
+    let mounts = &stack.services[0].spec.container().unwrap().mounts;
+    assert_eq!(Vec::from_iter(mounts.iter().map(Mount::stands_for_project_path)), [false, true]);
 }

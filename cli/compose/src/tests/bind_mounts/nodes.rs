@@ -1,0 +1,70 @@
+//! Which node a service gets because of its paths, its addresses and its group.
+
+use protocol::swarm::missing_paths::Nodes;
+
+use super::*;
+
+/// Returns a cluster in which these nodes lack `/srv`.
+fn without_srv(node_ids: &[&str]) -> Cluster {
+    let nodes = Nodes { ids: node_ids.iter().map(ToString::to_string).collect() };
+    Cluster {
+        missing_paths: MissingPaths { nodes: [("/srv".into(), nodes)].into() },
+        ..Cluster::default()
+    }
+}
+
+#[test]
+fn reader_of_an_absolute_path_runs_on_a_node_that_has_it() {
+    let mut cluster = without_srv(&["n2"]);
+    assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "node.id==n1 BIND");
+}
+
+#[test]
+fn absolute_path_that_no_node_has_is_a_warning() {
+    let mut cluster = without_srv(&["n1", "n2"]);
+    assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "BIND warning");
+}
+
+#[test]
+fn deployed_reader_on_a_node_with_the_path_is_not_replaced() {
+    let mut cluster = without_srv(&["n1"]);
+    cluster.places.services.insert("p_a".into(), String::new());
+
+    assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "BIND warning");
+}
+
+#[test]
+fn service_runs_on_the_node_with_the_address_of_its_port() {
+    let keys = "ports: ['192.0.2.2:80:80'], volumes: [./dir:/a]";
+    check(keys, &[(N1, "node.id==n2 VOLUME"); 2]);
+}
+
+#[test]
+fn service_that_was_put_on_a_node_without_its_address_moves() {
+    let mut cluster = Cluster::default();
+    cluster.places.services.insert("p_a".into(), "n1".into());
+
+    assert_eq!(cluster.deploy("ports: ['192.0.2.2:80:80']", N1), "node.id==n2");
+}
+
+#[test]
+fn read_only_file_ties_no_members_of_a_group_together() {
+    let members = |group: &str| {
+        let keys = format!("volumes: [./compose.yml:/a:ro]{group}");
+        format!("{keys}}}, b: {{image: a, {keys}")
+    };
+    let mut cluster = Cluster::default();
+
+    assert_eq!(cluster.deploy(&members(""), N1), "node.id==n1 BIND");
+    assert_eq!(cluster.deploy(&members(", x-swarm: {group: nats}"), N1), "SECRET SECRET");
+}
+
+#[test]
+fn own_constraint_on_the_former_home_is_not_recorded_as_generated() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("volumes: [./dir:/a]", N1);
+
+    cluster.deploy("deploy: {placement: {constraints: [node.id==n1]}}", N1);
+
+    assert_eq!(cluster.places.services.get("p_a"), None);
+}
