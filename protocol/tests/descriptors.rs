@@ -246,7 +246,7 @@ fn raft_health_and_watch_are_not_forwarded_to_the_leader() {
 /// The callers of a method that only reads may repeat a call whose outcome is unknown.
 #[test]
 fn only_methods_that_read_are_marked_as_read_only() {
-    let verbs = ["Get", "List", "Explain", "Plan"];
+    let verbs = ["Get", "List", "Explain", "Find", "Plan"];
     let others = [
         "Assignments",
         "AwaitKeyFiles",
