@@ -25,7 +25,7 @@ impl TaskContainer {
         self.node.records.contains(&self.creator())
     }
 
-    /// Connects a container that has yet to start to the networks after its first one. Repetitions change nothing.
+    /// Connects a container that has yet to start to the networks that its creation has left out. Repetitions change nothing.
     pub(super) async fn join_networks(
         &self,
         id: &str,
@@ -45,11 +45,11 @@ impl TaskContainer {
         plan: &ContainerPlan,
     ) -> Result<(), ExecutorError> {
         let configs = plan.body.networking_config.iter();
-        let first = configs.flat_map(|config| config.endpoints_config.iter().flatten());
+        let initial = configs.flat_map(|config| config.endpoints_config.iter().flatten());
         let is_created = |name: &str| plan.networks.iter().any(|network| network.name == name);
 
         for (network, endpoint) in
-            first.chain(&plan.further_endpoints).filter(|(name, _)| is_created(name))
+            initial.chain(&plan.further_endpoints).filter(|(name, _)| is_created(name))
         {
             // This fails if an interrupted call has disconnected the container already.
             let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };

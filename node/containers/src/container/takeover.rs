@@ -16,9 +16,6 @@ use crate::{
     plan::{ContainerPlan, INGRESS_LABEL},
 };
 
-/// The minor version of the API from which an engine applies a MAC address when it connects a container to a network.
-const RECONNECTS_WITH_MAC_SINCE: usize = 54;
-
 /// What the last assignment of a task says about the tasks before and after it.
 #[derive(Default)]
 pub(super) struct Handover {
@@ -98,8 +95,9 @@ impl TaskContainer {
         }
 
         let plan = self.plan(&self.overlays().routers(None).await?).await?;
-        let would_lose_mac_address = plan.has_mac_address()
-            && self.node.engine.version().await?.minor_version < RECONNECTS_WITH_MAC_SINCE;
+        // A takeover connects the container again. Engines then ignore a MAC address below API 1.54, and our client
+        // library speaks at most 1.53.
+        let would_lose_mac_address = plan.has_mac_address();
         let is_usable = matches!(container.phase, ContainerPhase::Ended(_))
             && !would_lose_mac_address
             && container.has_ingress == has_ingress(&plan)
