@@ -1,6 +1,9 @@
 //! Sends the archive of a volume to a client. An export ends with its call, because the archive has no other reader.
 
-use actors_sessions::node_calls::{SendMode, SendVolume};
+use actors_sessions::{
+    exec::HoldLease,
+    node_calls::{SendMode, SendVolume},
+};
 use protocol::swarm::{ArchivePart, ExportVolumeRequest, LocalVolume};
 use tokio::sync::mpsc;
 
@@ -22,6 +25,10 @@ impl VolumeCalls {
         parts: mpsc::Sender<ArchivePart>,
     ) -> Result<(), Error> {
         let lease = self.lease(&request.name)?;
+        if request.stop {
+            self.spare_groups_in_export(&request, &lease, &parts).await;
+        }
+
         let volume = self.exported_copy(&request).await?;
         let group = VolumeGroup::single(&self.store.view(), &volume.name, &volume.node_id);
 
@@ -40,16 +47,11 @@ impl VolumeCalls {
             warnings.push(format!("the archive lacks {lost}"));
         }
 
-        if request.stop {
-            warnings.extend(outage_warnings(&self.store.view(), &group, "export"));
-        }
-
         let work = async {
             for warning in warnings {
                 parts.send(ArchivePart { warning, ..Default::default() }).await.ok();
             }
             if request.stop {
-                self.wait_for_other_members(&group, &lease).await;
                 self.stop_tasks(&group, &lease).await?;
             } else if volume.is_open {
                 parts.send(in_use_warning(&volume.name)).await.ok();
@@ -62,6 +64,25 @@ impl VolumeCalls {
             self.resume_tasks(group, &lease).await?;
         }
         Ok(())
+    }
+
+    /// Names the groups that the export may take down, and waits for their other members. The volume may move meanwhile.
+    async fn spare_groups_in_export(
+        &self,
+        request: &ExportVolumeRequest,
+        lease: &HoldLease,
+        parts: &mpsc::Sender<ArchivePart>,
+    ) {
+        let Some(node) = node_or_main(&self.store.view(), &request.node_id, &request.name) else {
+            return;
+        };
+        let volumes = VolumeGroup::single(&self.store.view(), &request.name, &node);
+
+        let warnings = outage_warnings(&self.store.view(), &volumes, "export");
+        for warning in warnings {
+            parts.send(ArchivePart { warning, ..Default::default() }).await.ok();
+        }
+        self.wait_for_other_members(&volumes, lease).await;
     }
 
     /// Returns the one copy that a request means. Each executor of a node can have a copy.

@@ -26,7 +26,7 @@ pub(super) fn outage_warnings(view: &View, volumes: &VolumeGroup, operation: &st
     for outage in outages_of_stop(view, volumes) {
         let mut warning = outage.describe(operation);
         if outage.ends_when_others_are_ready() {
-            warning += "; it first waits for up to a minute";
+            warning += &format!("; the {operation} first waits up to a minute for that member");
         }
         warnings.push(warning);
     }

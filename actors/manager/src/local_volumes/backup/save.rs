@@ -62,6 +62,13 @@ impl VolumeCalls {
         let lease = self.lease(&request.name)?;
         let mode = if request.stop { SendMode::Exact } else { SendMode::Live };
 
+        // The volumes may move during this wait, so it precedes every check.
+        if request.stop
+            && let Ok(volumes) = self.stopped_volumes(&request)
+        {
+            self.wait_for_other_members(&volumes, &lease).await;
+        }
+
         let mut names = vec![request.name.clone()];
         names.extend_from_slice(&request.other_names);
         let mut written = if request.with_project_paths {
@@ -80,12 +87,9 @@ impl VolumeCalls {
                 .await;
         }
 
-        let reach = reach_of_stop(request.with_project_paths);
-        let group =
-            VolumeGroup::reaching(&self.store.view(), &request.name, &request.node_id, reach)?;
+        let group = self.stopped_volumes(&request)?;
         let running_before = self.running_count(&group);
         let work = async {
-            self.wait_for_other_members(&group, &lease).await;
             self.stop_tasks(&group, &lease).await?;
             self.send_archives(copies, mode, &lease, &parts).await
         };
@@ -98,6 +102,12 @@ impl VolumeCalls {
             sleep(RESTART_POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Returns the volumes whose tasks stop for a request.
+    fn stopped_volumes(&self, request: &SaveGroupRequest) -> Result<VolumeGroup, Error> {
+        let reach = reach_of_stop(request.with_project_paths);
+        VolumeGroup::reaching(&self.store.view(), &request.name, &request.node_id, reach)
     }
 
     fn running_count(&self, group: &VolumeGroup) -> usize {
