@@ -3,7 +3,12 @@
 //! Users can write the same constraint, so only the project's record of places proves that a pin is generated. The
 //! generated pin follows all constraints of the user.
 
-use crate::wire::{ServiceSpec, TaskSpec};
+use std::collections::BTreeMap;
+
+use crate::{
+    swarm::StackPlaces,
+    wire::{ServiceSpec, TaskSpec},
+};
 
 fn pin_to(node_id: &str) -> String {
     format!("node.id=={node_id}")
@@ -56,6 +61,31 @@ impl ServiceSpec {
 
     fn constraints_mut(&mut self) -> &mut Vec<String> {
         &mut self.task.get_or_insert_default().placement.get_or_insert_default().constraints
+    }
+}
+
+impl StackPlaces {
+    /// Whether `swarmctl up` has pinned a service to a node, in the present revision or in an earlier one.
+    pub fn has_generated_pin(&self, service: &str, node_id: &str) -> bool {
+        let names_node = |nodes: &BTreeMap<String, String>| {
+            nodes.get(service).is_some_and(|recorded| recorded == node_id)
+        };
+        names_node(&self.services) || names_node(&self.former_nodes)
+    }
+
+    /// Returns these places as the successor of the `stored` ones, with the nodes that services have left.
+    #[must_use]
+    pub fn succeeding(mut self, stored: &Self) -> Self {
+        self.former_nodes.clear();
+
+        for (service, node_id) in &self.services {
+            let left_now =
+                stored.services.get(service).filter(|old| !old.is_empty() && *old != node_id);
+            if let Some(former) = left_now.or(stored.former_nodes.get(service)) {
+                self.former_nodes.insert(service.clone(), former.clone());
+            }
+        }
+        self
     }
 }
 

@@ -24,13 +24,14 @@ pub struct Tie {
     pub paths: Vec<ProjectPath>,
 }
 
-/// Returns the node to which `swarmctl up` has pinned a service. A pin that only its user has written does not count.
-pub fn home_of<'s>(view: &View, service: &'s Service) -> Option<&'s str> {
-    let node = service.spec.pins().last()?;
+/// Returns the node to which `swarmctl up` has pinned a spec of a service. A pin that only its user has written does not
+/// count.
+pub fn generated_pin<'s>(view: &View, service: &Service, spec: &'s ServiceSpec) -> Option<&'s str> {
+    let node = spec.pins().last()?;
     let deployed = source_of_run(view, service).unwrap_or(service);
     let places: StackPlaces = view.state(deployed.spec.label(NAMESPACE_LABEL)?)?;
 
-    (places.services.get(deployed.name())? == node).then_some(node)
+    places.has_generated_pin(deployed.name(), node).then_some(node)
 }
 
 /// Returns the service from which a one-off run was made. The run has the home of that service.
@@ -39,12 +40,15 @@ fn source_of_run<'v>(view: &'v View, run: &Service) -> Option<&'v Service> {
     view.service(&source_id).map(Arc::as_ref)
 }
 
-/// Returns the tie of a service, if it has a home.
+/// Returns the tie of a service, if it is pinned to its recorded home.
 pub fn tie_of(view: &View, service: &Arc<Service>) -> Option<Tie> {
-    let node = home_of(view, service)?;
+    let node = service.spec.pins().last()?;
     let deployed = source_of_run(view, service).unwrap_or(service);
     let project = deployed.spec.label(NAMESPACE_LABEL)?;
     let places: StackPlaces = view.state(project)?;
+    if places.services.get(deployed.name())? != node {
+        return None;
+    }
 
     let of_project = project_paths::on_node(view, project, &places, node);
     let mut sources = Vec::from_iter(bind_mounts(&service.spec).map(|mount| mount.source.as_str()));

@@ -2,43 +2,35 @@
 
 use std::{mem, sync::Arc};
 
-use actors_placement::bindings::{VolumeUser, binding};
+use actors_placement::bindings::{VolumeUser, binding, ties::generated_pin};
 use actors_state::store::View;
 use protocol::{
     container_option::Instruction,
     local_volume::is_system_path,
     objects::Service,
-    swarm::StackPlaces,
     wire::{
         ContainerSpec, Mount, SecretReference, ServiceSpec, mount::Type, secret_reference::Target,
     },
 };
-use rollout::NAMESPACE_LABEL;
 
-/// Gives an earlier spec the home and the sent files of the running service, if its own home no longer has the data.
-pub(crate) fn follow(view: &View, running: &Arc<Service>, earlier: &mut ServiceSpec) {
-    let Some(old_home) = generated_home(view, earlier).map(str::to_owned) else { return };
-    if !has_volume_elsewhere(view, running, earlier, &old_home) {
+/// Adapts the `earlier` spec of a rollback if `swarmctl up` had pinned it to a node that its volumes have left since. It
+/// then runs where the service runs now.
+pub(crate) fn keep_with_data(view: &View, running: &Arc<Service>, earlier: &mut ServiceSpec) {
+    let Some(old_node) = generated_pin(view, running, earlier).map(str::to_owned) else { return };
+    let is_also_pinned_by_user = earlier.pins().count() > 1;
+    if is_also_pinned_by_user || !has_volume_elsewhere(view, running, earlier, &old_node) {
         return;
     }
 
-    earlier.remove_last_pin(&old_home);
-    if let Some(present_home) = generated_home(view, &running.spec) {
-        earlier.add_pin(present_home);
+    earlier.remove_last_pin(&old_node);
+    if let Some(present_node) = generated_pin(view, running, &running.spec) {
+        earlier.add_pin(present_node);
     }
 
-    if let Some((present, container)) = running.spec.container().zip(earlier.container_mut()) {
-        replace_direct_mounts(present, container);
-    }
-}
-
-/// Returns the node to which `swarmctl up` has tied a service. It adds that constraint after those of the user, and only
-/// to the services in its record of places.
-fn generated_home<'s>(view: &View, spec: &'s ServiceSpec) -> Option<&'s str> {
-    let home = spec.pins().last()?;
-    let places: StackPlaces = view.state(spec.label(NAMESPACE_LABEL)?)?;
-
-    places.services.contains_key(spec.name()).then_some(home)
+    let Some(present_container) = running.spec.container() else { return };
+    let Some(earlier_container) = earlier.container_mut() else { return };
+    use_sent_files(present_container, earlier_container);
+    forbid_new_folders(earlier_container);
 }
 
 /// Whether the data of a volume that an earlier spec mounts is on another node than `home`.
@@ -58,15 +50,9 @@ fn has_volume_elsewhere(
 }
 
 /// Replaces each mount of a file on the old node by the secret that has brought the file to the new node.
-fn replace_direct_mounts(present: &ContainerSpec, earlier: &mut ContainerSpec) {
-    for mut mount in mem::take(&mut earlier.mounts) {
+fn use_sent_files(present: &ContainerSpec, earlier: &mut ContainerSpec) {
+    for mount in mem::take(&mut earlier.mounts) {
         let Some(secret) = sent_file_for(present, &mount) else {
-            // The new node must not create an empty folder in the place of the old node's.
-            if let Some(options) = &mut mount.bind_options
-                && !is_system_path(&mount.source)
-            {
-                options.createmountpoint = false;
-            }
             earlier.mounts.push(mount);
             continue;
         };
@@ -75,6 +61,15 @@ fn replace_direct_mounts(present: &ContainerSpec, earlier: &mut ContainerSpec) {
         if present.instructions().is_packed(&mount.target) {
             let unpack = Instruction::Unpack { target: &mount.target };
             earlier.add_instruction(unpack).expect("the running service has the same instruction");
+        }
+    }
+}
+
+/// Makes a task fail on a node that lacks a mounted folder. It would otherwise start with a new, empty one.
+fn forbid_new_folders(container: &mut ContainerSpec) {
+    for mount in container.mounts.iter_mut().filter(|mount| !is_system_path(&mount.source)) {
+        if let Some(options) = &mut mount.bind_options {
+            options.createmountpoint = false;
         }
     }
 }

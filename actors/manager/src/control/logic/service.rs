@@ -241,7 +241,7 @@ fn with_earlier_spec(
     service.spec = workloads::with_kept_replicas(&stored.spec, &service.spec);
     let restored = Arc::make_mut(&mut service.spec);
     enforce_stop_first(Some(&*stored.spec), restored, is_required_by_default(view));
-    moved_volumes::follow(view, get(view, stored.id.as_str())?, restored);
+    moved_volumes::keep_with_data(view, get(view, stored.id.as_str())?, restored);
 
     // What the previous spec refers to may have been removed since.
     check_references(view, &service.spec)?;

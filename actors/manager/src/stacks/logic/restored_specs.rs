@@ -3,7 +3,7 @@
 //! The stored revision stays as it is. Adapting it again halfway
 //! through the rollback, as a new leader does, gives the same specs.
 
-use actors_placement::{bindings::ties::home_of, succession::is_required_by_default};
+use actors_placement::{bindings::ties::generated_pin, succession::is_required_by_default};
 use actors_state::store::View;
 use protocol::{
     finding::Finding,
@@ -15,7 +15,7 @@ use protocol::{
 };
 use rollout::{
     NAMESPACE_LABEL,
-    mounts::relocation::{self, move_pin, pinned_node},
+    mounts::relocation::{self, move_pin},
     plan::data::follow_moves,
 };
 
@@ -41,7 +41,7 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
 
         if let Some(running) = running {
             keep_moved_pin(view, running, spec);
-            moved_volumes::follow(view, running, spec);
+            moved_volumes::keep_with_data(view, running, spec);
         }
     }
     restored_folders::request(view, content);
@@ -69,14 +69,14 @@ pub(super) fn keep_restrictions(
 
 /// Gives an earlier spec the pin of the running service, if `volume restore` has moved that pin off a lost node.
 fn keep_moved_pin(view: &View, running: &Service, earlier: &mut ServiceSpec) {
-    let Some(old_node) = pinned_node(earlier).map(str::to_owned) else { return };
-    let Some(present_node) = home_of(view, running) else { return };
+    let Some(old_node) = earlier.pins().last().map(str::to_owned) else { return };
+    let Some(present_node) = generated_pin(view, running, &running.spec) else { return };
 
     // A restore changes all specs that a service keeps. If one still has the old pin, an operator has changed the
     // pin, and a rollback undoes that.
     let history = running.history.iter().map(|entry| &entry.spec);
     let mut kept_specs = history.chain(&running.previous_spec).chain([&running.spec]);
-    let has_old_pin = kept_specs.any(|spec| pinned_node(spec) == Some(old_node.as_str()));
+    let has_old_pin = kept_specs.any(|spec| spec.pins().last() == Some(old_node.as_str()));
 
     let node = view.node(&old_node.as_str().into());
     let is_lost = node.is_none_or(|node| node.status.state() != State::Ready);

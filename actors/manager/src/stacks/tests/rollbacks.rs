@@ -57,6 +57,17 @@ impl StackRig {
         self.settle();
     }
 
+    /// Rolls a spec out as `swarmctl up` does. An empty `home` stands for any node.
+    fn roll_out_with_home(&mut self, spec: ServiceSpec, home: &str) {
+        let mut request = self.request(CONTAINER);
+        request.services[0].spec = Some(spec);
+        let services = [("a_web".to_owned(), home.to_owned())].into();
+        request.places = Some(StackPlaces { services, ..Default::default() });
+
+        self.submit(request, &admin()).unwrap();
+        self.settle();
+    }
+
     /// Rolls the stack back to its first revision, which has the image `old`.
     fn roll_back(&mut self) {
         let ticket = Some(self.ticket());
@@ -74,25 +85,13 @@ impl StackRig {
 fn rig_after_move(is_pin_generated: bool) -> StackRig {
     let mut rig = StackRig::new();
     let mut tied = writer("old", UpdateOrder::StopFirst);
-    tied.task
-        .as_mut()
-        .unwrap()
-        .placement
-        .get_or_insert_default()
-        .constraints
-        .push("node.id==n1".into());
-    rig.roll_out(tied);
-    rig.roll_out(writer("new", UpdateOrder::StopFirst));
+    tied.add_pin("n1");
+
+    rig.roll_out_with_home(tied, if is_pin_generated { "n1" } else { "" });
+    rig.roll_out_with_home(writer("new", UpdateOrder::StopFirst), "");
 
     let binding = VolumeBinding { node_id: "n2".into(), ..Default::default() };
     rig.write(|tx, _| tx.put_state(&bindings::key("data", "a_web.1"), &binding)).unwrap();
-    if is_pin_generated {
-        let places = StackPlaces {
-            services: [("a_web".into(), String::new())].into(),
-            ..Default::default()
-        };
-        rig.write(|tx, _| tx.put_state(STACK, &places)).unwrap();
-    }
     rig
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use actors_placement::bindings::{VolumeUser, ties::home_of, users_on};
+use actors_placement::bindings::{VolumeUser, ties::generated_pin, users_on};
 use actors_state::store::{Error, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -62,7 +62,7 @@ impl PinChange {
     }
 
     fn is_pinned(&self, view: &View, service: &Service) -> bool {
-        home_of(view, service) == Some(self.lost.as_str())
+        generated_pin(view, service, &service.spec) == Some(self.lost.as_str())
     }
 
     /// Pins a service to the target, and replaces its tasks.

@@ -184,7 +184,8 @@ impl Submission {
         if *places == StackPlaces::default() {
             tx.remove_state::<StackPlaces>(&self.name)?;
         } else {
-            tx.put_state(&self.name, places)?;
+            let stored: StackPlaces = tx.state(&self.name).unwrap_or_default();
+            tx.put_state(&self.name, &places.clone().succeeding(&stored))?;
         }
         Ok(())
     }
