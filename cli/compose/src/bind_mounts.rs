@@ -1,7 +1,8 @@
 //! Looks at the sources of a project's bind mounts, and has `rollout::mounts` plan what becomes of them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -11,7 +12,7 @@ use rollout::mounts::{
     bind_mounts,
 };
 
-use crate::{Diagnostic, FileRole, Stack};
+use crate::{Diagnostic, FileRole, SECRET_BYTES_MAX, Stack};
 
 impl Stack {
     /// Rewrites the bind mounts of a Compose project for a cluster. The specs of a plain stack stay as they are.
@@ -32,18 +33,27 @@ impl Stack {
             files.insert(mount.source.clone(), file_facts(Path::new(&mount.source)));
         }
         let declared = self.declared_sources(files.keys());
+        let large_files =
+            BTreeSet::from_iter(files.keys().filter(|path| is_large_file(path)).cloned());
         let relative_sources = &self.relative_sources;
         let unselected = self.unselected.iter().map(|service| &service.spec).collect();
         let project =
             ProjectFolder { stack: &self.name, path, relative_sources, unselected, files };
 
         let specs = self.services.iter_mut().map(|service| &mut service.spec).collect();
-        mounts::plan_with_missing_paths(&project, specs, cluster, &declared, missing_paths).map_err(
-            |refusal| {
-                let refused = self.service(&refusal.service).expect("the plan has got only these");
-                refused.place.diagnostic(refusal.reason)
-            },
-        )
+        let planned = mounts::plan_with_path_facts(
+            &project,
+            specs,
+            cluster,
+            &declared,
+            missing_paths,
+            &large_files,
+        );
+
+        planned.map_err(|refusal| {
+            let refused = self.service(&refusal.service).expect("the plan has got only these");
+            refused.place.diagnostic(refusal.reason)
+        })
     }
 
     /// Whether the files name the source of a bind mount by a path such as `../shared` or `~/data`.
@@ -69,6 +79,10 @@ impl Stack {
         }
         sorted
     }
+}
+
+fn is_large_file(path: &str) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() > SECRET_BYTES_MAX as u64)
 }
 
 fn file_facts(path: &Path) -> FileFacts {

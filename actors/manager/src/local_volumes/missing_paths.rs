@@ -14,7 +14,7 @@ use crate::control::Error;
 /// How many paths one request can name.
 const PATHS_MAX: usize = 256;
 
-/// How long a deployment waits for the nodes. One that is later counts as having the paths.
+/// How long a deployment waits for the nodes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The paths that one node has.
@@ -53,8 +53,12 @@ impl VolumeCalls {
         let outcomes = join_all(asked).await;
 
         let mut answers = Vec::new();
+        let mut silent_node_ids = Vec::new();
         for (node_id, outcome) in node_ids.into_iter().zip(outcomes) {
-            let Ok(listed) = outcome else { continue };
+            let Ok(listed) = outcome else {
+                silent_node_ids.push(node_id);
+                continue;
+            };
             let found = listed
                 .into_iter()
                 .filter_map(|copy: LocalVolume| copy.project_path.map(|path| *path));
@@ -62,7 +66,7 @@ impl VolumeCalls {
         }
 
         let nodes = paths.iter().map(|path| (path.clone(), nodes_without(path, &answers)));
-        Ok(MissingPaths { nodes: nodes.collect() })
+        Ok(MissingPaths { nodes: nodes.collect(), silent_node_ids })
     }
 }
 

@@ -4,26 +4,27 @@ use std::{collections::BTreeSet, path::Path};
 
 use compose::Stack;
 use protocol::{
+    finding::{Finding, FindingCode},
     local_volume::is_system_path,
     swarm::{FindMissingPathsRequest, MissingPaths, projects_client::ProjectsClient},
+    wire::{ServiceSpec, service_spec::Mode},
 };
 use rollout::mounts::bind_mounts;
-use swarm_client::Client;
+use swarm_client::{Client, Error};
+use tonic::Code;
 
-/// Asks the leader. Without an answer, as from an older leader or for a deployer, every node counts as having the paths.
-pub(super) async fn find(client: &Client, stack: &Stack) -> MissingPaths {
-    let is_of_project = |source: &str| {
-        let is_in_folder = stack
-            .project_folder
-            .as_ref()
-            .is_some_and(|folder| Path::new(source).starts_with(folder));
-        is_in_folder || stack.is_written_as_relative(source)
-    };
-
+/// Asks the leader. Without an answer, every node counts as having the paths. `has_folder` says that this machine is a
+/// node with the project's folder: as under Compose, services then run here, unless the files place them otherwise.
+pub(super) async fn find(
+    client: &Client,
+    stack: &Stack,
+    has_folder: bool,
+    findings: &mut Vec<Finding>,
+) -> MissingPaths {
     let mut paths = BTreeSet::new();
-    for mount in stack.services.iter().flat_map(|service| bind_mounts(&service.spec)) {
-        if mount.readonly && !is_system_path(&mount.source) && !is_of_project(&mount.source) {
-            paths.insert(mount.source.clone());
+    for spec in stack.services.iter().map(|service| &service.spec) {
+        if !has_folder || has_own_placement(spec) {
+            paths.extend(read_paths_of_node(stack, spec));
         }
     }
     if paths.is_empty() {
@@ -31,6 +32,32 @@ pub(super) async fn find(client: &Client, stack: &Stack) -> MissingPaths {
     }
 
     let request = FindMissingPathsRequest { paths: paths.into_iter().collect() };
-    let answer = ProjectsClient::new(client.channel.clone()).find_missing_paths(request).await;
-    answer.map(tonic::Response::into_inner).unwrap_or_default()
+    match ProjectsClient::new(client.channel.clone()).find_missing_paths(request).await {
+        Ok(answer) => return answer.into_inner(),
+        // An older leader cannot ask the nodes, and a deployer may not.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {}
+        Err(status) => {
+            let message =
+                format!("cannot check which nodes have the mounted paths: {}", Error::from(status));
+            findings.push(FindingCode::CheckIncomplete.general(message));
+        }
+    }
+    MissingPaths::default()
+}
+
+fn has_own_placement(spec: &ServiceSpec) -> bool {
+    let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
+    is_global || spec.group().is_some() || !spec.constraints().is_empty()
+}
+
+/// Returns the read-only sources of a service that are neither files of the project nor system paths.
+fn read_paths_of_node(stack: &Stack, spec: &ServiceSpec) -> Vec<String> {
+    let is_of_project = |source: &str| {
+        let folder = stack.project_folder.as_ref();
+        let is_in_folder = folder.is_some_and(|folder| Path::new(source).starts_with(folder));
+        is_in_folder || stack.is_written_as_relative(source)
+    };
+
+    let sources = bind_mounts(spec).filter(|mount| mount.readonly).map(|mount| &mount.source);
+    sources.filter(|source| !is_system_path(source) && !is_of_project(source)).cloned().collect()
 }

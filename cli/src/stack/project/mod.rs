@@ -186,9 +186,7 @@ async fn plan_mounts(
     let mounts_of =
         |service| Some((name(service).to_owned(), DeployedMounts::of(service, deployed.tasks)?));
     let new_folder_volumes = new_folder_volumes(client, stack).await?;
-    // On a manager, a service with bind mounts runs there, as under Compose.
-    let missing_paths =
-        if has_folder { Default::default() } else { missing_paths::find(client, stack).await };
+    let missing_paths = missing_paths::find(client, stack, has_folder, findings).await;
 
     let cluster = ClusterSnapshot {
         new_folder_volumes,

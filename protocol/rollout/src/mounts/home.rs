@@ -10,7 +10,7 @@ use protocol::{
     wire::{Mount, Node, ServiceSpec, node_spec::Availability, service_spec::Mode},
 };
 
-use super::{FileKind, MountPlanner, RESET_ADVICE, bind_mounts};
+use super::{FileKind, MountPlanner, RESET_ADVICE, bind_mounts, node_needs::NeedsVerdict};
 use crate::{group::group_of, object::node};
 
 /// Whether a node could run the containers of a service, as far as the node describes itself.
@@ -113,12 +113,15 @@ impl MountPlanner<'_> {
             || self.uses_loopback(spec)
             || self.runs_beside_traefik(spec);
 
-        if let Some(node) = self.node_with_needs(spec) {
-            // A pin would replace the tasks of a service that runs in the right place without one.
-            let runs_without_home = self.present_node(spec) == Some(&node.id)
-                && self.has_records(spec)
-                && !has_port_address(spec);
-            return Ok((needs_node || !runs_without_home).then(|| node.id.clone()));
+        let is_deployed_without_home =
+            self.has_records(spec) && !needs_node && !has_port_address(spec);
+        match self.judge_needs(spec) {
+            // A pin would replace its tasks for nothing.
+            NeedsVerdict::Stays(_) if is_deployed_without_home => return Ok(None),
+            NeedsVerdict::Stays(node) | NeedsVerdict::GoesTo(node) => {
+                return Ok(Some(node.id.clone()));
+            }
+            NeedsVerdict::NoChoice => {}
         }
 
         let node_of_volumes = self.node_of_volumes(spec);
@@ -183,25 +186,40 @@ impl MountPlanner<'_> {
     fn keeps_home(&self, spec: &ServiceSpec, node_id: &str) -> bool {
         let lacks_address =
             self.node(node_id).is_some_and(|node| self.lacks_port_address(spec, node));
+        let has_volumes_there = self.node_of_volumes(spec) == Some(node_id);
+        let must_follow_address = lacks_address && !has_volumes_there;
 
-        self.is_allowed_on(spec, node_id) && !lacks_address && !self.is_freed_member(spec, node_id)
+        self.is_allowed_on(spec, node_id)
+            && !must_follow_address
+            && !self.can_leave_other_members(spec, node_id)
     }
 
-    /// Whether only read-only files tie a member of a group to the node of another member. The files are then sent
-    /// instead, so that each member can move alone.
-    fn is_freed_member(&self, spec: &ServiceSpec, home: &str) -> bool {
-        let is_read_only_file = |mount: &Mount| {
-            let is_file = self.kind_of(mount) == Some(FileKind::Other);
-            is_file && !self.sources.is_of_node(mount) && !self.sources.is_writable(mount)
-        };
-        let has_only_files = bind_mounts(spec).all(is_read_only_file) && !has_port_address(spec);
+    /// Whether a member of a group shares its home with another member only because of read-only files. The files are
+    /// then sent instead, so that each member can move alone.
+    fn can_leave_other_members(&self, spec: &ServiceSpec, home: &str) -> bool {
+        if !self.members_sharing_home.contains(spec.name()) {
+            return false;
+        }
+
+        let has_mounts = bind_mounts(spec).next().is_some();
+        let has_only_files =
+            has_mounts && bind_mounts(spec).all(|mount| self.is_sendable_file(mount));
+        let has_other_reason = has_port_address(spec)
+            || self.follows_folder_volume(spec)
+            || self.uses_loopback(spec)
+            || self.runs_beside_traefik(spec);
         let has_other_node =
             self.cluster.nodes.iter().any(|node| node.id != home && can_run(node, spec));
 
-        self.crowded_members.contains(spec.name())
-            && bind_mounts(spec).next().is_some()
-            && has_only_files
-            && has_other_node
+        has_only_files && !has_other_reason && has_other_node
+    }
+
+    /// Whether the source of a mount is a read-only file of the project that fits into a secret.
+    fn is_sendable_file(&self, mount: &Mount) -> bool {
+        let is_small_file = self.kind_of(mount) == Some(FileKind::Other)
+            && !self.large_files.contains(&mount.source);
+
+        is_small_file && !self.sources.is_of_node(mount) && !self.sources.is_writable(mount)
     }
 
     /// Fails if a service could never run on its home. A node that is down may still return.

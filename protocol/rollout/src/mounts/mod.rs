@@ -148,17 +148,20 @@ pub fn plan_with_findings(
     cluster: &ClusterSnapshot<'_>,
     declared: &DeclaredSources,
 ) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
-    plan_with_missing_paths(project, specs, cluster, declared, &MissingPaths::default())
+    let missing_paths = MissingPaths::default();
+    plan_with_path_facts(project, specs, cluster, declared, &missing_paths, &BTreeSet::new())
 }
 
-/// As [`plan_with_findings`], and keeps services off the nodes that lack their paths. Only for our own programs.
+/// As [`plan_with_findings`], and keeps services off the nodes that lack their paths. `large_files` are the sources that may not fit
+/// into a secret. Only for our own programs.
 #[doc(hidden)]
-pub fn plan_with_missing_paths(
+pub fn plan_with_path_facts(
     project: &ProjectFolder<'_>,
     mut specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
     declared: &DeclaredSources,
     missing_paths: &MissingPaths,
+    large_files: &BTreeSet<String>,
 ) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
     let all = [&wanted[..], &project.unselected].concat();
@@ -167,7 +170,9 @@ pub fn plan_with_missing_paths(
         cluster,
         declared,
         missing_paths,
-        crowded_members: together::crowded_members(&all, &cluster.places),
+        large_files,
+        group_members: together::group_members(&all),
+        members_sharing_home: together::members_sharing_home(&all, &cluster.places),
         parts: BTreeSet::new(),
         sources: Sources::new(project, &all, &cluster.deployed),
         shares_loopback: home::shares_loopback(&all),
@@ -212,8 +217,11 @@ struct MountPlanner<'p> {
     cluster: &'p ClusterSnapshot<'p>,
     declared: &'p DeclaredSources,
     missing_paths: &'p MissingPaths,
+    large_files: &'p BTreeSet<String>,
+    /// The names of the members of each group.
+    group_members: BTreeMap<String, Vec<String>>,
     /// The members of groups whose recorded home is also that of another member.
-    crowded_members: BTreeSet<String>,
+    members_sharing_home: BTreeSet<String>,
     sources: Sources,
     /// The sources that are mounted as parts of an outer volume.
     parts: BTreeSet<String>,

@@ -30,6 +30,17 @@ impl fmt::Display for NodeNeed<'_> {
     }
 }
 
+/// What the needs of a service mean for the choice of its node.
+pub(super) enum NeedsVerdict<'n> {
+    /// They choose no node: all nodes or none have what it needs, its volumes keep it on a node without that, or its
+    /// replicas can spread. A warning names what is missing.
+    NoChoice,
+    /// It already runs on this node, which has what it needs.
+    Stays(&'n Node),
+    /// It must go to this node.
+    GoesTo(&'n Node),
+}
+
 impl MountPlanner<'_> {
     fn needs<'s>(&self, spec: &'s ServiceSpec) -> Vec<NodeNeed<'s>> {
         let mut needs = Vec::from_iter(port_addresses(spec).into_iter().map(NodeNeed::Address));
@@ -67,30 +78,56 @@ impl MountPlanner<'_> {
         self.cluster.nodes.iter().filter(|node| can_run(node, spec)).collect()
     }
 
-    /// Returns the node for a service that some of its nodes cannot satisfy. `None` if all or none of them can, or if its
-    /// volumes keep it on one that cannot.
-    pub(super) fn node_with_needs(&self, spec: &ServiceSpec) -> Option<&Node> {
+    /// Chooses a node for a service if only some of its nodes have what it needs.
+    pub(super) fn judge_needs(&self, spec: &ServiceSpec) -> NeedsVerdict<'_> {
         let needs = self.needs(spec);
         let candidates = self.candidates(spec);
 
         let mut suited = candidates.clone();
         suited.retain(|node| needs.iter().all(|need| !self.lacks(node, *need)));
-        if suited.len() == candidates.len() {
-            return None;
+        let can_spread = spec.replicas() > Some(1) && suited.len() > 1;
+        if suited.len() == candidates.len() || can_spread {
+            return NeedsVerdict::NoChoice;
         }
 
-        let suited_with_id = |id: &str| suited.iter().copied().find(|node| node.id == id);
+        let present_node = self.present_node(spec);
+        if let Some(node) = suited.iter().find(|node| present_node == Some(&node.id)) {
+            return NeedsVerdict::Stays(node);
+        }
+
         if let Some(node_id) = self.node_of_volumes(spec) {
-            return suited_with_id(node_id);
+            suited.retain(|node| node.id == node_id);
         }
+        self.best_new_node(spec, suited).map_or(NeedsVerdict::NoChoice, NeedsVerdict::GoesTo)
+    }
 
-        let present = self.present_node(spec).and_then(suited_with_id);
-        let local = self.cluster.local_node.and_then(suited_with_id);
-        present.or(local).or_else(|| suited.iter().copied().find(|node| is_active(node)))
+    /// Prefers a node that has confirmed its paths, then one without other members of the service's group, then the node
+    /// with the project's folder, and then the oldest.
+    fn best_new_node<'n>(&self, spec: &ServiceSpec, suited: Vec<&'n Node>) -> Option<&'n Node> {
+        let is_local = |node: &Node| self.cluster.local_node == Some(&node.id);
+        let usable = suited.into_iter().filter(|node| is_active(node) || is_local(node));
+
+        usable.min_by_key(|node| {
+            let is_silent = self.missing_paths.silent_node_ids.contains(&node.id);
+            (is_silent, self.other_members_on(spec, node), !is_local(node))
+        })
+    }
+
+    /// Returns how many other members of a service's group are pinned to a node, or run there.
+    fn other_members_on(&self, spec: &ServiceSpec, node: &Node) -> usize {
+        let Some(members) = spec.group().and_then(|group| self.group_members.get(group)) else {
+            return 0;
+        };
+        let is_on_node = |member: &String| {
+            let running_on = self.cluster.deployed.get(member).and_then(|one| one.node_id.as_ref());
+            self.plan.places.services.get(member) == Some(&node.id) || running_on == Some(&node.id)
+        };
+
+        members.iter().filter(|member| *member != spec.name() && is_on_node(member)).count()
     }
 
     /// Returns the node on which all tasks of a deployed service run.
-    pub(super) fn present_node(&self, spec: &ServiceSpec) -> Option<&str> {
+    fn present_node(&self, spec: &ServiceSpec) -> Option<&str> {
         self.cluster.deployed.get(spec.name())?.node_id.as_deref()
     }
 
@@ -111,9 +148,7 @@ impl MountPlanner<'_> {
 
             let statement = format!("may run on {}, without {need}", listed(names));
             let finding = FindingCode::MissingOnNode.of_service(spec.name(), statement);
-            findings.push(
-                finding.with_remedy("provide that there, or choose the node with a constraint"),
-            );
+            findings.push(finding.with_remedy("add a constraint that selects only suitable nodes"));
         }
         self.findings.append(&mut findings);
     }

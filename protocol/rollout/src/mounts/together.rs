@@ -27,7 +27,10 @@ pub(super) fn network_groups(specs: &[&ServiceSpec]) -> Vec<Vec<ServiceSpec>> {
 }
 
 /// Returns the names of the members of groups that have the same recorded home as another member of their group.
-pub(super) fn crowded_members(specs: &[&ServiceSpec], places: &StackPlaces) -> BTreeSet<String> {
+pub(super) fn members_sharing_home(
+    specs: &[&ServiceSpec],
+    places: &StackPlaces,
+) -> BTreeSet<String> {
     let mut by_group_and_home = BTreeMap::<_, Vec<String>>::new();
 
     for spec in specs {
@@ -37,6 +40,18 @@ pub(super) fn crowded_members(specs: &[&ServiceSpec], places: &StackPlaces) -> B
         }
     }
     by_group_and_home.into_values().filter(|members| members.len() > 1).flatten().collect()
+}
+
+/// Returns the names of the members of each group.
+pub(super) fn group_members(specs: &[&ServiceSpec]) -> BTreeMap<String, Vec<String>> {
+    let mut members = BTreeMap::<String, Vec<String>>::new();
+
+    for spec in specs {
+        if let Some(group) = spec.group() {
+            members.entry(group.to_owned()).or_default().push(spec.name().to_owned());
+        }
+    }
+    members
 }
 
 fn network_owner(spec: &ServiceSpec) -> Option<&str> {

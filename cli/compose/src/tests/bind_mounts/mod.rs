@@ -55,6 +55,7 @@ struct Cluster {
     selected: Vec<String>,
     engine_version: &'static str,
     missing_paths: MissingPaths,
+    further_nodes: Vec<&'static str>,
 }
 
 /// The result of a plan.
@@ -86,8 +87,10 @@ impl Cluster {
             is_compose: false,
             is_pinned: false,
         };
+        let node_ids = ["n1", "n2"].iter().chain(&self.further_nodes);
+        let nodes = Vec::from_iter(node_ids.map(|id| node(id, self.engine_version)));
         let cluster = ClusterSnapshot {
-            nodes: &["n1", "n2"].map(|id| node(id, self.engine_version)),
+            nodes: &nodes,
             local_node: from,
             places: self.places.clone(),
             resets_places: false,

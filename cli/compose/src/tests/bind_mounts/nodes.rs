@@ -8,7 +8,10 @@ use super::*;
 fn without_srv(node_ids: &[&str]) -> Cluster {
     let nodes = Nodes { ids: node_ids.iter().map(ToString::to_string).collect() };
     Cluster {
-        missing_paths: MissingPaths { nodes: [("/srv".into(), nodes)].into() },
+        missing_paths: MissingPaths {
+            nodes: [("/srv".into(), nodes)].into(),
+            ..Default::default()
+        },
         ..Cluster::default()
     }
 }
@@ -67,4 +70,54 @@ fn own_constraint_on_the_former_home_is_not_recorded_as_generated() {
     cluster.deploy("deploy: {placement: {constraints: [node.id==n1]}}", N1);
 
     assert_eq!(cluster.places.services.get("p_a"), None);
+}
+
+/// Returns a cluster in which `n1` and `n3` have `/srv`, and `n2` lacks it.
+fn with_srv_on_two_nodes() -> Cluster {
+    Cluster { further_nodes: vec!["n3"], ..without_srv(&["n2"]) }
+}
+
+#[test]
+fn replicas_that_read_a_path_of_several_nodes_are_not_pinned_to_one() {
+    let keys = "volumes: [/srv:/a:ro], scale: 2";
+    assert_eq!(with_srv_on_two_nodes().deploy(keys, LAPTOP), "BIND warning");
+}
+
+#[test]
+fn members_that_read_a_path_get_different_nodes_with_it() {
+    let member = "volumes: [/srv:/a:ro], x-swarm: {group: etcd}";
+    let mut cluster = with_srv_on_two_nodes();
+
+    cluster.deploy(&format!("{member}}}, b: {{image: a, {member}"), LAPTOP);
+
+    assert_eq!(Vec::from_iter(cluster.places.services.values()), ["n1", "n3"]);
+}
+
+#[test]
+fn node_that_has_confirmed_a_path_is_preferred_to_a_silent_one() {
+    let mut cluster = with_srv_on_two_nodes();
+    cluster.missing_paths.silent_node_ids.push("n1".into());
+
+    assert_eq!(cluster.deploy("volumes: [/srv:/a:ro]", LAPTOP), "node.id==n3 BIND");
+}
+
+#[test]
+fn service_stays_with_its_volume_although_another_node_has_its_address() {
+    let mut cluster = Cluster::with_earlier_mount(Type::Volume);
+    cluster.places.services.insert("p_a".into(), "n2".into());
+
+    assert_eq!(cluster.deploy("ports: ['192.0.2.1:80:80']", LAPTOP), "node.id==n2 warning");
+}
+
+#[test]
+fn members_stay_together_if_their_file_does_not_fit_into_a_secret() {
+    let member = "volumes: [./large:/a:ro], x-swarm: {group: nats}";
+    let folder = checkout(&format!("{member}}}, b: {{image: a, {member}"));
+    fs::write(folder.path().join("large"), vec![0; 1 << 20]).unwrap();
+    let mut cluster = Cluster::default();
+    cluster.places.services = ["p_a", "p_b"].map(|name| (name.to_owned(), "n1".to_owned())).into();
+
+    let plan = cluster.plan(folder.path(), N1).unwrap().plan;
+
+    assert!(plan.sent_files.is_empty());
 }
