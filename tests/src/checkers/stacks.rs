@@ -7,8 +7,8 @@ use actors::{stacks::logic::content, store::View};
 use protocol::{
     objects::{Service, TaskState},
     swarm::{
-        DependencyCondition, Stack, StackRevision, StackService, rollout_options::Wait,
-        stack_revision::State,
+        DependencyCondition, ProjectData, Stack, StackRevision, StackService,
+        rollout_options::Wait, stack_revision::State,
     },
     wire::ServiceSpec,
 };
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Checks each service that a rollout has created or given a new task spec in a transaction.
-pub(super) fn check(Transition { before, changes, .. }: &Transition, counts: &Counts) {
+pub(super) fn check(Transition { before, after, changes, .. }: &Transition, counts: &Counts) {
     // A rollout writes services and their stack in one transaction, and a stack is stored as a
     // resource. So a transaction that changes no resource is not from a rollout.
     if changes.resources.is_empty() {
@@ -38,6 +38,9 @@ pub(super) fn check(Transition { before, changes, .. }: &Transition, counts: &Co
         }
         let Some(stack_name) = service.spec.label(NAMESPACE_LABEL) else { continue };
         let Some(stack) = before.state::<Stack>(stack_name) else { continue };
+        if is_restart(before, after, stack_name, service) {
+            continue;
+        }
 
         check_write_is_allowed(before, &stack, service);
         let declared = declared_service(before, &stack, service.name());
@@ -45,6 +48,16 @@ pub(super) fn check(Transition { before, changes, .. }: &Transition, counts: &Co
         check_jobs_have_completed(before, newest(&stack), service.name(), &declared);
         count_check(&stack, counts);
     }
+}
+
+/// Whether the command `restart` has written a service. It also changes a resource: the record of the project.
+fn is_restart(before: &View, after: &View, project: &str, service: &Service) -> bool {
+    let last_restart = |view: &View| {
+        let record: ProjectData = view.state(project)?;
+        record.restarts.get(service.id.as_str()).map(|counters| counters.last)
+    };
+
+    last_restart(after).is_some() && last_restart(after) != last_restart(before)
 }
 
 /// Returns the newest revision, the only revision that a rollout may write. A stored stack has at

@@ -56,7 +56,7 @@ const OTHER_ENCODINGS: [&str; 10] = [
 fn is_shipped(source: &Source) -> bool {
     let path = &source.path;
     let is_test =
-        path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs");
+        path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("tests.rs");
 
     path.ends_with(".rs") && !is_test
 }

@@ -18,12 +18,12 @@ const PATHS_MAX: usize = 256;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The paths that one node has.
-struct NodeAnswer {
+struct PathsOfNode {
     node_id: String,
     found: Vec<ProjectPath>,
 }
 
-impl NodeAnswer {
+impl PathsOfNode {
     fn find(&self, path: &str) -> Option<&ProjectPath> {
         self.found.iter().find(|found| found.path == path)
     }
@@ -62,7 +62,7 @@ impl VolumeCalls {
             let found = listed
                 .into_iter()
                 .filter_map(|copy: LocalVolume| copy.project_path.map(|path| *path));
-            answers.push(NodeAnswer { node_id, found: found.collect() });
+            answers.push(PathsOfNode { node_id, found: found.collect() });
         }
 
         let nodes = paths.iter().map(|path| (path.clone(), nodes_without(path, &answers)));
@@ -71,11 +71,11 @@ impl VolumeCalls {
 }
 
 /// Returns the nodes that lack a path. An earlier task may have left an empty folder on a node that never had the files.
-fn nodes_without(path: &str, answers: &[NodeAnswer]) -> Nodes {
-    let has_content = |answer: &NodeAnswer| answer.find(path).is_some_and(|found| !found.is_empty);
+fn nodes_without(path: &str, answers: &[PathsOfNode]) -> Nodes {
+    let has_content = |answer: &PathsOfNode| answer.find(path).is_some_and(|found| !found.is_empty);
     let has_content_anywhere = answers.iter().any(has_content);
 
-    let lacks_path = |answer: &&NodeAnswer| {
+    let lacks_path = |answer: &&PathsOfNode| {
         if has_content_anywhere { !has_content(answer) } else { answer.find(path).is_none() }
     };
     Nodes { ids: answers.iter().filter(lacks_path).map(|answer| answer.node_id.clone()).collect() }
@@ -87,13 +87,13 @@ mod tests {
 
     const PATH: &str = "/etc/letsencrypt";
 
-    fn with_folder(node_id: &str, is_empty: bool) -> NodeAnswer {
+    fn with_folder(node_id: &str, is_empty: bool) -> PathsOfNode {
         let folder = ProjectPath { path: PATH.into(), is_empty, ..Default::default() };
-        NodeAnswer { node_id: node_id.into(), found: vec![folder] }
+        PathsOfNode { node_id: node_id.into(), found: vec![folder] }
     }
 
-    fn without_folder(node_id: &str) -> NodeAnswer {
-        NodeAnswer { node_id: node_id.into(), found: Vec::new() }
+    fn without_folder(node_id: &str) -> PathsOfNode {
+        PathsOfNode { node_id: node_id.into(), found: Vec::new() }
     }
 
     #[test]

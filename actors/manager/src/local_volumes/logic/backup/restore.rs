@@ -30,7 +30,7 @@ use crate::{
         generations::present_fault,
         group::{RebindCause, VolumeGroup},
         refused,
-        relocation::PinChange,
+        relocation::{PinChange, TargetKind},
         requests::check_name,
         transfer::{begin_hold, end_unbroken_hold},
     },
@@ -188,7 +188,11 @@ impl GroupRestore {
     /// Returns how pins change if the group goes to `target`. A pin to a node that still works stays.
     pub(crate) fn pin_change(&self, view: &View, target: &str) -> Option<PinChange> {
         let is_lost = !is_ready(view, self.home());
-        is_lost.then(|| PinChange { lost: self.home().to_owned(), target: target.to_owned() })
+        is_lost.then(|| PinChange {
+            lost: self.home().to_owned(),
+            target: target.to_owned(),
+            kind: TargetKind::OtherMachine,
+        })
     }
 
     /// Fails if the users could not run on a node, even with changed pins, or would take the copy of other users.

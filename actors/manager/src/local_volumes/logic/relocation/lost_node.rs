@@ -1,6 +1,5 @@
 //! Lets services follow restored volumes although a *pin*, the constraint `node.id==ID`, ties them to a lost node.
-//! `swarmctl up` adds pins for bind mounts and port addresses, and remembers them in `StackPlaces`. A user's own pin
-//! never changes.
+//! `swarmctl up` adds pins for bind mounts and port addresses, and remembers them in `StackPlaces`.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +11,7 @@ use protocol::{
     local_volume::is_system_path,
     objects::Service,
     swarm::{ProjectData, ProjectPath, Relocation, StackPlaces},
+    wire::ServiceSpec,
 };
 use rand::RngCore;
 use rollout::{
@@ -29,6 +29,16 @@ use super::services::rewrite;
 pub(crate) struct PinChange {
     pub(crate) lost: String,
     pub(crate) target: String,
+    pub(crate) kind: TargetKind,
+}
+
+/// How the target relates to the lost node.
+#[derive(Clone, Copy)]
+pub(crate) enum TargetKind {
+    /// It gets the data from a backup. Only generated pins change, because a user's own pin means the lost machine.
+    OtherMachine,
+    /// It has joined with the disk of the removed node. It is the machine that every pin means, under a new ID.
+    SameMachine,
 }
 
 impl PinChange {
@@ -62,7 +72,22 @@ impl PinChange {
     }
 
     fn is_pinned(&self, view: &View, service: &Service) -> bool {
-        generated_pin(view, service, &service.spec) == Some(self.lost.as_str())
+        let pin = match self.kind {
+            TargetKind::OtherMachine => generated_pin(view, service, &service.spec),
+            TargetKind::SameMachine => service.spec.pins().last(),
+        };
+        pin == Some(self.lost.as_str())
+    }
+
+    fn change_pins(&self, spec: &mut ServiceSpec) {
+        let changed_pins = match self.kind {
+            TargetKind::OtherMachine => 1,
+            TargetKind::SameMachine => spec.pins().count().max(1),
+        };
+
+        for _ in 0..changed_pins {
+            move_pin(spec, &self.lost, &self.target);
+        }
     }
 
     /// Pins a service to the target, and replaces its tasks.
@@ -75,7 +100,7 @@ impl PinChange {
     ) -> Result<(), Error> {
         let Some(service) = tx.service(id).cloned() else { return Ok(()) };
 
-        rewrite(tx, &service, |spec| move_pin(spec, &self.lost, &self.target), now, random)?;
+        rewrite(tx, &service, |spec| self.change_pins(spec), now, random)?;
         self.change_places(tx, &service)?;
         self.record_for_rollbacks(tx, &service)
     }

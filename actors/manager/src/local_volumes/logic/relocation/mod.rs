@@ -5,6 +5,6 @@ mod moved_group;
 mod services;
 
 pub(crate) use self::{
-    lost_node::PinChange,
+    lost_node::{PinChange, TargetKind},
     moved_group::{GroupMove, check_movable, movable_paths},
 };

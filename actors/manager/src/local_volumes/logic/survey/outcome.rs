@@ -18,7 +18,9 @@ use rand::RngCore;
 
 use super::{KnownCopies, RestoreProgress, VolumeSurvey, due_mark};
 use crate::local_volumes::logic::{
-    generations::resend_waiting_tasks, relocation::PinChange, user_mounting,
+    generations::resend_waiting_tasks,
+    relocation::{PinChange, TargetKind},
+    user_mounting,
 };
 
 /// How many records one outcome writes. The next survey writes the others.
@@ -210,7 +212,11 @@ fn follow_with_pins(
         return Ok(());
     }
 
-    let change = PinChange { lost: node.to_owned(), target: successor.to_owned() };
+    let change = PinChange {
+        lost: node.to_owned(),
+        target: successor.to_owned(),
+        kind: TargetKind::SameMachine,
+    };
     let volumes = [volume.to_owned()];
     let mut services = change.users(tx, &volumes);
     services.extend(change.companions(tx, &volumes, &[]));
