@@ -23,6 +23,7 @@ const FILES: &[&str] = &[
     "raftpb/raft.proto",
     "swarm/v1/advisor.proto",
     "swarm/v1/backup.proto",
+    "swarm/v1/compose_service.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
@@ -40,6 +41,7 @@ const FILES: &[&str] = &[
     "swarm/v1/permissions.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/plans.proto",
+    "swarm/v1/preparation.proto",
     "swarm/v1/project_data.proto",
     "swarm/v1/project_facts.proto",
     "swarm/v1/projects.proto",
@@ -82,6 +84,7 @@ const OWN: &[&str] = &[
     "swarm/v1/permissions.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/plans.proto",
+    "swarm/v1/preparation.proto",
     "swarm/v1/project_data.proto",
     "swarm/v1/project_facts.proto",
     "swarm/v1/projects.proto",
@@ -184,6 +187,8 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.ContainerStatus.restarts")
         .boxed(".docker.swarmkit.v1.Service.stable")
         .boxed(".docker.swarmkit.v1.Service.workload")
+        .boxed(".docker.swarmkit.v1.ServiceSpec.compose")
+        .boxed(".docker.swarmkit.v1.Task.compose_service")
         .boxed(".docker.swarmkit.v1.Task.restart_permit")
         .boxed(".swarm.v1.StartRunRequest.options")
         .boxed(".swarm.v1.CompareFolderRequest.rules")

@@ -7,7 +7,7 @@ use prost_types::Timestamp;
 pub use crate::released::obstacles::split_error;
 use crate::{
     objects::{Task, TaskState, unix_nanos},
-    swarm::{ContainerExit, ContainerRestarts, container_restarts::Phase},
+    swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},
     wire,
 };
 
@@ -21,6 +21,12 @@ impl ContainerRestarts {
     /// Whether the container has ended, and is not ready again.
     pub fn is_in_progress(&self) -> bool {
         self.phase() != Phase::Ready
+    }
+
+    /// Whether an operator has stopped the container through its engine, and no one has started it since.
+    pub fn is_stopped_outside(&self) -> bool {
+        let last_cause = self.last_exit.as_ref().map(ContainerExit::cause);
+        self.phase() == Phase::Waiting && last_cause == Some(Cause::OutsideStop)
     }
 
     /// Returns the time from the first to the last exit of the present series of crashes.
@@ -59,6 +65,12 @@ impl wire::TaskStatus {
 }
 
 impl wire::Task {
+    /// Whether the task goes on, but an operator has stopped its container through the engine.
+    pub fn is_stopped_outside(&self) -> bool {
+        let is_restarting = self.status.as_ref().is_some_and(wire::TaskStatus::is_restarting);
+        is_restarting && self.restarts().is_some_and(ContainerRestarts::is_stopped_outside)
+    }
+
     /// Returns the record of a task whose node may restart it.
     pub fn restarts(&self) -> Option<&ContainerRestarts> {
         self.status.as_ref()?.restarts()

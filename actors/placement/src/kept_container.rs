@@ -10,7 +10,7 @@ use protocol::{
 };
 use rollout::NAMESPACE_LABEL;
 
-use crate::bindings::{VolumeUser, record, ties::tie_of};
+use crate::bindings::{VolumeUser, pinned::pinned_service, record};
 
 /// Whether a task of a project has, or has had, a container that a successor could take over.
 pub fn has_container(task: &Task) -> bool {
@@ -38,6 +38,21 @@ pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
         && !has_failed_without_request(earlier, task)
         && !has_new_data(view, earlier, task);
     is_kept.then_some(earlier)
+}
+
+/// Whether the container of an ended task is the one that the next start of its slot would use, if nothing changes.
+pub fn awaits_takeover(view: &View, ended: &Task) -> bool {
+    let is_in_place = |other: &Task| ended.has_slot() || other.node_id == ended.node_id;
+    let mut in_slot = view.tasks_in_slot(&ended.service_id, ended.slot);
+    let is_replaced = in_slot.any(|other| {
+        other.created_index > ended.created_index && is_in_place(other) && has_container(other)
+    });
+
+    has_container(ended)
+        && ended.desired_state < TaskState::REMOVE
+        && !is_replaced
+        && !keeps_crashing(ended)
+        && !has_new_data(view, ended, ended)
 }
 
 /// Returns the newest earlier task with a container in the slot of a task or, for a global service, on its node.
@@ -126,8 +141,10 @@ fn has_new_data(view: &View, earlier: &Task, task: &Task) -> bool {
     if let Some(user) = VolumeUser::of(view, task) {
         names.extend(user.volumes.into_iter().map(|volume| volume.name));
     }
-    if let Some(tie) = view.service(&task.service_id).and_then(|service| tie_of(view, service)) {
-        names.extend(tie.paths.iter().map(|path| path.name()));
+    if let Some(pinned) =
+        view.service(&task.service_id).and_then(|service| pinned_service(view, service))
+    {
+        names.extend(pinned.paths.iter().map(|path| path.name()));
     }
 
     names.iter().any(|name| record(view, name).filled_at_index > earlier.created_index)

@@ -34,11 +34,12 @@ pub fn is_project_server(view: &View, task: &Task) -> bool {
         && view.service(&task.service_id).is_some_and(|service| needs_image(service))
 }
 
-/// Whether a change of a service may alter the permits of the tasks that it does not replace.
-pub fn changes_permits(change: &ObjectChange<Service>) -> bool {
+/// Whether a change of a service may alter the assignments of the tasks that it does not replace.
+pub fn changes_assignments(change: &ObjectChange<Service>) -> bool {
     change.may_have_changed(|service| service.task_spec().map(TaskSpec::is_singleton))
         || change.may_have_changed(is_group_member)
         || change.may_have_changed(has_one_replica)
+        || change.may_have_changed(|service| service.spec.compose.clone())
 }
 
 pub(crate) fn is_group_member(service: &Service) -> bool {

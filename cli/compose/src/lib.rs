@@ -6,7 +6,6 @@
 //!
 //! The interface of this crate is internal, and may change in any release.
 
-mod bind_mounts;
 mod context;
 mod convert;
 mod diagnostic;
@@ -16,6 +15,7 @@ mod load;
 pub mod notation;
 mod outline;
 pub mod plan;
+mod preparation;
 mod selection;
 #[cfg(test)]
 mod tests;

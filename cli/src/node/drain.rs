@@ -30,6 +30,7 @@ use swarm_client::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
+use super::successors;
 use super::{change::Change, update};
 use crate::{
     output::{Format, json},
@@ -173,40 +174,6 @@ async fn serving_tasks_of_projects(client: &mut Client, node_id: &str) -> Result
         .collect())
 }
 
-/// Adds the services of drained tasks to the waits. Those with a replica that no node can take would never serve again,
-/// and are left out.
-async fn add_successors(
-    client: &mut Client,
-    drained: &[Task],
-    waits: &mut ServiceWaits,
-) -> Result<(), Error> {
-    let names_by_id =
-        BTreeMap::from_iter(drained.iter().map(|task| (&task.service_id, service_name(task))));
-
-    for (service_id, name) in names_by_id {
-        let filters = list_tasks_request::Filters {
-            service_ids: vec![service_id.clone()],
-            ..Default::default()
-        };
-        let tasks = client.tasks(filters).await?;
-
-        let has_placed_successor = |old: &Task| {
-            let mut in_slot = tasks.iter().filter(|task| task.slot == old.slot);
-            in_slot.any(|task| is_wanted(task) && !task.node_id.is_empty())
-        };
-        if drained.iter().filter(|old| old.service_id == *service_id).all(has_placed_successor) {
-            waits.add(name, service_id, None, Stage::Running);
-        } else {
-            let finding =
-                FindingCode::NodeChange.of_service(name, "has a replica that no other node runs");
-            text::findings::print(&[
-                finding.with_remedy(format!("see `swarmctl service explain {name}`"))
-            ]);
-        }
-    }
-    Ok(())
-}
-
 async fn await_moved(
     client: &mut Client,
     mut waits: ServiceWaits,
@@ -253,7 +220,7 @@ async fn drain(
     if let Some(limit) = limit {
         let start = Instant::now();
         wait(client, &node, limit).await?;
-        add_successors(client, &serving, &mut moved_services).await?;
+        successors::add_waits(client, &serving, &mut moved_services).await?;
         await_moved(client, moved_services, limit.saturating_sub(start.elapsed())).await?;
         text::report_line(format!("Node {name} is drained"));
     }

@@ -5,6 +5,7 @@ mod drain;
 mod page;
 pub(crate) mod quorum;
 mod remove;
+mod successors;
 #[cfg(test)]
 mod tests;
 

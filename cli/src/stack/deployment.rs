@@ -1,40 +1,37 @@
 //! One deployment: plans it, writes its networks, secrets and configs, and passes its services to the leader.
 //!
 //! The leader stores the services as a revision of the stack, and rolls them out. It identifies the deployment by a
-//! ticket that it has issued before. Without a ticket, the leader stores no revisions, and this process writes the
-//! services itself. Secrets and configs are together called payloads.
+//! ticket that it has issued before. If it answers `Unimplemented`, the deployment begins again with the submitter for
+//! older leaders. Secrets and configs are together called payloads.
 
 use std::{mem, time::Duration};
 
 use compose::{
     Place, Stack,
-    plan::{Orphans, PayloadVersion, PayloadWrite, PlannedService, StackPlan},
+    plan::{Orphans, PayloadVersion, PayloadWrite, StackPlan},
 };
 use protocol::{
     container_option::HookPhase,
     finding::FindingCode,
-    swarm::{
-        CompareFolderRequest, DeployStackRequest, DeploymentPlan, RolloutOptions,
-        rollout_options::Wait,
-    },
+    swarm::{CompareFolderRequest, DeployStackRequest, RolloutOptions, rollout_options::Wait},
     wire::{CreateNetworkRequest, ServiceSpec},
 };
-use rollout::{SERVICE_KEY, planner::Planner};
+use rollout::planner::Planner;
 use swarm_client::{Client, Error, object::service::name, payload::versions};
-use tonic::{Code, Status};
+use tonic::Code;
 
 use super::{
     changes::{self, ChangeAction, ObjectChange},
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
-    older_leader,
-    older_leader::OwnRenewals,
+    older_leader::{OlderLeader, OwnRenewals},
     options::DeployOptions,
     plan,
     project::announce_folder,
     prune,
     report::Report,
     rights,
+    submitter::{PlanningLeader, Submitter},
 };
 use crate::annotations;
 
@@ -45,11 +42,9 @@ const REPLANS_MAX: u32 = 5;
 pub(super) struct Deployment<'d> {
     stack: &'d Stack,
     flags: &'d DeployOptions,
-    /// The first message for the leader. Without a ticket, this process rolls the stack out.
+    /// The first message for the leader.
     request: DeployStackRequest,
     view: RolloutView,
-    /// Whether the leader makes the plan. Otherwise this process does, and sends only specs.
-    leader_plans: bool,
     renewals: OwnRenewals,
     /// What the nodes with sent folders are told once the plan has passed its checks.
     announcements: &'d [CompareFolderRequest],
@@ -85,7 +80,6 @@ impl<'d> Deployment<'d> {
         Self {
             stack,
             flags,
-            leader_plans: request.ticket.is_some(),
             renewals: OwnRenewals::default(),
             announcements,
             request,
@@ -105,14 +99,11 @@ impl<'d> Deployment<'d> {
         }
 
         if self.flags.manner.dry_run {
-            return self.checked_plan(client).await.map(drop);
+            return self.plan_without_submitting(client).await.map(drop);
         }
 
         let outcome = self.roll_out(client).await;
         self.report.findings.append(&mut self.view.findings);
-        if outcome.is_err() && !self.leader_plans {
-            older_leader::permit_overwrites(client, &self.request, false).await;
-        }
         outcome?;
 
         if self.flags.prune_secrets {
@@ -141,7 +132,29 @@ impl<'d> Deployment<'d> {
 
     /// Submits the stack, and follows its rollout.
     async fn roll_out(&mut self, client: &mut Client) -> Result<(), Error> {
-        let Submission { plan, revision } = self.submit_with_retries(client).await?;
+        match self.submit_with_retries(client, &mut PlanningLeader).await {
+            Err(error) if error.has_code(Code::Unimplemented) => {
+                Box::pin(self.roll_out_under_older_leader(client)).await
+            }
+            submitted => self.follow(client, submitted?).await,
+        }
+    }
+
+    async fn roll_out_under_older_leader(&mut self, client: &mut Client) -> Result<(), Error> {
+        let mut leader = OlderLeader::new(&self.request, self.flags);
+        let outcome = match self.submit_with_retries(client, &mut leader).await {
+            Ok(submission) => self.follow(client, submission).await,
+            Err(error) => Err(error),
+        };
+
+        if outcome.is_err() {
+            OlderLeader::withdraw_overwrites(client, &self.request).await;
+        }
+        outcome
+    }
+
+    async fn follow(&mut self, client: &mut Client, submission: Submission) -> Result<(), Error> {
+        let Submission { plan, revision } = submission;
         let local_plan = LocalPlan {
             planner: Planner::new(plan.messages()),
             pruned: plan.pruned.iter().map(name).collect(),
@@ -151,15 +164,17 @@ impl<'d> Deployment<'d> {
     }
 
     /// Submits the stack. It plans again if the leader is lost, or if another client creates an object first.
-    async fn submit_with_retries(&mut self, client: &mut Client) -> Result<Submission, Error> {
+    async fn submit_with_retries(
+        &mut self,
+        client: &mut Client,
+        leader: &mut impl Submitter,
+    ) -> Result<Submission, Error> {
         let mut replans = 0;
         loop {
-            match client.until_answered(async |client| self.submit(client).await).await {
+            match client.until_answered(async |client| self.submit(client, leader).await).await {
                 Err(error) if is_name_taken(&error) && replans < REPLANS_MAX => replans += 1,
-                // An older manager has become the leader since the plan.
-                Err(error) if self.leader_plans && error.has_code(Code::Unimplemented) => {
-                    self.leader_plans = false
-                }
+                // The caller needs this code to fall back.
+                Err(error) if error.has_code(Code::Unimplemented) => return Err(error),
                 // `submit` prints "Removing service" before any service is removed, so the error corrects that.
                 Err(error) if self.has_pruned_services() => {
                     return Err(Error::Failed(format!("{error}; pruned services may still run")));
@@ -175,8 +190,12 @@ impl<'d> Deployment<'d> {
     }
 
     /// Plans the deployment, writes the objects that services refer to, and passes the services to the leader.
-    async fn submit(&mut self, client: &mut Client) -> Result<Submission, Error> {
-        let mut plan = self.checked_plan(client).await?;
+    async fn submit(
+        &mut self,
+        client: &mut Client,
+        leader: &mut impl Submitter,
+    ) -> Result<Submission, Error> {
+        let mut plan = self.checked_plan(client, leader).await?;
 
         for service in &plan.pruned {
             self.view.announce_removal(name(service))?;
@@ -184,16 +203,14 @@ impl<'d> Deployment<'d> {
         self.write_inputs(client, &mut plan).await?;
         self.renewals.run(client, &self.stack.name, &mut self.report.findings).await?;
 
-        if !self.leader_plans {
-            older_leader::permit_overwrites(client, &self.request, true).await;
-        }
-        let revision = self.store_revision(client, &plan).await?;
+        let revision =
+            leader.submit(client, &self.request, &plan, &mut self.report.findings).await?;
         Ok(Submission { plan, revision })
     }
 
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
     pub(super) async fn stage(mut self, client: &mut Client) -> Result<Vec<ServiceSpec>, Error> {
-        let mut plan = self.checked_plan(client).await?;
+        let mut plan = self.plan_without_submitting(client).await?;
         self.write_inputs(client, &mut plan).await?;
 
         Ok(plan.messages().into_iter().filter_map(|service| service.spec).collect())
@@ -212,51 +229,35 @@ impl<'d> Deployment<'d> {
         Ok(())
     }
 
-    /// Plans the deployment and has a manager check the plan, so that nothing is written for an invalid stack. With
-    /// a ticket, the leader checks the whole stack in one call; without a ticket, each service is checked
-    /// separately.
-    async fn checked_plan(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
+    async fn plan_without_submitting(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
+        match self.checked_plan(client, &mut PlanningLeader).await {
+            Err(error) if error.has_code(Code::Unimplemented) => {
+                let mut leader = OlderLeader::new(&self.request, self.flags);
+                Box::pin(self.checked_plan(client, &mut leader)).await
+            }
+            planned => planned,
+        }
+    }
+
+    /// Plans the deployment and has the leader check the plan, so that nothing is written for an invalid stack.
+    async fn checked_plan(
+        &mut self,
+        client: &mut Client,
+        leader: &mut impl Submitter,
+    ) -> Result<StackPlan, Error> {
         let orphans = if self.request.prune { Orphans::Pruned } else { Orphans::Kept };
         let resolution = self.image_resolution();
         let planning =
             plan::plan(client, self.stack.clone(), orphans, resolution, &mut self.report.findings);
         let mut plan = planning.await?;
-        let outline = self.plan_services(client, &mut plan).await?;
 
-        // The check above may have dropped the ticket.
-        if self.request.ticket.is_none() {
-            self.refuse_revision_flags("this manager or its leader stores none")?;
-            plan::check_each(client, &plan).await?;
-        }
+        let outline = leader.check(client, &self.request, &mut plan).await?;
         rights::check_plan(client, &plan).await?;
 
         // Only the first plan is recorded: a plan after a retry lacks the objects that are already written.
         self.report.changes.get_or_insert_with(|| changes::changes(&plan, &outline.steps));
         self.report.findings.extend(outline.findings);
         Ok(plan)
-    }
-
-    /// Asks the leader for the steps of the rollout. An older leader only checks the specs that this process plans.
-    async fn plan_services(
-        &mut self,
-        client: &mut Client,
-        plan: &mut StackPlan,
-    ) -> Result<DeploymentPlan, Error> {
-        if self.leader_plans {
-            match client.plans().plan_deployment(tokio_stream::iter(self.messages(plan))).await {
-                Ok(answer) => return Ok(answer.into_inner()),
-                Err(status) if status.code() == Code::Unimplemented => self.leader_plans = false,
-                Err(status) => return Err(refusal(plan, status)),
-            }
-        }
-
-        let outline = older_leader::plan(client, &self.request, plan).await?;
-        if self.request.ticket.is_some()
-            && let Err(status) = client.stacks.check(tokio_stream::iter(self.messages(plan))).await
-        {
-            self.fall_back_or_fail(plan, status)?;
-        }
-        Ok(outline)
     }
 
     /// Returns when the tags of images are resolved to digests. Without `--resolve-image`, a plain stack resolves them
@@ -266,74 +267,6 @@ impl<'d> Deployment<'d> {
             return self.flags.image_resolution();
         }
         self.flags.resolve_image.unwrap_or(ImageResolution::Always)
-    }
-
-    /// Has the leader store the services of a plan as a revision and roll them out. Returns `None` if the leader
-    /// stores no revisions, as under Docker or an older swarmd; this process must then write the services itself.
-    async fn store_revision(
-        &mut self,
-        client: &mut Client,
-        plan: &StackPlan,
-    ) -> Result<Option<SubmittedRevision>, Error> {
-        let Some(ticket) = &self.request.ticket else { return Ok(None) };
-
-        let id = ticket.id.clone();
-        let messages = tokio_stream::iter(self.messages(plan));
-
-        let answer = if self.leader_plans {
-            client.plans().deploy(messages).await.map_err(|status| refusal(plan, status))?
-        } else {
-            match client.stacks.deploy(messages).await {
-                Ok(answer) => answer,
-                Err(status) => return self.fall_back_or_fail(plan, status).map(|()| None),
-            }
-        };
-
-        // The leader has planned again, and tasks may have ended since its first plan.
-        let answer = answer.into_inner();
-        self.report.findings.extend(answer.plan.unwrap_or_default().findings);
-        Ok(Some(SubmittedRevision { id, stack: answer.stack.unwrap_or_default() }))
-    }
-
-    /// Returns the request for the leader. Each service has a message of its own, so that a large stack does
-    /// not exceed the size limit of one message.
-    fn messages(&self, plan: &StackPlan) -> Vec<DeployStackRequest> {
-        let payload_ids = plan.references.payload_ids();
-        let mut messages = vec![DeployStackRequest { payload_ids, ..self.request.clone() }];
-
-        for service in plan.messages() {
-            messages.push(DeployStackRequest { services: vec![service], ..Default::default() });
-        }
-        messages
-    }
-
-    /// Handles a refusal by the leader. If the leader cannot store revisions, the ticket is dropped, so that this
-    /// process rolls the stack out. Any other refusal is returned.
-    fn fall_back_or_fail(&mut self, plan: &StackPlan, status: Status) -> Result<(), Error> {
-        let error = refusal(plan, status);
-        if !error.has_code(Code::Unimplemented) {
-            return Err(error);
-        }
-
-        self.refuse_revision_flags(&error.to_string())?;
-        let message = format!(
-            "{error}: no revision is stored, and the rollout continues only while this command \
-             runs"
-        );
-        self.report.findings.push(FindingCode::OlderManager.general(message));
-        self.request.ticket = None;
-        Ok(())
-    }
-
-    /// Fails if a flag needs stored revisions. `reason` says why the cluster has none.
-    fn refuse_revision_flags(&self, reason: &str) -> Result<(), Error> {
-        if self.flags.rollback_on_failure || self.flags.prune_secrets {
-            return Err(Error::Failed(format!(
-                "--rollback-on-failure and --prune-secrets need revisions, and {reason}: deploy \
-                 without these flags"
-            )));
-        }
-        Ok(())
     }
 
     /// Creates the new networks of a plan, and records their IDs for the specs of its services.
@@ -439,21 +372,6 @@ fn rollout_options(view: &RolloutView, flags: &DeployOptions) -> RolloutOptions 
         options.timeout_seconds = limit.as_secs().max(1);
     }
     options
-}
-
-/// Converts a refusal by the leader. If it concerns one service, the error names the file and line of that service.
-fn refusal(plan: &StackPlan, status: Status) -> Error {
-    match refused_service(plan, &status) {
-        Some(service) => service.wanted.place.diagnostic(Error::from(status)).into(),
-        None => status.into(),
-    }
-}
-
-/// Returns the service that the leader has refused. The metadata of the status has that service's index in the
-/// plan.
-fn refused_service<'p>(plan: &'p StackPlan, status: &Status) -> Option<&'p PlannedService> {
-    let position: usize = status.metadata().get(SERVICE_KEY)?.to_str().ok()?.parse().ok()?;
-    plan.services.get(position)
 }
 
 /// Whether an object could not be created because another one has its name.

@@ -23,6 +23,7 @@ mod report;
 mod revisions;
 mod rights;
 mod staging;
+mod submitter;
 
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,8 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
+use protocol::swarm::CreateVerb;
+use swarm_client::Client;
 
 use super::images::ImageResolution;
 use crate::service::ApplyOptions;
@@ -57,6 +59,9 @@ pub(super) struct DeployOptions {
     /// Whether the deployment prepares a run. It then leaves standard output and the folders of running tasks alone.
     #[arg(skip)]
     pub(super) is_for_run: bool,
+    /// Set for `create` and `up --no-start`.
+    #[arg(skip)]
+    pub(super) create: Option<CreateVerb>,
     /// The names of the services that `up --force-recreate` gives new tasks.
     #[arg(skip)]
     pub(super) recreated: BTreeSet<String>,
@@ -95,6 +100,14 @@ pub(super) struct MountFlags {
     /// Send a writable bind-mounted folder, such as ./conf, even if this replaces files that tasks have changed
     #[arg(long, value_name = "FOLDER", conflicts_with = "rollback_on_failure")]
     pub(super) overwrite: Vec<PathBuf>,
+}
+
+impl MountFlags {
+    /// Returns the ID of the node that can mount the project folder. `None` if the files must be sent.
+    pub(super) fn local_node<'c>(&self, client: &'c Client) -> Option<&'c str> {
+        let is_node = client.is_local() && !client.node_id.is_empty();
+        (is_node && !self.send_files).then_some(&client.node_id)
+    }
 }
 
 #[derive(Args, Default)]

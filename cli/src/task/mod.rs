@@ -166,6 +166,8 @@ fn last_state(task: &Task) -> String {
     let status = task.status.clone().unwrap_or_default();
     let state = if status.is_being_stopped_by_node() {
         "STOPPING"
+    } else if task.is_stopped_outside() {
+        "STOPPED"
     } else if status.is_restarting() {
         "RESTARTING"
     } else {

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{
     NodeEngine,
-    answers::{self, text},
+    engine::answers::{self, text},
     engine::{Engine, EngineError},
     observed_container::ObservedContainer,
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},

@@ -19,8 +19,8 @@ pub(super) struct DockerController(pub(super) Rc<TaskContainer>);
 
 impl Controller for DockerController {
     fn update(&self, task: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
-        // A task's spec never changes. Of its other fields, only the permit affects a container.
-        self.0.set_permit(task);
+        // A task's spec never changes. Only what the leader adds to its assignment affects a container.
+        self.0.follow_assignment(task);
         Box::pin(async { Ok(()) })
     }
 
@@ -44,12 +44,20 @@ impl Controller for DockerController {
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.end_on_failure(container.start().await) })
+        Box::pin(async move {
+            let started = container.end_on_failure(container.start().await);
+            container.save_journals().await;
+            started
+        })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.wait().await })
+        Box::pin(async move {
+            let ended = container.wait().await;
+            container.save_journals().await;
+            ended
+        })
     }
 
     fn exit_cause(&self) -> Option<Cause> {
@@ -58,6 +66,11 @@ impl Controller for DockerController {
 
     fn hold(&self) {
         self.0.keep_stopped();
+    }
+
+    fn await_outside_start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.await_outside_start().await })
     }
 
     fn await_last_process(&self) -> LocalBoxFuture<'static, ()> {
@@ -72,7 +85,11 @@ impl Controller for DockerController {
 
     fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.shutdown().await })
+        Box::pin(async move {
+            let stopped = container.shutdown().await;
+            container.save_journals().await;
+            stopped
+        })
     }
 
     fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

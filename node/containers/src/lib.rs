@@ -2,59 +2,26 @@
 //!
 //! The interface of this crate is internal, and may change in any release.
 
-mod answers;
-mod api_socket;
-mod attach_connection;
 mod attachment;
-mod awaited_paths;
-mod cdi;
 mod cleanup;
-mod cluster_images;
-mod confinement;
 mod container;
-mod container_process;
 mod controller;
-mod credentials;
 mod description;
-mod devices;
 mod engine;
-mod engine_folders;
-mod engine_probe;
-mod engine_report;
-mod engine_settings;
-mod event_history;
-mod events;
-mod exact_output;
-mod exec;
-mod gateway;
-mod health_history;
 mod images;
 mod kind;
-mod log_rotation;
-mod logs;
-mod manual_changes;
-mod mount_check;
-mod network_step;
+mod mounts;
 mod networks;
-mod node_devices;
-mod observed_check;
 mod observed_container;
-mod overlay;
-mod packed_files;
 mod plan;
-mod pull_error;
-mod pull_progress;
-mod pulled_images;
 mod records;
 mod sent_folder;
 pub mod socket_keeper;
-mod source_disks;
 mod stop_guard;
+mod streams;
 mod takeovers;
 #[cfg(test)]
 mod tests;
-mod unfinished_request;
-mod used_folders;
 mod volumes;
 
 use std::{
@@ -85,31 +52,32 @@ use self::{
     attachment::{AttachedContainers, AttachmentController},
     container::TaskContainer,
     controller::DockerController,
+    description::engine_report::{EngineReport, ask_description},
+    engine::events::ContainerEvents,
     engine::{Engine, EngineError},
-    engine_report::{EngineReport, ask_description},
-    events::ContainerEvents,
-    health_history::HealthHistory,
     images::Images,
-    log_rotation::LogRotation,
+    images::pulled_images::PulledImages,
     networks::EngineNetworks,
-    pulled_images::PulledImages,
+    observed_container::health_history::HealthHistory,
     records::ContainerRecords,
+    streams::log_rotation::LogRotation,
     takeovers::Takeovers,
 };
 
 pub use self::{
-    api_socket::{SocketMount, TaskSocket},
     attachment::{AttachedNetwork, AttachmentState, REQUEST_OPTION},
+    engine::folders::EngineFolders,
+    engine::settings::SETTINGS_FOLDER,
     engine::{EngineAddress, InvalidEngineAddress},
-    engine_folders::EngineFolders,
-    engine_settings::SETTINGS_FOLDER,
     kind::{ENGINE, ExecutorKind},
+    mounts::api_socket::{SocketMount, TaskSocket},
     plan::{NAME_LABEL, NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, tmpfs_flags},
 };
-pub use awaited_paths::store as await_paths;
 pub use container::create_folder;
-pub use mount_check::{MountCheckError, check_mounts};
-pub use node_devices::describe_devices;
+pub use description::node_devices::describe_devices;
+pub use mounts::awaited_paths::store as await_paths;
+pub use mounts::journals::JournaledFile;
+pub use mounts::mount_check::{MountCheckError, check_mounts};
 pub use records::mark_shutdown;
 pub use volumes::EngineVolumes;
 
@@ -187,6 +155,8 @@ struct NodeEngine {
     attached: AttachedContainers,
     /// The tasks that have a controller and are not being removed.
     tasks: RefCell<BTreeSet<String>>,
+    /// Those of them that have ended.
+    ended_tasks: RefCell<BTreeSet<String>>,
     report: EngineReport,
     /// The last description of the machine by the engine.
     described: RefCell<Option<wire::NodeDescription>>,
@@ -229,6 +199,7 @@ impl DockerExecutor {
             config,
             attached: AttachedContainers::default(),
             tasks: RefCell::default(),
+            ended_tasks: RefCell::default(),
             report: EngineReport::default(),
             described: RefCell::default(),
             was_reachable: Cell::default(),
@@ -244,7 +215,7 @@ impl DockerExecutor {
 
         let node = self.node.clone();
         node_os::background::supervise(tree, "image-collector", move || {
-            pulled_images::keep_collecting(node.clone())
+            images::pulled_images::keep_collecting(node.clone())
         });
     }
 
@@ -334,7 +305,7 @@ async fn obstacle(is_node: bool, address: &EngineAddress) -> Option<String> {
     match is_node {
         // Its own overlay networks have the same VXLAN IDs.
         true => Some("its Docker engine is in swarm mode".to_owned()),
-        false => overlay::engine_obstacle(address).await,
+        false => networks::overlay::engine_obstacle(address).await,
     }
 }
 
@@ -373,8 +344,18 @@ impl NodeEngine {
     /// API.
     fn forget(&self, task_id: &str) {
         self.tasks.borrow_mut().remove(task_id);
+        self.ended_tasks.borrow_mut().remove(task_id);
         self.networks.release(task_id);
         self.config.api.networks.send_modify(|by_task| drop(by_task.remove(task_id)));
+    }
+
+    /// Returns the folder with the saved journals of the node's own files.
+    fn journal_store(&self) -> PathBuf {
+        self.config.record_folder.with_extension("journals")
+    }
+
+    async fn is_engine_answering(&self) -> bool {
+        read(&self.engine, |docker| async move { docker.ping().await }).await.is_ok()
     }
 
     /// Whether an engine may answer. A node that runs only processes has never asked one for a description.

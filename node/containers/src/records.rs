@@ -19,6 +19,15 @@ const HOSTS_SUFFIX: &str = ".hosts";
 /// What follows the ID of a task in the name of the file that identifies its container's process.
 const PROCESS_SUFFIX: &str = ".process";
 
+/// What follows the ID of a task in the name of the file that lists which of its secrets are folders.
+const PAYLOAD_FOLDERS_SUFFIX: &str = ".folders";
+
+/// What follows the ID of a task in the name of the file that says that its container may have unsaved journals.
+const JOURNALS_SUFFIX: &str = ".journals";
+
+const ALL_SUFFIXES: [&str; 4] =
+    [HOSTS_SUFFIX, PROCESS_SUFFIX, PAYLOAD_FOLDERS_SUFFIX, JOURNALS_SUFFIX];
+
 /// The extension of the file beside the folder that has the time of the last shutdown.
 const SHUTDOWN: &str = "shutdown";
 
@@ -49,6 +58,16 @@ impl ContainerRecords {
     /// Returns the file that identifies the main process of a task's container.
     pub(super) fn process_path(&self, task_id: &str) -> PathBuf {
         self.0.join(format!("{task_id}{PROCESS_SUFFIX}"))
+    }
+
+    /// Returns the file that lists which secrets of a task's container are folders.
+    pub(super) fn payload_folders_path(&self, task_id: &str) -> PathBuf {
+        self.0.join(format!("{task_id}{PAYLOAD_FOLDERS_SUFFIX}"))
+    }
+
+    /// Returns the file that exists while the container of a task may have unsaved journals.
+    pub(super) fn journals_mark_path(&self, task_id: &str) -> PathBuf {
+        self.0.join(format!("{task_id}{JOURNALS_SUFFIX}"))
     }
 
     /// Whether a shutdown of the machine has stopped a container: the container ran when the last
@@ -83,8 +102,10 @@ impl ContainerRecords {
 
     /// Forgets a task when nothing of it is left on the engine.
     pub(super) fn remove(&self, task_id: &str) -> Result<(), ExecutorError> {
-        fs::remove_file(self.hosts_path(task_id)).ok();
-        fs::remove_file(self.process_path(task_id)).ok();
+        for suffix in ALL_SUFFIXES {
+            fs::remove_file(self.0.join(format!("{task_id}{suffix}"))).ok();
+        }
+
         match fs::remove_file(self.path(task_id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
             Ok(()) | Err(_) => Ok(()),
@@ -101,7 +122,8 @@ impl ContainerRecords {
         // The other files of a task also count as its record, so that they are removed with the task.
         let names = entries.map(|entry| {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            Ok(name.trim_end_matches(HOSTS_SUFFIX).trim_end_matches(PROCESS_SUFFIX).to_owned())
+            let task_id = ALL_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix));
+            Ok(task_id.unwrap_or(&name).to_owned())
         });
         names.collect::<io::Result<_>>().map_err(|error| self.failed(&error))
     }

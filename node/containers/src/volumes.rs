@@ -19,15 +19,15 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::{
-    CALL_TIMEOUT, NodeEngine,
-    answers::{self, items, pairs, text},
+    CALL_TIMEOUT, JournaledFile, NodeEngine,
     engine::EngineError,
+    engine::answers::{self, items, pairs, text},
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read, sent_folder,
 };
 use crate::{
     kind::{ENGINE, ExecutorKind},
-    source_disks::{Presence, SourceDisks, mount_points},
+    mounts::source_disks::{Presence, SourceDisks, mount_points},
 };
 
 /// Lists and removes the volumes of tasks in this node's engine.
@@ -115,6 +115,11 @@ impl EngineVolumes {
             }
             None => Ok(()),
         }
+    }
+
+    /// Returns a file of this node with its saved journals. `None` for a folder.
+    pub fn journaled_file(&self, path: &Path) -> Option<JournaledFile> {
+        JournaledFile::on_node(path, &self.node.journal_store())
     }
 
     /// Returns one volume without its users, even if no task has created it. The caller has checked the name.

@@ -1,10 +1,10 @@
 //! What a plan knows about a project in the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     features::COMPOSE_COMMANDS,
-    swarm::{ListLocalVolumesResponse, ProjectData, command_step::RemovedKind},
+    swarm::{ListLocalVolumesResponse, MissingPaths, ProjectData, command_step::RemovedKind},
     wire::{Node, Service, ServiceSpec, Task, TaskState},
 };
 use rollout::object::{service::name, task::state};
@@ -31,6 +31,13 @@ pub struct DeployedProject {
     pub volumes: ListLocalVolumesResponse,
     /// Whether the user may delete any volume, and not only those of a disposable project.
     pub may_delete_any_volume: bool,
+
+    /// Whether the cluster makes `sticky: require` the default. Only a deployment needs this and the following fields.
+    pub is_required_by_default: bool,
+    /// The answer to [`crate::deployment::NodeQuestions::paths`].
+    pub missing_paths: MissingPaths,
+    /// Those of [`crate::deployment::NodeQuestions::volumes`] that no node has.
+    pub absent_volumes: BTreeSet<String>,
 }
 
 /// A secret, a config or a network.
@@ -55,6 +62,12 @@ impl DeployedProject {
 
     pub(crate) fn tasks_of<'p>(&'p self, service: &'p Service) -> impl Iterator<Item = &'p Task> {
         self.tasks.iter().filter(|task| task.service_id == service.id)
+    }
+
+    /// Whether a manager is known to lack a feature.
+    pub(crate) fn has_manager_without(&self, feature: &str) -> bool {
+        let mut managers = self.nodes.iter().filter(|node| node.manager_status.is_some());
+        managers.any(|manager| manager.lacks_feature(feature))
     }
 
     /// Returns the hostname of a node, or else its ID.

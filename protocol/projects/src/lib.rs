@@ -1,11 +1,13 @@
-//! Plans and executes `stop`, `kill`, `start`, `restart`, `rm` and `down` (`docs/internals/design/project-commands.md`).
+//! Plans the commands of a Compose project (`docs/internals/design/project-commands.md`).
 //!
-//! [`plan`] is a pure function, and [`execute`] reaches the cluster only through a trait. The leader runs both. Under an
-//! older leader, the client does.
+//! [`deployment`] prepares `up`, `create`, `scale` and rollbacks. [`plan`] and [`execute`] do `stop`, `kill`, `start`,
+//! `restart`, `rm` and `down`. Plans are pure functions, and the executor reaches the cluster only through a trait. The
+//! leader runs them all. Under an older leader, the client does.
 //!
 //! The interface of this crate is internal, and may change in any release.
 
 mod deployed;
+pub mod deployment;
 mod edit;
 mod execute;
 mod plan;

@@ -209,6 +209,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             created_index: own.4,
             must_move: own.5,
             restart_permit: None,
+            compose_service: None,
             copy_checks: Vec::new(),
         })
 }

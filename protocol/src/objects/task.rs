@@ -303,6 +303,7 @@ impl From<&Task> for wire::Task {
             running_since: timestamp(task.running_since),
             copy_checks: Vec::new(),
             restart_permit: None,
+            compose_service: None,
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
             created_index: task.created_index,

@@ -9,4 +9,5 @@ mod listing;
 pub(crate) mod obstacles;
 mod path_volumes;
 mod pins;
+mod project_paths;
 mod stopped;

@@ -108,6 +108,9 @@ impl ContainerRestarts {
         if let Some(stop) = stop_reason.unwrap_or_default().describe_past_stop() {
             summary = format!("{summary}, {stop}");
         }
+        if self.is_stopped_outside() {
+            summary = format!("{summary}, stopped through Docker: run `swarmctl start`");
+        }
 
         if detail.is_empty() { summary } else { format!("{summary}{DETAIL_SEPARATOR}{detail}") }
     }

@@ -162,6 +162,10 @@ pub fn resolve(
 ) -> Result<(), String> {
     if let Some(stored) = stored {
         keep(SERVICE, stored, sent, level);
+        if level < LEVEL_OF_0_6 && sent.compose.is_none() {
+            sent.compose.clone_from(&stored.compose);
+        }
+
         // Clients from release 0.3 on send routes, but without the newer parts. Older ones send no routes.
         if level >= LEVEL_OF_0_3 {
             for part in SERVICE_PARTS.iter().filter(|part| part.level > level) {

@@ -287,3 +287,16 @@ fn client_of_release_0_4_keeps_the_tls_of_tasks() {
         assert_eq!(sent.http, with_route(expected).http);
     }
 }
+
+#[test]
+fn only_a_client_that_knows_the_typed_service_can_remove_it() {
+    let typed = crate::swarm::ComposeService { is_unless_stopped: true };
+    let stored = ServiceSpec { compose: Some(Box::new(typed)), ..Default::default() };
+
+    for (level, is_kept) in [(LEVEL_OF_0_5, true), (LEVEL_OF_0_6, false)] {
+        let mut sent = ServiceSpec::default();
+        resolve(Some(&stored), &mut sent, level).unwrap();
+
+        assert_eq!(sent.compose.is_some(), is_kept, "level {level}");
+    }
+}

@@ -12,7 +12,7 @@ use std::{env, fs, path::PathBuf};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{ArgGroup, Args};
 use compose::{Diagnostic, Project, Stack};
-use rollout::mounts::ClusterSnapshot;
+use projects::{DeployedProject, deployment::prepare};
 
 use self::{
     report::{SurvivalReport, TrialResult},
@@ -103,8 +103,10 @@ impl Survival {
             ..Default::default()
         };
 
-        let stack = if self.compose { read_project(&options, nodes) } else { read_stack(&options) };
-        stack.map_err(|error| anyhow!("{error}"))
+        if self.compose {
+            return read_project(&options, nodes);
+        }
+        read_stack(&options).map_err(|error| anyhow!("{error}"))
     }
 }
 
@@ -122,16 +124,17 @@ fn read_stack(options: &compose::Options) -> Result<Stack, Diagnostic> {
 }
 
 /// Reads a Compose project, and plans its mounts as a first `swarmctl up` on the first manager does.
-fn read_project(options: &compose::Options, nodes: &[NodeProfile]) -> Result<Stack, Diagnostic> {
-    let mut stack = convert(compose::load_as_compose(options, None, &compose::read_file)?)?;
+fn read_project(options: &compose::Options, nodes: &[NodeProfile]) -> Result<Stack> {
+    let files = compose::load_as_compose(options, None, &compose::read_file);
+    let mut stack = files.and_then(convert).map_err(|error| anyhow!("{error}"))?;
 
     let listed = listed_nodes(nodes);
     let first_manager = nodes.iter().position(|node| node.is_manager);
     let local_node = first_manager.map(|position| listed[position].id.as_str());
-    stack.plan_mounts(
-        &ClusterSnapshot { nodes: &listed, local_node, ..Default::default() },
-        &Default::default(),
-    )?;
+    let request = stack.prepare_request(local_node);
+
+    let cluster = DeployedProject { nodes: listed, ..Default::default() };
+    stack.apply_preparation(&prepare(request, &cluster)).map_err(anyhow::Error::msg)?;
     Ok(stack)
 }
 

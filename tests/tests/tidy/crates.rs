@@ -125,7 +125,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("swarm-client", &["compose", "rollout"]),
     ("swarm-ui", &["swarm-client"]),
     ("swarmctl", &["backup", "compose", "logins", "projects", "rollout", "swarm-*"]),
-    ("tests", &["actors", "compose", "network", "rollout", "swarmd"]),
+    ("tests", &["actors", "compose", "network", "projects", "rollout", "swarmd"]),
 ];
 
 /// Upward dependencies of tests that make their changes through the control API.

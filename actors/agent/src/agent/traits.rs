@@ -289,6 +289,12 @@ pub trait Controller: 'static {
     /// Keeps a container that waits for its restart stopped and out of the traffic, also if an earlier daemon saw its end.
     fn hold(&self) {}
 
+    /// Keeps a container that an operator has stopped out of the traffic. Returns when it runs again, or when its
+    /// restart policy starts it after a reboot. `restart` follows. Fails if the container is removed.
+    fn await_outside_start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        Box::pin(ready(Ok(())))
+    }
+
     /// Waits until no process of the container's last run is left.
     fn await_last_process(&self) -> LocalBoxFuture<'static, ()> {
         Box::pin(ready(()))

@@ -17,9 +17,10 @@ use protocol::{
 };
 
 use super::{
-    MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies, record,
+    MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies,
+    pinned::pinned_service,
+    record,
     remedies::{self, node_argument},
-    ties::tie_of,
     users_on,
 };
 use crate::{group, spec::satisfies_constraints};
@@ -316,8 +317,8 @@ fn hold_reason(view: &View, volume: &str, hold_id: &str) -> String {
 
 /// Says which transfer holds a path of its project that a task mounts.
 fn describe_held_path(view: &View, task: &Task) -> Option<String> {
-    let tie = tie_of(view, view.service(&task.service_id)?)?;
-    tie.paths.iter().map(ProjectPath::name).find_map(|name| {
+    let pinned = pinned_service(view, view.service(&task.service_id)?)?;
+    pinned.paths.iter().map(ProjectPath::name).find_map(|name| {
         let hold_id = record(view, &name).hold_id;
         (!hold_id.is_empty()).then(|| hold_reason(view, &name, &hold_id))
     })

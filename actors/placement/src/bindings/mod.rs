@@ -9,9 +9,9 @@ mod changes;
 mod claim;
 pub mod copies;
 pub mod image_volumes;
+pub mod pinned;
 pub mod project_paths;
 pub mod remedies;
-pub mod ties;
 mod unbound;
 mod user;
 

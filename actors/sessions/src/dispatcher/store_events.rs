@@ -71,7 +71,7 @@ impl Dispatcher {
             nodes.extend(self.connections.keys().cloned());
         }
         for (id, change) in &changes.services {
-            if lasting::changes_permits(change) {
+            if lasting::changes_assignments(change) {
                 let servers =
                     view.tasks_of_service(id).filter(|task| lasting::is_project_server(view, task));
                 nodes.extend(servers.map(|task| task.node_id.clone()));

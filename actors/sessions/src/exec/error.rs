@@ -25,6 +25,12 @@ pub enum Error {
     /// The task has not started, or has ended.
     #[error("task {0} is not running, its state is {1}: select a running task")]
     NotRunning(String, TaskState),
+    /// A file cannot be copied into the container of an ended task, because no later task would see it.
+    #[error(
+        "task {0} has ended, and its next start gets a new container: start the service, and copy \
+         the files then"
+    )]
+    NotKept(String),
     /// The node of the task is down, or was removed.
     #[error("node {0} is down: select a task on another node")]
     NodeDown(String),

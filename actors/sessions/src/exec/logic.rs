@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use actors_placement::scheduler::is_engine;
+use actors_placement::{kept_container::awaits_takeover, scheduler::is_engine};
 use actors_state::store::View;
 use prost::Message;
 use protocol::{
+    features::{self, PROJECT_COMMANDS},
     id::{NodeId, TaskId},
-    objects::TaskState,
-    swarm::ExecStart,
+    objects::{Task, TaskState},
+    swarm::{ExecStart, exec_start::Operation},
     wire::node_status::State,
 };
 
@@ -37,14 +38,40 @@ pub(super) fn node_of(view: &View, start: &ExecStart) -> Result<NodeId, Error> {
     check_switch(view)?;
     let task = view.task(&TaskId::from(start.task_id.as_str()));
     let task = task.ok_or_else(|| Error::UnknownTask(start.task_id.clone()))?;
+
+    check_task(view, task, start)?;
+    check_node(view, &task.node_id)?;
+    Ok(task.node_id.clone())
+}
+
+/// Fails unless a task is in a state in which it can serve a request.
+fn check_task(view: &View, task: &Task, start: &ExecStart) -> Result<(), Error> {
+    let state = task.status.state;
+    if state > TaskState::RUNNING && keeps_files(view, task) {
+        match start.operation {
+            Some(Operation::ExaminePath(_) | Operation::ReadPath(_)) => return Ok(()),
+            Some(Operation::WritePath(_)) if awaits_takeover(view, task) => return Ok(()),
+            Some(Operation::WritePath(_)) => return Err(Error::NotKept(start.task_id.clone())),
+            Some(_) | None => {}
+        }
+    }
+
     // The client of a run attaches before the program starts, so that it misses no output.
     // A container also stays STARTING until it is healthy, and only its node knows whether it has started.
     let last_state = if start.attach { TaskState::STARTING } else { TaskState::RUNNING };
-    if !(TaskState::STARTING..=last_state).contains(&task.status.state) {
-        return Err(Error::NotRunning(start.task_id.clone(), task.status.state));
+    if !(TaskState::STARTING..=last_state).contains(&state) {
+        return Err(Error::NotRunning(start.task_id.clone(), state));
     }
-    check_node(view, &task.node_id)?;
-    Ok(task.node_id.clone())
+    Ok(())
+}
+
+/// Whether the node of an ended task can reach the files of its container. Only `cp` needs that, for projects.
+fn keeps_files(view: &View, task: &Task) -> bool {
+    let description = view.node(&task.node_id).and_then(|node| node.description.as_ref());
+    let is_recent_node =
+        description.is_some_and(|node| features::contains(node.features(), PROJECT_COMMANDS));
+
+    is_recent_node && task.service_annotations.is_of_project()
 }
 
 /// Fails if an open session must end. `waited` is `None` once the node has attached.

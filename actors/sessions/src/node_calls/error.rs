@@ -41,6 +41,7 @@ impl NodeCallError {
             | Error::SwitchedOff
             | Error::UnknownTask(_)
             | Error::NotRunning(..)
+            | Error::NotKept(_)
             | Error::UnknownSession
             | Error::Stopped => return Self::Broker(error),
         };

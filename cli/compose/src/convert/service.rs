@@ -2,6 +2,7 @@
 
 use protocol::{
     image::{ImageReference, is_host},
+    swarm::ComposeService,
     swarm::UnhealthyPolicy,
     wire::{ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, task_spec::Runtime},
 };
@@ -83,11 +84,26 @@ pub(super) fn convert(
     spec.task = Some(task);
     spec.endpoint = Some(endpoint);
     spec.annotations = Some(annotations);
+    if scope.context.is_compose {
+        spec.compose = compose_service(node);
+    }
     settings::add(node, &mut spec, scope)?;
     if is_process {
         check_process_settings(node, &spec, scope);
     }
     if scope.context.is_compose { project::complete(key, node, spec, scope) } else { Ok(spec) }
+}
+
+/// Returns what the keys of a service say beyond SwarmKit's spec. `None` if they have only defaults.
+fn compose_service(node: &Node) -> Option<Box<ComposeService>> {
+    // This key takes precedence over `restart`.
+    let has_policy =
+        node.get("deploy").is_some_and(|deploy| deploy.get("restart_policy").is_some());
+
+    let service = ComposeService {
+        is_unless_stopped: !has_policy && node.text_of("restart") == "unless-stopped",
+    };
+    (service != ComposeService::default()).then(|| Box::new(service))
 }
 
 fn log_driver(logging: &Node) -> Result<Driver> {

@@ -58,7 +58,7 @@ enum ContainerStatus {
 impl ContainerStatus {
     fn of(task: &Task) -> Self {
         let condition = TaskCondition::of(task);
-        if condition.has_ended() {
+        if condition.has_ended() || task.is_stopped_outside() {
             Self::Exited
         } else if condition.is_held_by(ObstacleKind::BetweenStarts) {
             Self::Restarting

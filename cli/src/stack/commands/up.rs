@@ -3,12 +3,8 @@
 use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
-use compose::{Condition, Dependencies, Stack, StackService};
-use protocol::{
-    finding::FindingCode,
-    swarm::{StartVerb, command_request::Verb},
-};
-use rollout::health::is_active;
+use compose::{Dependencies, Stack};
+use protocol::swarm::{CreateVerb, StartVerb, command_request::Verb};
 use swarm_client::Error;
 
 use super::{
@@ -25,7 +21,6 @@ use crate::{
         objects::spec_of,
         options::{BuildPolicy, DeployOptions},
     },
-    text,
     value::Invalid,
 };
 
@@ -164,13 +159,9 @@ pub(super) async fn run(
     let mut stack = flags.selected_stack(&files)?;
     flags.complete_options(&stack, &files);
 
-    if flags.no_start || flags.no_recreate {
-        // Both leave out the services that are deployed.
+    if flags.no_recreate && !flags.no_start {
+        // A service that is being removed must not count as deployed.
         command_runner::await_removal(&mut connection.open().await?, &stack.name).await?;
-    }
-    if flags.no_start {
-        flags.stop_in_advance(&mut stack, &files, connection).await?;
-    } else if flags.no_recreate {
         flags.start_deployed(&mut stack, &files, connection).await?;
     }
 
@@ -222,6 +213,7 @@ impl UpProject {
             options.prune = Some(true);
         }
         if self.no_start {
+            options.create = Some(CreateVerb { keeps_deployed: self.no_recreate });
             options.manner = options.manner.detached();
         } else if self.timeout.is_set() {
             // The timeout lasts only as long as the command.
@@ -240,46 +232,6 @@ impl UpProject {
                 options.renewed.insert(service.spec.name().to_owned());
             }
         }
-    }
-
-    /// Gives the services of a stack the specs that `stop` would leave. Those that run, and schedules, are left out.
-    async fn stop_in_advance(
-        &self,
-        stack: &mut Stack,
-        files: &ProjectFiles,
-        connection: &Connection,
-    ) -> Result<(), Error> {
-        let mut project = DeployedProject::open(files, connection).await?;
-        if !project.has_recent_managers().await? {
-            return Err(Error::Failed(
-                "this needs swarmd 0.5.0 on all managers: upgrade them, or use `swarmctl up`"
-                    .to_owned(),
-            ));
-        }
-        let tasks = project.tasks().await?;
-
-        let is_left_out = |service: &StackService| {
-            let deployed = project
-                .named(service.owner_name())
-                .filter(|deployed| !spec_of(deployed).is_placeholder());
-            service.spec.has_schedule()
-                || deployed.is_some_and(|deployed| self.no_recreate || is_active(deployed, &tasks))
-        };
-        for service in stack.services.iter().filter(|service| is_left_out(service)) {
-            let finding =
-                FindingCode::ServiceKept.of_service(service.spec.name(), "is left as it is");
-            text::findings::print(&[finding.with_remedy("deploy it with `swarmctl up`")]);
-        }
-        stack.retain(|service| !is_left_out(service));
-
-        for service in &mut stack.services {
-            service.spec.stop();
-            service
-                .depends_on
-                .values_mut()
-                .for_each(|condition| *condition = Condition::Unconditional);
-        }
-        Ok(())
     }
 
     /// Starts and scales the deployed services of a stack with their deployed specs, and leaves only the others in it.

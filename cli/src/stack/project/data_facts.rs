@@ -34,8 +34,7 @@ impl LocalData {
         options: &DeployOptions,
     ) -> Self {
         let origin = origin::of_folder(folder);
-        let is_node = client.is_local() && !options.mounts.send_files && !client.node_id.is_empty();
-        let node_id = is_node.then(|| client.node_id.clone());
+        let node_id = options.mounts.local_node(client).map(str::to_owned);
 
         // A path that this user may not look at counts as present.
         let exists = |path: &Path| path.try_exists().unwrap_or(true);

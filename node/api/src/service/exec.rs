@@ -54,9 +54,11 @@ pub(super) fn status(error: Error) -> Status {
             Status::invalid_argument(text)
         }
         Error::UnknownTask(_) | Error::UnknownSession => Status::not_found(text),
-        Error::SwitchedOff | Error::NotRunning(..) | Error::NodeDown(_) | Error::EngineNode(_) => {
-            Status::failed_precondition(text)
-        }
+        Error::SwitchedOff
+        | Error::NotRunning(..)
+        | Error::NotKept(_)
+        | Error::NodeDown(_)
+        | Error::EngineNode(_) => Status::failed_precondition(text),
         Error::NoAnswer(_) => Status::deadline_exceeded(text),
         Error::TooManySessions => Status::resource_exhausted(text),
         Error::AgentLost => Status::aborted(text),

@@ -7,26 +7,26 @@ use actors_manager::{
 };
 use actors_state::api::Caller;
 use protocol::swarm::{
-    CommandRequest, FindMissingPathsRequest, FindProtectedVolumesRequest,
-    FindProtectedVolumesResponse, GetCommandRequest, ListLocalVolumesRequest,
-    ListLocalVolumesResponse, MissingPaths, ProjectCommand, projects_server::Projects,
+    CommandRequest, FindProtectedVolumesRequest, FindProtectedVolumesResponse, GetCommandRequest,
+    ListLocalVolumesRequest, ListLocalVolumesResponse, Preparation, PrepareRequest, ProjectCommand,
+    projects_server::Projects,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     access::caller, advisor::run_blocking, control::checked, local_volumes::LocalVolumeService,
-    operator_turns::OperatorTurns,
+    preparation, stack_turns::StackTurns, streams::ResponseStream,
 };
 
 /// Serves the calls about the commands of projects on one listener.
 pub(super) struct ProjectCalls {
     volumes: LocalVolumeService,
-    turns: OperatorTurns,
+    turns: StackTurns,
 }
 
 impl ProjectCalls {
     pub(super) fn new(volumes: LocalVolumeService) -> Self {
-        Self { volumes, turns: OperatorTurns::default() }
+        Self { volumes, turns: StackTurns::default() }
     }
 
     async fn plan_command(
@@ -34,7 +34,7 @@ impl ProjectCalls {
         caller: Caller,
         request: CommandRequest,
     ) -> Result<PlannedCommand, Status> {
-        let turn = self.turns.take(Some(&caller)).await?;
+        let turn = self.turns.take(&caller).await?;
         let volumes = self.volumes_for(&request).await?;
         let view = self.volumes.control.read().await?;
 
@@ -67,6 +67,8 @@ fn unknown_command(project: &str) -> Error {
 
 #[tonic::async_trait]
 impl Projects for ProjectCalls {
+    type PrepareStream = ResponseStream<Preparation>;
+
     async fn plan(
         &self,
         request: Request<CommandRequest>,
@@ -109,12 +111,16 @@ impl Projects for ProjectCalls {
         checked(stored.ok_or_else(|| unknown_command(&project))).map(Response::new)
     }
 
-    async fn find_missing_paths(
+    async fn prepare(
         &self,
-        request: Request<FindMissingPathsRequest>,
-    ) -> Result<Response<MissingPaths>, Status> {
-        let calls = self.volumes.calls().await?;
-        checked(calls.find_missing_paths(&request.get_ref().paths).await).map(Response::new)
+        request: Request<Streaming<PrepareRequest>>,
+    ) -> Result<Response<Self::PrepareStream>, Status> {
+        let caller = caller(&request)?;
+        let turn = self.turns.take(&caller).await?;
+
+        let answers =
+            preparation::answer(&self.volumes, caller, request.into_inner(), turn).await?;
+        Ok(Response::new(answers))
     }
 
     async fn find_protected_volumes(

@@ -4,7 +4,7 @@
 //! The specs of a stack can take much memory, so a call waits for a turn before it holds them. A
 //! ticket identifies a deployment, and orders deployments by their start.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::mem;
 
 use actors_manager::{
     control::{Error, logic::plan::node_change},
@@ -14,10 +14,7 @@ use actors_manager::{
         submit::{ServiceRefusal, Submission, check_forget, forget, unsupported_beyond},
     },
 };
-use actors_state::{
-    api::Caller,
-    store::{Transaction, View},
-};
+use actors_state::store::{Transaction, View};
 use prost::Message;
 use protocol::swarm::{
     CheckStackResponse, DeployStackRequest, DeployStackResponse, DeploymentPlan, DeploymentTicket,
@@ -27,10 +24,6 @@ use protocol::swarm::{
 };
 use rand::rngs::OsRng;
 use rollout::{CONTENT_BYTES_MAX, SERVICE_KEY, SERVICES_MAX};
-use tokio::{
-    sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
@@ -38,24 +31,11 @@ use super::{
     access::caller,
     advisor::run_blocking,
     control::{checked, settings_level},
-    operator_turns::OperatorTurns,
+    stack_turns::{StackTurns, receive_in_time},
     status::control_error,
 };
 
-/// How many calls of one listener hold the specs of a stack at once. Further ones wait.
-const CALLS_MAX: usize = 8;
-
-/// How long the specs may take to arrive.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
-
 type StackResult<T> = Result<Response<T>, Status>;
-
-/// The right of a call to hold the specs of a stack. The turn moves into blocking work and back,
-/// because that work goes on holding the specs if the call is cancelled.
-struct StackTurn {
-    _of_operator: Option<OwnedMutexGuard<()>>,
-    _of_listener: OwnedSemaphorePermit,
-}
 
 /// What happens to a valid deployment.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,25 +48,12 @@ enum SubmitMode {
 /// Serves the calls about stacks on one listener.
 pub(super) struct StackCalls {
     control: Control,
-    turns: OperatorTurns,
-    permits: Arc<Semaphore>,
+    turns: StackTurns,
 }
 
 impl StackCalls {
     pub(super) fn new(control: Control) -> Self {
-        Self {
-            control,
-            turns: OperatorTurns::default(),
-            permits: Arc::new(Semaphore::new(CALLS_MAX)),
-        }
-    }
-
-    /// Waits until a call may hold the specs of a stack. It first waits for the operator's own earlier calls, so
-    /// that one operator cannot take all the permits of the listener.
-    async fn turn(&self, caller: &Caller) -> Result<StackTurn, Status> {
-        let of_operator = self.turns.take(Some(caller)).await?;
-        let of_listener = self.permits.clone().acquire_owned().await.expect("it is never closed");
-        Ok(StackTurn { _of_operator: of_operator, _of_listener: of_listener })
+        Self { control, turns: StackTurns::default() }
     }
 
     /// Receives and checks a deployment, and stores it as a new revision if the mode says so.
@@ -97,11 +64,9 @@ impl StackCalls {
     ) -> StackResult<DeployStackResponse> {
         let caller = caller(&request)?;
         let level = settings_level(&request);
-        let turn = self.turn(&caller).await?;
+        let turn = self.turns.take(&caller).await?;
 
-        let late = |_| Status::deadline_exceeded("the request was not sent in time");
-        let request =
-            timeout(READ_TIMEOUT, collect(request.into_inner())).await.map_err(late)??;
+        let request = receive_in_time(collect(request.into_inner())).await?;
         let name = request.name.clone();
 
         let view = self.control.read().await?;
@@ -205,7 +170,7 @@ impl Stacks for StackCalls {
     /// Returns a stack, with a new ticket for the client's next deployment.
     async fn get(&self, request: Request<GetStackRequest>) -> StackResult<GetStackResponse> {
         let turn = if request.get_ref().with_specs {
-            Some(self.turn(&caller(&request)?).await?)
+            Some(self.turns.take(&caller(&request)?).await?)
         } else {
             None
         };
@@ -247,7 +212,7 @@ impl Stacks for StackCalls {
         let request = request.into_inner();
         let name = request.name.clone();
         let is_dry_run = request.dry_run;
-        let turn = self.turn(&caller).await?;
+        let turn = self.turns.take(&caller).await?;
 
         let view = self.control.read().await?;
         let now = self.control.now();
@@ -278,7 +243,7 @@ impl Stacks for StackCalls {
     ) -> StackResult<ForgetStackResponse> {
         let caller = caller(&request)?;
         let name = request.into_inner().name;
-        let turn = self.turn(&caller).await?;
+        let turn = self.turns.take(&caller).await?;
 
         let view = self.control.read().await?;
         let checked_ticket = newest_ticket(&view, &name);
@@ -297,7 +262,7 @@ impl Stacks for StackCalls {
         &self,
         request: Request<ListUnusedRequest>,
     ) -> StackResult<ListUnusedResponse> {
-        let turn = self.turn(&caller(&request)?).await?;
+        let turn = self.turns.take(&caller(&request)?).await?;
         let view = self.control.read().await?;
 
         run_blocking(move || {
@@ -329,7 +294,7 @@ impl Plans for StackCalls {
         &self,
         request: Request<PlanNodeChangeRequest>,
     ) -> StackResult<PlanNodeChangeResponse> {
-        let turn = self.turn(&caller(&request)?).await?;
+        let turn = self.turns.take(&caller(&request)?).await?;
         let view = self.control.read().await?;
 
         run_blocking(move || {

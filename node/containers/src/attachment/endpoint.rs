@@ -16,8 +16,8 @@ use serde_json::Value;
 use super::{Attachment, AttachmentState, REQUEST_OPTION};
 use crate::{
     CALL_TIMEOUT,
-    answers::{self, text},
     engine::EngineError,
+    engine::answers::{self, text},
     observed_container::ObservedContainer,
     plan::TASK_LABEL,
     read,

@@ -27,10 +27,10 @@ use tokio::{
 use self::endpoint::RunningEndpoint;
 use super::{
     CALL_TIMEOUT, NodeEngine,
-    answers::{self, text},
+    engine::answers::{self, text},
+    engine::events::EventSubscription,
     engine::{Engine, EngineError},
-    events::EventSubscription,
-    overlay::TaskOverlays,
+    networks::overlay::TaskOverlays,
     plan::{container_networks, network_names},
     read,
 };

@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::TaskContainer;
 use crate::{
     CALL_TIMEOUT,
-    answers::{self, text},
     engine::EngineError,
+    engine::answers::{self, text},
     observed_container::{ContainerPhase, ObservedContainer},
     plan::{NAME_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, SERVICE_LABEL},
     read,

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::{TaskContainer, start_failure};
 use crate::{
-    answers::accepted, engine::EngineError, networks::NetworkGuard,
-    observed_container::ObservedContainer, plan::ContainerPlan, unfinished_request::CHANGE_TIMEOUT,
+    engine::EngineError, engine::answers::accepted, engine::unfinished_request::CHANGE_TIMEOUT,
+    networks::NetworkGuard, observed_container::ObservedContainer, plan::ContainerPlan,
 };
 
 impl TaskContainer {
@@ -85,7 +85,7 @@ impl TaskContainer {
         self.node.log_rotation.apply(&mut body).await?;
 
         let options = CreateContainerOptionsBuilder::new().name(&plan.name).build();
-        let created_id = self.created_id.clone();
+        let created_id = self.observation.created_id.clone();
         let create = move |docker: Docker| async move {
             let created = docker.create_container(Some(options), *body).await;
             drop(networks);

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{TaskContainer, unattended::run_unattended};
 use crate::{
-    health_history::ContainerData,
+    observed_container::health_history::ContainerData,
     observed_container::{ContainerPhase, ObservedContainer},
 };
 

@@ -2,7 +2,7 @@
 //!
 //! Its steps are boxed, because every running container keeps one of these futures.
 
-use std::time::Duration;
+use std::{cell::RefCell, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use node_task_inputs::values::INTERRUPTED;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{TaskContainer, destroyed, restart::RunOrigin};
 use crate::{
-    manual_changes::PAUSED,
+    observed_container::manual_changes::PAUSED,
     observed_container::{ContainerPhase, ObservedContainer},
 };
 
@@ -24,6 +24,15 @@ pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The error of a task whose container has exited with 0 because its engine stopped.
 const ENGINE_STOPPED: &str = "task: interrupted by a stop of its Docker engine";
+
+/// What the status of a running task says beside its state.
+#[derive(Default)]
+pub(super) struct StatusRemarks {
+    /// The text that the status shows. Unknown if an earlier daemon has started the task.
+    pub(super) shown: RefCell<Option<String>>,
+    /// Says which sent folders have not got the version of this task.
+    pub(super) about_folders: RefCell<Vec<String>>,
+}
 
 impl TaskContainer {
     /// Waits until the container has ended or, if `until_running`, until it runs and is ready.
@@ -48,6 +57,11 @@ impl TaskContainer {
                 let error = ExecutorError::Failed(
                     "the container was restarted outside of swarmd".to_owned(),
                 );
+                // `docker restart` counts as a stop and a start by the operator.
+                if self.obeys_operator(&container) {
+                    self.runs.set_exit_cause(Cause::OutsideStop);
+                    return Err(error);
+                }
                 return self.announce_stop(&container, StopReason::OutsideStart, error).await;
             }
 
@@ -198,11 +212,11 @@ impl TaskContainer {
         remarks.push(settings.describe(&self.task, &node, has_ingress));
         remarks.extend(settings.describe_lost_mac_address(&self.task));
         remarks.extend(name_remark);
-        remarks.extend(self.folder_remarks.borrow().iter().cloned());
+        remarks.extend(self.remarks.about_folders.borrow().iter().cloned());
         remarks.retain(|remark| !remark.is_empty());
 
         let changes = remarks.join("; ");
-        match self.shown.replace(Some(changes.clone())) {
+        match self.remarks.shown.replace(Some(changes.clone())) {
             Some(shown) if shown == changes => Ok(()),
             Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),
         }

@@ -71,7 +71,7 @@ impl TaskContainer {
         let Some(network) = self.node.network.as_ref().filter(|_| self.is_of_project()) else {
             return;
         };
-        let Some(pid) = self.process.borrow().as_ref().map(|process| process.identity.pid) else {
+        let Some(pid) = self.main_process.current().map(|process| process.identity.pid) else {
             return;
         };
         if self.listener_search.pid.get() == Some(pid) {

@@ -8,7 +8,7 @@ use bollard::{
 
 use super::TaskContainer;
 use crate::{
-    answers,
+    engine::answers,
     images::is_present,
     plan::{ContainerPlan, local_name},
     read,

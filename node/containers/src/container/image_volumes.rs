@@ -8,7 +8,7 @@ use protocol::{image_volume::VolumeOwner, wire::ContainerStatus, writers::Writer
 
 use super::TaskContainer;
 use crate::{
-    answers,
+    engine::answers,
     observed_container::ContainerPhase,
     plan::{ContainerPlan, OWNER, OWNER_LABEL, local_name},
     read,
@@ -33,7 +33,7 @@ impl TaskContainer {
             return prepared;
         }
 
-        self.observed.take();
+        self.observation.last.take();
         container.remove(&self.node.engine).await?;
         self.prepare_container(&declared.paths).await
     }
@@ -41,7 +41,7 @@ impl TaskContainer {
     /// Returns the status of the container. Only the tasks of Compose projects report the volumes of their image,
     /// so that other statuses stay small.
     pub(crate) fn container_status(&self) -> Option<ContainerStatus> {
-        let mut status = self.observed.borrow().as_ref()?.status.clone();
+        let mut status = self.observation.last.borrow().as_ref()?.status.clone();
         status.is_unhealthy = self.unhealthy.remark().is_some();
         status.set_stop_reason(self.own_stop.reason());
 

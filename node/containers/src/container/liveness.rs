@@ -3,16 +3,19 @@
 //! Only the kernel's word counts. A container that runs, or whose process this daemon cannot see,
 //! keeps its task waiting for the engine.
 
-use std::{cell::Cell, fs, future::pending, time::Duration};
+use std::{cell::Cell, fs, future::pending, path::Path, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use protocol::{reason::ContainerObstacle, swarm::container_exit::Cause, wire::TaskSpec};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until, timeout},
+};
 
 use super::TaskContainer;
 use crate::{
-    RETRY_DELAY, container_process::ContainerProcess, event_history::EventHistory,
-    events::EventSubscription, observed_container::ObservedContainer,
+    RETRY_DELAY, engine::event_history::EventHistory, engine::events::EventSubscription,
+    observed_container::ObservedContainer, observed_container::process::ContainerProcess,
 };
 
 /// How long any engine gets to tell the exit code, because a broken one may just have returned.
@@ -30,6 +33,25 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How often the processes that have outlived the main process of a container are looked for.
 const SURVIVOR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The main process of a container, if this daemon can see it.
+pub(super) struct MainProcess {
+    recorded: watch::Sender<Option<ContainerProcess>>,
+    /// Until when a dead container that may have completed waits for its exit code.
+    completion_deadline: Cell<Option<Instant>>,
+}
+
+impl MainProcess {
+    /// Reads what an earlier daemon has recorded.
+    pub(super) fn load(path: &Path) -> Self {
+        let recorded = watch::Sender::new(ContainerProcess::load(path));
+        Self { recorded, completion_deadline: Cell::default() }
+    }
+
+    pub(super) fn current(&self) -> Option<ContainerProcess> {
+        self.recorded.borrow().clone()
+    }
+}
 
 /// What the exit code of a dead container means to a step.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,7 +97,7 @@ impl TaskContainer {
     /// Remembers the main process of a container that runs, also for the next daemon.
     pub(super) fn record_process(&self, container: &ObservedContainer) {
         let found = ContainerProcess::find(&container.status);
-        let known = self.process.borrow().clone();
+        let known = self.main_process.current();
 
         // An engine names a process until it has noticed its end.
         let is_engine_behind = found.is_none()
@@ -92,13 +114,13 @@ impl TaskContainer {
         if let Err(error) = saved {
             tracing::warn!(task_id = %self.task.id, %error, "process of a container not recorded");
         }
-        self.completion_deadline.set(None);
-        self.process.send_replace(found);
+        self.main_process.completion_deadline.set(None);
+        self.main_process.recorded.send_replace(found);
     }
 
     /// Waits until the container has no process. One that runs again has had none.
     pub(crate) async fn await_last_process(&self) {
-        let Some(process) = self.process.borrow().clone() else { return };
+        let Some(process) = self.main_process.current() else { return };
 
         while !process.identity.is_running()
             && !process.is_container_empty(&self.node.process_searches).await
@@ -110,7 +132,7 @@ impl TaskContainer {
     /// Forgets the process of the last run, whose end says nothing about the next one.
     pub(super) fn forget_process(&self) {
         fs::remove_file(self.node.records.process_path(&self.task.id)).ok();
-        self.process.send_replace(None);
+        self.main_process.recorded.send_replace(None);
     }
 
     fn exit_code_use(&self) -> ExitCodeUse {
@@ -148,7 +170,7 @@ impl TaskContainer {
             return Some(death);
         }
 
-        if let Some(container) = self.observed.borrow_mut().as_mut() {
+        if let Some(container) = self.observation.last.borrow_mut().as_mut() {
             container.status.pid = 0;
         }
         self.runs.set_exit_cause(Cause::Interruption);
@@ -164,7 +186,7 @@ impl TaskContainer {
         exit_code_use: ExitCodeUse,
         has_exited: &Cell<bool>,
     ) -> Result<(), ExecutorError> {
-        let mut recorded = self.process.subscribe();
+        let mut recorded = self.main_process.recorded.subscribe();
         loop {
             let process = recorded.borrow_and_update().clone();
             let death = async {
@@ -193,7 +215,7 @@ impl TaskContainer {
     /// minutes, it returns a temporary error for the task's status, and the next call continues the wait.
     async fn give_engine_time(&self, exit_code_use: ExitCodeUse) -> Result<(), ExecutorError> {
         let is_decisive = exit_code_use == ExitCodeUse::Decisive;
-        if is_decisive && let Some(deadline) = self.completion_deadline.get() {
+        if is_decisive && let Some(deadline) = self.main_process.completion_deadline.get() {
             sleep_until(deadline).await;
             return Ok(());
         }
@@ -201,7 +223,7 @@ impl TaskContainer {
         self.await_engine_fault().await;
 
         if is_decisive && !self.event_history().is_stopped() {
-            self.completion_deadline.set(Some(Instant::now() + COMPLETION_TIMEOUT));
+            self.main_process.completion_deadline.set(Some(Instant::now() + COMPLETION_TIMEOUT));
             return Err(ExecutorError::Temporary(ContainerObstacle::describe_dead()));
         }
         Ok(())

@@ -9,11 +9,15 @@ mod hidden_listeners;
 mod hooks;
 mod image_mounts;
 mod image_volumes;
+mod journal_transfer;
 mod liveness;
 mod mount_sources;
 mod name_files;
+mod observation;
 mod operations;
+mod outside_stop;
 mod own_stop;
+mod placeholders;
 mod preparation;
 mod project_volumes;
 mod restart;
@@ -31,117 +35,101 @@ mod unattended;
 mod unhealthy;
 mod volume_fill;
 
-use std::{
-    cell::{Cell, RefCell},
-    fs::File,
-    path::PathBuf,
-    rc::Rc,
-};
+use std::{cell::RefCell, fs, path::PathBuf, rc::Rc};
 
 use actors_agent::agent::traits::{ExecutorError, LogLine, LogOptions, Payloads};
 use futures_util::stream::LocalBoxStream;
 use network::GATEWAY;
 use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
 use protocol::wire;
-use tokio::{sync::watch, time::Instant};
 
 use super::{
     NodeEngine,
-    api_socket::SocketMount,
-    cdi,
     cleanup::{containers_of_task, remove_container},
-    confinement::Confinement,
-    container_process::ContainerProcess,
-    devices::pass_block_volumes,
     engine::EngineError,
-    events::EventSubscription,
-    logs::read_logs,
-    observed_container::{ContainerPhase, ObservedContainer},
-    overlay::TaskOverlays,
-    packed_files,
+    engine::confinement::Confinement,
+    engine::events::EventSubscription,
+    engine::unfinished_request::UnfinishedRequest,
+    mounts::api_socket::SocketMount,
+    mounts::cdi,
+    mounts::devices::pass_block_volumes,
+    mounts::packed_files,
+    networks::overlay::TaskOverlays,
+    observed_container::ContainerPhase,
     plan::{ContainerPlan, Routers, container_plan},
     stop_guard::StopGuard,
-    unfinished_request::UnfinishedRequest,
+    streams::logs::read_logs,
 };
 
 pub use self::mount_sources::create_folder;
 use self::steps::Occasion;
 
-/// The container of one task.
+/// The container of one task. Each part of its state belongs to the module that declares its type.
 pub(super) struct TaskContainer {
     node: Rc<NodeEngine>,
     task: wire::Task,
     payloads: Payloads,
-    /// The container at the last look.
-    observed: RefCell<Option<ObservedContainer>>,
-    /// The ID that the engine has given to the container, until the first look.
-    created_id: Rc<Cell<Option<String>>>,
-    /// Whether a look has found that the container has started. Followed logs wait for it.
-    has_started: watch::Sender<bool>,
+
+    // What is known of the container.
+    observation: observation::Observation,
+    runs: runs::ContainerRuns,
+    main_process: liveness::MainProcess,
     unfinished: UnfinishedRequest,
-    /// Whether a shutdown has waited for the connections.
-    is_drained: Cell<bool>,
-    /// Whether `pull` has succeeded, and the engine has not missed the image since.
-    is_pulled: Cell<bool>,
     /// How the engine confines the container, once a step has asked.
     confinement: RefCell<Option<Confinement>>,
-    /// The manual changes that the task's status shows. Unknown if an earlier daemon has started it.
-    shown: RefCell<Option<String>>,
-    /// Says which sent folders have not got the version of this task.
-    folder_remarks: RefCell<Vec<String>>,
-    /// Keeps the container stopped before the start of the task and after its end.
-    guard: RefCell<Option<StopGuard>>,
+
+    // The steps of a start.
     handover: takeover::Handover,
-    /// The main process of the container, if this daemon can see it.
-    process: watch::Sender<Option<ContainerProcess>>,
-    /// Collects the events of the running container across all steps, also those that fail.
-    history: RefCell<Option<EventSubscription>>,
-    /// Until when a dead container that may have completed waits for its exit code.
-    completion_deadline: Cell<Option<Instant>>,
-    target_wait: route_target::TargetWait,
-    runs: runs::ContainerRuns,
+    preparation: preparation::PreparationState,
     early_checks: early_checks::EarlyChecks,
     last_hooks: hooks::LastHooks,
-    requested_stop: shutdown::RequestedStop,
-    own_stop: own_stop::OwnStop,
+    target_wait: route_target::TargetWait,
+
+    // While the container runs.
+    /// Collects its events across all steps, also those that fail.
+    history: RefCell<Option<EventSubscription>>,
+    remarks: follow::StatusRemarks,
     unhealthy: unhealthy::UnhealthyState,
     listener_search: hidden_listeners::ListenerSearch,
-    /// The sources of writable bind mounts that did not exist before this container.
-    new_folders: RefCell<Vec<File>>,
+
+    // Its stop, and the time after.
+    shutdown: shutdown::ShutdownState,
+    own_stop: own_stop::OwnStop,
+    boot_policy: outside_stop::BootPolicy,
+    placeholder_users: placeholders::PlaceholderUsers,
+    /// Keeps the container stopped before the start of the task and after its end.
+    guard: RefCell<Option<StopGuard>>,
 }
 
 impl TaskContainer {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
-        let (observed, has_started, unfinished, is_drained, is_pulled, confinement, shown, guard) =
-            Default::default();
-        let process = ContainerProcess::load(&node.records.process_path(&task.id));
         Self {
-            process: watch::Sender::new(process),
-            history: RefCell::default(),
-            created_id: Rc::default(),
-            folder_remarks: RefCell::default(),
-            completion_deadline: Cell::default(),
-            target_wait: route_target::TargetWait::default(),
+            observation: Default::default(),
             runs: runs::ContainerRuns::new(&task),
-            early_checks: early_checks::EarlyChecks::default(),
-            last_hooks: hooks::LastHooks::default(),
-            requested_stop: shutdown::RequestedStop::default(),
-            own_stop: own_stop::OwnStop::default(),
-            unhealthy: unhealthy::UnhealthyState::new(&task),
-            listener_search: hidden_listeners::ListenerSearch::default(),
-            new_folders: RefCell::default(),
+            main_process: liveness::MainProcess::load(&node.records.process_path(&task.id)),
+            unfinished: Default::default(),
+            confinement: Default::default(),
+
             handover: takeover::Handover::new(&task),
+            preparation: Default::default(),
+            early_checks: Default::default(),
+            last_hooks: Default::default(),
+            target_wait: Default::default(),
+
+            history: Default::default(),
+            remarks: Default::default(),
+            unhealthy: unhealthy::UnhealthyState::new(&task),
+            listener_search: Default::default(),
+
+            shutdown: Default::default(),
+            own_stop: Default::default(),
+            boot_policy: outside_stop::BootPolicy::new(&task),
+            placeholder_users: Default::default(),
+            guard: Default::default(),
+
             node,
             task,
             payloads,
-            observed,
-            has_started,
-            unfinished,
-            is_drained,
-            is_pulled,
-            confinement,
-            shown,
-            guard,
         }
     }
 
@@ -173,7 +161,7 @@ impl TaskContainer {
         let plan = self.plan(&self.overlays().routers_for_pull().await?).await?;
         self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
         self.mounted_images().await?;
-        self.is_pulled.set(true);
+        self.preparation.is_pulled.set(true);
         Ok(())
     }
 
@@ -187,7 +175,7 @@ impl TaskContainer {
 
         self.finish_announced_stop().await?;
 
-        self.shown.replace(Some(String::new()));
+        self.remarks.shown.replace(Some(String::new()));
         self.unfinished.finish().await;
         let container = match self.look().await? {
             Some(container) => container,
@@ -223,7 +211,8 @@ impl TaskContainer {
                 }
                 // The status shows a temporary error until the next report of progress.
                 Err(progress @ ExecutorError::InProgress(_)) => {
-                    let changes = self.shown.borrow().clone().filter(|text| !text.is_empty());
+                    let changes =
+                        self.remarks.shown.borrow().clone().filter(|text| !text.is_empty());
                     return Err(changes.map_or(progress, ExecutorError::Temporary));
                 }
                 result => {
@@ -258,9 +247,15 @@ impl TaskContainer {
 
     /// Removes the container and what only it has used. Named volumes stay.
     pub(super) async fn remove(&self) -> Result<(), ExecutorError> {
+        self.unfinished.finish().await;
+        if self.may_have_journals() {
+            self.stop().await?;
+            self.end();
+            self.save_journals().await;
+        }
+
         self.guard.take();
         self.history.take();
-        self.unfinished.finish().await;
 
         // If the removal fails, the agent has the rest removed as that of an unknown task.
         self.node.forget(&self.task.id);
@@ -301,7 +296,7 @@ impl TaskContainer {
     }
 
     pub(super) fn port_status(&self) -> Option<wire::PortStatus> {
-        self.observed.borrow().as_ref().and_then(|container| container.ports.clone())
+        self.observation.last.borrow().as_ref().and_then(|container| container.ports.clone())
     }
 
     pub(super) fn logs(
@@ -312,7 +307,7 @@ impl TaskContainer {
             self.node.clone(),
             self.task.id.clone(),
             options,
-            self.has_started.subscribe(),
+            self.observation.has_started.subscribe(),
         );
         if options.follow { self.runs.with_next_run(lines) } else { lines }
     }
@@ -352,7 +347,10 @@ impl TaskContainer {
         let payloads = TaskPayloads { task: &self.task, node, payloads: &self.payloads };
         let parent = &self.node.config.payload_folder;
         payloads.write(parent, &self.creator(), FolderAccess::Daemon, &files)?;
-        packed_files::unpack_all(&self.task, &self.payload_folder(), &files)
+        packed_files::unpack_all(&self.task, &self.payload_folder(), &files)?;
+
+        self.record_payload_folders();
+        Ok(())
     }
 
     /// Keeps the container of a task that has ended stopped, and deletes its secrets and configs.
@@ -364,58 +362,45 @@ impl TaskContainer {
         }
         self.keep_stopped();
         self.runs.record_end_of_task();
+        self.node.ended_tasks.borrow_mut().insert(task_id.clone());
         if self.has_successor() {
             return;
         }
 
-        self.forbid_starts();
-        self.api_socket().remove();
-        if let Err(error) = payload_files::remove(&self.node.config.payload_folder, &self.creator())
-        {
-            tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
+        self.record_payload_folders();
+        self.delete_own_files(&self.creator());
+    }
+
+    /// Deletes the secrets, configs and socket of the container that was created for a task.
+    fn delete_own_files(&self, creator: &str) {
+        // Without this file, the engine refuses `docker compose start` for the container of an ended task.
+        if self.is_of_project() {
+            fs::remove_file(self.node.records.hosts_path(creator)).ok();
+        }
+
+        SocketMount::new(&self.node.config, &self.task, creator).remove();
+        if let Err(error) = payload_files::remove(&self.node.config.payload_folder, creator) {
+            tracing::warn!(task_id = self.task.id, %error, "deletion of secrets and configs failed");
         }
     }
 
-    /// Takes a container that has ended out of the traffic, and kills it if anything else starts it.
-    pub(super) fn keep_stopped(&self) {
+    /// Takes a container that has ended out of the traffic.
+    fn leave_traffic(&self) {
         self.overlays().stop_traffic();
         self.unhealthy.clear();
         self.listener_search.cancel();
         self.history.take();
+    }
 
-        let recorded_id = self.process.borrow().as_ref().map(|known| known.container_id.clone());
+    /// Takes a container that has ended out of the traffic, and kills it if anything else starts it.
+    pub(super) fn keep_stopped(&self) {
+        self.leave_traffic();
+
+        let recorded_id = self.main_process.current().map(|known| known.container_id);
         let id = self.container_status().map(|status| status.container_id).or(recorded_id);
         self.guard.replace(
             id.map(|id| StopGuard::new(self.node.clone(), self.task.id.clone(), Some(id))),
         );
-    }
-
-    /// Looks at the container. One whose ID is unknown is found by its labels, since its name may be
-    /// that of another version of this daemon.
-    async fn look(&self) -> Result<Option<ObservedContainer>, EngineError> {
-        let known = self.observed.borrow().as_ref().map(|seen| seen.status.container_id.clone());
-        let id = match known.or(self.created_id.take()) {
-            Some(id) => Some(id),
-            None => containers_of_task(&self.node, &self.task.id).await?.pop(),
-        };
-        let Some(id) = id else { return Ok(None) };
-        let container = ObservedContainer::look(&self.node.engine, &id).await?;
-        if self.has_successor() {
-            return Ok(None);
-        }
-
-        let container =
-            container.map(|found| self.after_takeover(self.node.health.with_early_pass(found)));
-        if container.is_some() {
-            self.observed.borrow_mut().clone_from(&container);
-        }
-        if let Some(running) = container.as_ref().filter(|found| found.is_running()) {
-            self.record_process(running);
-        }
-        if container.as_ref().is_some_and(|found| found.phase != ContainerPhase::Created) {
-            self.has_started.send_if_modified(|had| !std::mem::replace(had, true));
-        }
-        Ok(container)
     }
 }
 

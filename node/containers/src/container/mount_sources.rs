@@ -16,12 +16,13 @@ use protocol::{compose_project::is_of_project, local_volume::is_system_path, wir
 
 use super::{TaskContainer, volume_fill::VolumeFiller};
 use crate::{
-    EngineAddress, awaited_paths,
-    confinement::selinux_option,
+    EngineAddress,
+    engine::confinement::selinux_option,
+    mounts::awaited_paths,
+    mounts::source_disks::{Presence, SourceDisks, mount_points},
+    mounts::used_folders::UsedFolders,
     observed_container::ObservedContainer,
     plan::ContainerPlan,
-    source_disks::{Presence, SourceDisks, mount_points},
-    used_folders::UsedFolders,
 };
 
 /// The minor version of the API from which an engine creates the source of a bind mount itself.
@@ -48,7 +49,7 @@ impl TaskContainer {
             if self.is_data_of_project(mount) && self.is_new_folder(&source).await {
                 let path = PathBuf::from(&source);
                 let created = spawn_blocking(move || create_and_open(&path)).await;
-                self.new_folders.borrow_mut().extend(created.ok().and_then(Result::ok));
+                self.preparation.new_folders.borrow_mut().extend(created.ok().and_then(Result::ok));
 
                 // This records the folder, which exists now.
                 self.check_not_vanished(&source).await?;
@@ -184,17 +185,17 @@ impl TaskContainer {
         &self,
         container: &ObservedContainer,
     ) -> Result<(), ExecutorError> {
-        if self.new_folders.borrow().is_empty() {
+        if self.preparation.new_folders.borrow().is_empty() {
             return Ok(());
         }
         let Some(uid @ 1..) = self.user_id(container).await else {
-            self.new_folders.take();
+            self.preparation.new_folders.take();
             return Ok(());
         };
         let owner = self.confinement().await?.host_owner(uid.into(), 0);
 
         // Another service may have begun to use a folder since its creation.
-        for folder in self.new_folders.take().into_iter().filter(is_empty) {
+        for folder in self.preparation.new_folders.take().into_iter().filter(is_empty) {
             if let Err(error) = fchown(folder, Some(owner.uid), None) {
                 tracing::warn!(task_id = self.task.id, %error, "new folder keeps its owner");
             }

@@ -17,7 +17,9 @@ use network::{ContainerSetup, resolv_conf};
 use protocol::{compose_project::first_container_alias, wire::container_spec::DnsConfig};
 
 use super::TaskContainer;
-use crate::{answers, engine_settings::EngineSettings, gateway, plan::ContainerPlan, read};
+use crate::{
+    engine::answers, engine::settings::EngineSettings, networks::gateway, plan::ContainerPlan, read,
+};
 
 /// The paths on the host and in containers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";

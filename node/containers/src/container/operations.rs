@@ -23,7 +23,7 @@ use protocol::{
 use tokio::sync::mpsc;
 
 use super::TaskContainer;
-use crate::{CALL_TIMEOUT, answers};
+use crate::{CALL_TIMEOUT, engine::answers};
 
 /// How long a copy may take. The engine can neither show nor stop the container meanwhile.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -44,7 +44,7 @@ impl TaskContainer {
             match operation {
                 Operation::Signal(signal) => self.send_signal(signal).await,
                 Operation::StopManner(manner) => {
-                    self.requested_stop.set(manner);
+                    self.shutdown.request_manner(manner);
                     Ok(())
                 }
                 Operation::ExaminePath(path) => {
@@ -91,6 +91,7 @@ impl TaskContainer {
 
     async fn examine_path(&self, path: String) -> Result<ContainerPath, ExecutorError> {
         let id = &self.container_id().await?;
+        let _placeholders = self.provide_placeholders(id).await?;
 
         let options = Some(ContainerArchiveInfoOptions { path });
         let examine =
@@ -112,6 +113,7 @@ impl TaskContainer {
         output: &mpsc::Sender<ExecOutput>,
     ) -> Result<(), ExecutorError> {
         let id = &self.container_id().await?;
+        let _placeholders = self.provide_placeholders(id).await?;
 
         let read = |docker: Docker| async move {
             let mut parts = docker
@@ -131,6 +133,7 @@ impl TaskContainer {
         mut archive: LocalBoxStream<'static, Bytes>,
     ) -> Result<(), ExecutorError> {
         let id = &self.container_id().await?;
+        let _placeholders = self.provide_placeholders(id).await?;
 
         // The body of a request must be able to change threads, which the input cannot.
         let (sender, mut parts) = mpsc::channel(1);

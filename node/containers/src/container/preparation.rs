@@ -1,5 +1,10 @@
 //! Prepares a task: makes sure of its image, and creates its container with all that it mounts and joins.
 
+use std::{
+    cell::{Cell, RefCell},
+    fs::File,
+};
+
 use actors_agent::agent::traits::ExecutorError;
 use bollard::Docker;
 use protocol::cluster_image;
@@ -7,14 +12,23 @@ use protocol::cluster_image;
 use super::TaskContainer;
 use crate::{
     NodeEngine,
-    answers::accepted,
     engine::EngineError,
+    engine::answers::accepted,
+    engine::unfinished_request::CHANGE_TIMEOUT,
     images::is_present,
+    mounts::packed_files,
     networks::NetworkGuard,
-    packed_files,
     plan::{ContainerPlan, Routers, payload_mounts},
-    unfinished_request::CHANGE_TIMEOUT,
 };
+
+/// What the steps before a start pass on to later ones.
+#[derive(Default)]
+pub(super) struct PreparationState {
+    /// Whether `pull` has succeeded, and the engine has not missed the image since.
+    pub(super) is_pulled: Cell<bool>,
+    /// The sources of writable bind mounts that did not exist before this container.
+    pub(super) new_folders: RefCell<Vec<File>>,
+}
 
 impl TaskContainer {
     /// Creates the container and what it needs. Its image is known to declare volumes at `volume_paths`.
@@ -32,19 +46,19 @@ impl TaskContainer {
         let create = || Box::pin(self.run_creation_steps(plan.clone(), &routers, volume_paths));
 
         // The previous task has stopped, so nothing waits for the registry again, unless the image is gone.
-        if self.is_pulled.get() {
+        if self.preparation.is_pulled.get() {
             let created = create().await;
             let is_image_gone = match &created {
                 Ok(()) | Err(ExecutorError::AlreadyPrepared) => false,
                 Err(_) => {
-                    !self.is_pulled.get()
+                    !self.preparation.is_pulled.get()
                         || is_present(&self.node.engine, &plan.image).await == Ok(false)
                 }
             };
             if !is_image_gone {
                 return created;
             }
-            self.is_pulled.set(false);
+            self.preparation.is_pulled.set(false);
         }
 
         self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
@@ -91,7 +105,7 @@ impl TaskContainer {
         let created = self.send_create(plan, networks).await;
         if created.as_ref().is_err_and(EngineError::is_not_found) {
             // Another task may pull the image again before anyone looks for it.
-            self.is_pulled.set(false);
+            self.preparation.is_pulled.set(false);
         }
 
         match created {

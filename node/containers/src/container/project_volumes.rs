@@ -72,7 +72,7 @@ impl TaskContainer {
         folder: Option<File>,
     ) -> Result<(), ExecutorError> {
         if !mount.readonly && !self.confinement().await?.is_rootless {
-            self.new_folders.borrow_mut().extend(folder);
+            self.preparation.new_folders.borrow_mut().extend(folder);
         }
         Ok(())
     }

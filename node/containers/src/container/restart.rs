@@ -1,7 +1,5 @@
 //! Starts a container again that has ended. The agent decides whether and when.
 
-use std::fs;
-
 use actors_agent::agent::traits::ExecutorError;
 use protocol::{compose_project::is_of_project, swarm::container_exit::Cause, wire};
 
@@ -20,10 +18,11 @@ pub(super) enum RunOrigin {
 }
 
 impl TaskContainer {
-    pub(crate) fn set_permit(&self, task: &wire::Task) {
+    pub(crate) fn follow_assignment(&self, task: &wire::Task) {
         self.runs.has_permit.set(task.restart_permit.is_some());
         self.unhealthy.update(task);
         self.handover.update(task);
+        self.boot_policy.update(task);
     }
 
     pub(crate) fn exit_cause(&self) -> Option<Cause> {
@@ -40,7 +39,7 @@ impl TaskContainer {
         container: &ObservedContainer,
     ) -> Result<RunOrigin, ExecutorError> {
         if matches!(container.phase, ContainerPhase::Ended(_)) {
-            self.observe_exit(container);
+            self.observe_exit(container).await;
         }
         if !container.is_running() {
             return Ok(RunOrigin::Cluster);
@@ -61,29 +60,40 @@ impl TaskContainer {
             }
         }
 
+        // An earlier release may have started this run.
+        if self.runs.present.get() == KnownRun::Nothing {
+            self.expect_journals().await?;
+        }
         self.runs.present.set(KnownRun::Seen(container.started));
         Ok(RunOrigin::Cluster)
     }
 
-    /// Records the cause of an exit. A stop by an operator gets none, and so ends the task.
-    fn observe_exit(&self, container: &ObservedContainer) {
+    /// Records the cause of an exit. After `docker kill`, and after `docker stop` of a container without data, there
+    /// is none, which ends the task.
+    async fn observe_exit(&self, container: &ObservedContainer) {
+        let stop_time_max = container.grace_period.saturating_add(CALL_TIMEOUT);
+        let is_signalled = self.event_history().is_signalled_within(stop_time_max);
+        let may_stay_stopped = is_signalled && self.obeys_operator(container);
+        if may_stay_stopped {
+            self.await_stop_event(container).await;
+        }
+
         let history = self.event_history();
         if history.has_ended_with_engine(self.is_expected_to_finish()) {
             self.runs.set_exit_cause(Cause::Interruption);
-        } else if !history.is_stopped_within(container.grace_period.saturating_add(CALL_TIMEOUT)) {
+        } else if may_stay_stopped && history.is_stopped_on_request() {
+            self.runs.set_exit_cause(Cause::OutsideStop);
+        } else if !(is_signalled && history.is_stopped()) {
             self.runs.set_exit_cause(Cause::Crash);
         }
     }
 
-    /// Follows the end of the container. Its files stay if the agent may restart it.
+    /// Follows the end of the container. Its files stay if it may run again.
     pub(super) fn end_run(&self) {
-        if self.exit_cause().is_some() { self.keep_stopped() } else { self.end() }
-    }
-
-    /// Deletes a mounted file, so that the engine refuses `docker compose start` for the container of an ended task.
-    pub(super) fn forbid_starts(&self) {
-        if self.is_of_project() {
-            fs::remove_file(self.node.records.hosts_path(&self.creator())).ok();
+        match self.exit_cause() {
+            None => self.end(),
+            Some(Cause::OutsideStop) => self.leave_traffic(),
+            Some(Cause::Crash | Cause::Interruption | Cause::Unobserved) => self.keep_stopped(),
         }
     }
 

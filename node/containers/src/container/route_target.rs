@@ -123,7 +123,7 @@ impl TaskContainer {
         loop {
             let probe = self.probe(container).await;
             let Some(obstacle) = self.obstacle_to_start(&probe) else {
-                self.shown.replace(Some(probe.obstacle.clone().unwrap_or_default()));
+                self.remarks.shown.replace(Some(probe.obstacle.clone().unwrap_or_default()));
                 self.target_wait.record_probe(probe.obstacle, Instant::now());
                 return Ok(());
             };
@@ -208,7 +208,7 @@ impl TaskContainer {
 
     /// Returns the addresses on which the container listens. They only explain a failure, because gVisor hides them.
     async fn listeners(&self) -> Option<Vec<SocketAddr>> {
-        let pid = self.process.borrow().as_ref()?.identity.pid;
+        let pid = self.main_process.current()?.identity.pid;
         let sockets =
             spawn_blocking(move || listening_sockets::of_process(pid)).await.ok()?.ok()?;
 

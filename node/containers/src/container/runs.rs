@@ -8,7 +8,7 @@ use protocol::{swarm::container_exit::Cause, wire};
 use time::OffsetDateTime;
 use tokio::sync::watch;
 
-use crate::logs::LogLines;
+use crate::streams::logs::LogLines;
 
 /// What this daemon has seen of the present run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,9 +60,7 @@ impl ContainerRuns {
     }
 
     pub(super) fn exit_cause(&self) -> Option<Cause> {
-        self.exit_cause
-            .get()
-            .filter(|_| self.has_permit.get() && !self.count.borrow().has_task_ended)
+        self.exit_cause.get().filter(|_| self.has_permit.get() && !self.has_task_ended())
     }
 
     pub(super) fn record_restart(&self) {
@@ -75,6 +73,10 @@ impl ContainerRuns {
 
     pub(super) fn record_end_of_task(&self) {
         self.count.send_modify(|count| count.has_task_ended = true);
+    }
+
+    pub(super) fn has_task_ended(&self) -> bool {
+        self.count.borrow().has_task_ended
     }
 
     /// Keeps a followed log open after the end of a run. If another run follows, the reader is told to open it again.

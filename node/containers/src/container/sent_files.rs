@@ -17,8 +17,8 @@ use walkdir::WalkDir;
 use super::TaskContainer;
 use crate::{
     CALL_TIMEOUT,
+    mounts::packed_files,
     observed_container::ObservedContainer,
-    packed_files,
     plan::ContainerPlan,
     sent_folder::{self, TaskWish},
 };
@@ -57,7 +57,7 @@ impl TaskContainer {
             let confinement = self.confinement().await?;
             remarks.extend(sent_folder::update(&self.node, fill.volume, wish, confinement).await?);
         }
-        self.folder_remarks.borrow_mut().extend(remarks);
+        self.remarks.about_folders.borrow_mut().extend(remarks);
         Ok(())
     }
 

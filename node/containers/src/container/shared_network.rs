@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use super::{TaskContainer, follow::LOOK_INTERVAL};
 use crate::{
-    answers::{self, text},
     cleanup::own_labels,
+    engine::answers::{self, text},
     observed_container::{ContainerPhase, ObservedContainer},
     plan::{ContainerPlan, SERVICE_LABEL},
     read,

@@ -12,17 +12,23 @@ use crate::observed_container::ObservedContainer;
 /// How long a requested manner lasts, because its client may die before it has stopped the service.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(60);
 
-/// How a client wants the container to be stopped, and since when.
+/// What the attempts of one shutdown share.
 #[derive(Default)]
-pub(super) struct RequestedStop(Cell<Option<(StopManner, Instant)>>);
+pub(super) struct ShutdownState {
+    /// How a client wants the container to be stopped, and since when.
+    requested_manner: Cell<Option<(StopManner, Instant)>>,
+    /// Whether an attempt has waited for the connections.
+    is_drained: Cell<bool>,
+}
 
-impl RequestedStop {
-    pub(super) fn set(&self, manner: StopManner) {
-        self.0.set(Some((manner, Instant::now())));
+impl ShutdownState {
+    pub(super) fn request_manner(&self, manner: StopManner) {
+        self.requested_manner.set(Some((manner, Instant::now())));
     }
 
     fn manner(&self) -> StopManner {
-        let recent = self.0.get().filter(|(_, since)| since.elapsed() < REQUEST_LIFETIME);
+        let recent =
+            self.requested_manner.get().filter(|(_, since)| since.elapsed() < REQUEST_LIFETIME);
         recent.map(|(manner, _)| manner).unwrap_or_default()
     }
 }
@@ -32,7 +38,8 @@ impl TaskContainer {
     pub(super) async fn shutdown_on_engine(&self) -> Result<(), ExecutorError> {
         self.unfinished.finish().await;
 
-        let is_running = self.observed.borrow().as_ref().is_some_and(ObservedContainer::is_running);
+        let is_running =
+            self.observation.last.borrow().as_ref().is_some_and(ObservedContainer::is_running);
         if is_running {
             let reason = "its task has been told to end";
             tracing::info!(task_id = self.task.id, reason, "stopping a container");
@@ -50,7 +57,7 @@ impl TaskContainer {
 
     /// Lets the container finish its connections, and runs its hooks.
     async fn prepare_stop(&self) -> Result<(), ExecutorError> {
-        if self.requested_stop.manner().is_kill {
+        if self.shutdown.manner().is_kill {
             // This fails if the container has ended. The stop that follows deals with any other failure.
             self.send_signal("KILL".to_owned()).await.ok();
             return Ok(());
@@ -58,10 +65,10 @@ impl TaskContainer {
 
         if !self.task.networks.is_empty()
             && let Ok(Some(container)) = self.look().await
-            && !self.is_drained.get()
+            && !self.shutdown.is_drained.get()
         {
             self.overlays().drain(&container).await;
-            self.is_drained.set(true);
+            self.shutdown.is_drained.set(true);
         }
 
         self.run_pre_stop().await
@@ -71,7 +78,7 @@ impl TaskContainer {
     pub(super) async fn stop(&self) -> Result<(), ExecutorError> {
         let stop = async || {
             let Some(container) = self.look().await? else { return Ok(()) };
-            match self.requested_stop.manner().grace_seconds {
+            match self.shutdown.manner().grace_seconds {
                 Some(seconds) if container.is_running() => {
                     container.stop_within(&self.node.engine, seconds).await?
                 }

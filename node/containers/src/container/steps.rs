@@ -2,7 +2,7 @@
 
 use actors_agent::agent::traits::ExecutorError;
 
-use self::Occasion::{Crash, Creation, FirstStart, Interruption, Takeover};
+use self::Occasion::{Crash, Creation, FirstStart, Interruption, Standby, Takeover};
 use super::{TaskContainer, stray_writers};
 use crate::{
     networks::NetworkGuard,
@@ -23,6 +23,8 @@ pub(super) enum Occasion {
     Crash,
     /// The container starts again after a stop of its engine or a reboot, which deletes secrets and networks.
     Interruption,
+    /// The container stays stopped after such an interruption, but an operator can start it.
+    Standby,
 }
 
 #[derive(Clone, Copy)]
@@ -47,13 +49,16 @@ enum Step {
     ShareNetwork,
     Create,
     HandOverNewFolders,
+    DeliverJournals,
     RenameAfterTask,
     ClaimName,
     WriteHosts,
     PlanEarlyChecks,
     JoinNetworks,
     RejoinNetworks,
+    ExpectJournals,
     Start,
+    ForgetJournals,
 }
 
 const EVERY_START: &[Occasion] = &[FirstStart, Takeover, Crash, Interruption];
@@ -61,7 +66,7 @@ const EVERY_START: &[Occasion] = &[FirstStart, Takeover, Crash, Interruption];
 /// Each step can be repeated, because the agent interrupts and repeats the whole list.
 const STEPS: &[(Step, &[Occasion])] = &[
     (Step::CheckStrayWriters, EVERY_START),
-    (Step::WritePayloads, &[Creation, FirstStart, Takeover, Interruption]),
+    (Step::WritePayloads, &[Creation, FirstStart, Takeover, Interruption, Standby]),
     // The record precedes everything that the engine creates for the task.
     (Step::RecordTask, &[Creation]),
     (Step::CreateVolumes, &[Creation]),
@@ -70,11 +75,11 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::CreateProjectVolumes, &[Creation]),
     (Step::AwaitNetworkOwner, &[Takeover, Crash, Interruption]),
     // The next step reads a file of the container, for which the engine needs the sources of all mounts.
-    (Step::RestoreNameFiles, &[Takeover, Interruption]),
-    (Step::HandOverPrivateFiles, &[FirstStart, Takeover, Interruption]),
+    (Step::RestoreNameFiles, &[Takeover, Interruption, Standby]),
+    (Step::HandOverPrivateFiles, &[FirstStart, Takeover, Interruption, Standby]),
     (Step::UpdateSentFolders, &[FirstStart, Takeover]),
     // A missing ingress network replaces the plan, so this step precedes the steps that add to the plan.
-    (Step::EnsureNetworks, &[Creation, FirstStart, Takeover, Crash, Interruption]),
+    (Step::EnsureNetworks, &[Creation, FirstStart, Takeover, Crash, Interruption, Standby]),
     (Step::MountOwnFiles, &[Creation]),
     (Step::NameImageVolumes, &[Creation]),
     (Step::LabelBindMounts, &[Creation]),
@@ -84,13 +89,18 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::ShareNetwork, &[Creation]),
     (Step::Create, &[Creation]),
     (Step::HandOverNewFolders, &[FirstStart, Takeover]),
+    // A container that has run before has its own journals.
+    (Step::DeliverJournals, &[FirstStart]),
     (Step::RenameAfterTask, &[Takeover]),
     (Step::ClaimName, &[FirstStart, Takeover]),
-    (Step::WriteHosts, &[FirstStart, Takeover, Interruption]),
+    (Step::WriteHosts, &[FirstStart, Takeover, Interruption, Standby]),
     (Step::PlanEarlyChecks, EVERY_START),
     (Step::JoinNetworks, &[FirstStart]),
-    (Step::RejoinNetworks, &[Takeover, Interruption]),
+    (Step::RejoinNetworks, &[Takeover, Interruption, Standby]),
+    (Step::ExpectJournals, EVERY_START),
     (Step::Start, EVERY_START),
+    // If the start fails, the next container needs the saved journals.
+    (Step::ForgetJournals, EVERY_START),
 ];
 
 /// What the steps of one occasion share.
@@ -164,7 +174,9 @@ impl TaskContainer {
 
     async fn run_step(&self, step: Step, state: &mut StepState<'_>) -> Result<(), ExecutorError> {
         match step {
-            Step::CheckStrayWriters => stray_writers::check(&self.node, &self.task).await?,
+            Step::CheckStrayWriters => {
+                stray_writers::check(&self.node, &self.task, state.container_id()).await?
+            }
             Step::WritePayloads => self.write_files(&state.plan).await?,
             Step::RecordTask => self.node.records.insert(&self.task.id)?,
             Step::CreateVolumes => self.create_volumes(&state.plan).await?,
@@ -191,6 +203,9 @@ impl TaskContainer {
             Step::ShareNetwork => self.share_network(&mut state.plan).await?,
             Step::Create => self.create_container(&state.plan, state.networks.take()).await?,
             Step::HandOverNewFolders => self.hand_over_new_folders(state.container()).await?,
+            Step::DeliverJournals => self.deliver_journals(state.container_id()).await?,
+            Step::ExpectJournals => self.expect_journals().await?,
+            Step::ForgetJournals => self.forget_saved_journals().await,
             Step::RenameAfterTask => {
                 self.rename_after_task(state.container(), &state.plan.name).await
             }

@@ -1,7 +1,8 @@
 //! Keeps a container from starting beside a stray one that writes to its data (DATA-6).
 //!
 //! A *stray* container belongs to a task that this daemon does not know. It is left when a daemon loses its
-//! state, or is killed and joins again as another node. Neither the agent nor the leader can wait for it.
+//! state, or is killed and joins again as another node. A tool such as Watchtower leaves one when it
+//! replaces a container by a clone. Neither the agent nor the leader can wait for a stray container.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +16,18 @@ use serde_json::Value;
 
 use crate::{
     NodeEngine,
-    answers::{self, items, text},
+    engine::answers::{self, items, text},
     plan::{NAME_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read,
 };
 
 /// Fails with a temporary error while a stray container writes to the data of a task. The container is
 /// not stopped, because it may belong to another daemon that uses the same engine.
-pub(super) async fn check(node: &NodeEngine, task: &wire::Task) -> Result<(), ExecutorError> {
+pub(super) async fn check(
+    node: &NodeEngine,
+    task: &wire::Task,
+    own_container_id: &str,
+) -> Result<(), ExecutorError> {
     // This wait can need an operator, so the task must have asked for `require` itself.
     let is_required_by_default = false;
     let exclusive_data = match Writer::of_assignment(task) {
@@ -38,7 +43,8 @@ pub(super) async fn check(node: &NodeEngine, task: &wire::Task) -> Result<(), Ex
     let options = ListContainersOptions { filters: Some(filters.into()), ..Default::default() };
     let containers = read(&node.engine, |docker| answers::list_containers(docker, options)).await?;
 
-    for container in containers.iter().filter(|container| is_stray(node, task, container)) {
+    let others = containers.iter().filter(|container| container["Id"] != own_container_id);
+    for container in others.filter(|container| is_stray(node, task, container)) {
         let mut written = items(&container["Mounts"]).filter_map(written_data);
         if let Some(data) = written.find(|data| data.overlaps_any(&exclusive_data)) {
             let name = text(&container["Names"][0]).trim_start_matches('/');
@@ -51,14 +57,18 @@ pub(super) async fn check(node: &NodeEngine, task: &wire::Task) -> Result<(), Ex
     Ok(())
 }
 
-/// Whether a container is unknown to this daemon, and may be a predecessor of a task.
+/// Whether another container may be a predecessor of a task, for which nothing else waits.
 fn is_stray(node: &NodeEngine, task: &wire::Task, container: &Value) -> bool {
     let labels = &container["Labels"];
     if labels[NODE_LABEL] == node.config.node_id {
-        // A restored manager assigns its old tasks again, but has no records of their containers.
         let creator = text(&labels[TASK_LABEL]);
         let owner = node.takeovers.owner(creator);
-        return !node.tasks.borrow().contains(&owner) || !node.records.contains(creator);
+
+        // A restored manager assigns its old tasks again, but has no records of their containers.
+        let is_unknown = !node.tasks.borrow().contains(&owner) || !node.records.contains(creator);
+        // The real containers of these tasks do not run, so this one has only copied their labels.
+        let is_clone = owner == task.id || node.ended_tasks.borrow().contains(&owner);
+        return is_unknown || is_clone;
     }
 
     // Where nodes share an engine, the other replicas of the service run in it too.

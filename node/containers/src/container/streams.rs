@@ -16,13 +16,14 @@ use protocol::{
 
 use super::{TaskContainer, destroyed};
 use crate::{
-    CALL_TIMEOUT, answers,
-    attach_connection::AttachConnection,
+    CALL_TIMEOUT,
     engine::EngineError,
-    exact_output::copy_output,
-    exec::{copy_input, run_command},
+    engine::answers,
     observed_container::ContainerPhase,
     read,
+    streams::attach_connection::AttachConnection,
+    streams::exact_output::copy_output,
+    streams::exec::{copy_input, run_command},
 };
 
 impl TaskContainer {
@@ -103,7 +104,12 @@ impl TaskContainer {
         };
         let written = async {
             // Only a container that runs can be resized. Input must not overtake the size.
-            self.has_started.subscribe().wait_for(|has_started| *has_started).await.ok();
+            self.observation
+                .has_started
+                .subscribe()
+                .wait_for(|has_started| *has_started)
+                .await
+                .ok();
             if let Some(size) = terminal {
                 self.resize(id, size).await;
             }

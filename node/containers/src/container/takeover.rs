@@ -63,7 +63,7 @@ impl TaskContainer {
     /// Gives a container to a task of a project that starts without one. Fails if the task has had one.
     pub(super) async fn acquire_container(&self) -> Result<ObservedContainer, ExecutorError> {
         let has_had_container =
-            self.observed.borrow().is_some() || self.node.takeovers.contains(&self.task.id);
+            self.observation.last.borrow().is_some() || self.node.takeovers.contains(&self.task.id);
         if !self.runs.has_permit.get() || has_had_container {
             return Err(destroyed());
         }
@@ -108,6 +108,9 @@ impl TaskContainer {
         if !is_usable || is_being_removed {
             return Ok(false);
         }
+
+        // A copy into the stopped container may have left placeholders, which must not stand in for the secrets.
+        self.delete_own_files(&self.node.takeovers.creator(predecessor));
 
         self.node.takeovers.record(&self.task.id, predecessor, &container).map_err(|error| {
             ExecutorError::Temporary(format!("cannot record the takeover of a container: {error}"))

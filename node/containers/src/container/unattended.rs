@@ -4,7 +4,7 @@ use actors_agent::agent::traits::ExecutorError;
 use bollard::{Docker, exec::StartExecResults, models::ExecConfig};
 use futures_util::StreamExt;
 
-use crate::{CALL_TIMEOUT, engine::Engine, exec::await_state};
+use crate::{CALL_TIMEOUT, engine::Engine, streams::exec::await_state};
 
 /// How much of the end of a failed command's output becomes part of the error.
 const OUTPUT_BYTES_MAX: usize = 300;

@@ -21,7 +21,7 @@ enum UnhealthyRule {
 }
 
 /// Whether a task has data in a mount. A socket or a device of the machine is none.
-fn mounts_data(task: &wire::Task) -> bool {
+pub(super) fn mounts_data(task: &wire::Task) -> bool {
     let mut mounts = task.container().into_iter().flat_map(|spec| &spec.mounts);
     mounts.any(|mount| mount.holds_data() && !is_system_path(&mount.source))
 }

@@ -17,8 +17,8 @@ use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
 use protocol::{cluster_image::FILL_FOLDER, container_option::VolumeFill};
 
 use crate::{
-    NodeEngine, answers, cluster_images::send, engine::EngineError, plan::local_name, read,
-    unfinished_request::CHANGE_TIMEOUT,
+    NodeEngine, engine::EngineError, engine::answers, engine::unfinished_request::CHANGE_TIMEOUT,
+    images::cluster_images::send, plan::local_name, read,
 };
 
 /// The images of the cluster need no credentials of a registry.

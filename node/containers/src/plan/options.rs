@@ -1,5 +1,5 @@
 //! Translates the engine flags of a container, except for GPUs and CDI devices. Those depend on what the engine
-//! supports, so `node/containers/src/cdi.rs` adds them later.
+//! supports, so `node/containers/src/mounts/cdi.rs` adds them later.
 //!
 //! Engine flags are options of `docker run` for which SwarmKit's spec has no field.
 
@@ -11,7 +11,7 @@ use protocol::{
 use serde_json::{Value, json};
 
 use super::{list, text};
-use crate::answers::texts;
+use crate::engine::answers::texts;
 
 /// The security option that uncovers the paths in `/proc` and `/sys` which the engine protects.
 const UNCONFINED_PATHS: &str = "systempaths=unconfined";

@@ -27,7 +27,7 @@ use super::{
     summary::{self, NAMED_PATHS_MAX},
     volume_files::VolumeFiles,
 };
-use crate::confinement::Confinement;
+use crate::engine::confinement::Confinement;
 
 /// The beginning of the name of a folder beside the data, with the files that one change has set aside.
 const OVERWRITTEN_PREFIX: &str = "overwritten-";

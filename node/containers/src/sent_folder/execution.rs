@@ -9,7 +9,7 @@ use super::{
     merge::{FileAction, FileStep, FoundEntry, Merge},
     volume_files::{NewAccess, VolumeFiles},
 };
-use crate::confinement::Confinement;
+use crate::engine::confinement::Confinement;
 
 /// One change of a volume.
 pub(super) struct FolderChange<'c> {

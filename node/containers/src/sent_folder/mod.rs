@@ -37,9 +37,9 @@ use self::{
 };
 use crate::{
     EngineAddress, NodeEngine,
-    answers::{self, keys, text},
-    confinement::Confinement,
     engine::EngineError,
+    engine::answers::{self, keys, text},
+    engine::confinement::Confinement,
     read,
 };
 

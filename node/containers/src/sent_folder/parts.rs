@@ -43,6 +43,10 @@ impl ReachableVolume {
         })
     }
 
+    pub(crate) fn data_path(&self) -> PathBuf {
+        self.0.data().into()
+    }
+
     pub(crate) async fn open(&self) -> io::Result<File> {
         blocking(&self.0, |folder| File::open(folder.data())).await
     }

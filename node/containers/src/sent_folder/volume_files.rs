@@ -31,7 +31,7 @@ use super::{
     merge::{FoundEntry, NodeFiles, as_path, to_bytes},
     open_files::OpenFiles,
 };
-use crate::confinement::HostOwner;
+use crate::engine::confinement::HostOwner;
 
 /// The name of a file until it is complete. It is in the folder of the file, to get that folder's SELinux label.
 const UNFINISHED_NAME: &str = ".swarm-unfinished";

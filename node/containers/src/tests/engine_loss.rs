@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{DockerNode, HOUR, run_node, task};
-use crate::container_process::{ContainerProcess, own_pid_namespace};
+use crate::observed_container::process::{ContainerProcess, own_pid_namespace};
 
 const NAME: &str = "web.1.t";
 const SOON: Duration = Duration::from_secs(10);

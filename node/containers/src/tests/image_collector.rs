@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::pulled_images::keep_collecting;
+use crate::images::pulled_images::keep_collecting;
 
 /// Pulls the image `web:1`, which no task needs.
 async fn pull_unused_image(node: &DockerNode) {

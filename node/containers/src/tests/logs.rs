@@ -7,7 +7,7 @@ use prost_types::Timestamp;
 use protocol::wire::LogStream;
 
 use super::*;
-use crate::logs::LogDecoder;
+use crate::streams::logs::LogDecoder;
 
 const NAME: &str = "web.1.t";
 const TIME: &str = "2026-01-02T03:04:05.000000006Z";

@@ -7,7 +7,7 @@ use super::{
     container::{connected_task, started},
     *,
 };
-use crate::manual_changes::ChangeableSettings;
+use crate::observed_container::manual_changes::ChangeableSettings;
 
 const NAME: &str = "web.1.t";
 const MINUTE: Duration = Duration::from_secs(60);

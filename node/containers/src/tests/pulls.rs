@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use super::fake_engine::{FakeEngine, run};
 use crate::{
     engine::Engine,
+    images::pulled_images::SUCCESS_VALIDITY,
     images::{Images, SILENCE_TIMEOUT, UNWANTED_DELAY},
-    pulled_images::SUCCESS_VALIDITY,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,7 +3,12 @@
 //!
 //! It also measures directories with `du`, and guards each archive with a checksum.
 
-use std::{io, os::fd::AsFd, path::Path, process::Stdio};
+use std::{
+    io,
+    os::fd::AsFd,
+    path::{Path, PathBuf},
+    process::Stdio,
+};
 
 use actors_agent::agent::traits::{StorageError, TransferOutput, TransferResponse};
 use bytes::BytesMut;
@@ -169,10 +174,11 @@ fn explain(message: &str) -> StorageError {
     StorageError(message.to_owned())
 }
 
-/// Sends the archive of a file, or of a directory without its sockets. The last part, whose checksum
+/// Sends the archive of a file with its saved journals, or of a directory without its sockets. The last part, whose checksum
 /// makes the archive valid, is returned and not sent, so that the caller can still fail the transfer.
 pub(super) async fn pack(
     source: &Path,
+    journals: &[PathBuf],
     changes: FileChanges,
     output: &TransferOutput,
 ) -> Result<ArchivePart, StorageError> {
@@ -185,9 +191,13 @@ pub(super) async fn pack(
     }
 
     if source.is_file() {
-        tar.args(["--absolute-names", &format!("--transform=s/.*/{FILE_NAME}/")])
+        tar.args(["--absolute-names", &format!("--transform=s,^/.*,{FILE_NAME},")])
             .arg("--no-unquote")
             .arg(source);
+
+        for journal in journals {
+            tar.arg("--directory").args(journal.parent()).args(journal.file_name());
+        }
     } else {
         tar.arg("--directory").arg(source).arg(".");
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use actors_agent::agent::traits::StorageError;
-use node_containers::create_folder;
+use node_containers::{JournaledFile, create_folder};
 use node_os::blocking::spawn_blocking;
 use protocol::{
     local_volume::DOCKER,
@@ -72,13 +72,29 @@ impl NodeVolumes {
         archive::unpack(&staging.path, parts).await?;
         on_disk(&staging.path, sync).await?;
 
-        let set_aside = self.make_room(original, aside_name).await?;
         let content = if original.is_file { &staging.path.join(FILE_NAME) } else { &staging.path };
+        if let Some(file) = self.journaled_file(content) {
+            let copy_journals =
+                move |unpacked: &Path| file.copy_journals_from(&JournaledFile::in_folder(unpacked));
+            on_disk(&staging.path, copy_journals).await?;
+        }
+
+        let set_aside = self.make_room(original, aside_name).await?;
         rename(content, &path)?;
         on_disk(&path, sync).await?;
 
         tracing::info!(path = original.path, "path of a project restored");
         Ok(set_aside)
+    }
+
+    /// Returns the journals that the last container of a single file has left. They belong into the archive of the file.
+    pub(super) fn saved_journals(&self, found: &LocalVolume) -> Vec<PathBuf> {
+        let file = self.journaled_file(found.path.as_ref());
+        file.map(|file| file.saved_journals()).unwrap_or_default()
+    }
+
+    fn journaled_file(&self, path: &Path) -> Option<JournaledFile> {
+        self.containers.as_ref()?.journaled_file(path)
     }
 
     /// Renames what is at a path, unless nothing would be lost with it.

@@ -51,7 +51,7 @@ impl Drop for StagingGuard {
 /// Runs `work` on another thread, so that a slow disk does not delay the agent's heartbeats.
 pub(super) async fn on_disk<T: Send + 'static>(
     path: &Path,
-    work: fn(&Path) -> io::Result<T>,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, StorageError> {
     let owned_path = path.to_owned();
     let joined = spawn_blocking(move || work(&owned_path)).await;

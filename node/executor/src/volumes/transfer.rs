@@ -70,7 +70,8 @@ impl NodeVolumes {
         output: &TransferOutput,
     ) -> Result<ArchivePart, StorageError> {
         let found = self.find_existing(volume).await?;
-        archive::pack(found.path.as_ref(), FileChanges::Tolerated, output).await
+        let journals = self.saved_journals(&found);
+        archive::pack(found.path.as_ref(), &journals, FileChanges::Tolerated, output).await
     }
 
     /// Sends an exact copy of a volume that nothing uses. Returns the last part of the archive.
@@ -81,7 +82,9 @@ impl NodeVolumes {
     ) -> Result<ArchivePart, StorageError> {
         let found = self.find_existing(volume).await?;
         check_unused(&found)?;
-        let last_part = archive::pack(found.path.as_ref(), FileChanges::Refused, output).await?;
+        let journals = self.saved_journals(&found);
+        let last_part =
+            archive::pack(found.path.as_ref(), &journals, FileChanges::Refused, output).await?;
 
         // A container outside the cluster may have started meanwhile.
         check_unused(&self.find_existing(volume).await?)?;

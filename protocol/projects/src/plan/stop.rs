@@ -63,8 +63,7 @@ fn check_can_stop(project: &DeployedProject, service: &Service) -> Result<(), St
         return Ok(());
     }
 
-    let mut managers = project.nodes.iter().filter(|node| node.manager_status.is_some());
-    let has_old_manager = managers.any(|manager| manager.lacks_feature(COMPOSE_COMMANDS));
+    let has_old_manager = project.has_manager_without(COMPOSE_COMMANDS);
     let is_stoppable_server = !spec.is_job() && !has_old_manager;
     if is_stoppable_server {
         return Ok(());

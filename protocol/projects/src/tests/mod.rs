@@ -1,5 +1,6 @@
 //! A small project for the tests of plans and of their execution.
 
+mod deployment;
 mod execute;
 mod order;
 mod remove;

@@ -20,7 +20,7 @@ pub enum ReplicaCondition<'t> {
     Starting,
     /// A task or its container has ended by itself, and the next start waits for the restart delay.
     Restarting,
-    /// The task with this ID has ended by itself, and has no successor.
+    /// The task with this ID has ended by itself and has no successor, or an operator has stopped its container.
     Ended(&'t str),
     /// The cluster has stopped the last task, as on a drained node.
     Stopped,
@@ -35,6 +35,11 @@ impl<'t> ReplicaCondition<'t> {
             released.iter().filter(|task| is_wanted(task)).map(|task| TaskCondition::of(task));
         if wanted.clone().any(TaskCondition::is_serving) {
             return Self::Serving;
+        }
+        if let Some(stopped) =
+            released.iter().find(|task| is_wanted(task) && task.is_stopped_outside())
+        {
+            return Self::Ended(&stopped.id);
         }
         if wanted.clone().any(|condition| condition.is_held_by(ObstacleKind::BetweenStarts)) {
             return Self::Restarting;

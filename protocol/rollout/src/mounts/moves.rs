@@ -1,10 +1,7 @@
 //! Compares the recorded paths of a project with the disk of the node on which it is deployed. Data follows its project
 //! folder, as under Compose, if that folder is provably the same.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, path::Path};
 
 use protocol::{
     finding::{Finding, FindingCode},
@@ -115,12 +112,7 @@ pub fn record_folder(places: &mut StackPlaces, node_id: &str, origin: &ProjectOr
 
 /// Returns the project folder in which a place was recorded: `/srv/shop` for `./pg` at `/srv/shop/pg`.
 pub fn folder_of(key: &str, place: &MountPlace) -> Option<String> {
-    let inner = Path::new(key.strip_prefix("./")?);
-    let path = Path::new(&place.path);
-
-    let folder =
-        path.ancestors().nth(inner.components().count()).filter(|_| path.ends_with(inner))?;
-    Some(PathBuf::from_iter(folder).display().to_string())
+    place.project_folder(key)
 }
 
 /// Whether a relative key, such as `../shared`, names another path in this project folder than the recorded one.

@@ -36,7 +36,7 @@ fn container_lasts_until_its_task_ends() {
     machine.manager.launch();
     await_runs(&machine, 5);
 
-    stopped_container_hands_on_its_address_and_cannot_be_started(&machine, &container);
+    killed_container_hands_on_its_address_and_cannot_be_started(&machine, &container);
     crashing_release_is_rolled_back(&machine);
 }
 
@@ -51,13 +51,10 @@ fn await_runs(machine: &Machine, count: usize) {
     });
 }
 
-fn stopped_container_hands_on_its_address_and_cannot_be_started(
-    machine: &Machine,
-    container: &str,
-) {
+fn killed_container_hands_on_its_address_and_cannot_be_started(machine: &Machine, container: &str) {
     let address = machine.shell("web", "busybox hostname -i");
 
-    machine.engine.docker(&format!("stop {container}"));
+    machine.engine.docker(&format!("kill {container}"));
     await_runs(machine, 1);
 
     assert_eq!(machine.shell("web", "busybox hostname -i"), address);

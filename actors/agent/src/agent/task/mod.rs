@@ -244,6 +244,7 @@ impl TaskRunner {
                 controller.hold();
                 sleep(delay).map(Ok).boxed_local()
             }
+            Operation::AwaitOutsideStart => controller.await_outside_start(),
             Operation::Restart => self.checked_start(task, move || Box::pin(restart(controller))),
             Operation::Wait => controller.wait(),
             Operation::Shutdown | Operation::GiveUp | Operation::End => controller.shutdown(),

@@ -2,7 +2,7 @@
 
 use std::{mem, sync::Arc};
 
-use actors_placement::bindings::{VolumeUser, binding, ties::generated_pin};
+use actors_placement::bindings::{VolumeUser, binding, pinned::generated_pin};
 use actors_state::store::View;
 use protocol::{
     container_option::Instruction,

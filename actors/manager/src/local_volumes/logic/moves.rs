@@ -199,7 +199,7 @@ pub(crate) fn commit(
 ) -> Result<(), Error> {
     // During a long copy, the target may have been drained, or the services may have changed.
     let group = &moved.group;
-    if !group.ties.is_empty() || !group.paths.is_empty() {
+    if !group.pinned.is_empty() || !group.paths.is_empty() {
         group.check_current(tx)?;
         check_movable(tx, group)?;
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use actors_placement::bindings::{
-    VolumeHome, VolumeUser, copies, record, remedies::use_command, ties::tie_of,
+    VolumeHome, VolumeUser, copies, pinned::pinned_service, record, remedies::use_command,
 };
 use actors_sessions::node_calls::SendMode;
 use actors_state::store::{Transaction, View};
@@ -59,7 +59,7 @@ fn unbound_user(view: &View, copy: &LocalVolume) -> Option<String> {
     for task in copy.task_ids.iter().filter_map(|id| view.task(&id.as_str().into())) {
         let Some(service) = view.service(&task.service_id) else { continue };
         let is_bound = match copy.project_path {
-            Some(_) => tie_of(view, service).is_some_and(|tie| tie.sees(&copy.name)),
+            Some(_) => pinned_service(view, service).is_some_and(|pinned| pinned.sees(&copy.name)),
             None => VolumeUser::of(view, task).is_some(),
         };
         if !is_bound {

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
 use projects::{DeployedProject, NamedObject};
 use protocol::{
     objects,
-    swarm::{CommandRequest, Stack, command_request::Verb, command_step::RemovedKind},
-    wire::{Annotations, ManagerStatus, Node, NodeRole, Task},
+    swarm::{
+        CommandRequest, PrepareRequest, Stack, command_request::Verb, command_step::RemovedKind,
+    },
+    wire::{Annotations, ManagerStatus, Node, NodeRole, Service, Task},
 };
 use rollout::NAMESPACE_LABEL;
 
@@ -16,26 +19,45 @@ use crate::{
     stacks::logic::{content, observe},
 };
 
-/// Returns the project of a request, without the volumes of the nodes.
-pub(super) fn take(view: &View, request: &CommandRequest) -> DeployedProject {
-    let name = &request.project;
-    let services = Vec::from_iter(observe::running(view, name).into_values());
+/// Returns the services of a project and the nodes, which every plan needs.
+fn take_services(view: &View, name: &str) -> DeployedProject {
+    DeployedProject {
+        name: name.to_owned(),
+        services: observe::running(view, name).into_values().collect(),
+        nodes: view.nodes().map(|node| with_manager_status(node)).collect(),
+        ..Default::default()
+    }
+}
 
+fn tasks_of(view: &View, services: &[Service]) -> Vec<Task> {
     let mut tasks = Vec::new();
-    for service in &services {
+    for service in services {
         let of_service = view.tasks_of_service(&service.id.as_str().into());
         tasks.extend(of_service.map(|task| Task::from(&**task)));
     }
+    tasks
+}
 
-    let mut project = DeployedProject {
-        name: name.clone(),
-        record: view.state(name).unwrap_or_default(),
-        services,
-        tasks,
-        dependencies: dependencies(view, name),
-        nodes: view.nodes().map(|node| with_manager_status(node)).collect(),
-        ..Default::default()
-    };
+/// Returns the project that a deployment changes, without the answers of the nodes.
+pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> DeployedProject {
+    let mut project = take_services(view, &request.project);
+    project.is_required_by_default = is_required_by_default(view);
+
+    // The tasks of a plain stack can be many, and decide nothing here.
+    if request.checkout.is_some() {
+        project.tasks = tasks_of(view, &project.services);
+    }
+    project
+}
+
+/// Returns the project of a request, without the volumes of the nodes.
+pub(super) fn take(view: &View, request: &CommandRequest) -> DeployedProject {
+    let name = &request.project;
+    let mut project = take_services(view, name);
+
+    project.record = view.state(name).unwrap_or_default();
+    project.tasks = tasks_of(view, &project.services);
+    project.dependencies = dependencies(view, name);
 
     if let Some(Verb::Remove(_)) = request.verb {
         let others =

@@ -15,7 +15,6 @@ mod handover;
 pub(crate) mod observe;
 pub mod read;
 mod reruns;
-pub(super) mod restored_folders;
 mod restored_specs;
 pub(crate) mod revisions;
 mod revival;

@@ -3,7 +3,7 @@
 //! The stored revision stays as it is. Adapting it again halfway
 //! through the rollback, as a new leader does, gives the same specs.
 
-use actors_placement::{bindings::ties::generated_pin, succession::is_required_by_default};
+use actors_placement::{bindings::pinned::generated_pin, succession::is_required_by_default};
 use actors_state::store::View;
 use protocol::{
     finding::Finding,
@@ -19,7 +19,7 @@ use rollout::{
     plan::data::follow_moves,
 };
 
-use super::{content, restored_folders};
+use super::content;
 use crate::control::logic::moved_volumes;
 
 /// Changes the specs of a revision into those that a rollback to it writes.
@@ -44,7 +44,9 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
             moved_volumes::keep_with_data(view, running, spec);
         }
     }
-    restored_folders::request(view, content);
+
+    let deployed = Vec::from_iter(view.services().map(|service| &**service));
+    projects::deployment::restore_sent_folders(&mut content.services, &deployed);
 }
 
 /// Gives the specs of an automatic rollback the restrictions of the stack's routes. Those of the `failed` revision count

@@ -20,7 +20,10 @@ use rollout::{
 use super::{observe, revisions};
 use crate::control::{
     Error,
-    logic::service::{self, UpdateKind},
+    logic::{
+        restart_counters,
+        service::{self, UpdateKind},
+    },
     validate::ValidService,
 };
 
@@ -92,19 +95,28 @@ impl ServiceWrite {
         // A spec that a rollback restores goes to all tasks, without canaries.
         valid.is_restored = revisions::is_rollback(revision);
 
-        match observe::service(tx, step).map(|stored| stored.meta.version) {
-            None => service::create(tx, ServiceId::random(random), &valid, now),
-            Some(version) => {
-                service::update(tx, &step.service_id, version, &valid, UpdateKind::Update, now)?;
-                if matches!(
-                    step.cause(),
-                    ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks
-                ) {
-                    undo_stop_in_previous_spec(tx, &step.service_id)?;
-                }
-                Ok(())
-            }
+        let Some(before) = observe::service(tx, step).cloned() else {
+            return service::create(tx, ServiceId::random(random), &valid, now);
+        };
+        service::update(
+            tx,
+            &step.service_id,
+            before.meta.version,
+            &valid,
+            UpdateKind::Update,
+            now,
+        )?;
+
+        let cause = step.cause();
+        if matches!(cause, ReplaceCause::RenewedVolumes | ReplaceCause::StoppedForHooks) {
+            undo_stop_in_previous_spec(tx, &step.service_id)?;
         }
+        // As under Compose, a deployment starts the containers that have ended, and does not replace them.
+        if cause == ReplaceCause::Ended {
+            let after = service::get(tx, &step.service_id)?.clone();
+            restart_counters::record(tx, &before, &after)?;
+        }
+        Ok(())
     }
 }
 

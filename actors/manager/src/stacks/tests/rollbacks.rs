@@ -194,11 +194,12 @@ fn rollback_restores_a_folder_that_only_another_service_has_changed() {
         rig.write(|tx, _| service::create(tx, id.into(), &valid, NOW)).unwrap();
     }
     let restored = |rig: &StackRig, version| {
-        let services =
+        let mut services =
             vec![StackService { spec: Some(with_folder("a_web", version)), ..Default::default() }];
-        let mut content = protocol::swarm::StackContent { services, ..Default::default() };
-        crate::stacks::logic::restored_folders::request(&rig.view, &mut content);
-        content.services.remove(0).spec.unwrap()
+        let deployed = Vec::from_iter(rig.view.services().map(|service| &**service));
+
+        projects::deployment::restore_sent_folders(&mut services, &deployed);
+        services.remove(0).spec.unwrap()
     };
 
     let spec = restored(&rig, "1");

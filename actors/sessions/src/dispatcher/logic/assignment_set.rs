@@ -12,7 +12,7 @@ use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{Task, TaskState},
     reason::StatusReason,
-    swarm::RestartPermit,
+    swarm::{ComposeService, RestartPermit},
     wire::{
         self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     },
@@ -35,8 +35,8 @@ pub(crate) struct AssignmentSet {
     /// The tasks that the node has received, each as it was sent or in a later version that need not be
     /// sent.
     sent_tasks: BTreeMap<TaskId, Arc<Task>>,
-    /// The restart permits that were sent with these tasks.
-    sent_permits: BTreeMap<TaskId, RestartPermit>,
+    /// What was sent beside these tasks. Most tasks have no entry.
+    sent_additions: BTreeMap<TaskId, TaskAdditions>,
     /// The secrets and configs that these tasks need.
     payload_users: PayloadUsers,
     /// The tasks that may have changed since the last message.
@@ -52,7 +52,7 @@ impl AssignmentSet {
         Self {
             node,
             sent_tasks: BTreeMap::new(),
-            sent_permits: BTreeMap::new(),
+            sent_additions: BTreeMap::new(),
             payload_users: PayloadUsers::default(),
             changed: BTreeSet::new(),
             volumes: VolumeSet::default(),
@@ -124,13 +124,13 @@ impl AssignmentSet {
         })
     }
 
-    /// Records the permit that a task has now. Returns whether the node has another one.
-    fn replace_permit(&mut self, id: &TaskId, permit: Option<RestartPermit>) -> bool {
-        let sent = match &permit {
-            Some(permit) => self.sent_permits.insert(id.clone(), permit.clone()),
-            None => self.sent_permits.remove(id),
+    /// Records the additions that a task has now. Returns whether the node has other ones.
+    fn replace_additions(&mut self, id: &TaskId, additions: Option<TaskAdditions>) -> bool {
+        let sent = match &additions {
+            Some(additions) => self.sent_additions.insert(id.clone(), additions.clone()),
+            None => self.sent_additions.remove(id),
         };
-        sent != permit
+        sent != additions
     }
 
     /// Returns the changes of at most `tasks_max` tasks, after those of their secrets and configs.
@@ -155,11 +155,11 @@ impl AssignmentSet {
             };
             let after: Option<&Task> = task.map(AsRef::as_ref);
             bytes += self.payload_users.replace(known.as_deref(), after, &mut payloads, view);
-            let has_new_permit =
-                self.replace_permit(&id, after.and_then(|task| permit(view, task)));
+            let has_new_additions =
+                self.replace_additions(&id, after.and_then(|task| TaskAdditions::of(view, task)));
             match (known, task) {
                 (Some(known), Some(task))
-                    if !has_new_permit && is_unchanged_for_node(&known, task) => {}
+                    if !has_new_additions && is_unchanged_for_node(&known, task) => {}
                 (_, Some(task)) => tasks.push((id, Some(task))),
                 (Some(_), None) => tasks.push((id, None)),
                 (None, None) => {}
@@ -173,9 +173,31 @@ impl AssignmentSet {
         });
         // Changes are large, so they are created in their final list.
         let tasks = tasks.into_iter().map(|(id, task)| {
-            task.map_or_else(|| removal(&id), |task| update(view, task, self.sent_permits.get(&id)))
+            task.map_or_else(
+                || removal(&id),
+                |task| update(view, task, self.sent_additions.get(&id)),
+            )
         });
         payloads.chain(volumes).chain(tasks).collect()
+    }
+}
+
+/// What an assignment has beside the stored task. It follows the service, and can change while the task runs.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct TaskAdditions {
+    permit: Option<RestartPermit>,
+    compose_service: Option<Box<ComposeService>>,
+}
+
+impl TaskAdditions {
+    /// Returns `None` for a task without any.
+    fn of(view: &View, task: &Task) -> Option<Self> {
+        let is_live = task.status.state <= TaskState::RUNNING;
+        let service = view.service(&task.service_id).filter(|_| is_live)?;
+
+        let additions =
+            Self { permit: permit(view, task), compose_service: service.spec.compose.clone() };
+        (additions != Self::default()).then_some(additions)
     }
 }
 
@@ -241,10 +263,12 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
 }
 
 /// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
-fn update(view: &View, task: &Task, permit: Option<&RestartPermit>) -> wire::AssignmentChange {
+fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::AssignmentChange {
+    let TaskAdditions { permit, compose_service } = additions.cloned().unwrap_or_default();
     let assigned = wire::Task {
         copy_checks: copies::checks(view, task),
-        restart_permit: permit.cloned().map(Box::new),
+        restart_permit: permit.map(Box::new),
+        compose_service,
         ..task.into()
     };
     change(AssignmentAction::Update, Item::Task(assigned))

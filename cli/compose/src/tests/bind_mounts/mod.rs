@@ -4,14 +4,21 @@ mod nodes;
 
 use std::{fs, os::unix::fs::symlink, path::Path};
 
+use projects::{
+    DeployedProject,
+    deployment::{mount_plan, prepare},
+};
 use protocol::{
     swarm::{MissingPaths, MountPlace, StackPlaces},
-    wire::{Mount, Node, NodeDescription, PluginDescription, mount::Type, node_status::State},
+    wire::{
+        ContainerSpec, Mount, Node, NodeDescription, PluginDescription, Service, ServiceSpec, Task,
+        TaskState, mount::Type, node_status::State, task_spec::Runtime,
+    },
 };
-use rollout::mounts::{ClusterSnapshot, DeployedMounts, MountPlan};
+use rollout::mounts::MountPlan;
 use tempfile::TempDir;
 
-use crate::{Dependencies, Diagnostic, Options, Stack, convert, load_as_compose, read_file};
+use crate::{Dependencies, Options, Stack, convert, load_as_compose, read_file};
 
 /// Where a deployment comes from.
 const LAPTOP: Option<&str> = None;
@@ -75,32 +82,47 @@ impl Cluster {
         Self { earlier_mount: Some(mount), ..Self::default() }
     }
 
-    fn plan(&mut self, folder: &Path, from: Option<&str>) -> Result<Planned, Diagnostic> {
+    fn plan(&mut self, folder: &Path, from: Option<&str>) -> Result<Planned, String> {
         let options = Options { folder: folder.to_owned(), ..Default::default() };
-        let mut stack = convert(load_as_compose(&options, Some("p"), &read_file)?, "p")?;
+        let files = load_as_compose(&options, Some("p"), &read_file);
+        let converted = files.and_then(|files| convert(files, "p"));
+        let mut stack = converted.map_err(|error| error.to_string())?;
         stack.select(&self.selected, Dependencies::Excluded);
 
-        let deployed = DeployedMounts {
-            mounts: Vec::from_iter(self.earlier_mount.clone()),
-            is_bound: self.earlier_mount.as_ref().is_some_and(Mount::binds),
-            node_id: Some("n2".into()),
-            is_compose: false,
-            is_pinned: false,
-        };
-        let node_ids = ["n1", "n2"].iter().chain(&self.further_nodes);
-        let nodes = Vec::from_iter(node_ids.map(|id| node(id, self.engine_version)));
-        let cluster = ClusterSnapshot {
-            nodes: &nodes,
-            local_node: from,
-            places: self.places.clone(),
-            resets_places: false,
-            deployed: [("p_a".into(), deployed)].into(),
-            new_folder_volumes: ["p_new".into()].into(),
-        };
-        let (plan, _findings) = stack.plan_mounts(&cluster, &self.missing_paths)?;
+        let mut request = stack.prepare_request(from);
+        request.places = Some(self.places.clone());
+        let preparation = prepare(request, &self.deployed_project());
+        stack.apply_preparation(&preparation)?;
+
+        let mut plan = mount_plan(&preparation);
+        for finding in &preparation.findings {
+            let texts = if finding.is_warning() { &mut plan.warnings } else { &mut plan.notes };
+            texts.push(finding.to_string());
+        }
 
         self.places = plan.places.clone();
         Ok(Planned { stack, plan })
+    }
+
+    fn deployed_project(&self) -> DeployedProject {
+        let mounts = Vec::from_iter(self.earlier_mount.clone());
+        let runtime = Runtime::Container(ContainerSpec { mounts, ..Default::default() });
+        let mut spec = ServiceSpec::default();
+        spec.annotations.get_or_insert_default().name = "p_a".into();
+        spec.task.get_or_insert_default().runtime = Some(runtime);
+
+        let mut task = Task { node_id: "n2".into(), ..Default::default() };
+        task.set_desired_state(TaskState::Running);
+
+        let node_ids = ["n1", "n2"].iter().chain(&self.further_nodes);
+        DeployedProject {
+            services: vec![Service { spec: Some(spec), ..Default::default() }],
+            tasks: vec![task],
+            nodes: node_ids.map(|id| node(id, self.engine_version)).collect(),
+            missing_paths: self.missing_paths.clone(),
+            absent_volumes: ["p_new".into()].into(),
+            ..Default::default()
+        }
     }
 
     /// Deploys a new checkout. Returns words for the constraints, mounts, secrets and warnings of the service.

@@ -15,12 +15,15 @@ use clap::Args;
 use prost::Message;
 use protocol::{
     swarm::{ContainerPath, exec_start::Operation},
-    wire::Task,
+    wire::{Task, TaskState, TaskStatus},
 };
-use swarm_client::{Client, Error, object::task::is_wanted};
+use swarm_client::{
+    Client, Error,
+    object::task::{is_wanted, state},
+};
 
 use self::archive::Owners;
-use super::{exec::running_task, target::DeployedProject};
+use super::{exec::running_task, ps::current_tasks, target::DeployedProject};
 use crate::stack::containers::{check_nodes, operate, started_tasks, transfer};
 use crate::{
     connection::Connection,
@@ -80,7 +83,10 @@ impl CopyFiles {
         key: &str,
         path: &str,
     ) -> Result<(), Error> {
-        let task = running_task(&mut project, key, self.index).await?;
+        let task = match self.stopped_tasks(&mut project, key).await?.into_iter().next() {
+            Some(stopped) => stopped,
+            None => running_task(&mut project, key, self.index).await?,
+        };
         let client = &mut project.client;
         check_nodes(client, std::slice::from_ref(&task)).await?;
 
@@ -134,6 +140,11 @@ impl CopyFiles {
         project: &mut DeployedProject,
         key: &str,
     ) -> Result<Vec<Task>, Error> {
+        let stopped = self.stopped_tasks(project, key).await?;
+        if !stopped.is_empty() {
+            return Ok(stopped);
+        }
+
         let first = running_task(project, key, self.index).await?;
         if self.index.is_some() {
             return Ok(vec![first]);
@@ -148,6 +159,25 @@ impl CopyFiles {
         tasks.retain(|task| is_wanted(task) && task.id != first.id);
         tasks.insert(0, first);
         Ok(tasks)
+    }
+
+    /// Returns the last task of each selected replica, in the order of their slots. Returns none unless all have ended.
+    async fn stopped_tasks(
+        &self,
+        project: &mut DeployedProject,
+        key: &str,
+    ) -> Result<Vec<Task>, Error> {
+        let service = [project.service(key)?.clone()];
+        let mut tasks = current_tasks(&objects::tasks(&mut project.client, &service).await?);
+        tasks.retain(|task| self.index.is_none_or(|slot| slot == task.slot));
+        tasks.sort_by_key(|task| task.slot);
+
+        let has_stopped_container = |task: &Task| {
+            let container = task.status.as_ref().and_then(TaskStatus::container);
+            state(task) > TaskState::Running
+                && container.is_some_and(|container| !container.container_id.is_empty())
+        };
+        Ok(if tasks.iter().all(has_stopped_container) { tasks } else { Vec::new() })
     }
 
     /// Returns the folder of a container in which to unpack the source, and its archive.

@@ -22,7 +22,7 @@ use super::{
     layer::Layer,
     logic::{TaskWish, readable},
 };
-use crate::confinement::Confinement;
+use crate::engine::confinement::Confinement;
 
 const NOW: u64 = 1_000_000;
 

@@ -205,6 +205,7 @@ impl TaskLifecycle {
                 | Operation::Start
                 | Operation::Wait
                 | Operation::Pause(_)
+                | Operation::AwaitOutsideStart
                 | Operation::Restart
                 | Operation::GiveUp
                 | Operation::Shutdown,
@@ -235,11 +236,14 @@ impl TaskLifecycle {
         let is_container_kept =
             status.is_restarting() || (runtime.exit_cause.is_some() && !has_ended(status.state()));
 
+        let ends_pause = result.is_ok()
+            && matches!(operation, Operation::Pause(_) | Operation::AwaitOutsideStart);
+
         let decision = restarts::apply_result(task, status, operation, result, runtime, now);
 
         self.needs_cleanup |=
             is_container_kept && has_ended(status.state()) && operation != Operation::Shutdown;
-        if matches!(operation, Operation::Pause(_)) {
+        if ends_pause {
             self.has_paused = true;
         } else if operation == Operation::Start {
             self.has_paused = false;

@@ -31,6 +31,8 @@ pub(crate) enum Operation {
     Wait,
     /// Waits for the delay before a restart.
     Pause(Duration),
+    /// Takes the place of that delay if an operator has stopped the container.
+    AwaitOutsideStart,
     /// Starts the container again.
     Restart,
     /// Stops and fails a task that is between two starts, and has lost its permit.
@@ -203,6 +205,7 @@ fn next_state(operation: Operation, before: TaskState) -> Option<TaskState> {
         Operation::Abandon => Some(TaskState::Rejected),
         Operation::Update
         | Operation::Pause(_)
+        | Operation::AwaitOutsideStart
         | Operation::Restart
         | Operation::GiveUp
         | Operation::Remove

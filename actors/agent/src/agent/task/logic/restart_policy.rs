@@ -42,6 +42,10 @@ pub(super) fn allows(
     let Some(permit) = &task.restart_permit else { return false };
     let policy = policy_of(task);
 
+    // The operator who has stopped the container can start it under any policy.
+    if exit.cause() == Cause::OutsideStop {
+        return true;
+    }
     if !policy.restarts_after(Ending::of(exit.error.is_empty())) {
         return false;
     }

@@ -33,6 +33,9 @@ pub(super) fn next_operation(
         return Some(Operation::Start);
     }
     let Some(permit) = &task.restart_permit else { return Some(Operation::GiveUp) };
+    if !has_paused && restarts.is_stopped_outside() {
+        return Some(Operation::AwaitOutsideStart);
+    }
     if !has_paused {
         return Some(Operation::Pause(restart_policy::delay(task, restarts)));
     }
@@ -137,7 +140,9 @@ impl Restart<'_> {
         match operation {
             // A daemon that has just started cannot know for how long its machine was away.
             Operation::Resolve if is_waiting => self.request_confirmation(),
-            Operation::Pause(_) if needs_confirmations => self.request_confirmation(),
+            Operation::Pause(_) | Operation::AwaitOutsideStart if needs_confirmations => {
+                self.request_confirmation()
+            }
             Operation::Restart => {
                 self.record.set_phase(Phase::Started);
                 status.err.clear();
@@ -146,6 +151,8 @@ impl Restart<'_> {
                 self.record.set_phase(Phase::Ready);
                 self.record.ready_since = Some(self.now);
             }
+            // A stop by an operator is no failure, so the next task may take the container over.
+            Operation::Shutdown if self.record.is_stopped_outside() => {}
             Operation::GiveUp | Operation::Shutdown if is_waiting => self.fail(status),
             Operation::Resolve
             | Operation::Update
@@ -154,6 +161,7 @@ impl Restart<'_> {
             | Operation::Prepare
             | Operation::Wait
             | Operation::Pause(_)
+            | Operation::AwaitOutsideStart
             | Operation::GiveUp
             | Operation::Shutdown
             | Operation::Abandon

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::{
-    bindings::{VolumeUser, binding, image_volumes, ties::tie_of},
+    bindings::{VolumeUser, binding, image_volumes, pinned::pinned_service},
     spec::satisfies_constraints,
 };
 use actors_state::store::View;
@@ -93,8 +93,9 @@ fn held_by_mounts(view: &View, service: &Arc<Service>, node: &Node) -> String {
 
 /// Returns what an operator does to run a held service on another node.
 fn steps_to_leave(view: &View, service: &Arc<Service>) -> Vec<String> {
-    if let Some(tie) = tie_of(view, service).filter(|tie| tie.anchor(view).is_none())
-        && (!tie.paths.is_empty() || VolumeUser::in_slot(view, service, 1).is_some())
+    if let Some(pinned) =
+        pinned_service(view, service).filter(|pinned| pinned.obstacle_to_move(view).is_none())
+        && (!pinned.paths.is_empty() || VolumeUser::in_slot(view, service, 1).is_some())
     {
         return vec!["drain the node with --move-volumes".to_owned()];
     }

@@ -1,6 +1,6 @@
 //! The written paths of projects in a backup. They are saved like volumes, and restored at their present path.
 
-use actors_placement::bindings::{project_paths, ties::ties_to};
+use actors_placement::bindings::{pinned::services_pinned_to, project_paths};
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     project_path::FEATURE,
@@ -31,8 +31,10 @@ pub(super) fn unreachable(view: &View, path: &ProjectPath) -> BackupOmission {
 
 /// Reports a path that does not exist. The folder of a job, or of a removed project, may well be deleted.
 pub(crate) fn missing(view: &View, path: &ProjectPath) -> BackupOmission {
-    let mut users = ties_to(view, &path.node_id).into_iter().filter(|tie| tie.sees(&path.name()));
-    let is_dispensable = users.all(|tie| tie.service.spec.is_job());
+    let mut users = services_pinned_to(view, &path.node_id)
+        .into_iter()
+        .filter(|pinned| pinned.sees(&path.name()));
+    let is_dispensable = users.all(|pinned| pinned.service.spec.is_job());
 
     BackupOmission { is_dispensable, ..omission(view, path, "it does not exist") }
 }

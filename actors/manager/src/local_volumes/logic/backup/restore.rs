@@ -5,9 +5,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use actors_placement::bindings::{
-    awaited_nodes, binding, copies, key, of_volume, record,
+    awaited_nodes, binding, copies, key, of_volume,
+    pinned::pinned_service,
+    record,
     remedies::{node_argument, repair_listing},
-    ties::tie_of,
 };
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
@@ -83,15 +84,17 @@ impl GroupRestore {
     /// Returns the pinned services that use the data of the group.
     fn pinned_users(&self, view: &View, change: &PinChange) -> BTreeSet<ServiceId> {
         let mut services = change.users(view, &self.saved.names());
-        services.extend(self.homes.iter().flat_map(VolumeGroup::tied_ids).cloned());
+        services.extend(self.homes.iter().flat_map(VolumeGroup::pinned_ids).cloned());
         services
     }
 
     /// Returns all services whose pins change. One with a path in another group follows that path.
     pub(crate) fn followers(&self, view: &View, change: &PinChange) -> BTreeSet<ServiceId> {
         let has_saved_path = |id: &ServiceId| {
-            let tie = view.service(id).and_then(|service| tie_of(view, service));
-            tie.is_some_and(|tie| self.saved.paths_of_backup.iter().any(|name| tie.sees(name)))
+            let pinned = view.service(id).and_then(|service| pinned_service(view, service));
+            pinned.is_some_and(|pinned| {
+                self.saved.paths_of_backup.iter().any(|name| pinned.sees(name))
+            })
         };
 
         let mut services = change.companions(view, &self.saved.names(), &self.paths());

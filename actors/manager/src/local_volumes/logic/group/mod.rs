@@ -15,7 +15,9 @@ use actors_loops::orchestrator::{
     task::{creation_order, is_wanted},
 };
 use actors_placement::{
-    bindings::{MAIN, VolumeUser, binding, copies, key, of_volume, record, ties::Tie, users_on},
+    bindings::{
+        MAIN, VolumeUser, binding, copies, key, of_volume, pinned::PinnedService, record, users_on,
+    },
     scheduler::Filter,
     singleton::is_live,
     spec::satisfies_constraints,
@@ -48,7 +50,7 @@ pub(crate) struct VolumeGroup {
     /// Those of `volumes` that are folders or files of projects.
     pub(crate) paths: Vec<ProjectPath>,
     /// The services of the group that `swarmctl up` has tied to its node.
-    pub(crate) ties: Vec<Tie>,
+    pub(crate) pinned: Vec<PinnedService>,
     users: BTreeMap<String, VolumeUser>,
     reach: Reach,
 }
@@ -77,7 +79,7 @@ impl VolumeGroup {
             node: node.to_owned(),
             volumes: vec![volume.to_owned()],
             paths: Vec::new(),
-            ties: Vec::new(),
+            pinned: Vec::new(),
             reach: Reach::Volumes,
             users: users.map(|user| (user.name.clone(), user)).collect(),
         }
@@ -100,8 +102,8 @@ impl VolumeGroup {
     /// Whether a task may mount a volume of the group. If its service is removed, a name such as `data-{{.Task.Slot}}`
     /// is not expanded, so every name with a template counts as a match to be safe.
     fn may_be_mounted_by(&self, view: &View, task: &Task) -> bool {
-        let tie = self.ties.iter().find(|tie| tie.service.id == task.service_id);
-        if tie.is_some_and(|tie| self.volumes.iter().any(|name| tie.sees(name))) {
+        let pinned = self.pinned.iter().find(|pinned| pinned.service.id == task.service_id);
+        if pinned.is_some_and(|pinned| self.volumes.iter().any(|name| pinned.sees(name))) {
             return true;
         }
 
@@ -122,7 +124,7 @@ impl VolumeGroup {
             return Some("it is not ready and active".to_owned());
         }
 
-        let tied = self.ties.iter().map(|tie| &tie.service);
+        let tied = self.pinned.iter().map(|pinned| &pinned.service);
         for service in self.users.values().map(|user| &user.service).chain(tied) {
             if service.task_spec().is_some_and(|spec| !satisfies_constraints(spec, node)) {
                 return Some(format!(
@@ -170,19 +172,20 @@ impl VolumeGroup {
     pub(crate) fn check_current(&self, view: &View) -> Result<(), Error> {
         let named_volume = &self.volumes[0];
         let current = Self::reaching(view, named_volume, &self.node, self.reach)?;
-        let has_same_ties = current.paths == self.paths && current.tied_ids().eq(self.tied_ids());
+        let has_same_pinned =
+            current.paths == self.paths && current.pinned_ids().eq(self.pinned_ids());
 
         if current.volumes != self.volumes
             || current.users.keys().ne(self.users.keys())
-            || !has_same_ties
+            || !has_same_pinned
         {
             return Err(refused("the users of the volume have just changed: try again"));
         }
         Ok(())
     }
 
-    pub(crate) fn tied_ids(&self) -> impl Iterator<Item = &ServiceId> {
-        self.ties.iter().map(|tie| &tie.service.id)
+    pub(crate) fn pinned_ids(&self) -> impl Iterator<Item = &ServiceId> {
+        self.pinned.iter().map(|pinned| &pinned.service.id)
     }
 
     /// Fails while a transfer holds a volume of the group.

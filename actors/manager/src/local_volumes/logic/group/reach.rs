@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use actors_placement::bindings::{
-    VolumeUser, project_paths,
-    ties::{Tie, ties_to},
+    VolumeUser,
+    pinned::{PinnedService, services_pinned_to},
+    project_paths,
 };
 use actors_state::store::View;
 use protocol::swarm::ProjectPath;
@@ -40,10 +41,10 @@ impl VolumeGroup {
         reach: Reach,
     ) -> Result<Self, Error> {
         let mut group = Self::empty(node, reach);
-        let mut other_ties = Vec::new();
+        let mut other_pinned = Vec::new();
         let mut paths = Vec::new();
         if reach > Reach::Volumes {
-            other_ties = ties_to(view, node);
+            other_pinned = services_pinned_to(view, node);
             paths = project_paths::all(view);
         }
 
@@ -52,12 +53,13 @@ impl VolumeGroup {
             Some(_) | None => group.add_volume(view, name),
         }
 
-        while group.volumes.len().max(group.users.len()).max(group.ties.len()) <= GROUP_MAX {
+        while group.volumes.len().max(group.users.len()).max(group.pinned.len()) <= GROUP_MAX {
             if let Some(missing) = group.missing_volume(view).map(str::to_owned) {
                 group.add_volume(view, &missing);
-            } else if let Some(position) = other_ties.iter().position(|tie| group.needs(view, tie))
+            } else if let Some(position) =
+                other_pinned.iter().position(|pinned| group.needs(view, pinned))
             {
-                group.add_tie(view, other_ties.remove(position));
+                group.add_pinned(view, other_pinned.remove(position));
             } else {
                 return Ok(group);
             }
@@ -71,8 +73,8 @@ impl VolumeGroup {
     /// Returns a group with just this path, and the services that see it.
     pub(crate) fn of_path(view: &View, path: ProjectPath) -> Self {
         let mut group = Self::empty(&path.node_id, Reach::Data);
-        group.ties = ties_to(view, &path.node_id);
-        group.ties.retain(|tie| tie.sees(&path.name()));
+        group.pinned = services_pinned_to(view, &path.node_id);
+        group.pinned.retain(|pinned| pinned.sees(&path.name()));
 
         group.add_path(path);
         group
@@ -85,9 +87,9 @@ impl VolumeGroup {
             group.add_volume(view, name);
         }
 
-        for tie in &self.ties {
-            if let Some(service) = view.service(&tie.service.id) {
-                group.ties.push(Tie { service: service.clone(), ..tie.clone() });
+        for pinned in &self.pinned {
+            if let Some(service) = view.service(&pinned.service.id) {
+                group.pinned.push(PinnedService { service: service.clone(), ..pinned.clone() });
             }
         }
         group
@@ -98,7 +100,7 @@ impl VolumeGroup {
             node: node.to_owned(),
             volumes: Vec::new(),
             paths: Vec::new(),
-            ties: Vec::new(),
+            pinned: Vec::new(),
             users: BTreeMap::new(),
             reach,
         }
@@ -109,17 +111,17 @@ impl VolumeGroup {
     }
 
     /// Whether a tied service belongs to the group.
-    fn needs(&self, view: &View, tie: &Tie) -> bool {
-        let uses_volume = self.users.values().any(|user| user.service.id == tie.service.id);
-        let sees_path = tie.paths.iter().any(|path| self.paths.contains(path));
+    fn needs(&self, view: &View, pinned: &PinnedService) -> bool {
+        let uses_volume = self.users.values().any(|user| user.service.id == pinned.service.id);
+        let sees_path = pinned.paths.iter().any(|path| self.paths.contains(path));
         let is_beside =
-            self.reach >= Reach::Needs && self.ties.iter().any(|own| own.is_beside(tie));
+            self.reach >= Reach::Needs && self.pinned.iter().any(|own| own.is_beside(pinned));
         if uses_volume || sees_path || is_beside {
             return true;
         }
 
-        let is_of_project = self.ties.iter().any(|own| own.project == tie.project);
-        self.reach == Reach::Project && is_of_project && tie.anchor(view).is_none()
+        let is_of_project = self.pinned.iter().any(|own| own.project == pinned.project);
+        self.reach == Reach::Project && is_of_project && pinned.obstacle_to_move(view).is_none()
     }
 
     fn add_volume(&mut self, view: &View, name: &str) {
@@ -132,21 +134,21 @@ impl VolumeGroup {
         self.paths.push(path);
     }
 
-    fn add_tie(&mut self, view: &View, tie: Tie) {
-        for path in &tie.paths {
+    fn add_pinned(&mut self, view: &View, pinned: PinnedService) {
+        for path in &pinned.paths {
             if self.takes(path) && !self.paths.contains(path) {
                 self.add_path(path.clone());
             }
         }
 
         // A backup stops replicas one by one, unless they share a path.
-        let sees_path = tie.paths.iter().any(|path| self.takes(path));
+        let sees_path = pinned.paths.iter().any(|path| self.takes(path));
         if sees_path || self.reach >= Reach::Needs {
-            let slots = view.tasks_of_service(&tie.service.id).map(|task| task.slot).chain([1]);
-            let users = slots.filter_map(|slot| VolumeUser::in_slot(view, &tie.service, slot));
+            let slots = view.tasks_of_service(&pinned.service.id).map(|task| task.slot).chain([1]);
+            let users = slots.filter_map(|slot| VolumeUser::in_slot(view, &pinned.service, slot));
             self.users.extend(users.map(|user| (user.name.clone(), user)));
         }
-        self.ties.push(tie);
+        self.pinned.push(pinned);
     }
 
     /// Returns a volume that a user of the group mounts on its node, and that the group lacks.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use actors_placement::bindings::{VolumeUser, ties::generated_pin, users_on};
+use actors_placement::bindings::{VolumeUser, pinned::generated_pin, users_on};
 use actors_state::store::{Error, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors_placement::bindings::{MAIN, key, of_volume, project_paths, record, ties::tie_of};
+use actors_placement::bindings::{
+    MAIN, key, of_volume, pinned::pinned_service, project_paths, record,
+};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -45,13 +47,13 @@ pub(crate) fn movable_paths(view: &View, only_node: Option<&str>) -> Vec<LocalVo
         }
     }
 
-    for tie in view.services().filter_map(|service| tie_of(view, service)) {
-        let is_held = tie.anchor(view).is_some();
-        for key in tie.paths.iter().map(|path| (path.name(), path.node_id.clone())) {
+    for pinned in view.services().filter_map(|service| pinned_service(view, service)) {
+        let is_held = pinned.obstacle_to_move(view).is_some();
+        for key in pinned.paths.iter().map(|path| (path.name(), path.node_id.clone())) {
             if is_held {
                 paths.remove(&key);
             } else if let Some(listed) = paths.get_mut(&key) {
-                listed.users.push(tie.service.name().to_owned());
+                listed.users.push(pinned.service.name().to_owned());
             }
         }
     }
@@ -60,9 +62,10 @@ pub(crate) fn movable_paths(view: &View, only_node: Option<&str>) -> Vec<LocalVo
 
 /// Fails if a tied service cannot leave its node, or a rollout could bring it back.
 pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Error> {
-    let mut present_ties = group.tied_ids().filter_map(|id| tie_of(view, view.service(id)?));
-    if let Some(anchor) = present_ties.find_map(|tie| tie.anchor(view)) {
-        return Err(refused(format!("{anchor}: change that with `swarmctl up` first")));
+    let mut present_pinned =
+        group.pinned_ids().filter_map(|id| pinned_service(view, view.service(id)?));
+    if let Some(obstacle) = present_pinned.find_map(|pinned| pinned.obstacle_to_move(view)) {
+        return Err(refused(format!("{obstacle}: change that with `swarmctl up` first")));
     }
 
     for project in projects(group) {
@@ -80,7 +83,7 @@ pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Erro
 
 fn projects(group: &VolumeGroup) -> BTreeSet<&String> {
     let of_paths = group.paths.iter().map(|path| &path.project);
-    of_paths.chain(group.ties.iter().map(|tie| &tie.project)).collect()
+    of_paths.chain(group.pinned.iter().map(|pinned| &pinned.project)).collect()
 }
 
 impl GroupMove {
@@ -133,8 +136,9 @@ impl GroupMove {
         let mut places: StackPlaces = tx.state(project).unwrap_or_default();
         let mut record: ProjectData = tx.state(project).unwrap_or_default();
 
-        let ties = self.group.ties.iter().filter(|tie| tie.project == project);
-        let services = Vec::from_iter(ties.filter_map(|tie| tx.service(&tie.service.id).cloned()));
+        let pinned = self.group.pinned.iter().filter(|pinned| pinned.project == project);
+        let services =
+            Vec::from_iter(pinned.filter_map(|pinned| tx.service(&pinned.service.id).cloned()));
         let moved = Relocation {
             from_node_id: self.group.node.clone(),
             to_node_id: target.to_owned(),

@@ -204,6 +204,7 @@ pub(super) fn check_service(
         schedule: _,
         canary: _,
         autoscale: _,
+        compose: _,
         networks,
         task,
     } = spec;

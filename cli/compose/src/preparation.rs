@@ -1,0 +1,124 @@
+//! Describes a stack and the sources of its bind mounts for the plan of a deployment, and applies the answer.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+};
+
+use protocol::swarm::{
+    self, MountSource, Preparation, PrepareRequest, ProjectCheckout,
+    mount_source::{Declaration, Kind},
+};
+use rollout::mounts::bind_mounts;
+
+use crate::{Condition, FileRole, SECRET_BYTES_MAX, Stack, StackService};
+
+impl Stack {
+    /// Returns the request to prepare this stack. `local_node` is the node that can mount the project folder, if any.
+    pub fn prepare_request(&self, local_node: Option<&str>) -> PrepareRequest {
+        let message = |service: &StackService| service.message(service.spec.clone());
+        let checkout = self.project_folder.as_ref().map(|folder| ProjectCheckout {
+            folder: folder.display().to_string(),
+            node_id: local_node.unwrap_or_default().to_owned(),
+            sources: self.mount_sources(),
+        });
+
+        PrepareRequest {
+            project: self.name.clone(),
+            checkout,
+            services: self.services.iter().map(message).collect(),
+            unselected_services: self.unselected.iter().map(message).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// Gives the services their prepared specs, and leaves out those that stay as they are deployed. Fails with the text
+    /// of a refusal.
+    pub fn apply_preparation(&mut self, preparation: &Preparation) -> Result<(), String> {
+        if let Some(refusal) = &preparation.refusal {
+            return Err(match self.service(&refusal.service) {
+                Some(refused) => refused.place.diagnostic(&refusal.reason).to_string(),
+                None => refusal.reason.clone(),
+            });
+        }
+
+        let kept = BTreeSet::from_iter(preparation.kept_services.iter().map(String::as_str));
+        if !kept.is_empty() {
+            self.retain(|service| !kept.contains(service.spec.name()));
+        }
+
+        // The answer has the remaining services in their order.
+        if preparation.services.len() != self.services.len() {
+            return Err("the plan of the deployment is incomplete: try again".to_owned());
+        }
+        for (service, prepared) in self.services.iter_mut().zip(&preparation.services) {
+            service.adopt(prepared);
+        }
+        Ok(())
+    }
+
+    fn mount_sources(&self) -> BTreeMap<String, MountSource> {
+        let services = self.services.iter().chain(&self.unselected);
+        let mut sources = BTreeMap::new();
+
+        for mount in services.flat_map(|service| bind_mounts(&service.spec)) {
+            let path = Path::new(&mount.source);
+            let source = MountSource {
+                written_path: self.relative_sources.get(&mount.source).cloned(),
+                resolved_path: resolved(path).display().to_string(),
+                kind: kind_of(path).into(),
+                declaration: self.declaration_of(path).into(),
+            };
+            sources.insert(mount.source.clone(), source);
+        }
+        sources
+    }
+
+    /// Returns what the innermost entry of `x-swarm.files` around a source says.
+    fn declaration_of(&self, source: &Path) -> Declaration {
+        match source.ancestors().find_map(|outer| self.data.files.get(outer)) {
+            None => Declaration::Undeclared,
+            Some(declared) if declared.value == FileRole::Data => Declaration::Data,
+            Some(_) => Declaration::Source,
+        }
+    }
+}
+
+impl StackService {
+    /// Takes the spec and the conditions of the dependencies from a prepared service.
+    fn adopt(&mut self, prepared: &swarm::StackService) {
+        self.spec = prepared.spec.clone().unwrap_or_default();
+
+        for (dependency, condition) in &mut self.depends_on {
+            let number = prepared.depends_on.get(dependency).copied().unwrap_or_default();
+            *condition = Condition::try_from(number).unwrap_or_default();
+        }
+    }
+}
+
+fn kind_of(path: &Path) -> Kind {
+    if path.try_exists().is_ok_and(|exists| !exists) {
+        return Kind::Absent;
+    }
+
+    match fs::metadata(path) {
+        Ok(found) if found.is_dir() => Kind::Folder,
+        Ok(found) if found.is_file() && found.len() > SECRET_BYTES_MAX as u64 => Kind::LargeFile,
+        // An unreadable path fails when it is sent, with the reason.
+        Ok(_) | Err(_) => Kind::File,
+    }
+}
+
+/// Returns a path without symbolic links in the part that exists.
+fn resolved(path: &Path) -> PathBuf {
+    for ancestor in path.ancestors() {
+        if let Ok(mut real) = ancestor.canonicalize()
+            && let Ok(rest) = path.strip_prefix(ancestor)
+        {
+            real.extend(rest);
+            return real;
+        }
+    }
+    path.to_owned()
+}

@@ -1,0 +1,123 @@
+//! Finds the services for whose new tasks `node drain --wait` waits.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use protocol::{
+    finding::FindingCode,
+    wire::{Task, list_tasks_request},
+};
+use rollout::health::{ObstacleKind, TaskCondition};
+use swarm_client::{
+    Client, Error,
+    convergence::{ServiceWaits, Stage},
+    object::task::{is_wanted, service_name},
+};
+use tokio::time::{Instant, sleep};
+
+use crate::text;
+
+/// How long the leader may take to create and place the successor of a drained task.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(15);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Adds the services of drained tasks to the waits. Those with a replica that no node can take would never serve again,
+/// and are left out.
+pub(super) async fn add_waits(
+    client: &mut Client,
+    drained: &[Task],
+    waits: &mut ServiceWaits,
+) -> Result<(), Error> {
+    let names_by_id =
+        BTreeMap::from_iter(drained.iter().map(|task| (&task.service_id, service_name(task))));
+
+    for (service_id, name) in names_by_id {
+        let of_service = drained.iter().filter(|old| old.service_id == *service_id);
+        let slots = Vec::from_iter(of_service.map(|old| old.slot));
+
+        if await_placement(client, service_id, &slots).await? {
+            waits.add(name, service_id, None, Stage::Running);
+        } else {
+            let finding =
+                FindingCode::NodeChange.of_service(name, "has a replica that no other node runs");
+            text::findings::print(&[
+                finding.with_remedy(format!("see `swarmctl service explain {name}`"))
+            ]);
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the scheduler has decided on the successors in some slots. Returns whether all of them have a node.
+async fn await_placement(
+    client: &mut Client,
+    service_id: &str,
+    slots: &[u64],
+) -> Result<bool, Error> {
+    let service_ids = vec![service_id.to_owned()];
+    let filters = list_tasks_request::Filters { service_ids, ..Default::default() };
+    let began = Instant::now();
+
+    loop {
+        let tasks = client.tasks(filters.clone()).await?;
+        let placements = Vec::from_iter(slots.iter().map(|slot| Placement::of_slot(&tasks, *slot)));
+
+        if !placements.contains(&Placement::Undecided) || began.elapsed() >= PLACEMENT_TIMEOUT {
+            return Ok(placements.iter().all(|placement| *placement == Placement::Placed));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// How far the scheduler has come with the task that should run in a slot.
+#[derive(Debug, PartialEq, Eq)]
+enum Placement {
+    /// The task does not exist yet, or the scheduler has not looked at it.
+    Undecided,
+    Placed,
+    /// The scheduler has found no node.
+    Impossible,
+}
+
+impl Placement {
+    fn of_slot(tasks: &[Task], slot: u64) -> Self {
+        let Some(successor) = tasks.iter().find(|task| task.slot == slot && is_wanted(task)) else {
+            return Self::Undecided;
+        };
+
+        if !successor.node_id.is_empty() {
+            Self::Placed
+        } else if TaskCondition::of(successor).is_held_by(ObstacleKind::Placement) {
+            Self::Impossible
+        } else {
+            Self::Undecided
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::TaskState;
+
+    use super::*;
+
+    fn pending_task(node_id: &str, error: &str) -> Task {
+        let mut task = Task { slot: 1, node_id: node_id.into(), ..Default::default() };
+        task.set_desired_state(TaskState::Running);
+
+        let status = task.status.get_or_insert_default();
+        status.set_state(TaskState::Pending);
+        status.err = error.into();
+        task
+    }
+
+    #[test]
+    fn only_a_refusal_of_the_scheduler_shows_that_no_node_runs_a_replica() {
+        assert_eq!(Placement::of_slot(&[], 1), Placement::Undecided);
+        assert_eq!(Placement::of_slot(&[pending_task("", "")], 1), Placement::Undecided);
+        assert_eq!(Placement::of_slot(&[pending_task("n2", "")], 1), Placement::Placed);
+
+        let refused = pending_task("", "no suitable node");
+        assert_eq!(Placement::of_slot(&[refused], 1), Placement::Impossible);
+    }
+}

@@ -1,0 +1,70 @@
+//! Has the leader plan the mounts of a stack, and gives the services their prepared specs.
+
+use std::{iter, mem};
+
+use compose::Stack;
+use projects::deployment::{mount_plan, needs_preparation};
+use protocol::{
+    finding::Finding,
+    swarm::{Preparation, PrepareRequest, StackPlaces, projects_client::ProjectsClient},
+};
+use rollout::mounts::MountPlan;
+use swarm_client::{Client, Error};
+use tonic::Code;
+
+use crate::stack::{older_leader, options::DeployOptions};
+
+/// Rewrites the specs of a stack, and returns the files to send. `places` are the recorded ones.
+pub(super) async fn apply(
+    client: &mut Client,
+    stack: &mut Stack,
+    places: StackPlaces,
+    options: &DeployOptions,
+    findings: &mut Vec<Finding>,
+) -> Result<MountPlan, Error> {
+    let request = PrepareRequest {
+        places: Some(places),
+        resets_places: options.mounts.reset_mounts,
+        create: options.create,
+        ..stack.prepare_request(options.mounts.local_node(client))
+    };
+    if !needs_preparation(&request) {
+        return Ok(MountPlan::default());
+    }
+
+    let answer = client.until_answered(async |client| ask_leader(client, request.clone()).await);
+    let mut preparation = match answer.await {
+        Err(error) if error.has_code(Code::Unimplemented) => {
+            older_leader::prepare(client, request).await?
+        }
+        answer => answer?,
+    };
+
+    stack.apply_preparation(&preparation).map_err(Error::Failed)?;
+    findings.append(&mut preparation.findings);
+    Ok(mount_plan(&preparation))
+}
+
+async fn ask_leader(client: &Client, request: PrepareRequest) -> Result<Preparation, Error> {
+    let mut leader = ProjectsClient::new(client.channel.clone());
+    let mut answers = leader.prepare(tokio_stream::iter(split(request))).await?.into_inner();
+
+    let mut preparation = answers.message().await?.unwrap_or_default();
+    while let Some(next) = answers.message().await? {
+        preparation.services.extend(next.services);
+    }
+    Ok(preparation)
+}
+
+/// Gives each service a message of its own, so that a large stack does not exceed the size limit of one message.
+fn split(mut first: PrepareRequest) -> Vec<PrepareRequest> {
+    let selected = mem::take(&mut first.services).into_iter();
+    let selected =
+        selected.map(|service| PrepareRequest { services: vec![service], ..Default::default() });
+
+    let unselected = mem::take(&mut first.unselected_services).into_iter();
+    let unselected = unselected
+        .map(|service| PrepareRequest { unselected_services: vec![service], ..Default::default() });
+
+    iter::once(first).chain(selected).chain(unselected).collect()
+}

@@ -1,0 +1,101 @@
+//! `Projects/Prepare`: receives a project, asks the nodes about its paths, and plans its mounts.
+
+use std::{iter, mem};
+
+use actors_manager::{
+    project_commands::logic::preparation::{self, NodeAnswers, NodeQuestions},
+    stacks::logic::{rights::author, submit::unsupported_beyond},
+};
+use actors_state::api::Caller;
+use futures_util::stream;
+use prost::Message;
+use protocol::{
+    finding::FindingCode,
+    swarm::{Preparation, PrepareRequest},
+};
+use rollout::{CONTENT_BYTES_MAX, SERVICES_MAX};
+use tonic::{Status, Streaming};
+
+use super::{
+    advisor::run_blocking,
+    control::checked,
+    local_volumes::LocalVolumeService,
+    stack_turns::{StackTurn, receive_in_time},
+    streams::ResponseStream,
+};
+
+/// Returns the answer to a request.
+pub(super) async fn answer(
+    volumes: &LocalVolumeService,
+    caller: Caller,
+    messages: Streaming<PrepareRequest>,
+    turn: StackTurn,
+) -> Result<ResponseStream<Preparation>, Status> {
+    let request = receive_in_time(collect(messages)).await?;
+    checked(preparation::check(&request))?;
+
+    let mut questions = NodeQuestions::of(&request);
+    // A deployer must not learn which paths the nodes have.
+    if checked(author(&volumes.control.read().await?, &caller))?.is_deployer {
+        questions.paths.clear();
+    }
+    let answers = ask_nodes(volumes, questions).await?;
+
+    let view = volumes.control.read().await?;
+    let planned = run_blocking(move || {
+        let _turn = turn;
+        Ok(preparation::prepare(&view, request, answers))
+    });
+    Ok(split(planned.await?.into_inner()))
+}
+
+/// Joins the messages of a request. The limits are checked after each, so that a client cannot fill the memory.
+async fn collect(mut messages: Streaming<PrepareRequest>) -> Result<PrepareRequest, Status> {
+    let mut request = messages.message().await?.unwrap_or_default();
+    let mut bytes = request.encoded_len();
+
+    while let Some(next) = messages.message().await? {
+        bytes += next.encoded_len();
+        request.services.extend(next.services);
+        request.unselected_services.extend(next.unselected_services);
+
+        let services = request.services.len() + request.unselected_services.len();
+        checked(unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a plan"))?;
+        checked(unsupported_beyond(services, SERVICES_MAX, "services in a plan"))?;
+    }
+    Ok(request)
+}
+
+async fn ask_nodes(
+    volumes: &LocalVolumeService,
+    questions: NodeQuestions,
+) -> Result<NodeAnswers, Status> {
+    let mut answers = NodeAnswers::default();
+
+    if !questions.volumes.is_empty() {
+        let search = volumes.calls().await?.search(questions.volumes.into_iter().collect()).await;
+        let search = search.map_err(|error| Status::unavailable(error.to_string()))?;
+        answers.absent_volumes = NodeQuestions::absent_volumes(search);
+    }
+
+    if !questions.paths.is_empty() {
+        let paths = Vec::from_iter(questions.paths);
+        match volumes.calls().await?.find_missing_paths(&paths).await {
+            Ok(missing_paths) => answers.missing_paths = missing_paths,
+            Err(error) => {
+                let message = format!("cannot check which nodes have the mounted paths: {error}");
+                answers.warning = Some(FindingCode::CheckIncomplete.general(message));
+            }
+        }
+    }
+    Ok(answers)
+}
+
+/// Gives each service a message of its own, so that a large project does not exceed the size limit of one message.
+fn split(mut first: Preparation) -> ResponseStream<Preparation> {
+    let services = mem::take(&mut first.services).into_iter();
+    let later =
+        services.map(|service| Preparation { services: vec![service], ..Default::default() });
+
+    Box::pin(stream::iter(iter::once(first).chain(later).map(Ok)))
+}

@@ -1,0 +1,101 @@
+//! Leaves a container with data stopped after `docker stop`, as Compose does. Its operator may be restoring its files.
+
+use std::{cell::Cell, fs, time::Duration};
+
+use actors_agent::agent::traits::ExecutorError;
+use protocol::{restart_policy::Ending, wire};
+use time::OffsetDateTime;
+use tokio::time::timeout;
+
+use super::{
+    TaskContainer, destroyed, follow::LOOK_INTERVAL, runs::KnownRun, steps::Occasion,
+    unhealthy::mounts_data,
+};
+use crate::{engine::EngineAddress, observed_container::ObservedContainer};
+
+/// How long after the exit of a container the engine may report that a `docker stop` has caused it.
+const STOP_EVENT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether a reboot starts a container that an operator has stopped. Only `restart: always` asks for that.
+pub(super) struct BootPolicy {
+    starts_stopped_container: Cell<bool>,
+}
+
+impl BootPolicy {
+    pub(super) fn new(task: &wire::Task) -> Self {
+        let policy = Self { starts_stopped_container: Cell::default() };
+        policy.update(task);
+        policy
+    }
+
+    /// Follows a new assignment of the task.
+    pub(super) fn update(&self, task: &wire::Task) {
+        let policy = task.spec.as_ref().map(wire::TaskSpec::restart_policy).unwrap_or_default();
+        let is_unless_stopped =
+            task.compose_service.as_ref().is_some_and(|service| service.is_unless_stopped);
+
+        let is_always = policy.restarts_after(Ending::Completed) && !is_unless_stopped;
+        self.starts_stopped_container.set(is_always);
+    }
+}
+
+impl TaskContainer {
+    /// Whether `docker stop` and `docker start` work on the container as under Compose. Any other container is replaced.
+    pub(super) fn obeys_operator(&self, container: &ObservedContainer) -> bool {
+        let image_volumes = container.status.image_volumes.as_ref();
+        let has_image_volumes = image_volumes.is_some_and(|volumes| !volumes.paths.is_empty());
+
+        self.runs.has_permit.get() && (mounts_data(&self.task) || has_image_volumes)
+    }
+
+    /// Waits a moment for the event that tells `docker stop` from `docker kill`.
+    pub(super) async fn await_stop_event(&self, container: &ObservedContainer) {
+        let mut events = self.node.events.subscribe(&container.status.container_id);
+        let stop_event = async {
+            while !events.history().is_stopped_on_request() {
+                events.changed().await;
+            }
+        };
+
+        timeout(STOP_EVENT_TIMEOUT, stop_event).await.ok();
+    }
+
+    /// Waits until the container runs again, or until a reboot ends the stop. Fails if the container is removed.
+    pub(crate) async fn await_outside_start(&self) -> Result<(), ExecutorError> {
+        self.leave_traffic();
+
+        let mut events = None;
+        let mut prepared_for_engine = None;
+        loop {
+            let container = self.look().await?.ok_or_else(destroyed)?;
+            if container.is_running() {
+                self.runs.begin();
+                return Ok(());
+            }
+
+            let engine_start = self.engine_start_time();
+            let is_rebooted = engine_start > container.finished;
+            if is_rebooted && self.boot_policy.starts_stopped_container.get() {
+                return Ok(());
+            }
+
+            // Without its secrets and networks, the engine would refuse `docker start`.
+            let may_lack_inputs = is_rebooted || self.runs.present.get() == KnownRun::Nothing;
+            if may_lack_inputs && prepared_for_engine != Some(engine_start) {
+                Box::pin(self.run_start_steps(Occasion::Standby, &container)).await?;
+                prepared_for_engine = Some(engine_start);
+            }
+
+            let subscribe = || self.node.events.subscribe(&container.status.container_id);
+            timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()).await.ok();
+        }
+    }
+
+    /// Returns when the socket of the engine was created, which happens at each boot. `None` for a remote engine.
+    fn engine_start_time(&self) -> Option<OffsetDateTime> {
+        let EngineAddress::Unix(socket) = &self.node.config.engine else { return None };
+        let created = fs::metadata(socket).and_then(|socket| socket.modified()).ok()?;
+
+        Some(created.into())
+    }
+}

@@ -1,0 +1,91 @@
+//! Decides from the events of a container whether it has ended because its engine stopped.
+//!
+//! An engine that stops first closes its socket. The open stream still gets `kill` and `die` for
+//! each container, and then ends. The next engine only shows an exit code, which may be 0.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How far the engine has come with stopping a container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum StopProgress {
+    #[default]
+    NotBegun,
+    Signalled,
+    Stopped,
+}
+
+/// What the stream of events has shown of one container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct EventHistory {
+    stop: StopProgress,
+    /// Whether the stream has ended since the container was last seen running.
+    has_gap: bool,
+    last_signal_at: Option<Instant>,
+    /// Whether the engine has reported the end of a `docker stop`. That event can precede the exit or follow it.
+    has_stop_event: bool,
+}
+
+impl EventHistory {
+    pub(crate) fn record_signal(&mut self) {
+        self.last_signal_at = Some(Instant::now());
+
+        // A new stream repeats old events, and those may be signals that ended nothing.
+        if self.stop == StopProgress::NotBegun && !self.has_gap {
+            self.stop = StopProgress::Signalled;
+        }
+    }
+
+    pub(crate) fn record_exit(&mut self) {
+        if self.stop == StopProgress::Signalled && !self.has_gap {
+            self.stop = StopProgress::Stopped;
+        }
+    }
+
+    pub(crate) fn record_stop_event(&mut self) {
+        if self.stop != StopProgress::NotBegun && !self.has_gap {
+            self.has_stop_event = true;
+        }
+    }
+
+    pub(crate) fn record_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    /// Forgets a gap that the container has survived.
+    pub(crate) fn record_running(&mut self) {
+        if self.has_gap {
+            *self = Self::default();
+        }
+    }
+
+    /// Forgets the stop of an earlier run, which a new stream repeats.
+    pub(crate) fn record_restarted(&mut self) {
+        if self.is_stopped() {
+            self.stop = StopProgress::NotBegun;
+            self.has_stop_event = false;
+        }
+    }
+
+    /// Whether the container has ended after a signal of the engine, and so not by itself.
+    pub(crate) fn is_stopped(self) -> bool {
+        self.stop == StopProgress::Stopped
+    }
+
+    /// Whether the last signal is recent. An older one, such as that of a reload, has not stopped the container.
+    pub(crate) fn is_signalled_within(self, time: Duration) -> bool {
+        self.last_signal_at.is_some_and(|at| at.elapsed() <= time)
+    }
+
+    /// Whether the engine has completed a `docker stop`, and has stayed up. A mere signal does not count.
+    pub(crate) fn is_stopped_on_request(self) -> bool {
+        self.is_stopped() && self.has_stop_event && !self.has_gap
+    }
+
+    /// Whether an exit with 0 is due to the end of the engine. A task that is expected to finish
+    /// may have done so in the meantime, so it counts only if the engine was seen to stop it.
+    pub(crate) fn has_ended_with_engine(self, is_expected_to_finish: bool) -> bool {
+        self.has_gap && (self.is_stopped() || !is_expected_to_finish)
+    }
+}

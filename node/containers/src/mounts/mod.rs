@@ -1,0 +1,11 @@
+//! What containers mount beside named volumes: files and folders of the node, secrets, devices and the socket of the API.
+
+pub(crate) mod api_socket;
+pub(crate) mod awaited_paths;
+pub(crate) mod cdi;
+pub(crate) mod devices;
+pub(crate) mod journals;
+pub(crate) mod mount_check;
+pub(crate) mod packed_files;
+pub(crate) mod source_disks;
+pub(crate) mod used_folders;

@@ -1,0 +1,363 @@
+//! Creates the networks of containers, replaces an outdated gateway bridge, and removes the networks that no
+//! container needs.
+//!
+//! The gateway bridge is the network through which containers in overlay networks reach the outside. An attachment
+//! is a task that reserves an address for a container that a user runs directly.
+
+pub(crate) mod gateway;
+pub(crate) mod network_step;
+pub(crate) mod overlay;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    sync::Arc,
+};
+
+use actors_agent::agent::traits::ExecutorError;
+use bollard::{
+    Docker,
+    models::{ConfigReference, Ipam, IpamConfig, Network, NetworkCreateRequest},
+    query_parameters::ListContainersOptions,
+};
+use ipnet::Ipv4Net;
+use network::{GATEWAY, NodeNetwork};
+use serde_json::Value;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+
+use crate::{
+    CALL_TIMEOUT,
+    engine::answers::{self, accepted, items, pairs},
+    engine::{Engine, EngineError},
+    networks::network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
+    plan::{NODE_LABEL, ROUTER_LABEL},
+    read,
+};
+
+/// How many containers the status of a task names at once.
+const NAMED_CONTAINERS_MAX: usize = 5;
+
+/// How many steps may lead to one network before its task reports that it waits.
+const STEPS_MAX: usize = 5;
+
+/// Keeps the networks of a container while the container is created or started.
+pub(crate) type NetworkGuard = (OwnedRwLockReadGuard<()>, Option<File>);
+
+/// The networks of this node.
+#[derive(Debug)]
+pub(crate) struct EngineNetworks {
+    /// Shared by containers while they are created, and held exclusively to create and remove
+    /// networks. Engines before version 25 create a second network of the same name on request.
+    lock: Arc<RwLock<()>>,
+    /// Has the same kind of lock for all nodes of the machine.
+    machine: Option<NodeNetwork>,
+    /// The subnet of the gateway bridge, if the operator has set it.
+    gateway_subnet: Option<Ipv4Net>,
+    /// Whether the log says already that an outdated gateway bridge is in use.
+    has_warned: Cell<bool>,
+    /// The networks of each attachment, whose container may have yet to join them.
+    held: RefCell<BTreeMap<String, BTreeSet<String>>>,
+}
+
+impl EngineNetworks {
+    pub(crate) fn new(machine: Option<NodeNetwork>, gateway_subnet: Option<Ipv4Net>) -> Self {
+        Self {
+            lock: Arc::default(),
+            machine,
+            gateway_subnet,
+            has_warned: Cell::default(),
+            held: RefCell::default(),
+        }
+    }
+
+    /// Keeps the networks of an attachment from being removed, even while no container is in them.
+    pub(crate) fn hold(&self, task_id: &str, names: BTreeSet<String>) {
+        self.held.borrow_mut().insert(task_id.to_owned(), names);
+    }
+
+    /// Lets the networks that an attachment has held be removed again.
+    pub(crate) fn release(&self, task_id: &str) {
+        self.held.borrow_mut().remove(task_id);
+    }
+
+    /// Locks the engine's networks against the other nodes of this machine until the returned file
+    /// is closed. Returns `None` if the machine has no such lock, or if the wait times out.
+    async fn lock_machine(&self, is_exclusive: bool) -> Option<File> {
+        self.machine.as_ref()?.lock_engine(is_exclusive).await
+    }
+
+    /// Creates the wanted networks that do not exist, and returns a guard that keeps them from
+    /// being removed. Fails if a network of a user or of another cluster has a wanted name.
+    pub(crate) async fn ensure(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        wanted: &[NetworkCreateRequest],
+    ) -> Result<Option<NetworkGuard>, ExecutorError> {
+        if wanted.is_empty() {
+            return Ok(None);
+        }
+
+        // Usually all networks exist, and a shared lock is enough.
+        let shared = (self.lock.clone().read_owned().await, self.lock_machine(false).await);
+        let present = list(engine).await?;
+        let outdated = self.replaceable_gateway(engine, wanted, &present).await;
+        let can_join = |network| network_step(network, &present, node_id) == NetworkStep::Join;
+        if outdated.is_none() && wanted.iter().all(can_join) {
+            return Ok(Some(shared));
+        }
+
+        drop(shared);
+        let exclusive = self.lock.clone().write_owned().await;
+        let machine = self.lock_machine(true).await;
+        for network in wanted {
+            let mut network = network.clone();
+            if network.name == GATEWAY {
+                network.ipam = self.make_room_for_gateway(engine, outdated).await?;
+            }
+            create_if_missing(engine, node_id, &network).await?;
+        }
+
+        // Both locks become shared. For the file, taking a shared lock replaces the exclusive lock.
+        let machine = machine.filter(|file| file.try_lock_shared().is_ok());
+        Ok(Some((exclusive.downgrade(), machine)))
+    }
+
+    /// Returns the gateway bridge if it is wanted, outdated, and can be replaced because no
+    /// container runs in it. Warns once of an outdated bridge that is in use.
+    async fn replaceable_gateway<'n>(
+        &self,
+        engine: &Engine,
+        wanted: &[NetworkCreateRequest],
+        present: &'n [Network],
+    ) -> Option<&'n Network> {
+        if !wanted.iter().any(|network| network.name == GATEWAY) {
+            return None;
+        }
+        let outdated =
+            present.iter().find(|network| gateway::is_outdated(network, self.gateway_subnet))?;
+
+        let target = format!("/networks/{}", outdated.id.as_ref()?);
+        let inspected = read(engine, |docker| answers::get(docker, &target)).await.ok()?;
+        if inspected["Containers"].as_object().is_none_or(|running| running.is_empty()) {
+            return Some(outdated);
+        }
+
+        if !self.has_warned.get() {
+            self.has_warned.set(true);
+            tracing::warn!("swarm_gateway keeps its earlier settings until the node is drained");
+        }
+        None
+    }
+
+    /// Removes an outdated gateway bridge, and returns the addresses for a new one; `None` lets the
+    /// engine choose them.
+    async fn make_room_for_gateway(
+        &self,
+        engine: &Engine,
+        outdated: Option<&Network>,
+    ) -> Result<Option<Ipam>, EngineError> {
+        if let Some(id) = outdated.and_then(|network| network.id.clone()) {
+            remove_one(engine, &[id]).await?;
+        }
+
+        // Firewalls may name the previous subnet, so only the operator's setting changes it.
+        let previous = outdated.and_then(|network| gateway::subnets(network).next());
+        let mut subnet = self.gateway_subnet.or(previous);
+        if subnet.is_none() {
+            let info = read(engine, |docker| answers::get(docker, "/info")).await?;
+            subnet = gateway::select_subnet(&info, &list(engine).await?);
+        }
+
+        let Some(subnet) = subnet else { return Ok(None) };
+        let config = IpamConfig { subnet: Some(subnet.to_string()), ..IpamConfig::default() };
+        Ok(Some(Ipam { config: Some(vec![config]), ..Ipam::default() }))
+    }
+
+    /// Returns the engine's IDs of the networks that no container uses and no attachment holds. A network
+    /// counts only if this node has created it, or if its ID in the cluster is in `attached_ids`.
+    async fn unused(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        attached_ids: &[&str],
+    ) -> Result<Vec<String>, EngineError> {
+        let is_ours = |network: &Network| {
+            is_created_by(network, node_id)
+                || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
+        };
+
+        let mut unused = Vec::new();
+        for network in list(engine).await?.into_iter().filter(is_ours) {
+            let name = network.name.as_deref().unwrap_or_default();
+            let is_held = self.held.borrow().values().any(|names| names.contains(name));
+            if !is_held && !has_users(engine, &network).await? {
+                unused.extend(network.id);
+            }
+        }
+        Ok(unused)
+    }
+
+    /// Removes the networks of this node that no container uses, not even a container that has yet to start.
+    /// A network whose ID in the cluster is in `attached_ids` is removed even if another node on the same
+    /// engine has created it, because that node could not remove the network while it was in use.
+    pub(crate) async fn remove_unused(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        attached_ids: &[&str],
+    ) -> Result<(), EngineError> {
+        // The first check takes no lock, because the lock would hold up the creation of containers.
+        if self.unused(engine, node_id, attached_ids).await?.is_empty() {
+            return Ok(());
+        }
+        let _exclusive = (self.lock.write().await, self.lock_machine(true).await);
+        for id in self.unused(engine, node_id, attached_ids).await? {
+            // If the engine refuses, the next removal of a container tries again.
+            remove(engine, &id).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Creates the wanted network unless it exists, after removing earlier networks with its name. The
+/// networks are listed again after each step, because other daemons may share the engine.
+async fn create_if_missing(
+    engine: &Engine,
+    node_id: &str,
+    wanted: &NetworkCreateRequest,
+) -> Result<(), ExecutorError> {
+    let name = &wanted.name;
+    let mut refusal = None;
+    for _ in 0..STEPS_MAX {
+        match network_step(wanted, &list(engine).await?, node_id) {
+            NetworkStep::Join => return Ok(()),
+            NetworkStep::Create => {
+                // If the last creation was refused and the network is still missing, the refusal is final.
+                refusal.map_or(Ok(()), Err)?;
+                let create = |docker: Docker| async move {
+                    accepted(docker.create_network(wanted.clone()).await)
+                };
+                // A refusal is no failure yet: another daemon on this machine may have just created
+                // the network.
+                refusal = engine.call(CALL_TIMEOUT, create).await.err();
+            }
+            NetworkStep::RemoveOne(ids) => {
+                if !remove_one(engine, &ids).await? {
+                    break;
+                }
+            }
+            NetworkStep::Refuse => {
+                return Err(ExecutorError::Failed(format!(
+                    "the engine has another network named {name}: remove it with \
+                     `docker network rm`, or give the network of the cluster another name"
+                )));
+            }
+        }
+    }
+    Err(ExecutorError::Temporary(describe_wait(engine, node_id, name).await))
+}
+
+/// Says why a task waits for the removal of an earlier network. The agent stops its own containers, but only an
+/// operator can stop those of another node ID, which remain after a rejoin or a restore.
+async fn describe_wait(engine: &Engine, node_id: &str, network: &str) -> String {
+    let problem = format!("an earlier network named {network} is still in use on the engine");
+
+    let containers = containers_in(engine, network, None).await.unwrap_or_default();
+    let strays: Vec<_> = containers
+        .iter()
+        .filter(|container| container["State"] == "running")
+        .filter(|container| container["Labels"][NODE_LABEL] != node_id)
+        .filter_map(|container| container["Names"][0].as_str())
+        .map(|name| name.trim_start_matches('/'))
+        .take(NAMED_CONTAINERS_MAX)
+        .collect();
+    if strays.is_empty() {
+        return problem;
+    }
+
+    format!("{problem}: run `docker stop {}` on the node of this task", strays.join(" "))
+}
+
+/// Removes the first of the networks that the engine lets go, and returns whether there was one. The others stay,
+/// because they may be duplicates of one network, of which a copy is still needed.
+async fn remove_one(engine: &Engine, ids: &[String]) -> Result<bool, EngineError> {
+    for id in ids {
+        if remove(engine, id).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Removes a network, and returns whether it is gone. The engine refuses while containers run in the network.
+async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
+    let remove = |docker: Docker| async move { docker.remove_network(id).await };
+    match engine.call(CALL_TIMEOUT, remove).await {
+        Err(error) if error.is_not_found() => Ok(true),
+        Err(EngineError::Refused { message, .. }) => {
+            tracing::debug!(network = id, error = message, "network not removed");
+            Ok(false)
+        }
+        removed => removed.map(|()| true),
+    }
+}
+
+/// Whether any container, running or not, needs a network. In an overlay network, a container
+/// without an address does not count, because its next start prepares the network again.
+async fn has_users(engine: &Engine, network: &Network) -> Result<bool, EngineError> {
+    // The search is by name, because a container that has yet to start does not have the ID of the network.
+    let name = network.name.as_deref().unwrap_or_default();
+    let is_overlay =
+        network.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
+    let is_user = |container: &Value| {
+        let endpoint = &container["NetworkSettings"]["Networks"][name];
+        !is_overlay || endpoint["IPAMConfig"]["IPv4Address"].is_string()
+    };
+
+    // One container usually answers the question, and the whole list can be long.
+    let sample = containers_in(engine, name, Some(1)).await?;
+    if sample.is_empty() {
+        return Ok(false);
+    }
+    if sample.iter().any(is_user) {
+        return Ok(true);
+    }
+
+    Ok(containers_in(engine, name, None).await?.iter().any(is_user))
+}
+
+/// Lists up to `limit` containers in a network, including those that do not run.
+async fn containers_in(
+    engine: &Engine,
+    network: &str,
+    limit: Option<i32>,
+) -> Result<Vec<Value>, EngineError> {
+    let filters = Some([("network".to_owned(), vec![network.to_owned()])].into());
+    let options = ListContainersOptions { all: true, limit, filters, ..Default::default() };
+    read(engine, |docker| answers::list_containers(docker, options)).await
+}
+
+async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {
+    let listed = read(engine, |docker| answers::list(docker, "/networks")).await?;
+    Ok(listed.iter().map(network).collect())
+}
+
+/// Converts an entry of the engine's list of networks. Only the fields that decide whether a
+/// network is joined, replaced or removed are read.
+fn network(listed: &Value) -> Network {
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    let subnets = items(&listed["IPAM"]["Config"])
+        .map(|config| IpamConfig { subnet: text(&config["Subnet"]), ..IpamConfig::default() });
+    Network {
+        id: text(&listed["Id"]),
+        name: text(&listed["Name"]),
+        driver: text(&listed["Driver"]),
+        labels: Some(pairs(&listed["Labels"])),
+        options: Some(pairs(&listed["Options"])),
+        ipam: Some(Ipam { config: Some(subnets.collect()), ..Ipam::default() }),
+        config_from: Some(ConfigReference { network: text(&listed["ConfigFrom"]["Network"]) }),
+        ..Network::default()
+    }
+}

@@ -1,0 +1,62 @@
+//! Plans `create` and `up --no-start`, which deploy services as `stop` would leave them.
+
+use std::mem;
+
+use protocol::{
+    features::COMPOSE_COMMANDS,
+    finding::FindingCode,
+    swarm::{CreateVerb, DependencyCondition, Preparation, PreparationRefusal, PrepareRequest},
+    wire::ServiceSpec,
+};
+use rollout::health::is_active;
+
+use crate::{DeployedProject, deployed::spec_of};
+
+/// Stops the specs of a request that creates services, and takes out the services that must stay as they are.
+pub(super) fn stop_in_advance(
+    request: &mut PrepareRequest,
+    project: &DeployedProject,
+    preparation: &mut Preparation,
+) -> Result<(), PreparationRefusal> {
+    let Some(verb) = request.create else { return Ok(()) };
+    if project.has_manager_without(COMPOSE_COMMANDS) {
+        let reason = "this needs swarmd 0.5.0 on all managers: upgrade them, or use `swarmctl up`";
+        return Err(PreparationRefusal { service: String::new(), reason: reason.to_owned() });
+    }
+
+    for mut service in mem::take(&mut request.services) {
+        let Some(spec) = &mut service.spec else { continue };
+
+        if is_kept(spec, verb, project) {
+            let finding = FindingCode::ServiceKept.of_service(spec.name(), "is left as it is");
+            preparation.findings.push(finding.with_remedy("deploy it with `swarmctl up`"));
+            preparation.kept_services.push(spec.name().to_owned());
+            request.unselected_services.push(service);
+            continue;
+        }
+
+        spec.stop();
+        // A stopped dependency would never meet a condition.
+        for condition in service.depends_on.values_mut() {
+            *condition = DependencyCondition::Unconditional.into();
+        }
+        request.services.push(service);
+    }
+    Ok(())
+}
+
+/// Whether the command leaves a service as it is. The job of a hook shares the fate of its service.
+fn is_kept(spec: &ServiceSpec, verb: CreateVerb, project: &DeployedProject) -> bool {
+    // A schedule would start the job although it is stopped.
+    if spec.has_schedule() {
+        return true;
+    }
+
+    let owner_name = spec.hook_owner().unwrap_or(spec.name());
+    let Some(deployed) = project.service(owner_name) else { return false };
+    if spec_of(deployed).is_placeholder() {
+        return false;
+    }
+
+    verb.keeps_deployed || is_active(deployed, &project.tasks)
+}

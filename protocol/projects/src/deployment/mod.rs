@@ -1,0 +1,66 @@
+//! Prepares a deployment: turns the services as the files describe them into the specs to deploy, and names the files
+//! that the client must upload first. [`rollout::plan::Plan`] then orders the writes of these specs.
+
+mod create;
+mod mounts;
+mod questions;
+mod rollback;
+
+use protocol::{
+    features::PROJECT_COMMANDS,
+    swarm::{Preparation, PreparationRefusal, PrepareRequest, StackService},
+    wire::ServiceSpec,
+};
+use rollout::plan::keep_one_writer;
+
+pub use self::{mounts::mount_plan, questions::NodeQuestions, rollback::restore_sent_folders};
+use crate::{DeployedProject, deployed::spec_of};
+
+/// Whether [`prepare`] could change any service of a request.
+pub fn needs_preparation(request: &PrepareRequest) -> bool {
+    request.checkout.is_some() || specs(&request.services).any(ServiceSpec::has_start_first_order)
+}
+
+/// Returns the specs to deploy and the files to upload, or else a refusal.
+pub fn prepare(request: PrepareRequest, project: &DeployedProject) -> Preparation {
+    run_steps(request, project)
+        .unwrap_or_else(|refusal| Preparation { refusal: Some(refusal), ..Default::default() })
+}
+
+fn run_steps(
+    mut request: PrepareRequest,
+    project: &DeployedProject,
+) -> Result<Preparation, PreparationRefusal> {
+    let mut preparation = Preparation::default();
+
+    create::stop_in_advance(&mut request, project, &mut preparation)?;
+    mounts::replace_bind_mounts(&mut request, project, &mut preparation)?;
+
+    // Whether a service has data, and so must stop before its successor starts, depends on its final mounts.
+    for spec in specs_mut(&mut request.services) {
+        let deployed = project.service(spec.name()).map(spec_of);
+        preparation.findings.extend(keep_one_writer(
+            deployed,
+            spec,
+            project.is_required_by_default,
+        ));
+    }
+
+    // An older manager would drop this field, so that every deployment would seem to change the service.
+    if project.has_manager_without(PROJECT_COMMANDS) {
+        for spec in specs_mut(&mut request.services) {
+            spec.compose = None;
+        }
+    }
+
+    preparation.services = request.services;
+    Ok(preparation)
+}
+
+fn specs(services: &[StackService]) -> impl Iterator<Item = &ServiceSpec> {
+    services.iter().filter_map(|service| service.spec.as_ref())
+}
+
+fn specs_mut(services: &mut [StackService]) -> impl Iterator<Item = &mut ServiceSpec> {
+    services.iter_mut().filter_map(|service| service.spec.as_mut())
+}

@@ -1,0 +1,192 @@
+//! Has [`rollout::mounts`] replace the bind mounts of a project by paths of nodes, volumes and secrets.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
+
+use protocol::{
+    swarm::{
+        DirectMounts, FileUpload, FolderUpload, Preparation, PreparationRefusal, PrepareRequest,
+        ProjectCheckout, StackPlaces,
+        mount_source::{Declaration, Kind},
+    },
+    wire::{Node, ServiceSpec},
+};
+use rollout::{
+    mounts::{
+        self, ClusterSnapshot, DeclaredSources, DeployedMounts, FileFacts, FileKind, MountPlan,
+        MountRefusal, ProjectFolder, SentFile, SentFolder, bind_mounts,
+    },
+    object::service::name,
+};
+
+use super::{specs, specs_mut};
+use crate::DeployedProject;
+
+/// The sources of a checkout, sorted as the plan of mounts takes them.
+#[derive(Default)]
+struct SortedSources {
+    written_paths: BTreeMap<String, String>,
+    files: BTreeMap<String, FileFacts>,
+    large_files: BTreeSet<String>,
+    declared: DeclaredSources,
+}
+
+impl SortedSources {
+    fn of(checkout: &ProjectCheckout) -> Self {
+        let mut sorted = Self::default();
+
+        for (path, source) in &checkout.sources {
+            let kind = match source.kind() {
+                Kind::Absent => FileKind::Absent,
+                Kind::Folder => FileKind::Folder,
+                Kind::File | Kind::LargeFile => FileKind::Other,
+            };
+            let resolved = source.resolved_path.clone();
+            sorted.files.insert(path.clone(), FileFacts { kind, resolved });
+
+            if source.kind() == Kind::LargeFile {
+                sorted.large_files.insert(path.clone());
+            }
+            if let Some(written) = &source.written_path {
+                sorted.written_paths.insert(path.clone(), written.clone());
+            }
+
+            if source.declaration() == Declaration::Data {
+                sorted.declared.data.insert(path.clone());
+            } else if source.declaration() == Declaration::Source {
+                sorted.declared.source.insert(path.clone());
+            }
+        }
+        sorted
+    }
+}
+
+/// Rewrites the mounts and the constraints in a request, and adds the places and the uploads to its preparation.
+pub(super) fn replace_bind_mounts(
+    request: &mut PrepareRequest,
+    project: &DeployedProject,
+    preparation: &mut Preparation,
+) -> Result<(), PreparationRefusal> {
+    let Some(checkout) = &request.checkout else { return Ok(()) };
+    for spec in specs(&request.services).chain(specs(&request.unselected_services)) {
+        check_described(spec, checkout)?;
+    }
+
+    let nodes = oldest_first(&project.nodes);
+    let cluster = cluster_snapshot(request, project, &nodes, &checkout.node_id);
+    let sources = SortedSources::of(checkout);
+    let folder = ProjectFolder {
+        stack: &request.project,
+        path: Path::new(&checkout.folder),
+        relative_sources: &sources.written_paths,
+        unselected: specs(&request.unselected_services).collect(),
+        files: sources.files,
+    };
+
+    let planned = mounts::plan_with_path_facts(
+        &folder,
+        specs_mut(&mut request.services).collect(),
+        &cluster,
+        &sources.declared,
+        &project.missing_paths,
+        &sources.large_files,
+    );
+    let (plan, findings) = planned
+        .map_err(|MountRefusal { service, reason }| PreparationRefusal { service, reason })?;
+
+    preparation.findings.extend(findings);
+    add_plan(preparation, plan);
+    Ok(())
+}
+
+/// Fails unless a spec has a container, and the checkout describes the source of each of its bind mounts.
+fn check_described(
+    spec: &ServiceSpec,
+    checkout: &ProjectCheckout,
+) -> Result<(), PreparationRefusal> {
+    let has_all_sources =
+        bind_mounts(spec).all(|mount| checkout.sources.contains_key(&mount.source));
+    if spec.container().is_some() && has_all_sources {
+        return Ok(());
+    }
+
+    Err(PreparationRefusal {
+        service: spec.name().to_owned(),
+        reason: "the request lacks its container, or the source of a bind mount".to_owned(),
+    })
+}
+
+fn oldest_first(nodes: &[Node]) -> Vec<Node> {
+    let creation_time = |node: &Node| {
+        let created = node.meta?.created_at?;
+        Some((created.seconds, created.nanos))
+    };
+
+    let mut sorted = nodes.to_vec();
+    sorted.sort_by_key(creation_time);
+    sorted
+}
+
+fn cluster_snapshot<'c>(
+    request: &PrepareRequest,
+    project: &DeployedProject,
+    nodes: &'c [Node],
+    local_node_id: &'c str,
+) -> ClusterSnapshot<'c> {
+    let mut deployed = BTreeMap::new();
+    for service in &project.services {
+        if let Some(mounts) = DeployedMounts::of(service, &project.tasks) {
+            deployed.insert(name(service).to_owned(), mounts);
+        }
+    }
+
+    let places = match &request.places {
+        Some(recorded) if !request.resets_places => recorded.clone(),
+        Some(_) | None => StackPlaces::default(),
+    };
+
+    ClusterSnapshot {
+        nodes,
+        local_node: (!local_node_id.is_empty()).then_some(local_node_id),
+        places,
+        resets_places: request.resets_places,
+        deployed,
+        new_folder_volumes: project.absent_volumes.clone(),
+    }
+}
+
+fn add_plan(preparation: &mut Preparation, plan: MountPlan) {
+    let text = |path: &PathBuf| path.display().to_string();
+    preparation.places = Some(plan.places);
+
+    for SentFile { service, source, secret, target } in plan.sent_files {
+        preparation.files.push(FileUpload { service, source: text(&source), secret, target });
+    }
+    for (volume, SentFolder { key, source }) in plan.fills {
+        preparation.folders.push(FolderUpload { volume, key, source: text(&source) });
+    }
+    for (service, sources) in plan.followed_sources {
+        let read_only_sources = sources.iter().map(text).collect();
+        preparation.direct_mounts.push(DirectMounts { service, read_only_sources });
+    }
+}
+
+/// Returns the places and the uploads of a preparation, with paths of the client's machine.
+pub fn mount_plan(preparation: &Preparation) -> MountPlan {
+    let mut plan =
+        MountPlan { places: preparation.places.clone().unwrap_or_default(), ..Default::default() };
+
+    for FileUpload { service, source, secret, target } in preparation.files.clone() {
+        plan.sent_files.push(SentFile { service, source: source.into(), secret, target });
+    }
+    for FolderUpload { volume, key, source } in preparation.folders.clone() {
+        plan.fills.insert(volume, SentFolder { key, source: source.into() });
+    }
+    for DirectMounts { service, read_only_sources } in preparation.direct_mounts.clone() {
+        let sources = read_only_sources.into_iter().map(PathBuf::from).collect();
+        plan.followed_sources.insert(service, sources);
+    }
+    plan
+}

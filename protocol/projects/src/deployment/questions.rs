@@ -1,0 +1,75 @@
+//! What the preparation of a deployment needs to know from the nodes.
+
+use std::{collections::BTreeSet, path::Path};
+
+use protocol::{
+    local_volume::{is_name, is_system_path},
+    swarm::{ListLocalVolumesResponse, PrepareRequest, ProjectCheckout},
+    wire::{ServiceSpec, service_spec::Mode},
+};
+use rollout::mounts::bind_mounts;
+
+use super::specs;
+
+/// The questions for all nodes.
+#[derive(Debug, Default)]
+pub struct NodeQuestions {
+    /// Which nodes lack these absolute paths that the project reads, such as `/etc/letsencrypt`?
+    pub paths: BTreeSet<String>,
+    /// Does any node have these volumes, each of which stands for a folder of a node?
+    pub volumes: BTreeSet<String>,
+}
+
+impl NodeQuestions {
+    pub fn of(request: &PrepareRequest) -> Self {
+        let mut questions = Self::default();
+        let Some(checkout) = &request.checkout else { return questions };
+
+        for spec in specs(&request.services) {
+            // As under Compose, a service runs on the node with the project folder, unless its files place it.
+            let runs_on_client_node = !checkout.node_id.is_empty() && !has_own_placement(spec);
+            if !runs_on_client_node {
+                questions.paths.extend(read_paths_of_node(spec, checkout));
+            }
+            questions.volumes.extend(folder_volumes(spec));
+        }
+        questions
+    }
+
+    /// Returns the volumes that a search proves to be absent. A node that has not answered may have any of them.
+    pub fn absent_volumes(search: ListLocalVolumesResponse) -> BTreeSet<String> {
+        if search.has_all_answers() {
+            search.absent_names.into_iter().collect()
+        } else {
+            BTreeSet::new()
+        }
+    }
+}
+
+fn has_own_placement(spec: &ServiceSpec) -> bool {
+    let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
+    is_global || spec.group().is_some() || !spec.constraints().is_empty()
+}
+
+/// Returns the read-only sources of a service that are neither files of the project nor system paths.
+fn read_paths_of_node(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<String> {
+    let mut paths = Vec::new();
+
+    for mount in bind_mounts(spec).filter(|mount| mount.readonly) {
+        let source = checkout.sources.get(&mount.source);
+        let is_relative = source.is_some_and(|source| source.written_path.is_some());
+        let is_of_project = is_relative || Path::new(&mount.source).starts_with(&checkout.folder);
+
+        if !is_of_project && !is_system_path(&mount.source) {
+            paths.push(mount.source.clone());
+        }
+    }
+    paths
+}
+
+fn folder_volumes(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    let of_folders = mounts.filter(|mount| mount.is_folder_volume() && is_name(&mount.source));
+
+    of_folders.map(|mount| mount.source.clone())
+}

@@ -1,0 +1,87 @@
+//! Has a rollback restore the sent folders of its revision.
+//!
+//! A task that starts brings its version of a folder into the volume. If a migration has done that and failed, the
+//! services that share the folder still have their earlier specs, so the rollback would start no task.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{
+    container_option::VolumeFill, objects::Service, swarm::StackService, wire::ServiceSpec,
+};
+use rollout::plan::force_new_tasks;
+
+use super::{specs, specs_mut};
+
+/// Asks each of the `restored` services that mounts a changed folder to restore it, and gives that service new tasks.
+/// `deployed` are all services of the cluster.
+pub fn restore_sent_folders(restored: &mut [StackService], deployed: &[&Service]) {
+    let change_numbers = changed_volumes(restored, deployed);
+    if change_numbers.is_empty() {
+        return;
+    }
+    let mixed_volumes = volumes_with_several_images(restored);
+
+    for spec in specs_mut(restored) {
+        let Some(running) = deployed.iter().find(|service| service.name() == spec.name()) else {
+            continue;
+        };
+        let keeps_images = fills(spec).eq(fills(&running.spec));
+
+        // After a deployment of only some services, the others name an older image than their folder had.
+        let is_outdated =
+            |fill: &VolumeFill<'_>| keeps_images && mixed_volumes.contains(fill.volume);
+        let current_fills = fills(spec).filter(|fill| !is_outdated(fill));
+        let Some(&number) = current_fills.filter_map(|fill| change_numbers.get(fill.volume)).max()
+        else {
+            continue;
+        };
+
+        // This rollback may have written the service already, before the leader changed.
+        let annotations = running.spec.annotations.as_ref();
+        let is_requested = annotations.and_then(|own| own.folder_restoration()) == Some(number);
+        if keeps_images && !is_requested {
+            force_new_tasks(spec, &running.spec);
+        }
+        spec.annotations.get_or_insert_default().set_folder_restoration(number);
+    }
+}
+
+/// Returns the volumes for which the services of a revision name different images.
+fn volumes_with_several_images(revision: &[StackService]) -> BTreeSet<String> {
+    let mut first_images = BTreeMap::new();
+    let mut volumes = BTreeSet::new();
+
+    for fill in specs(revision).flat_map(fills) {
+        let first_image = *first_images.entry(fill.volume).or_insert(fill.image);
+        if fill.image != first_image {
+            volumes.insert(fill.volume.to_owned());
+        }
+    }
+    volumes
+}
+
+/// Returns the volumes for which a deployed service has an image that the revision lacks. Each has a number that
+/// identifies its last change: the latest version of the spec of such a service.
+fn changed_volumes(revision: &[StackService], deployed: &[&Service]) -> BTreeMap<String, u64> {
+    let restored = Vec::from_iter(specs(revision).flat_map(fills));
+    let mut changed = BTreeMap::<String, u64>::new();
+    if restored.is_empty() {
+        return changed;
+    }
+
+    for service in deployed {
+        // The spec of a service that was never updated has no version of its own.
+        let own_version = service.spec_version.filter(|version| *version > 0);
+        let version = own_version.unwrap_or(service.meta.version);
+
+        for fill in fills(&service.spec).filter(|fill| !restored.contains(fill)) {
+            let latest = changed.entry(fill.volume.to_owned()).or_default();
+            *latest = version.max(*latest);
+        }
+    }
+    changed
+}
+
+fn fills(spec: &ServiceSpec) -> impl Iterator<Item = VolumeFill<'_>> {
+    spec.container().into_iter().flat_map(|container| container.instructions().volume_fills())
+}

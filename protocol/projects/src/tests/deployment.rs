@@ -1,0 +1,93 @@
+//! The preparation of a deployment. The tests of `compose` cover its mounts.
+
+use protocol::{
+    swarm::{
+        ComposeService, CreateVerb, DependencyCondition, MountSource, PrepareRequest,
+        ProjectCheckout, StackService,
+    },
+    wire::{ManagerStatus, Mount, Node, NodeDescription, mount::Type},
+};
+
+use super::{service, shop};
+use crate::deployment::{NodeQuestions, prepare};
+
+fn request_for(names: &[&str]) -> PrepareRequest {
+    let wanted = |name: &&str| StackService { spec: service(name).spec, ..Default::default() };
+    let checkout = ProjectCheckout { folder: "/srv/shop".into(), ..Default::default() };
+
+    PrepareRequest {
+        project: "shop".into(),
+        checkout: Some(checkout),
+        services: names.iter().map(wanted).collect(),
+        ..Default::default()
+    }
+}
+
+fn add_read_only_mount(request: &mut PrepareRequest, source: &str) {
+    let mount = Mount {
+        r#type: Type::Bind.into(),
+        source: source.into(),
+        readonly: true,
+        ..Default::default()
+    };
+    let spec = request.services[0].spec.as_mut().unwrap();
+    spec.container_mut().unwrap().mounts.push(mount);
+}
+
+#[test]
+fn create_stops_new_services_and_keeps_those_that_run() {
+    let mut request = request_for(&["db", "worker"]);
+    request.create = Some(CreateVerb::default());
+    request.services[1].depends_on.insert("db".into(), DependencyCondition::Healthy.into());
+
+    let preparation = prepare(request, &shop());
+
+    assert_eq!(preparation.kept_services, ["db"]);
+    let [worker] = &preparation.services[..] else { panic!("{preparation:?}") };
+    assert!(worker.spec.as_ref().unwrap().is_stopped());
+    assert_eq!(worker.depends_on["db"], i32::from(DependencyCondition::Unconditional));
+}
+
+#[test]
+fn typed_service_is_left_out_while_a_manager_would_drop_it() {
+    let mut request = request_for(&["db"]);
+    let typed = ComposeService { is_unless_stopped: true };
+    request.services[0].spec.as_mut().unwrap().compose = Some(Box::new(typed));
+
+    let mut project = shop();
+    let is_kept = |project: &_| {
+        let preparation = prepare(request.clone(), project);
+        preparation.services[0].spec.as_ref().unwrap().compose.is_some()
+    };
+    assert!(is_kept(&project));
+
+    project.nodes.push(Node {
+        manager_status: Some(ManagerStatus::default()),
+        description: Some(NodeDescription::default()),
+        ..Default::default()
+    });
+    assert!(!is_kept(&project));
+}
+
+#[test]
+fn bind_mount_without_facts_about_its_source_is_refused() {
+    let mut request = request_for(&["web"]);
+    add_read_only_mount(&mut request, "/srv/shop/site");
+
+    let preparation = prepare(request, &shop());
+
+    assert_eq!(preparation.refusal.unwrap().service, "web");
+}
+
+#[test]
+fn nodes_are_asked_only_for_paths_outside_of_the_project() {
+    let mut request = request_for(&["web"]);
+    for source in ["/srv/shop/site", "/srv/shared", "/opt/certificates"] {
+        add_read_only_mount(&mut request, source);
+    }
+
+    let relative = MountSource { written_path: Some("../shared".into()), ..Default::default() };
+    request.checkout.as_mut().unwrap().sources.insert("/srv/shared".into(), relative);
+
+    assert_eq!(Vec::from_iter(NodeQuestions::of(&request).paths), ["/opt/certificates"]);
+}

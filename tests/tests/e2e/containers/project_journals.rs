@@ -1,0 +1,69 @@
+//! The journal beside a singly mounted file lies in the container, and still outlasts that container.
+
+use super::project_machine::Machine;
+
+const BACKUP: &str =
+    "cluster backup --volumes --stop --require-complete --passphrase-file pass saved";
+const RESTORE: &str = "volume restore --replace --passphrase-file pass saved";
+
+/// Deploys a service whose file `/app/db` has a journal with the text `rows`.
+fn deploy_with_journal(up: &str) -> Machine {
+    let machine = Machine::start();
+    machine.write("pass", "secret");
+    machine.write("db", "tables");
+    machine.write("compose.override.yml", "x-swarm: {files: {./db: data}}");
+    machine.write_services("web: {<<: *quick, volumes: [./db:/app/db]}");
+
+    machine.run(up);
+    machine.shell("web", "printf rows >/app/db-wal; chown 7:8 /app/db-wal; touch /old");
+    machine
+}
+
+/// Returns the journal and its owner in a container that has replaced the first one.
+#[track_caller]
+fn journal_in_new_container(machine: &Machine) -> String {
+    let script =
+        "test -e /old && echo old; cat /app/db-wal && busybox stat -c ' %u:%g' /app/db-wal";
+    machine.shell("web", &format!("({script}) 2>/dev/null; true"))
+}
+
+fn assert_journal_outlasts_its_containers(up: &str) {
+    let machine = deploy_with_journal(up);
+
+    machine.run(&format!("{up} --force-recreate"));
+    assert_eq!(journal_in_new_container(&machine), "rows 7:8");
+
+    machine.shell("web", "printf ,more >>/app/db-wal");
+    machine.run("down");
+    machine.run(up);
+    assert_eq!(journal_in_new_container(&machine), "rows,more 7:8");
+
+    machine.run(BACKUP);
+    machine.shell("web", "printf mistake >/app/db-wal; touch /old");
+    machine.run(RESTORE);
+    assert_eq!(journal_in_new_container(&machine), "rows,more 7:8");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn journal_of_a_file_on_the_node_outlasts_its_containers() {
+    assert_journal_outlasts_its_containers("up");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn journal_of_a_sent_file_outlasts_its_containers() {
+    assert_journal_outlasts_its_containers("up --send-files");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn file_that_an_operator_has_replaced_gets_no_old_journal() {
+    let machine = deploy_with_journal("up");
+
+    machine.run("down");
+    machine.write("db", "restored by hand");
+    machine.run("up");
+
+    assert_eq!(journal_in_new_container(&machine), "");
+}
