@@ -38,7 +38,7 @@ macro_rules! finding_codes {
 }
 
 finding_codes! {
-    /// A service is tied to a node.
+    /// A service is pinned to a node.
     HomeNode = "home-node", Layout;
     /// A port listens on one address only.
     PortAddress = "port-address", Layout;

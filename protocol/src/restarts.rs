@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prost_types::Timestamp;
 
-pub use crate::released::obstacles::split_error;
+pub use crate::released::obstacles::{STOPPED_OUTSIDE, split_error};
 use crate::{
     objects::{Task, TaskState, unix_nanos},
     swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},
@@ -102,6 +102,11 @@ impl Task {
     pub fn is_restarting(&self) -> bool {
         self.status.state <= TaskState::RUNNING
             && self.restarts().is_some_and(ContainerRestarts::is_in_progress)
+    }
+
+    /// Whether the task goes on, but an operator has stopped its container through the engine.
+    pub fn is_stopped_outside(&self) -> bool {
+        self.is_restarting() && self.restarts().is_some_and(ContainerRestarts::is_stopped_outside)
     }
 
     /// Returns when the task last became ready, in nanoseconds since 1970; 0 if it never has.

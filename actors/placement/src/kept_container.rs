@@ -48,11 +48,26 @@ pub fn awaits_takeover(view: &View, ended: &Task) -> bool {
         other.created_index > ended.created_index && is_in_place(other) && has_container(other)
     });
 
+    let next_spec = view.service(&ended.service_id).and_then(|service| service.task_spec());
+    let keeps_settings =
+        next_spec.is_some_and(|next| container_settings(next) == container_settings(&ended.spec));
+    let is_always_new = ended
+        .spec
+        .container()
+        .is_some_and(|container| names_its_task(container) || container.has_mac_address());
+
     has_container(ended)
         && ended.desired_state < TaskState::REMOVE
+        && keeps_settings
+        && !is_always_new
         && !is_replaced
         && !keeps_crashing(ended)
         && !has_new_data(view, ended, ended)
+}
+
+/// Returns the parts of a spec that reach the engine. The counter of forced updates and the constraints do not.
+fn container_settings(spec: &TaskSpec) -> TaskSpec {
+    TaskSpec { force_update: 0, placement: None, ..spec.clone() }
 }
 
 /// Returns the newest earlier task with a container in the slot of a task or, for a global service, on its node.
@@ -68,14 +83,11 @@ fn last_with_container<'v>(view: &'v View, task: &Task) -> Option<&'v Task> {
 
 /// Whether two tasks would get the same container from the same engine.
 fn is_same_container(earlier: &Task, task: &Task) -> bool {
-    // Neither the counter of forced updates nor the constraints reach the engine.
-    let container_settings =
-        |task: &Task| TaskSpec { force_update: 0, placement: None, ..TaskSpec::clone(&task.spec) };
     let ports = |task: &Task| task.endpoint.as_ref().map(|endpoint| endpoint.ports.clone());
     let socket_role = |task: &Task| SocketRole::of(Some(&task.service_annotations));
 
     earlier.node_id == task.node_id
-        && container_settings(earlier) == container_settings(task)
+        && container_settings(&earlier.spec) == container_settings(&task.spec)
         && ports(earlier).unwrap_or_default() == ports(task).unwrap_or_default()
         && socket_role(earlier) == socket_role(task)
         && earlier.log_driver == task.log_driver

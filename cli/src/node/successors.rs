@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::text;
 
-/// How long the leader may take to create and place the successor of a drained task.
+/// How long the leader may take to create and place the successors of all drained tasks.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -28,6 +28,7 @@ pub(super) async fn add_waits(
     drained: &[Task],
     waits: &mut ServiceWaits,
 ) -> Result<(), Error> {
+    let deadline = Instant::now() + PLACEMENT_TIMEOUT;
     let names_by_id =
         BTreeMap::from_iter(drained.iter().map(|task| (&task.service_id, service_name(task))));
 
@@ -35,7 +36,7 @@ pub(super) async fn add_waits(
         let of_service = drained.iter().filter(|old| old.service_id == *service_id);
         let slots = Vec::from_iter(of_service.map(|old| old.slot));
 
-        if await_placement(client, service_id, &slots).await? {
+        if await_placement(client, service_id, &slots, deadline).await? {
             waits.add(name, service_id, None, Stage::Running);
         } else {
             let finding =
@@ -53,16 +54,16 @@ async fn await_placement(
     client: &mut Client,
     service_id: &str,
     slots: &[u64],
+    deadline: Instant,
 ) -> Result<bool, Error> {
     let service_ids = vec![service_id.to_owned()];
     let filters = list_tasks_request::Filters { service_ids, ..Default::default() };
-    let began = Instant::now();
 
     loop {
         let tasks = client.tasks(filters.clone()).await?;
         let placements = Vec::from_iter(slots.iter().map(|slot| Placement::of_slot(&tasks, *slot)));
 
-        if !placements.contains(&Placement::Undecided) || began.elapsed() >= PLACEMENT_TIMEOUT {
+        if !placements.contains(&Placement::Undecided) || Instant::now() >= deadline {
             return Ok(placements.iter().all(|placement| *placement == Placement::Placed));
         }
         sleep(POLL_INTERVAL).await;

@@ -132,6 +132,11 @@ impl<'d> Deployment<'d> {
 
     /// Submits the stack, and follows its rollout.
     async fn roll_out(&mut self, client: &mut Client) -> Result<(), Error> {
+        // Only a leader that stores revisions issues a ticket.
+        if self.request.ticket.is_none() {
+            return Box::pin(self.roll_out_under_older_leader(client)).await;
+        }
+
         match self.submit_with_retries(client, &mut PlanningLeader).await {
             Err(error) if error.has_code(Code::Unimplemented) => {
                 Box::pin(self.roll_out_under_older_leader(client)).await
@@ -229,14 +234,17 @@ impl<'d> Deployment<'d> {
         Ok(())
     }
 
+    /// Returns the checked plan, from the leader or else from this process.
     async fn plan_without_submitting(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
-        match self.checked_plan(client, &mut PlanningLeader).await {
-            Err(error) if error.has_code(Code::Unimplemented) => {
-                let mut leader = OlderLeader::new(&self.request, self.flags);
-                Box::pin(self.checked_plan(client, &mut leader)).await
+        if self.request.ticket.is_some() {
+            match self.checked_plan(client, &mut PlanningLeader).await {
+                Err(error) if error.has_code(Code::Unimplemented) => {}
+                planned => return planned,
             }
-            planned => planned,
         }
+
+        let mut leader = OlderLeader::new(&self.request, self.flags);
+        Box::pin(self.checked_plan(client, &mut leader)).await
     }
 
     /// Plans the deployment and has the leader check the plan, so that nothing is written for an invalid stack.

@@ -42,11 +42,6 @@ impl Submitter for PlanningLeader {
         request: &DeployStackRequest,
         plan: &mut StackPlan,
     ) -> Result<DeploymentPlan, Error> {
-        // A leader that plans has issued a ticket.
-        if request.ticket.is_none() {
-            return Err(Status::unimplemented("the leader stores no revisions").into());
-        }
-
         let answer = client.plans().plan_deployment(messages(request, plan)).await;
         Ok(answer.map_err(|status| refusal(plan, status))?.into_inner())
     }

@@ -46,7 +46,7 @@ impl Controller for DockerController {
         let container = self.0.clone();
         Box::pin(async move {
             let started = container.end_on_failure(container.start().await);
-            container.save_journals().await;
+            container.save_journals_after_run().await;
             started
         })
     }
@@ -55,7 +55,7 @@ impl Controller for DockerController {
         let container = self.0.clone();
         Box::pin(async move {
             let ended = container.wait().await;
-            container.save_journals().await;
+            container.save_journals_after_run().await;
             ended
         })
     }
@@ -87,7 +87,7 @@ impl Controller for DockerController {
         let container = self.0.clone();
         Box::pin(async move {
             let stopped = container.shutdown().await;
-            container.save_journals().await;
+            container.save_journals().await?;
             stopped
         })
     }

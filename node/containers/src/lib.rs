@@ -354,10 +354,6 @@ impl NodeEngine {
         self.config.record_folder.with_extension("journals")
     }
 
-    async fn is_engine_answering(&self) -> bool {
-        read(&self.engine, |docker| async move { docker.ping().await }).await.is_ok()
-    }
-
     /// Whether an engine may answer. A node that runs only processes has never asked one for a description.
     fn may_have_engine(&self) -> bool {
         self.was_reachable.get().is_some() && self.has_socket()

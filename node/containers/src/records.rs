@@ -22,7 +22,7 @@ const PROCESS_SUFFIX: &str = ".process";
 /// What follows the ID of a task in the name of the file that lists which of its secrets are folders.
 const PAYLOAD_FOLDERS_SUFFIX: &str = ".folders";
 
-/// What follows the ID of a task in the name of the file that says that its container may have unsaved journals.
+/// What follows the ID of a task in the name of the file about the journals of its container.
 const JOURNALS_SUFFIX: &str = ".journals";
 
 const ALL_SUFFIXES: [&str; 4] =
@@ -65,8 +65,8 @@ impl ContainerRecords {
         self.0.join(format!("{task_id}{PAYLOAD_FOLDERS_SUFFIX}"))
     }
 
-    /// Returns the file that exists while the container of a task may have unsaved journals.
-    pub(super) fn journals_mark_path(&self, task_id: &str) -> PathBuf {
+    /// Returns the file that says whether the journals of a task's container are saved.
+    pub(super) fn journals_path(&self, task_id: &str) -> PathBuf {
         self.0.join(format!("{task_id}{JOURNALS_SUFFIX}"))
     }
 

@@ -91,6 +91,11 @@ impl ContainerSpec {
         self.labels.get(&format!("{MAC_ADDRESS_PREFIX}{network}"))
     }
 
+    /// Whether the files give any interface a MAC address.
+    pub fn has_mac_address(&self) -> bool {
+        self.labels.keys().any(|key| key.starts_with(MAC_ADDRESS_PREFIX))
+    }
+
     /// Sets the ports of `expose`, such as `80/tcp`.
     pub fn set_exposed_ports(&mut self, ports: &[String]) {
         if !ports.is_empty() {

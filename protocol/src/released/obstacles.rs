@@ -17,6 +17,9 @@ pub const NOT_HEALTHY_YET: &str = "not healthy yet";
 /// How the error of a task begins whose container listens, but not where its routes lead.
 pub const WRONG_TARGET: &str = "the route does not reach the container";
 
+/// What the error of a task says whose container an operator has stopped. For older readers, it follows `Restarting (`.
+pub const STOPPED_OUTSIDE: &str = "stopped through Docker: run `swarmctl start`";
+
 const NO_LISTENER: &str = "waiting for the container to listen";
 const RESTARTING: &str = "Restarting (";
 const RESTARTED: &str = "Restarted (";
@@ -109,7 +112,7 @@ impl ContainerRestarts {
             summary = format!("{summary}, {stop}");
         }
         if self.is_stopped_outside() {
-            summary = format!("{summary}, stopped through Docker: run `swarmctl start`");
+            summary = format!("{summary}, {STOPPED_OUTSIDE}");
         }
 
         if detail.is_empty() { summary } else { format!("{summary}{DETAIL_SEPARATOR}{detail}") }

@@ -30,7 +30,9 @@ impl StackPlaces {
     }
 
     /// Returns the outermost written paths of a project on a node, and the paths outside of them that services read.
-    /// `deployed_spec` finds a service by its name.
+    /// With `./data`, `./data/db` and `./site:ro`, these are `./data` and `./site`.
+    ///
+    /// `record` adds the paths to which removed services have written. `deployed_spec` finds a service by its name.
     pub fn paths_on_node<'p>(
         &'p self,
         project: &'p str,

@@ -52,7 +52,7 @@ impl VolumeCalls {
                 parts.send(ArchivePart { warning, ..Default::default() }).await.ok();
             }
             if request.stop {
-                self.stop_tasks(&group, &lease).await?;
+                self.stop_tasks(&group.for_reading(), &lease).await?;
             } else if volume.is_open {
                 parts.send(in_use_warning(&volume.name)).await.ok();
             }

@@ -1,7 +1,11 @@
 //! Plans the mounts of a deployment in this process, because a leader before 0.6.0 does not.
 
 use projects::{DeployedProject, deployment::NodeQuestions};
-use protocol::swarm::{Preparation, PrepareRequest};
+use protocol::{
+    features::PROJECT_COMMANDS,
+    finding::FindingCode,
+    swarm::{Preparation, PrepareRequest},
+};
 use swarm_client::{Client, Error};
 
 use crate::stack::objects;
@@ -23,11 +27,19 @@ pub(crate) async fn prepare(
         project.nodes = client.all_nodes().await?;
     }
 
-    let volumes = NodeQuestions::of(&request).volumes;
+    let NodeQuestions { paths, volumes } = NodeQuestions::of(&request);
     if !volumes.is_empty() {
         let search = client.search_local_volumes(volumes.into_iter().collect()).await?;
         project.absent_volumes = NodeQuestions::absent_volumes(search);
     }
 
-    Ok(projects::deployment::prepare(request, &project))
+    let mut preparation = projects::deployment::prepare(request, &project);
+
+    // A recent leader has declined only because the project is too large, and its user expects the check.
+    let is_recent_cluster = !project.nodes.iter().any(|node| node.lacks_feature(PROJECT_COMMANDS));
+    if is_recent_cluster && !paths.is_empty() {
+        let message = "the project is too large to check which nodes have its mounted paths";
+        preparation.findings.push(FindingCode::CheckIncomplete.general(message));
+    }
+    Ok(preparation)
 }

@@ -36,7 +36,9 @@ impl OlderLeader {
 
     /// Ends the permissions of `--overwrite` after a deployment has failed. A recent leader does that itself.
     pub(crate) async fn withdraw_overwrites(client: &Client, request: &DeployStackRequest) {
-        permit_overwrites(client, request, false).await;
+        for folder in overwritten_folders(request) {
+            compare_folder(client, CompareFolderRequest { overwrites: false, ..folder }).await;
+        }
     }
 
     /// Handles a refusal by the leader. If the leader only cannot store a revision, the deployment goes on without
@@ -95,6 +97,7 @@ impl Submitter for OlderLeader {
         Ok(outline)
     }
 
+    /// Permits `--overwrite`, which a recent leader does itself, and then stores the revision if the leader can.
     async fn submit(
         &mut self,
         client: &mut Client,
@@ -102,7 +105,9 @@ impl Submitter for OlderLeader {
         plan: &StackPlan,
         findings: &mut Vec<Finding>,
     ) -> Result<Option<SubmittedRevision>, Error> {
-        permit_overwrites(client, request, true).await;
+        for folder in overwritten_folders(request) {
+            compare_folder(client, CompareFolderRequest { overwrites: true, ..folder }).await;
+        }
         if !self.stores_revisions {
             return Ok(None);
         }
@@ -121,9 +126,7 @@ impl Submitter for OlderLeader {
     }
 }
 
-/// Gives or withdraws the permissions of `--overwrite`.
-async fn permit_overwrites(client: &Client, request: &DeployStackRequest, overwrites: bool) {
-    for folder in request.facts.iter().flat_map(|facts| &facts.overwrites) {
-        compare_folder(client, CompareFolderRequest { overwrites, ..folder.clone() }).await;
-    }
+/// Returns the announcements of the folders that `--overwrite` names.
+fn overwritten_folders(request: &DeployStackRequest) -> Vec<CompareFolderRequest> {
+    request.facts.as_ref().map(|facts| facts.overwrites.clone()).unwrap_or_default()
 }

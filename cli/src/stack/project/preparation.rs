@@ -9,7 +9,7 @@ use protocol::{
     swarm::{Preparation, PrepareRequest, StackPlaces, projects_client::ProjectsClient},
 };
 use rollout::mounts::MountPlan;
-use swarm_client::{Client, Error};
+use swarm_client::{Client, Error, connect::ANSWER_BYTES_MAX};
 use tonic::Code;
 
 use crate::stack::{older_leader, options::DeployOptions};
@@ -46,7 +46,8 @@ pub(super) async fn apply(
 }
 
 async fn ask_leader(client: &Client, request: PrepareRequest) -> Result<Preparation, Error> {
-    let mut leader = ProjectsClient::new(client.channel.clone());
+    let mut leader =
+        ProjectsClient::new(client.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
     let mut answers = leader.prepare(tokio_stream::iter(split(request))).await?.into_inner();
 
     let mut preparation = answers.message().await?.unwrap_or_default();

@@ -66,6 +66,7 @@ async fn collect(mut messages: Streaming<PrepareRequest>) -> Result<PrepareReque
     Ok(request)
 }
 
+/// Asks all nodes. A failed search for volumes is an error, and a failed one for paths only a warning.
 async fn ask_nodes(
     volumes: &LocalVolumeService,
     questions: NodeQuestions,

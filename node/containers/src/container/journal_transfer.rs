@@ -1,10 +1,11 @@
-//! Copies the journals of singly mounted files out of a container whose task has ended, and into the next container.
+//! Copies the journals of singly mounted files out of a container that has ended, and into the next container.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, Seek},
     path::Path,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use actors_agent::agent::traits::ExecutorError;
@@ -17,15 +18,17 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use protocol::{
     local_volume::is_system_path,
     project_path::FILE_NAME,
+    swarm::container_exit::Cause,
     wire::{Mount, mount::Type},
 };
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncWriteExt},
     task::spawn_blocking,
+    time::sleep,
 };
 
-use super::TaskContainer;
+use super::{TaskContainer, journal_record::JournalRecord};
 use crate::{
     engine::{EngineAddress, EngineError},
     mounts::journals::{JOURNAL_ENDINGS, JournaledFile},
@@ -38,6 +41,9 @@ const JOURNAL_BYTES_MAX: usize = 4 << 30;
 /// How long the copy of one journal may take.
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The pause after a journal could not be saved. Each attempt can copy gigabytes.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
 /// How much of an archive is sent to the engine at once.
 const PART_BYTES: usize = 64 << 10;
 
@@ -48,53 +54,104 @@ struct SingleFile {
     target: String,
 }
 
+impl SingleFile {
+    fn forget_journals(&self) {
+        if let Err(error) = self.file.forget_journals() {
+            tracing::warn!(path = self.target, %error, "saved journal not deleted");
+        }
+    }
+
+    fn unsaved(&self, error: &io::Error) -> ExecutorError {
+        ExecutorError::Failed(format!("cannot write the journal of {}: {error}", self.target))
+    }
+}
+
 impl TaskContainer {
-    /// Records that the container is about to run, so that its journals are saved at the end of its task. They are
-    /// saved only once, because a later container may have newer ones.
+    /// Records that the container runs, so that its journals are saved when it ends. The copies from its last run are
+    /// deleted, because a second container must not get them too.
     pub(super) async fn expect_journals(&self) -> Result<(), ExecutorError> {
-        if self.single_files().await?.is_empty() {
+        let files = self.single_files().await?;
+        let record = self.journal_record(&self.creator());
+        if files.is_empty() || record == Some(JournalRecord::Unsaved) {
             return Ok(());
         }
+        self.store_journal_record(&JournalRecord::Unsaved)?;
 
-        let mark = self.node.records.journals_mark_path(&self.creator());
-        fs::write(&mark, "").map_err(|error| {
-            ExecutorError::Temporary(format!("cannot write {}: {error}", mark.display()))
-        })
+        if let Some(JournalRecord::Saved(own_journals)) = record {
+            let with_own_journal =
+                files.iter().filter(|file| own_journals.contains_key(&file.target));
+            with_own_journal.for_each(SingleFile::forget_journals);
+        }
+        Ok(())
     }
 
     /// Whether the container has run on a singly mounted file, and its journals have not been saved since.
     pub(super) fn may_have_journals(&self) -> bool {
-        self.node.records.journals_mark_path(&self.creator()).exists() && !self.has_successor()
+        self.journal_record(&self.creator()) == Some(JournalRecord::Unsaved)
+            && !self.has_successor()
     }
 
-    /// Saves the journals if the task has ended. It waits for an engine that is down, because no successor may start
-    /// without the journals.
-    pub(crate) async fn save_journals(&self) {
-        while self.runs.has_task_ended() && self.may_have_journals() {
-            match Box::pin(self.download_journals()).await {
-                Err(ExecutorError::Temporary(_)) if !self.node.is_engine_answering().await => {
-                    self.node.await_engine().await;
-                    continue;
-                }
-                Err(error) => tracing::error!(task_id = self.task.id, %error, "journals not saved"),
-                Ok(()) => {}
-            }
+    /// Whether the container that was created for a task has a journal whose file has changed without it.
+    pub(super) async fn has_outdated_journal(&self, creator: &str) -> Result<bool, ExecutorError> {
+        let Some(JournalRecord::Saved(times)) = self.journal_record(creator) else {
+            return Ok(false);
+        };
 
-            fs::remove_file(self.node.records.journals_mark_path(&self.creator())).ok();
-            return;
+        for SingleFile { file, target } in self.single_files().await? {
+            if let Some(time_at_exit) = times.get(&target)
+                && file.modified().ok() != Some(*time_at_exit)
+            {
+                return Ok(true);
+            }
         }
+        Ok(false)
+    }
+
+    /// Saves the journals after a start or a wait has returned, if the container has ended.
+    pub(crate) async fn save_journals_after_run(&self) {
+        if self.runs.has_task_ended() {
+            // The status of the task must not show its end before, because a successor could then start.
+            while let Err(error) = self.save_journals().await {
+                tracing::warn!(task_id = self.task.id, %error, "journals not saved, retrying");
+            }
+        } else if matches!(self.exit_cause(), Some(Cause::Crash | Cause::OutsideStop))
+            && self.may_have_journals()
+            && let Err(error) = Box::pin(self.download_journals()).await
+        {
+            // The container stays, and the end of its task tries again.
+            tracing::warn!(task_id = self.task.id, %error, "journals not saved");
+        }
+    }
+
+    /// Saves the journals of a task that has ended. Every error is temporary, because they exist nowhere else.
+    pub(crate) async fn save_journals(&self) -> Result<(), ExecutorError> {
+        if !self.runs.has_task_ended() || !self.may_have_journals() {
+            return Ok(());
+        }
+        let Err(error) = Box::pin(self.download_journals()).await else { return Ok(()) };
+
+        sleep(RETRY_DELAY).await;
+        Err(ExecutorError::Temporary(format!(
+            "the journal of a mounted file is not saved: {error}; to go on without its changes, \
+             remove the container with `docker rm`"
+        )))
     }
 
     /// Gives a new container the saved journals of its files.
     pub(super) async fn deliver_journals(&self, container_id: &str) -> Result<(), ExecutorError> {
         for SingleFile { file, target } in self.single_files().await? {
             let Some((folder, name)) = target.rsplit_once('/') else { continue };
-            let Some(saved) = file.saved_journals().pop() else { continue };
+            let saved = file.saved_journals();
+            if saved.is_empty() {
+                continue;
+            }
+
+            let paths =
+                Vec::from_iter(saved.iter().map(|path| path.to_string_lossy())).join(" and ");
             let failed = |error: &dyn std::fmt::Display| {
                 ExecutorError::Failed(format!(
                     "cannot copy the journal of {target} into the container: {error}; to start \
-                     without its changes, delete {}",
-                    saved.display()
+                     without its changes, delete {paths}"
                 ))
             };
 
@@ -110,65 +167,82 @@ impl TaskContainer {
         Ok(())
     }
 
-    /// Deletes the saved journals, because the running container has them now. A second container must not get them too.
-    pub(super) async fn forget_saved_journals(&self) {
-        for SingleFile { file, target } in self.single_files().await.unwrap_or_default() {
-            if let Err(error) = file.forget_journals() {
-                tracing::warn!(task_id = self.task.id, target, %error, "saved journal not deleted");
-            }
-        }
+    /// Deletes the saved journals, because the new container runs with them. A second container must not get them too.
+    pub(super) async fn forget_delivered_journals(&self) {
+        let files = self.single_files().await.unwrap_or_default();
+        files.iter().for_each(SingleFile::forget_journals);
     }
 
+    fn journal_record(&self, creator: &str) -> Option<JournalRecord> {
+        JournalRecord::load(&self.node.records.journals_path(creator))
+    }
+
+    fn store_journal_record(&self, record: &JournalRecord) -> Result<(), ExecutorError> {
+        let path = self.node.records.journals_path(&self.creator());
+
+        record.store(&path).map_err(|error| {
+            ExecutorError::Temporary(format!("cannot write {}: {error}", path.display()))
+        })
+    }
+
+    /// Copies all journals out of the container, and records that. Does nothing while the container runs.
     async fn download_journals(&self) -> Result<(), ExecutorError> {
-        let Some(container) = self.look().await? else { return Ok(()) };
-        let Some(finished) = container.finished.filter(|_| container.has_ended_before) else {
-            return Ok(());
+        let mut times = BTreeMap::new();
+        let Some(container) = self.look().await? else {
+            return self.store_journal_record(&JournalRecord::Saved(times));
         };
+        if container.is_running() {
+            return Ok(());
+        }
 
         let id = &container.status.container_id;
+        let exit = container.finished.map_or(SystemTime::UNIX_EPOCH, SystemTime::from);
         let _placeholders = self.provide_placeholders(id).await?;
 
-        for SingleFile { file, target } in self.single_files().await? {
-            // An operator may have restored the file since `docker stop`. The journal would damage it.
-            if file.has_changed_since(finished.into()).map_err(|error| unsaved(&target, &error))? {
-                continue;
-            }
+        for single in self.single_files().await? {
+            let modified =
+                single.file.modified_at_exit(exit).map_err(|error| single.unsaved(&error))?;
 
             for ending in JOURNAL_ENDINGS {
-                self.download_journal(id, &file, &target, ending).await?;
+                if self.download_journal(id, &single, ending, modified).await? {
+                    // If an operator has restored the file since the exit, no time of the file matches the journal.
+                    times.insert(single.target.clone(), modified.unwrap_or(SystemTime::UNIX_EPOCH));
+                }
             }
         }
-        Ok(())
+        self.store_journal_record(&JournalRecord::Saved(times))
     }
 
-    /// Saves one journal of the file at `target`, if the container has it.
+    /// Returns whether the container has one journal of a file. Saves that journal if the file has not changed since the
+    /// exit, so that `modified` is known.
     async fn download_journal(
         &self,
         container_id: &str,
-        file: &JournaledFile,
-        target: &str,
+        single: &SingleFile,
         ending: &'static str,
-    ) -> Result<(), ExecutorError> {
-        let path = format!("{target}{ending}");
-        let scratch = file.scratch_file().map_err(|error| unsaved(target, &error))?;
+        modified: Option<SystemTime>,
+    ) -> Result<bool, ExecutorError> {
+        let path = format!("{}{ending}", single.target);
+        let scratch = single.file.scratch_file().map_err(|error| single.unsaved(&error))?;
 
         let download = |docker: Docker| async move {
             let options = DownloadFromContainerOptions { path };
             let parts = docker.download_from_container(container_id, Some(options));
             write_archive(parts, scratch.into()).await
         };
-        let archive = match self.node.engine.call(COPY_TIMEOUT, download).await {
-            Err(error) if error.is_not_found() => return Ok(()),
+        let mut archive = match self.node.engine.call(COPY_TIMEOUT, download).await {
+            Err(error) if error.is_not_found() => return Ok(false),
             downloaded => downloaded?,
         };
 
-        let file = file.clone();
+        let Some(modified) = modified else { return Ok(true) };
+
+        let file = single.file.clone();
         let saved = on_disk(move || {
-            let mut archive = archive;
             archive.rewind()?;
-            file.save_from_archive(ending, archive)
+            file.save_from_archive(ending, archive, modified)
         });
-        saved.await.map_err(|error| unsaved(target, &error))
+        saved.await.map_err(|error| single.unsaved(&error))
     }
 
     async fn upload(
@@ -224,10 +298,6 @@ impl TaskContainer {
         let found = spawn_blocking(move || JournaledFile::on_node(Path::new(&source), &store));
         Ok(found.await.unwrap_or_default())
     }
-}
-
-fn unsaved(target: &str, error: &io::Error) -> ExecutorError {
-    ExecutorError::Failed(format!("cannot save the journal of {target}: {error}"))
 }
 
 async fn on_disk<T: Send + 'static>(

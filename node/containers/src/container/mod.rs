@@ -9,6 +9,7 @@ mod hidden_listeners;
 mod hooks;
 mod image_mounts;
 mod image_volumes;
+mod journal_record;
 mod journal_transfer;
 mod liveness;
 mod mount_sources;
@@ -251,7 +252,7 @@ impl TaskContainer {
         if self.may_have_journals() {
             self.stop().await?;
             self.end();
-            self.save_journals().await;
+            self.save_journals().await?;
         }
 
         self.guard.take();

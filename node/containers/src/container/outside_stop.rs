@@ -65,30 +65,39 @@ impl TaskContainer {
         self.leave_traffic();
 
         let mut events = None;
-        let mut prepared_for_engine = None;
+        // A daemon that has just started may have deleted the networks of the container.
+        let mut has_inputs = self.runs.present.get() != KnownRun::Nothing;
+        let mut last_engine_start = self.engine_start_time();
+
         loop {
             let container = self.look().await?.ok_or_else(destroyed)?;
             if container.is_running() {
                 self.runs.begin();
                 return Ok(());
             }
-
-            let engine_start = self.engine_start_time();
-            let is_rebooted = engine_start > container.finished;
-            if is_rebooted && self.boot_policy.starts_stopped_container.get() {
+            if self.boot_policy.starts_stopped_container.get()
+                && self.has_engine_restarted(&container)
+            {
                 return Ok(());
             }
 
             // Without its secrets and networks, the engine would refuse `docker start`.
-            let may_lack_inputs = is_rebooted || self.runs.present.get() == KnownRun::Nothing;
-            if may_lack_inputs && prepared_for_engine != Some(engine_start) {
+            let engine_start = self.engine_start_time();
+            if !has_inputs || engine_start != last_engine_start {
                 Box::pin(self.run_start_steps(Occasion::Standby, &container)).await?;
-                prepared_for_engine = Some(engine_start);
+                has_inputs = true;
+                last_engine_start = engine_start;
             }
 
             let subscribe = || self.node.events.subscribe(&container.status.container_id);
             timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()).await.ok();
         }
+    }
+
+    /// Whether the engine has started since the container ended, as it does in a reboot.
+    fn has_engine_restarted(&self, container: &ObservedContainer) -> bool {
+        let Some(engine_start) = self.engine_start_time() else { return false };
+        container.finished.is_some_and(|exit| engine_start > exit)
     }
 
     /// Returns when the socket of the engine was created, which happens at each boot. `None` for a remote engine.

@@ -25,15 +25,19 @@ const FOLDER_MODE: u32 = 0o700;
 
 /// How many copies need the placeholders of one container.
 #[derive(Default)]
-pub(super) struct PlaceholderUsers(Cell<usize>);
+pub(super) struct PlaceholderUsers {
+    count: Cell<usize>,
+}
 
 /// Keeps the placeholders of a container until it is dropped.
-pub(super) struct PlaceholderGuard<'c>(&'c TaskContainer);
+pub(super) struct PlaceholderGuard<'c> {
+    container: &'c TaskContainer,
+}
 
 impl Drop for PlaceholderGuard<'_> {
     fn drop(&mut self) {
-        let container = self.0;
-        let users = &container.placeholder_users.0;
+        let container = self.container;
+        let users = &container.placeholder_users.count;
         users.set(users.get() - 1);
 
         // A successor has deleted the placeholders, and has written the real files.
@@ -60,9 +64,9 @@ impl TaskContainer {
         if self.has_successor() {
             return Err(ExecutorError::not_running());
         }
-        let users = &self.placeholder_users.0;
+        let users = &self.placeholder_users.count;
         users.set(users.get() + 1);
-        let guard = PlaceholderGuard(self);
+        let guard = PlaceholderGuard { container: self };
 
         let sources = items(&inspected["Mounts"]).map(|mount| Path::new(text(&mount["Source"])));
         for source in sources.filter(|source| self.is_own_file(source) && !source.exists()) {

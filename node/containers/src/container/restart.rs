@@ -60,32 +60,38 @@ impl TaskContainer {
             }
         }
 
-        // An earlier release may have started this run.
-        if self.runs.present.get() == KnownRun::Nothing {
+        // An operator or an earlier release may have started this run.
+        if self.runs.present.get() != KnownRun::Seen(container.started) {
             self.expect_journals().await?;
         }
         self.runs.present.set(KnownRun::Seen(container.started));
         Ok(RunOrigin::Cluster)
     }
 
-    /// Records the cause of an exit. After `docker kill`, and after `docker stop` of a container without data, there
-    /// is none, which ends the task.
+    /// Records the cause of an exit.
     async fn observe_exit(&self, container: &ObservedContainer) {
-        let stop_time_max = container.grace_period.saturating_add(CALL_TIMEOUT);
-        let is_signalled = self.event_history().is_signalled_within(stop_time_max);
-        let may_stay_stopped = is_signalled && self.obeys_operator(container);
-        if may_stay_stopped {
+        if self.obeys_operator(container) && self.event_history().is_signalled() {
             self.await_stop_event(container).await;
         }
 
+        if let Some(cause) = self.cause_of_exit(container) {
+            self.runs.set_exit_cause(cause);
+        }
+    }
+
+    /// Returns why a container has ended. `None` ends the task: that follows `docker kill`, and `docker stop` of a
+    /// container without data.
+    fn cause_of_exit(&self, container: &ObservedContainer) -> Option<Cause> {
         let history = self.event_history();
         if history.has_ended_with_engine(self.is_expected_to_finish()) {
-            self.runs.set_exit_cause(Cause::Interruption);
-        } else if may_stay_stopped && history.is_stopped_on_request() {
-            self.runs.set_exit_cause(Cause::OutsideStop);
-        } else if !(is_signalled && history.is_stopped()) {
-            self.runs.set_exit_cause(Cause::Crash);
+            return Some(Cause::Interruption);
         }
+        if history.is_stopped_on_request() && self.obeys_operator(container) {
+            return Some(Cause::OutsideStop);
+        }
+
+        let stop_time_max = container.grace_period.saturating_add(CALL_TIMEOUT);
+        if history.is_stopped_within(stop_time_max) { None } else { Some(Cause::Crash) }
     }
 
     /// Follows the end of the container. Its files stay if it may run again.

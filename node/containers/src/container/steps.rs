@@ -100,7 +100,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::ExpectJournals, EVERY_START),
     (Step::Start, EVERY_START),
     // If the start fails, the next container needs the saved journals.
-    (Step::ForgetJournals, EVERY_START),
+    (Step::ForgetJournals, &[FirstStart]),
 ];
 
 /// What the steps of one occasion share.
@@ -205,7 +205,7 @@ impl TaskContainer {
             Step::HandOverNewFolders => self.hand_over_new_folders(state.container()).await?,
             Step::DeliverJournals => self.deliver_journals(state.container_id()).await?,
             Step::ExpectJournals => self.expect_journals().await?,
-            Step::ForgetJournals => self.forget_saved_journals().await,
+            Step::ForgetJournals => self.forget_delivered_journals().await,
             Step::RenameAfterTask => {
                 self.rename_after_task(state.container(), &state.plan.name).await
             }

@@ -98,8 +98,10 @@ impl TaskContainer {
         // A takeover connects the container again. Engines then ignore a MAC address below API 1.54, and our client
         // library speaks at most 1.53.
         let would_lose_mac_address = plan.has_mac_address();
+        let creator = self.node.takeovers.creator(predecessor);
         let is_usable = matches!(container.phase, ContainerPhase::Ended(_))
             && !would_lose_mac_address
+            && !self.has_outdated_journal(&creator).await?
             && container.has_ingress == has_ingress(&plan)
             && container.network_owner == self.running_network_owner().await?;
 
@@ -110,7 +112,7 @@ impl TaskContainer {
         }
 
         // A copy into the stopped container may have left placeholders, which must not stand in for the secrets.
-        self.delete_own_files(&self.node.takeovers.creator(predecessor));
+        self.delete_own_files(&creator);
 
         self.node.takeovers.record(&self.task.id, predecessor, &container).map_err(|error| {
             ExecutorError::Temporary(format!("cannot record the takeover of a container: {error}"))

@@ -73,9 +73,14 @@ impl EventHistory {
         self.stop == StopProgress::Stopped
     }
 
-    /// Whether the last signal is recent. An older one, such as that of a reload, has not stopped the container.
-    pub(crate) fn is_signalled_within(self, time: Duration) -> bool {
-        self.last_signal_at.is_some_and(|at| at.elapsed() <= time)
+    /// Whether the engine has sent the container any signal.
+    pub(crate) fn is_signalled(self) -> bool {
+        self.last_signal_at.is_some()
+    }
+
+    /// Whether the signal before the end is recent. An older one, such as that of a reload, has not stopped the container.
+    pub(crate) fn is_stopped_within(self, time: Duration) -> bool {
+        self.is_stopped() && self.last_signal_at.is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Whether the engine has completed a `docker stop`, and has stayed up. A mere signal does not count.

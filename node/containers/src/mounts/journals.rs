@@ -1,7 +1,7 @@
 //! Keeps the journals of a singly mounted file, such as `db.sqlite3-wal`, while no container runs on that file.
 //!
-//! A database writes its journal beside its file, and so into the container. The node saves the journal when the task
-//! ends, and gives it to the next container. A saved journal has the modification time of its file. Once the two times
+//! A database writes its journal beside its file, and so into the container. The node saves the journal when the
+//! container has ended, and gives it to the next container. A saved journal has the modification time of its file. Once the two times
 //! differ, the file has changed without the journal, which would now damage it.
 
 use std::{
@@ -30,8 +30,10 @@ pub struct JournaledFile {
     folder: PathBuf,
 }
 
-/// The owner and the permissions of a journal.
-struct JournalAccess {
+/// The attributes of a saved journal.
+struct JournalAttributes {
+    /// The modification time of the file to which the journal belongs.
+    modified: SystemTime,
     uid: u32,
     gid: u32,
     mode: u32,
@@ -67,44 +69,61 @@ impl JournaledFile {
             let Some(mut journal) = other.open_journal(ending)? else { continue };
 
             let metadata = journal.metadata()?;
-            let access =
-                JournalAccess { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() };
-            self.write_journal(ending, &mut journal, &access)?;
+            let attributes = JournalAttributes {
+                modified: metadata.modified()?,
+                uid: metadata.uid(),
+                gid: metadata.gid(),
+                mode: metadata.mode(),
+            };
+            self.write_journal(ending, &mut journal, &attributes)?;
         }
         Ok(())
     }
 
-    /// Whether the file was written or replaced after a time.
-    pub(crate) fn has_changed_since(&self, time: SystemTime) -> io::Result<bool> {
-        let metadata = fs::metadata(&self.file)?;
-
-        // `cp -p` sets an old modification time, but no program can set the time of the last change. In a volume, that
-        // time also changes when the node links the file for a new container.
-        let changed_at = if self.file.starts_with(&self.folder) {
-            metadata.modified()?
-        } else {
-            let seconds = metadata.ctime().unsigned_abs();
-            SystemTime::UNIX_EPOCH + Duration::new(seconds, metadata.ctime_nsec() as u32)
-        };
-        Ok(changed_at > time)
+    /// Returns the modification time of the file.
+    pub(crate) fn modified(&self) -> io::Result<SystemTime> {
+        fs::metadata(&self.file)?.modified()
     }
 
-    /// Saves a journal from the tar archive in which the engine has sent it. An empty journal has nothing to save.
-    pub(crate) fn save_from_archive(&self, ending: &str, archive: impl Read) -> io::Result<()> {
+    /// Returns the modification time that the file had when a container ended, or `None` if it has changed since.
+    pub(crate) fn modified_at_exit(&self, exit: SystemTime) -> io::Result<Option<SystemTime>> {
+        let metadata = fs::metadata(&self.file)?;
+        let modified = metadata.modified()?;
+
+        // `cp -p` sets an old modification time, but no program can set the time of the last change. That time is of
+        // no use if the file has a second name, which the node renews for each container of an older engine.
+        let since_1970 =
+            Duration::new(metadata.ctime().unsigned_abs(), metadata.ctime_nsec() as u32);
+        let has_second_name = metadata.nlink() > 1;
+        let changed = if has_second_name { modified } else { SystemTime::UNIX_EPOCH + since_1970 };
+
+        Ok((changed <= exit).then_some(modified))
+    }
+
+    /// Saves a journal from the tar archive in which the engine has sent it. `modified` is the time of the file to which
+    /// the journal belongs. Returns false if the journal is empty, or no regular file.
+    pub(crate) fn save_from_archive(
+        &self,
+        ending: &str,
+        archive: impl Read,
+        modified: SystemTime,
+    ) -> io::Result<bool> {
         let mut archive = tar::Archive::new(archive);
-        let Some(mut entry) = archive.entries()?.next().transpose()? else { return Ok(()) };
+        let Some(mut entry) = archive.entries()?.next().transpose()? else { return Ok(false) };
 
         let header = entry.header();
         if !header.entry_type().is_file() || entry.size() == 0 {
-            return Ok(());
+            return Ok(false);
         }
 
-        let access = JournalAccess {
+        let attributes = JournalAttributes {
+            modified,
             uid: header.uid()?.try_into().map_err(io::Error::other)?,
             gid: header.gid()?.try_into().map_err(io::Error::other)?,
             mode: header.mode()?,
         };
-        self.write_journal(ending, &mut entry, &access)
+        self.write_journal(ending, &mut entry, &attributes)?;
+        Ok(true)
     }
 
     /// Returns a tar archive with the journals for a container in which the file is called `name`. Returns `None` if
@@ -136,9 +155,7 @@ impl JournaledFile {
         self.saved_journals().into_iter().try_for_each(fs::remove_file)?;
 
         // This fails for a volume, which still has the file.
-        if !self.file.starts_with(&self.folder) {
-            fs::remove_dir(&self.folder).ok();
-        }
+        fs::remove_dir(&self.folder).ok();
         Ok(())
     }
 
@@ -166,7 +183,7 @@ impl JournaledFile {
         let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
         let journal = File::options().read(true).custom_flags(flags.bits()).open(&path)?;
 
-        if journal.metadata()?.modified()? != fs::metadata(&self.file)?.modified()? {
+        if journal.metadata()?.modified()? != self.modified()? {
             tracing::warn!(file = %self.file.display(), "journal is older than its file, left out");
             return Ok(None);
         }
@@ -178,7 +195,7 @@ impl JournaledFile {
         &self,
         ending: &str,
         content: &mut impl Read,
-        access: &JournalAccess,
+        attributes: &JournalAttributes,
     ) -> io::Result<()> {
         self.create_folder()?;
         let mut unfinished = NamedTempFile::new_in(&self.folder)?;
@@ -186,9 +203,9 @@ impl JournaledFile {
 
         let journal = unfinished.as_file();
         // A daemon without root rights has a rootless engine, in which its own files are those of root.
-        fchown(journal, Some(access.uid), Some(access.gid)).ok();
-        journal.set_permissions(Permissions::from_mode(access.mode & PERMISSION_BITS))?;
-        journal.set_modified(fs::metadata(&self.file)?.modified()?)?;
+        fchown(journal, Some(attributes.uid), Some(attributes.gid)).ok();
+        journal.set_permissions(Permissions::from_mode(attributes.mode & PERMISSION_BITS))?;
+        journal.set_modified(attributes.modified)?;
         journal.sync_all()?;
 
         unfinished.persist(self.journal_path(ending))?;
@@ -210,8 +227,9 @@ mod tests {
         let file = JournaledFile::in_folder(volume.path());
         fs::write(&file.file, "tables").unwrap();
 
-        let access = JournalAccess { uid: 0, gid: 0, mode: 0o4640 };
-        file.write_journal("-wal", &mut &b"rows"[..], &access).unwrap();
+        let attributes =
+            JournalAttributes { modified: file.modified().unwrap(), uid: 0, gid: 0, mode: 0o4640 };
+        file.write_journal("-wal", &mut &b"rows"[..], &attributes).unwrap();
         (volume, file)
     }
 

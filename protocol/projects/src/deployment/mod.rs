@@ -27,6 +27,7 @@ pub fn prepare(request: PrepareRequest, project: &DeployedProject) -> Preparatio
         .unwrap_or_else(|refusal| Preparation { refusal: Some(refusal), ..Default::default() })
 }
 
+/// Leaves out what `create` keeps, plans the mounts, and then completes the specs.
 fn run_steps(
     mut request: PrepareRequest,
     project: &DeployedProject,

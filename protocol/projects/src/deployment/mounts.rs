@@ -157,6 +157,7 @@ fn cluster_snapshot<'c>(
     }
 }
 
+/// Copies the places and the uploads of a plan into the answer for the client.
 fn add_plan(preparation: &mut Preparation, plan: MountPlan) {
     let text = |path: &PathBuf| path.display().to_string();
     preparation.places = Some(plan.places);

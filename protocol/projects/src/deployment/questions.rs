@@ -21,6 +21,7 @@ pub struct NodeQuestions {
 }
 
 impl NodeQuestions {
+    /// Returns the questions for a request. A plain stack has none.
     pub fn of(request: &PrepareRequest) -> Self {
         let mut questions = Self::default();
         let Some(checkout) = &request.checkout else { return questions };

@@ -43,9 +43,10 @@ pub async fn execute(
     command: &mut ProjectCommand,
     cluster: &impl Cluster,
 ) -> Result<(), Interruption> {
-    for (position, stage) in
-        command.stages.clone().iter().enumerate().skip(finished_stages(command))
-    {
+    let stages = command.stages.clone();
+    let first_unfinished = finished_stages(command);
+
+    for (position, stage) in stages.iter().enumerate().skip(first_unfinished) {
         if stage.needs_success && !command.errors.is_empty() {
             break;
         }

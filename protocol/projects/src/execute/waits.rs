@@ -110,6 +110,7 @@ impl<'s> StageWait<'s> {
         }
     }
 
+    /// Returns an error for each ended task whose `pre_stop` hook has failed.
     fn hook_failures(&self, tasks: &[Task]) -> Vec<String> {
         let mut failures = Vec::new();
 

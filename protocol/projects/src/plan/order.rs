@@ -50,6 +50,7 @@ impl<'p> DependencyGraph<'p> {
         self.reachable(&self.followers, services)
     }
 
+    /// Returns the services `from`, and all deployed services to which a chain of edges leads from them.
     fn reachable(&self, edges: &Edges<'p>, from: &[&'p Service]) -> Vec<&'p Service> {
         let mut found = BTreeSet::new();
         let mut unvisited = Vec::from_iter(from.iter().map(|service| name(service)));

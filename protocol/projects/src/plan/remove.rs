@@ -20,6 +20,7 @@ use super::{
 };
 use crate::deployed::{DeployedProject, NamedObject, spec_of};
 
+/// Returns the stages of a removal: its runs, a stop if one is needed, the services and their objects, and the volumes.
 pub(super) fn plan(
     context: &mut PlanContext<'_>,
     verb: &RemoveVerb,
@@ -35,7 +36,7 @@ pub(super) fn plan(
 
     if verb.deletes_volumes {
         let removal = volumes::Removal { services, runs: removed_runs, scope: verb.scope() };
-        let deletion = volumes::plan(context, &removal)?;
+        let deletion = volumes::plan_deletion(context, &removal)?;
 
         // The container of an ended run would keep its volumes from being deleted.
         let run_stage = context.ending_stage(&deletion.ended_runs, removal_step);
@@ -47,6 +48,7 @@ pub(super) fn plan(
     Ok(stages)
 }
 
+/// Returns the services that a removal with this scope takes.
 fn removed_services<'p>(context: &mut PlanContext<'p>, scope: Scope) -> Vec<&'p Service> {
     let project = context.project;
     let mut named = context.named_services();
@@ -147,6 +149,7 @@ fn removal_step(service: &Service) -> CommandStep {
     service_step(service, Action::Remove(RemovedKind::Service.into()))
 }
 
+/// Returns the stage that removes some secrets, configs, networks or revisions together.
 fn object_stage(objects: &[NamedObject]) -> CommandStage {
     let step_for = |object: &NamedObject| CommandStep {
         name: object.name.clone(),

@@ -22,6 +22,7 @@ use crate::{
     edit::edited_spec,
 };
 
+/// Returns the stages that start the named services and their companions. A restart also adds its warnings.
 pub(super) fn plan(
     context: &mut PlanContext<'_>,
     verb: &StartVerb,
@@ -100,6 +101,7 @@ fn is_running_member(project: &DeployedProject, service: &Service) -> bool {
     spec_of(service).group().is_some() && project.tasks_of(service).any(is_running)
 }
 
+/// Returns the step that starts one service. Tasks that run or have ended start again through a forced update.
 fn start_step(
     project: &DeployedProject,
     service: &Service,

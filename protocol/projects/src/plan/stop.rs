@@ -12,6 +12,7 @@ use rollout::{object::service::name, plan::stop_obstacle};
 use super::context::{PlanContext, service_step};
 use crate::deployed::{DeployedProject, has_started, spec_of};
 
+/// Returns the stages that stop the named services. Fails if one of them cannot be stopped.
 pub(super) fn plan(context: &mut PlanContext<'_>) -> Result<Vec<CommandStage>, String> {
     let services = context.named_services();
 
@@ -41,6 +42,7 @@ pub(super) fn has_stop_hooks(service: &Service) -> bool {
     container.is_some_and(|container| container.has_hooks(HookPhase::PreStop))
 }
 
+/// Returns the step that stops one service. It names the tasks whose `pre_stop` hooks can fail the command.
 fn stop_step(project: &DeployedProject, service: &Service) -> CommandStep {
     let mut stop = ServiceStop::default();
     if has_stop_hooks(service) {

@@ -61,9 +61,12 @@ fn journal_of_a_sent_file_outlasts_its_containers() {
 fn file_that_an_operator_has_replaced_gets_no_old_journal() {
     let machine = deploy_with_journal("up");
 
-    machine.run("down");
-    machine.write("db", "restored by hand");
-    machine.run("up");
+    for (stop, start) in [("stop", "start"), ("down", "up")] {
+        machine.shell("web", "printf rows >/app/db-wal");
+        machine.run(stop);
+        machine.write("db", "restored by hand");
+        machine.run(start);
 
-    assert_eq!(journal_in_new_container(&machine), "");
+        assert_eq!(journal_in_new_container(&machine), "", "after {stop}");
+    }
 }

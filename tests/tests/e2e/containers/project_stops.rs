@@ -52,6 +52,11 @@ fn container_with_data_stays_stopped_until_someone_starts_it() {
     assert_eq!(machine.run("ps --services --status exited").trim(), "web");
     assert_has(&machine.try_run("cluster status").unwrap_or_else(|text| text), "shop_web");
 
+    let task = machine.run("ps --quiet");
+    machine.write("pass", "secret");
+    machine.run("cluster backup --volumes --stop --require-complete --passphrase-file pass saved");
+    assert_eq!(machine.run("ps --quiet"), task, "a backup must not start the container");
+
     machine.engine.docker(&format!("start {container}"));
     await_runs(&machine, 8080, 2);
 

@@ -90,7 +90,7 @@ impl VolumeCalls {
         let group = self.stopped_volumes(&request)?;
         let running_before = self.running_count(&group);
         let work = async {
-            self.stop_tasks(&group, &lease).await?;
+            self.stop_tasks(&group.for_reading(), &lease).await?;
             self.send_archives(copies, mode, &lease, &parts).await
         };
         self.while_leased(&lease, work).await?;

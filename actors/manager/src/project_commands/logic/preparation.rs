@@ -1,12 +1,13 @@
 //! Answers `Projects/Prepare`, which plans the mounts of a deployment.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 
 use actors_state::store::View;
 pub use projects::deployment::NodeQuestions;
 use protocol::{
     finding::Finding,
     swarm::{MissingPaths, Preparation, PrepareRequest},
+    wire::Mount,
 };
 use rollout::mounts::bind_mounts;
 
@@ -16,8 +17,9 @@ use crate::{
     stacks::logic::submit::{check_name, unsupported_beyond},
 };
 
-/// The most bind mounts that the leader plans, because the plan compares each with all others. The client plans a
-/// larger project itself.
+/// The most services and bind mounts of a project that the leader plans, because the plan compares each with all others.
+/// The client plans a larger project itself.
+const SERVICES_MAX: usize = 1000;
 const BIND_MOUNTS_MAX: usize = 2000;
 
 /// What the nodes have answered to [`NodeQuestions`].
@@ -33,13 +35,34 @@ pub struct NodeAnswers {
 pub fn check(request: &PrepareRequest) -> Result<(), Error> {
     check_name(&request.project)?;
 
+    if request.checkout.is_none() {
+        return Ok(());
+    }
+
     let services = request.services.iter().chain(&request.unselected_services);
-    let specs = services.filter_map(|service| service.spec.as_ref());
-    unsupported_beyond(
-        specs.flat_map(bind_mounts).count(),
-        BIND_MOUNTS_MAX,
-        "bind mounts in a plan",
-    )
+    let specs = Vec::from_iter(services.filter_map(|service| service.spec.as_ref()));
+    unsupported_beyond(specs.len(), SERVICES_MAX, "services in a plan")?;
+
+    let names = BTreeSet::from_iter(specs.iter().map(|spec| spec.name()));
+    if names.len() != specs.len() {
+        return Err(Error::invalid("each service must come once"));
+    }
+
+    let mounts = Vec::from_iter(specs.iter().flat_map(|spec| bind_mounts(spec)));
+    unsupported_beyond(mounts.len(), BIND_MOUNTS_MAX, "bind mounts in a plan")?;
+    unsupported_beyond(nested_mounts(&mounts), BIND_MOUNTS_MAX, "nested bind mounts in a plan")
+}
+
+/// Returns how many mounts the plan may add: the reader of a folder also gets each written source inside it.
+fn nested_mounts(mounts: &[&Mount]) -> usize {
+    let writable = mounts.iter().filter(|mount| !mount.readonly);
+    let written = BTreeSet::from_iter(writable.map(|mount| Path::new(&mount.source)));
+
+    let mut count = 0;
+    for reader in mounts.iter().filter(|mount| mount.readonly) {
+        count += written.iter().filter(|source| source.starts_with(&reader.source)).count();
+    }
+    count
 }
 
 /// Plans a request that has passed [`check`].
@@ -51,4 +74,49 @@ pub fn prepare(view: &View, request: PrepareRequest, answers: NodeAnswers) -> Pr
     let mut preparation = projects::deployment::prepare(request, &project);
     preparation.findings.extend(answers.warning);
     preparation
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        swarm::StackService,
+        wire::{ContainerSpec, ServiceSpec, mount::Type, task_spec::Runtime},
+    };
+
+    use super::*;
+
+    fn request(services: &[(&str, Vec<Mount>)]) -> PrepareRequest {
+        let mut request = PrepareRequest { project: "shop".into(), ..Default::default() };
+        request.checkout.get_or_insert_default();
+
+        for (name, mounts) in services.iter().cloned() {
+            let container = Runtime::Container(ContainerSpec { mounts, ..Default::default() });
+            let mut spec = ServiceSpec::default();
+            spec.annotations.get_or_insert_default().name = name.into();
+            spec.task.get_or_insert_default().runtime = Some(container);
+
+            request.services.push(StackService { spec: Some(spec), ..Default::default() });
+        }
+        request
+    }
+
+    fn bind(source: String, readonly: bool) -> Mount {
+        Mount { r#type: Type::Bind.into(), source, readonly, ..Default::default() }
+    }
+
+    #[test]
+    fn service_that_comes_twice_is_refused() {
+        assert!(check(&request(&[("a", vec![]), ("b", vec![])])).is_ok());
+        assert!(check(&request(&[("a", vec![]), ("a", vec![])])).is_err());
+    }
+
+    #[test]
+    fn client_plans_a_project_whose_mounts_would_multiply() {
+        let readers = vec![bind("/d".into(), true); 100];
+        let writers = Vec::from_iter((0..100).map(|number| bind(format!("/d/{number}"), false)));
+
+        let outcome = check(&request(&[("reader", readers), ("writer", writers)]));
+
+        assert!(matches!(outcome, Err(Error::Unimplemented(_))), "{outcome:?}");
+    }
 }

@@ -38,6 +38,7 @@ impl<'v> CommandRights<'v> {
         Self { view, author, rights }
     }
 
+    /// Fails unless the author may do a step. For a stop or a start, that is the right to write the resulting spec.
     pub(super) fn check_step(&self, step: &CommandStep) -> Result<(), Error> {
         match &step.action {
             Some(Action::Stop(_) | Action::Start(_)) => {
@@ -54,6 +55,7 @@ impl<'v> CommandRights<'v> {
         }
     }
 
+    /// Fails unless the author may remove the object of a step.
     fn check_removal(&self, kind: RemovedKind, step: &CommandStep) -> Result<(), Error> {
         let id = step.id.clone();
 
@@ -75,12 +77,19 @@ impl<'v> CommandRights<'v> {
         }
     }
 
+    /// Fails unless the author may delete any volume, and not only those of a disposable project.
+    pub(super) fn check_all_volumes(&self) -> Result<(), Error> {
+        // No project has a volume without a name.
+        self.check_volume("")
+    }
+
     /// Checks the right to delete a volume.
     pub(super) fn check_volume(&self, name: &str) -> Result<(), Error> {
         let request = RemoveLocalVolumeRequest { name: name.to_owned(), ..Default::default() };
         self.check_call("/swarm.v1.LocalVolumes/RemoveLocalVolume", &request)
     }
 
+    /// Fails unless the author could make the call with this gRPC path and request.
     fn check_call(&self, path: &str, request: &impl Message) -> Result<(), Error> {
         match &self.rights {
             AuthorRights::Unlimited => Ok(()),

@@ -86,7 +86,7 @@ impl PlannedCommand {
         let rights = CommandRights::new(view, &command);
         if needs_volumes(request) && project.record.disposable_by.is_empty() {
             // The plan of a deployer would keep all volumes, which is not what it has asked for.
-            rights.check_volume("")?;
+            rights.check_all_volumes()?;
         }
         for step in steps(&command) {
             rights.check_step(step)?;
@@ -128,7 +128,15 @@ impl PlannedCommand {
         }
 
         make_room(tx, project)?;
+        self.overrule_earlier_requests(tx, now)?;
 
+        let key = commands::key(project, id);
+        Ok(tx.put_state(&key, &ProjectCommand { advanced_at: Some(now), ..self.command })?)
+    }
+
+    /// Takes the services of this command out of the unfinished commands and the rollout that would undo it.
+    fn overrule_earlier_requests(&self, tx: &mut Transaction, now: Timestamp) -> Result<(), Error> {
+        let project = &self.command.project;
         let service_steps = Vec::from_iter(steps(&self.command).filter(|step| is_of_service(step)));
         let names = BTreeSet::from_iter(service_steps.iter().map(|step| step.name.as_str()));
         let intention = service_steps.first().and_then(|step| Intention::of(step));
@@ -143,9 +151,7 @@ impl PlannedCommand {
         } else {
             self.end_contrary_rollout(tx, &names, now)?;
         }
-
-        let key = commands::key(project, id);
-        Ok(tx.put_state(&key, &ProjectCommand { advanced_at: Some(now), ..self.command })?)
+        Ok(())
     }
 
     /// Ends the rollout in progress if it would start services that this command stops or removes. A command for all

@@ -350,7 +350,7 @@ fn service_that_cannot_get_its_mounts_is_refused() {
 }
 
 /// Plans a new project from a laptop, and returns the constraints of its services with the warnings.
-fn placement(services: &str, places: StackPlaces) -> Result<String, Diagnostic> {
+fn placement(services: &str, places: StackPlaces) -> Result<String, String> {
     let folder = checkout("");
     fs::write(folder.path().join("compose.yml"), format!("services: {{{services}}}")).unwrap();
     let Planned { stack, plan } =
@@ -374,7 +374,7 @@ fn services_that_share_a_network_run_on_the_node_to_which_one_is_tied() {
     assert_eq!(planned(&[("p_app", "n2")]).unwrap(), "node.id==n2 node.id==n2 ");
 
     let error = planned(&[("p_app", "n2"), ("p_vpn", "n1")]).unwrap_err();
-    assert!(error.to_string().contains("tied to n1 and n2"), "{error}");
+    assert!(error.contains("tied to n1 and n2"), "{error}");
 }
 
 #[test]

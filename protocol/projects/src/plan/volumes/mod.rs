@@ -30,7 +30,9 @@ pub(super) struct VolumeDeletion<'p> {
     pub(super) steps: Vec<CommandStep>,
 }
 
-pub(super) fn plan<'p>(
+/// Returns a step for each copy that only the removed services own, and adds a finding for each one that stays. Fails
+/// if the project is protected, if its files or the answer of a node are missing, or if a run is active.
+pub(super) fn plan_deletion<'p>(
     context: &mut PlanContext<'p>,
     removal: &Removal<'p>,
 ) -> Result<VolumeDeletion<'p>, String> {
@@ -69,6 +71,7 @@ fn checked_files<'p>(
     Ok(files)
 }
 
+/// Fails unless the volumes of every node are known. A copy on a silent node would outlast the project.
 fn check_all_nodes_answered(project: &DeployedProject) -> Result<(), String> {
     if project.volumes.has_all_answers() {
         return Ok(());

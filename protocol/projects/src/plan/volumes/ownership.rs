@@ -72,6 +72,7 @@ pub(super) struct Ownership<'p> {
 }
 
 impl<'p> Ownership<'p> {
+    /// Sorts the services of the files and of the cluster into those that go and those that stay.
     pub(super) fn new(
         project: &'p DeployedProject,
         files: &'p Project,
@@ -105,6 +106,7 @@ impl<'p> Ownership<'p> {
         self.staying.iter().any(|user| user.name == service)
     }
 
+    /// Decides whether a copy is deleted. One that another service uses, or that another project has created, stays.
     pub(super) fn fate_of(&self, copy: &LocalVolume) -> CopyFate {
         let volume = &copy.name;
         if !self.is_own(volume) {
@@ -134,15 +136,16 @@ impl<'p> Ownership<'p> {
         }
 
         let may_delete = is_disposable || self.project.may_delete_any_volume;
-        may_delete && self.is_declared(volume)
+        may_delete && self.belongs_to_removed_service(volume)
     }
 
     fn has_created(&self, volume: &str) -> bool {
         self.project.record.own_volumes.iter().any(|own| own == volume)
     }
 
-    /// Whether the files declare a volume for a removed service, or the image of such a service does.
-    fn is_declared(&self, volume: &str) -> bool {
+    /// Whether a volume is not external, and a removed service has it: from the files, from its image, or as the
+    /// anonymous volume of a deployed replica.
+    fn belongs_to_removed_service(&self, volume: &str) -> bool {
         if self.files.external_volumes.iter().any(|external| external == volume) {
             return false;
         }

@@ -49,10 +49,12 @@ pub(crate) struct VolumeGroup {
     pub(crate) volumes: Vec<String>,
     /// Those of `volumes` that are folders or files of projects.
     pub(crate) paths: Vec<ProjectPath>,
-    /// The services of the group that `swarmctl up` has tied to its node.
+    /// The services of the group that `swarmctl up` has pinned to its node.
     pub(crate) pinned: Vec<PinnedService>,
     users: BTreeMap<String, VolumeUser>,
     reach: Reach,
+    /// Whether the tasks whose containers an operator has stopped count as not using the volumes.
+    spares_stopped_containers: bool,
 }
 
 /// Why the users of a group are bound to a node.
@@ -81,8 +83,15 @@ impl VolumeGroup {
             paths: Vec::new(),
             pinned: Vec::new(),
             reach: Reach::Volumes,
+            spares_stopped_containers: false,
             users: users.map(|user| (user.name.clone(), user)).collect(),
         }
+    }
+
+    /// Returns the group for a transfer that only reads. A container that an operator has stopped then keeps its task,
+    /// because a successor would start it after the transfer.
+    pub(crate) fn for_reading(&self) -> Self {
+        Self { spares_stopped_containers: true, ..self.clone() }
     }
 
     /// Whether an existing service mounts any of these copies.
@@ -93,8 +102,10 @@ impl VolumeGroup {
     /// Returns the tasks on the node that may have the volumes open, including those of earlier
     /// specs and of removed services.
     pub(crate) fn live_tasks(&self, view: &View) -> Vec<Arc<Task>> {
+        let is_spared = |task: &Task| self.spares_stopped_containers && task.is_stopped_outside();
+
         view.tasks_on_node(&self.node.as_str().into())
-            .filter(|task| is_live(task) && self.may_be_mounted_by(view, task))
+            .filter(|task| is_live(task) && !is_spared(task) && self.may_be_mounted_by(view, task))
             .cloned()
             .collect()
     }
@@ -124,8 +135,8 @@ impl VolumeGroup {
             return Some("it is not ready and active".to_owned());
         }
 
-        let tied = self.pinned.iter().map(|pinned| &pinned.service);
-        for service in self.users.values().map(|user| &user.service).chain(tied) {
+        let pinned_services = self.pinned.iter().map(|pinned| &pinned.service);
+        for service in self.users.values().map(|user| &user.service).chain(pinned_services) {
             if service.task_spec().is_some_and(|spec| !satisfies_constraints(spec, node)) {
                 return Some(format!(
                     "the constraints of {} exclude it; remove them first, and add new ones only \

@@ -23,7 +23,7 @@ pub(crate) enum Reach {
     Data,
     /// The read-only paths, and the services that share a network, for a move.
     Needs,
-    /// All tied services of the project that can move, for a drain. They may call each other on loopback.
+    /// All pinned services of the project that can move, for a drain. They may call each other on loopback.
     Project,
 }
 
@@ -103,6 +103,7 @@ impl VolumeGroup {
             pinned: Vec::new(),
             users: BTreeMap::new(),
             reach,
+            spares_stopped_containers: false,
         }
     }
 
@@ -110,7 +111,7 @@ impl VolumeGroup {
         path.is_written || self.reach >= Reach::Needs
     }
 
-    /// Whether a tied service belongs to the group.
+    /// Whether a pinned service belongs to the group.
     fn needs(&self, view: &View, pinned: &PinnedService) -> bool {
         let uses_volume = self.users.values().any(|user| user.service.id == pinned.service.id);
         let sees_path = pinned.paths.iter().any(|path| self.paths.contains(path));

@@ -1,4 +1,4 @@
-//! Lets the services that `swarmctl up` has tied to a node follow their data, after a move or the loss of that node.
+//! Lets the services that `swarmctl up` has pinned to a node follow their data, after a move or the loss of that node.
 
 mod lost_node;
 mod moved_group;

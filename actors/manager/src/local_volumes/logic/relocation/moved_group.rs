@@ -1,4 +1,4 @@
-//! Gives the tied services of a moved group their new home, and turns the paths of their projects into volumes.
+//! Gives the pinned services of a moved group their new node, and turns the paths of their projects into volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,7 @@ pub(crate) fn movable_paths(view: &View, only_node: Option<&str>) -> Vec<LocalVo
     paths.into_values().collect()
 }
 
-/// Fails if a tied service cannot leave its node, or a rollout could bring it back.
+/// Fails if a pinned service cannot leave its node, or a rollout could bring it back.
 pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Error> {
     let mut present_pinned =
         group.pinned_ids().filter_map(|id| pinned_service(view, view.service(id)?));
