@@ -263,6 +263,7 @@ fn only_methods_that_read_are_marked_as_read_only() {
         "NodeCertificateStatus",
         "ObserveService",
         "PlaceGroup",
+        "Prepare",
         "ResolveAddress",
         "SubscribeLogs",
         "Tasks",

@@ -27,7 +27,7 @@ use super::{
     older_leader::{OlderLeader, OwnRenewals},
     options::DeployOptions,
     plan,
-    project::announce_folder,
+    folder_calls::announce as announce_folder,
     prune,
     report::Report,
     rights,

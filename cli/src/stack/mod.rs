@@ -9,6 +9,7 @@ mod containers;
 mod deploy;
 mod deployment;
 mod files;
+mod folder_calls;
 mod follow;
 mod images;
 mod local;

@@ -121,7 +121,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node-daemon", &["actors-*", "backup", "network", "node-*"]),
     ("node-tools", &["actors-*", "network", "node-*", "swarm-*"]),
     ("swarmd", &["actors*", "network", "node-*"]),
-    ("compose", &["rollout"]),
+    ("compose", &["projects", "rollout"]),
     ("swarm-client", &["compose", "rollout"]),
     ("swarm-ui", &["swarm-client"]),
     ("swarmctl", &["backup", "compose", "logins", "projects", "rollout", "swarm-*"]),

@@ -9,6 +9,7 @@ mod changes;
 mod claim;
 pub mod copies;
 pub mod image_volumes;
+pub mod moved_volumes;
 pub mod pinned;
 pub mod project_paths;
 pub mod remedies;

@@ -188,6 +188,7 @@ const OTHERS: &[&str] =
 
 /// Fields of a service that no row sets, and why.
 const FIELDS_WITHOUT_ROW: &[(&str, &str)] = &[
+    ("compose", "only the compose files of a project set it"),
     ("annotations/name", "all rows have --name"),
     ("annotations/indices", "only programs that contain SwarmKit use them"),
     ("task/attachment", "Docker makes such tasks for containers that it runs itself"),

@@ -14,7 +14,7 @@ use crate::stack::{
     follow::SubmittedRevision,
     options::DeployOptions,
     plan::check_each,
-    project::compare_folder,
+    folder_calls::compare as compare_folder,
     submitter::{Submitter, messages, refusal, submitted_revision},
 };
 

@@ -34,7 +34,6 @@ pub(super) use self::{
     image_volumes::{ImageVolumes, left_by_removal},
     origin::file_key,
     pulled::PulledServices,
-    sent_folders::calls::{announce as announce_folder, compare as compare_folder},
 };
 use self::{
     data_facts::LocalData, facts::FactSources, named_images::Deployed, sent_folders::SentFolders,

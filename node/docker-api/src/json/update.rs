@@ -50,6 +50,7 @@ fn with_hidden_fields(stored: ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec
     sent.schedule = stored.schedule;
     sent.canary = stored.canary;
     sent.autoscale = stored.autoscale;
+    sent.compose = stored.compose;
     sent
 }
 

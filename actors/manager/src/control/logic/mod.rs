@@ -7,7 +7,6 @@ pub mod explain;
 pub mod extension;
 pub mod features;
 mod http;
-pub(crate) mod moved_volumes;
 pub mod network;
 pub mod node;
 pub mod observation;

@@ -10,7 +10,10 @@ use actors_loops::orchestrator::{
         rollback_target, with_proven_spec,
     },
 };
-use actors_placement::{former_addresses, spec::history_up_to, succession::is_required_by_default};
+use actors_placement::{
+    bindings::moved_volumes, former_addresses, spec::history_up_to,
+    succession::is_required_by_default,
+};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -26,8 +29,7 @@ use protocol::{
 };
 
 use super::{
-    features::check_settings, http, moved_volumes, readonly_devices, restart_counters, updates,
-    workloads,
+    features::check_settings, http, readonly_devices, restart_counters, updates, workloads,
 };
 use crate::control::{Error, validate::ValidService};
 

@@ -3,7 +3,10 @@
 //! The stored revision stays as it is. Adapting it again halfway
 //! through the rollback, as a new leader does, gives the same specs.
 
-use actors_placement::{bindings::pinned::generated_pin, succession::is_required_by_default};
+use actors_placement::{
+    bindings::{moved_volumes, pinned::generated_pin},
+    succession::is_required_by_default,
+};
 use actors_state::store::View;
 use protocol::{
     finding::Finding,
@@ -20,7 +23,6 @@ use rollout::{
 };
 
 use super::content;
-use crate::control::logic::moved_volumes;
 
 /// Changes the specs of a revision into those that a rollback to it writes.
 pub(super) fn adapt(view: &View, content: &mut StackContent) {

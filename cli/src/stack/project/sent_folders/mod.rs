@@ -1,7 +1,6 @@
 //! Sends the writable folders of a project into their volumes. Their nodes decide about each file
 //! (`docs/internals/design/sent-folders.md`).
 
-pub(super) mod calls;
 mod outcome;
 mod rules;
 

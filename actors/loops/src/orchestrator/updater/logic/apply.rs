@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use actors_placement::{
+    bindings::moved_volumes,
     pull::{PULLING, needs_image, only_pulls},
     spec::history,
     succession::is_required_by_default,
@@ -326,6 +327,7 @@ pub(super) fn rolled_back(
     }
 
     enforce_stop_first(Some(&*service.spec), &mut spec, is_required_by_default(view));
+    moved_volumes::keep_with_data(view, service, &mut spec);
 
     let mut message = message.to_owned();
     if let Some(kept) = restriction::keep(&service.spec.http, &mut [&mut spec]).first() {
@@ -399,5 +401,34 @@ mod tests {
 
         assert_eq!(restored.spec_version, Some(1));
         assert!(!restored.spec.has_start_first_order());
+    }
+
+    #[test]
+    fn automatic_rollback_does_not_return_to_the_node_that_the_volume_has_left() {
+        let mut present = database(UpdateOrder::StopFirst);
+        present.mode =
+            Some(wire::service_spec::Mode::Replicated(wire::ReplicatedService { replicas: 1 }));
+        let annotations = present.annotations.get_or_insert_default();
+        annotations.name = "shop_db".into();
+        annotations.labels.insert(rollout::NAMESPACE_LABEL.into(), "shop".into());
+        let volume = present.container().unwrap().mounts[0].source.clone();
+
+        let mut earlier = present.clone();
+        earlier.add_pin("n1");
+        let mut service =
+            Service::from(wire::Service { spec: Some(present), ..Default::default() });
+        service.spec_version = Some(2);
+        service.set_stable(1, Some(earlier));
+
+        let mut places = protocol::swarm::StackPlaces::default();
+        places.former_nodes.insert("shop_db".into(), "n1".into());
+        let binding = protocol::swarm::VolumeBinding { node_id: "n2".into(), ..Default::default() };
+        let mut tx = Transaction::begin(&View::default());
+        tx.put_state("shop", &places).unwrap();
+        tx.put_state(&actors_placement::bindings::key(&volume, "shop_db.1"), &binding).unwrap();
+
+        let restored = rolled_back(&tx, &service, "failed", Timestamp::default());
+
+        assert_eq!(restored.spec.pins().count(), 0);
     }
 }

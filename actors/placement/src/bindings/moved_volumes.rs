@@ -1,8 +1,7 @@
-//! Keeps a rollback from tying a service to a node that its volumes have left since.
+//! Keeps a rollback from pinning a service to a node that its volumes have left since.
 
 use std::{mem, sync::Arc};
 
-use actors_placement::bindings::{VolumeUser, binding, pinned::generated_pin};
 use actors_state::store::View;
 use protocol::{
     container_option::Instruction,
@@ -13,9 +12,11 @@ use protocol::{
     },
 };
 
+use super::{VolumeUser, binding, pinned::generated_pin};
+
 /// Adapts the `earlier` spec of a rollback if `swarmctl up` had pinned it to a node that its volumes have left since. It
 /// then runs where the service runs now.
-pub(crate) fn keep_with_data(view: &View, running: &Arc<Service>, earlier: &mut ServiceSpec) {
+pub fn keep_with_data(view: &View, running: &Service, earlier: &mut ServiceSpec) {
     let Some(old_node) = generated_pin(view, running, earlier).map(str::to_owned) else { return };
     let is_also_pinned_by_user = earlier.pins().count() > 1;
     if is_also_pinned_by_user || !has_volume_elsewhere(view, running, earlier, &old_node) {
@@ -33,12 +34,12 @@ pub(crate) fn keep_with_data(view: &View, running: &Arc<Service>, earlier: &mut 
     forbid_new_folders(earlier_container);
 }
 
-/// Whether the data of a volume that an earlier spec mounts is on another node than `home`.
+/// Whether the data of a volume that an earlier spec mounts is on another node than `node_id`.
 fn has_volume_elsewhere(
     view: &View,
-    running: &Arc<Service>,
+    running: &Service,
     earlier: &ServiceSpec,
-    home: &str,
+    node_id: &str,
 ) -> bool {
     let mut restored = Service::clone(running);
     restored.spec = Arc::new(earlier.clone());
@@ -46,7 +47,7 @@ fn has_volume_elsewhere(
 
     let mut bindings =
         user.volumes.iter().filter_map(|volume| binding(view, &volume.name, &user.name));
-    bindings.any(|bound| bound.node_id != home)
+    bindings.any(|bound| bound.node_id != node_id)
 }
 
 /// Replaces each mount of a file on the old node by the secret that has brought the file to the new node.
