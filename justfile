@@ -198,7 +198,7 @@ apps names='patroni redis rabbitmq wordpress':
 
 # The models of sent folders and of a project's data, with many sequences.
 data-models sequences='100000':
-    SWARM_MODEL_SEQUENCES={{quote(sequences)}} cargo test --profile soak -p actors-manager -p node-containers --lib no_sequence_
+    SWARM_MODEL_SEQUENCES={{quote(sequences)}} cargo test --profile soak -p actors-stacks -p node-containers --lib no_sequence_
 
 # Random steps through Docker Compose and swarmctl: `just compare 30`. Needs root, Docker and SWARM_TEST_COMPOSE=PROGRAM.
 compare minutes seed='':

@@ -22,13 +22,12 @@ use tonic::Code;
 
 use super::{
     changes::{self, ChangeAction, ObjectChange},
+    folder_calls::announce as announce_folder,
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
     older_leader::{OlderLeader, OwnRenewals},
     options::DeployOptions,
-    plan,
-    folder_calls::announce as announce_folder,
-    prune,
+    plan, prune,
     report::Report,
     rights,
     submitter::{PlanningLeader, Submitter},

@@ -48,7 +48,7 @@ impl MergeQuestion {
 }
 
 /// Asks the nodes that have a volume. A failed call counts as the answer of a node that cannot tell.
-pub(crate) async fn compare(
+pub(super) async fn compare(
     client: &Client,
     request: CompareFolderRequest,
 ) -> Vec<FolderComparison> {
@@ -64,7 +64,7 @@ pub(crate) async fn compare(
 }
 
 /// Tells the nodes the next image and the rules of a folder. Fails if none has got them.
-pub(crate) async fn announce(
+pub(super) async fn announce(
     client: &Client,
     announcement: &CompareFolderRequest,
 ) -> Result<(), Error> {

@@ -40,7 +40,7 @@ fn has_module(folder: &str, module: &str) -> bool {
 }
 
 /// Whether a design page is named after a subsystem's module or one of its parent modules. For
-/// `actors/manager/src/local_volumes`, the page is `docs/internals/design/local-volumes.md`.
+/// `actors/local-volumes/src/local_volumes`, the page is `docs/internals/design/local-volumes.md`.
 fn has_design_page(folder: &str) -> bool {
     let Some((_crate, modules)) = folder.split_once("/src/") else { return false };
 
@@ -77,8 +77,8 @@ fn search_finds_each_kind_of_subsystem_in_the_workspace() {
 
     for (kind, folder) in [
         ("an actor", "actors/placement/src/scheduler"),
-        ("a control loop in mod.rs", "actors/manager/src/stacks"),
-        ("a control loop in another file", "actors/manager/src/local_volumes"),
+        ("a control loop in mod.rs", "actors/stacks/src/stacks"),
+        ("a control loop in another file", "actors/local-volumes/src/local_volumes"),
     ] {
         assert!(found.contains(folder), "the search misses {kind}: {folder}");
     }

@@ -11,10 +11,10 @@ use tonic::{Code, Status};
 
 use super::plan::plan as plan_writes;
 use crate::stack::{
+    folder_calls::compare as compare_folder,
     follow::SubmittedRevision,
     options::DeployOptions,
     plan::check_each,
-    folder_calls::compare as compare_folder,
     submitter::{Submitter, messages, refusal, submitted_revision},
 };
 

@@ -26,12 +26,14 @@ use swarm_client::{
     object::task::{is_wanted, service_name},
 };
 
-use self::calls::MergeQuestion;
 use super::{
     ProjectImages,
     pack::{self, FolderContent},
 };
-use crate::{image::push::blocking, stack::options::DeployOptions};
+use crate::{
+    image::push::blocking,
+    stack::{folder_calls::MergeQuestion, options::DeployOptions},
+};
 
 /// What one deployment does with the folders of a project.
 #[derive(Default)]

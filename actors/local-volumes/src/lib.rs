@@ -1,0 +1,11 @@
+//! The moves, exports, imports, backups and restores of local volumes.
+//!
+//! The interface of this crate is internal, and may change in any release.
+
+#[macro_use]
+extern crate actors_runtime;
+
+pub mod local_volumes;
+
+use actors_control::control;
+use actors_stacks::stacks;

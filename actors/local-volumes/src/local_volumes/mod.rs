@@ -1,0 +1,25 @@
+//! The leader's work on local volumes apart from placement. See
+//! `docs/internals/design/local-volumes.md`.
+
+mod backup;
+mod binder;
+mod calls;
+mod export;
+mod group_members;
+mod import;
+mod logic;
+mod missing_paths;
+mod mover;
+mod moves;
+mod outside_users;
+mod sent_folders;
+mod stack_chores;
+mod surveyor;
+#[cfg(test)]
+mod tests;
+mod transfers;
+
+pub use self::stack_chores::ChoreRunner;
+pub use self::{
+    binder::VolumeBinder, calls::VolumeCalls, mover::VolumeMover, surveyor::VolumeSurveyor,
+};

@@ -1,0 +1,177 @@
+//! Stores the record of a project's data. Only Compose projects have one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors_state::store::{self, Transaction, View};
+use projects::protection::protected_volumes;
+use prost::Message;
+use protocol::{
+    finding::FindingCode,
+    swarm::{ProjectData, Stack},
+    wire::ServiceSpec,
+};
+use rollout::{
+    plan::data::{record_after_removal, review_data},
+    planner::Running,
+};
+
+use super::{chores, data_snapshot, observe};
+use crate::control::Error;
+
+/// The largest encoded record. That is room for about 2,000 mounts.
+pub(in crate::stacks) const RECORD_BYTES_MAX: usize = 256 << 10;
+
+/// How many projects can have a record.
+const PROJECTS_MAX: usize = 10_000;
+
+/// How many records the removal of one volume changes. The others are corrected by their next deployment.
+const SHARERS_MAX: usize = 2;
+
+/// Whether a stack with these specs has a record, or gets one.
+pub(super) fn is_kept<'s>(
+    view: &View,
+    stack: &str,
+    mut specs: impl Iterator<Item = &'s ServiceSpec>,
+) -> bool {
+    view.state_version::<ProjectData>(stack).is_some() || specs.any(ServiceSpec::is_of_project)
+}
+
+/// Returns those of some volumes that a project protects, each with the name of that project.
+pub fn protecting_projects(view: &View, volumes: &[String]) -> BTreeMap<String, String> {
+    let asked = BTreeSet::from_iter(volumes.iter().map(String::as_str));
+    let mut projects = BTreeMap::new();
+
+    for (project, _) in view.states::<ProjectData>("") {
+        let record = view.state(project).unwrap_or_default();
+
+        for volume in protected_volumes(&record) {
+            if asked.contains(volume) {
+                projects.insert(volume.to_owned(), project.to_owned());
+            }
+        }
+    }
+    projects
+}
+
+/// Refuses a record that the managers have no room for.
+pub(super) fn check_limits(view: &View, project: &str, record: &ProjectData) -> Result<(), Error> {
+    let is_new = view.state_version::<ProjectData>(project).is_none();
+    if is_new && view.states::<ProjectData>("").count() >= PROJECTS_MAX {
+        return Err(Error::invalid(format!(
+            "the cluster already records the data of {PROJECTS_MAX} projects: delete the volumes \
+             of removed projects"
+        )));
+    }
+
+    match describe_excess(view, project, record) {
+        Some(excess) => Err(Error::invalid(excess)),
+        None => Ok(()),
+    }
+}
+
+/// Says by how much a record is too large, if it is. A move of folders can leave the stored record above the limit, so
+/// any change that does not enlarge it is allowed.
+fn describe_excess(view: &View, project: &str, record: &ProjectData) -> Option<String> {
+    let bytes = record.encoded_len();
+    let stored_bytes = || view.state::<ProjectData>(project).unwrap_or_default().encoded_len();
+    if bytes <= RECORD_BYTES_MAX || bytes <= stored_bytes() {
+        return None;
+    }
+
+    Some(format!(
+        "the record of the mounts of project {project} needs {} KiB, and the limit is {} KiB: \
+         split the project, or delete its unused volumes",
+        bytes.div_ceil(1 << 10),
+        RECORD_BYTES_MAX >> 10
+    ))
+}
+
+/// Writes the record that a request leads to, or refuses the request.
+pub(super) fn store(
+    tx: &mut Transaction,
+    project: &str,
+    record: &ProjectData,
+) -> Result<(), Error> {
+    check_limits(tx, project, record)?;
+    Ok(write_if_changed(tx, project, record)?)
+}
+
+/// Writes the record for a rollout or a removal, which a refusal would keep from ever ending. If it is too large, the
+/// stored record stays with its protection, and the result is a warning, which is also logged.
+fn store_or_warn(
+    tx: &mut Transaction,
+    project: &str,
+    record: &ProjectData,
+) -> Result<Option<String>, store::Error> {
+    let Some(excess) = describe_excess(tx, project, record) else {
+        write_if_changed(tx, project, record)?;
+        return Ok(None);
+    };
+
+    tracing::warn!(project, reason = excess, "newest mounts of a project not recorded");
+    Ok(Some(format!("the newest mounts are not recorded or protected, because {excess}")))
+}
+
+fn write_if_changed(
+    tx: &mut Transaction,
+    project: &str,
+    record: &ProjectData,
+) -> Result<(), store::Error> {
+    if tx.state(project).as_ref() == Some(record) {
+        return Ok(());
+    }
+    tx.put_state(project, record)
+}
+
+/// Adds the volumes of images after a rollout has completed, and names the data that new images have left.
+pub(super) fn review(tx: &mut Transaction, stack: &mut Stack) -> Result<(), store::Error> {
+    if tx.state_version::<ProjectData>(&stack.name).is_none() {
+        return Ok(());
+    }
+
+    let plan =
+        review_data(&observe::running(tx, &stack.name), &data_snapshot::take(tx, &stack.name));
+    chores::add_findings(stack, plan.findings);
+
+    if let Some(warning) = store_or_warn(tx, &stack.name, &plan.record)? {
+        chores::add_findings(stack, [FindingCode::DataAtRisk.about("", warning)]);
+    }
+    Ok(())
+}
+
+/// Records where the services of a project leave their data, before they are removed.
+pub(super) fn note_removal(tx: &mut Transaction, project: &str) -> Result<(), store::Error> {
+    let running = observe::running(tx, project);
+    if !is_kept(tx, project, running.values().filter_map(|service| service.spec.as_ref())) {
+        return Ok(());
+    }
+    store_remains(tx, project, &running)
+}
+
+/// Drops a deleted volume from the records of removed projects, so that those of previews do not pile up.
+pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
+    let is_concerned = |project: &&str| {
+        let record = tx.state(project).unwrap_or_default();
+        let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume);
+        has_volume
+            && tx.state_version::<Stack>(project).is_none()
+            && !data_snapshot::is_deployed(tx, project)
+    };
+
+    let projects = tx.states::<ProjectData>("").map(|(project, _)| project).filter(is_concerned);
+    for project in Vec::from_iter(projects.take(SHARERS_MAX).map(str::to_owned)) {
+        store_remains(tx, &project, &Running::new())?;
+    }
+    Ok(())
+}
+
+fn store_remains(
+    tx: &mut Transaction,
+    project: &str,
+    running: &Running,
+) -> Result<(), store::Error> {
+    match record_after_removal(running, &data_snapshot::take(tx, project)) {
+        Some(record) => store_or_warn(tx, project, &record).map(drop),
+        None => tx.remove_state::<ProjectData>(project),
+    }
+}

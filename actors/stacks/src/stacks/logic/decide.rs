@@ -1,0 +1,327 @@
+//! Decides the next write for a stack from a committed view.
+//!
+//! A *step* is what a rollout does to one service. A *wait* polls the tasks of a written service until they reach a
+//! stage, its *goal*. Waits exist only in memory, so a new leader begins them again.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actors_runtime::environment::PlanTime;
+use actors_state::store::View;
+use protocol::swarm::{RevisionKind, RolloutStep, Stack, StackRevision, rollout_options::Wait};
+use rollout::{
+    convergence::{ServiceWait, Stage, Step},
+    group::group_of,
+    planner::{MemberState, Planner, awaited_version, goal, is_change},
+};
+
+use super::{
+    advance::lacks_port,
+    chores, content,
+    ending::{RolloutEnd, interference},
+    observe, restored_specs, revisions,
+    sweep::PayloadSweep,
+    write::StackWrite,
+};
+
+/// The pause between two looks at the tasks of a rollout, and what each task adds to it.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL_PER_TASK: Duration = Duration::from_micros(100);
+
+/// How long nodes that have not reported to this leader yet keep a rollout from failing.
+pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long the rollout of a stack without any service can wait for its start.
+const BEGIN_SECONDS_MAX: i64 = 120;
+
+/// The rollouts in progress, by the name of their stack.
+#[derive(Default)]
+pub(crate) struct Rollouts {
+    followed: BTreeMap<String, FollowedRollout>,
+    /// When each stack is looked at again.
+    pub(crate) timers: BTreeMap<String, Instant>,
+}
+
+/// What this leader remembers about the rollout of one revision.
+struct FollowedRollout {
+    revision_number: u64,
+    revision_id: String,
+    planner: Arc<Planner>,
+    /// The waits for the services that are written, by their names.
+    waits: BTreeMap<String, ServiceWait>,
+    /// When this leader began to follow the rollout.
+    start: Instant,
+    next_poll: Instant,
+    /// Whether old versions of sent files were looked for after the last write.
+    has_swept: bool,
+}
+
+impl Rollouts {
+    /// Returns the next write for a stack, and sets its timer if it must be looked at again.
+    pub(crate) fn decide(&mut self, view: &View, name: &str, now: PlanTime) -> Option<StackWrite> {
+        let stack = view.state::<Stack>(name).unwrap_or_default();
+
+        // First delete the stored parts of specs that no revision needs. Part 0 goes last: without it, the other parts
+        // would look like an upload in progress.
+        let unused = content::unused(view, name, &stack.revisions, now.wall);
+        if let Some(part) = unused.iter().rfind(|part| part.can_be_deleted) {
+            return Some(StackWrite::RemovePart(part.key.clone()));
+        }
+
+        if let Some(revision) = revisions::in_progress(&stack) {
+            // The end of the preparation changes the stack, which queues it again.
+            if chores::is_preparing(&stack) {
+                return None;
+            }
+            return self.follow(view, &stack, revision, now);
+        }
+
+        self.followed.remove(name);
+        // The remaining parts may belong to an upload in progress, and can be deleted once that has timed out.
+        if !unused.is_empty() {
+            self.timers.insert(name.to_owned(), now.instant + content::UPLOAD_TIMEOUT);
+        }
+        has_lost_all_services(view, &stack).then_some(StackWrite::Forget)
+    }
+
+    /// Returns the next write of a rollout, and sets the timer for its next poll. Loads the revision first if this
+    /// leader does not know it yet.
+    fn follow(
+        &mut self,
+        view: &View,
+        stack: &Stack,
+        revision: &StackRevision,
+        now: PlanTime,
+    ) -> Option<StackWrite> {
+        let mut rollout = match self.followed.remove(&stack.name) {
+            Some(known) if known.is_for(revision) || injected_bug!(SupersededSpecsWritten) => known,
+            Some(_) | None => match FollowedRollout::begin(view, stack, revision, now) {
+                Ok(new) => new,
+                Err(end) => return Some(StackWrite::Finish(end)),
+            },
+        };
+
+        let write = match rollout.next_write(view, stack, revision, now.instant) {
+            Some(StackWrite::Finish(end)) => Some(sweep_and_finish(view, stack, end)),
+            None if revision.is_written => rollout.sweep_once(view, stack),
+            other => other,
+        };
+
+        self.timers.insert(stack.name.clone(), rollout.next_poll);
+        self.followed.insert(stack.name.clone(), rollout);
+        write
+    }
+}
+
+fn member_state(view: &View, step: &RolloutStep) -> MemberState {
+    match observe::service(view, step) {
+        Some(service) => {
+            MemberState::of(&observe::snapshot(view, service), step.is_done && is_change(step))
+        }
+        None => MemberState::Unready,
+    }
+}
+
+fn sweep_and_finish(view: &View, stack: &Stack, end: RolloutEnd) -> StackWrite {
+    let sweep = match end {
+        RolloutEnd::Completed => PayloadSweep::after_success(view, stack),
+        RolloutEnd::Failed(_) | RolloutEnd::Superseded(_) => {
+            PayloadSweep::of_sent_files(view, stack)
+        }
+    };
+
+    StackWrite::Sweep { sweep, end: Some(end) }
+}
+
+/// Whether another client has removed the last service of a stack, as `docker stack rm` does. A stack that was deployed
+/// without services has lost none, and keeps its revisions.
+fn has_lost_all_services(view: &View, stack: &Stack) -> bool {
+    let has_lost_any = stack.steps.iter().any(|step| observe::is_removed(view, step));
+    has_lost_any && observe::running(view, &stack.name).is_empty()
+}
+
+/// Whether a revision is too old to begin, and none of its services existed or was written. Its client has given up by
+/// now, or has written the services itself because the leader ran a release without rollouts.
+fn is_stale(stack: &Stack, revision: &StackRevision, now: PlanTime) -> bool {
+    let age = now.wall.seconds.saturating_sub(revision.created_at.unwrap_or_default().seconds);
+    age > BEGIN_SECONDS_MAX && stack.steps.iter().all(|step| step.service_id.is_empty())
+}
+
+impl FollowedRollout {
+    /// Loads the specs of a revision. Returns the end of its rollout if that cannot begin.
+    fn begin(
+        view: &View,
+        stack: &Stack,
+        revision: &StackRevision,
+        now: PlanTime,
+    ) -> Result<Self, RolloutEnd> {
+        if is_stale(stack, revision, now) {
+            let message = "no leader has begun it in time: deploy again";
+            return Err(RolloutEnd::Superseded(message.to_owned()));
+        }
+
+        let mut content = content::load(view, &stack.name, revision)
+            .map_err(|error| RolloutEnd::Failed(error.to_string()))?;
+        if revisions::is_rollback(revision) {
+            restored_specs::adapt(view, &mut content);
+        }
+        if revision.kind() == RevisionKind::AutomaticRollback
+            && let Some(failed) = stack.revisions.get(1)
+        {
+            restored_specs::keep_restrictions(view, &stack.name, failed, &mut content.services);
+        }
+
+        Ok(Self {
+            revision_number: revision.number,
+            revision_id: revision.id.clone(),
+            planner: Arc::new(Planner::new(content.services)),
+            waits: BTreeMap::new(),
+            start: now.instant,
+            next_poll: now.instant,
+            has_swept: false,
+        })
+    }
+
+    /// Whether this is the rollout of `revision`. Both number and ID must match: an automatic rollback has the ID of
+    /// the failed revision, and the numbers begin at 1 again after a stack is deleted.
+    fn is_for(&self, revision: &StackRevision) -> bool {
+        self.revision_number == revision.number && self.revision_id == revision.id
+    }
+
+    /// Returns the write that ends the rollout or advances it, or `None` while it waits.
+    fn next_write(
+        &mut self,
+        view: &View,
+        stack: &Stack,
+        revision: &StackRevision,
+        now: Instant,
+    ) -> Option<StackWrite> {
+        let options = revision.options.unwrap_or_default();
+        // While services remain to be written, the option `wait` says which are watched. After the last write, all are
+        // watched, because the outcome of the rollout depends on every service.
+        let wait = if revision.is_written { Wait::All } else { options.wait() };
+
+        let failure = if now >= self.next_poll { self.poll(view, stack, wait, now) } else { None };
+        if let Some(end) = interference(view, stack, &self.planner) {
+            return Some(StackWrite::Finish(end));
+        }
+        if let Some(message) = failure
+            && !self.is_waiting_for_nodes(view, now)
+        {
+            return Some(StackWrite::Finish(RolloutEnd::Failed(message)));
+        }
+
+        let has_reached = |name: &str, stage| self.has_reached(name, stage);
+        let due = self.planner.due_in_turns(&stack.steps, options.wait(), has_reached, |step| {
+            member_state(view, step)
+        });
+        if let Some(&first) = due.first()
+            && !lacks_port(view, stack, &self.planner, first)
+        {
+            return Some(StackWrite::Advance { planner: self.planner.clone(), due });
+        }
+
+        let is_finished =
+            |step: &RolloutStep| step.is_done && has_reached(&step.name, goal(step, wait));
+        let unfinished = stack.steps.iter().find(|step| !is_finished(step));
+        if let Some(open) = unfinished.or_else(|| self.reopen_waits(view, stack)) {
+            return self.timeout(open, options.timeout_seconds, now).map(StackWrite::Finish);
+        }
+
+        let has_orders = stack.chores.as_ref().is_some_and(|open| !open.deferred_orders.is_empty());
+        Some(if has_orders {
+            StackWrite::SettleOrder
+        } else {
+            StackWrite::Finish(RolloutEnd::Completed)
+        })
+    }
+
+    /// Begins the waits again for the services that have gone down since their own wait. Returns the first of them.
+    fn reopen_waits<'s>(&mut self, view: &View, stack: &'s Stack) -> Option<&'s RolloutStep> {
+        let down = observe::steps_that_are_down(view, stack);
+
+        for step in &down {
+            let mut wait = ServiceWait::new(awaited_version(step), goal(step, Wait::All));
+            wait.status = "it no longer serves".to_owned();
+            self.waits.insert(step.name.clone(), wait);
+        }
+        down.first().copied()
+    }
+
+    /// Removes old sent files after the last write, because a rollout that the next deployment supersedes has no end.
+    fn sweep_once(&mut self, view: &View, stack: &Stack) -> Option<StackWrite> {
+        if self.has_swept {
+            return None;
+        }
+        self.has_swept = true;
+
+        let sweep = PayloadSweep::of_sent_files(view, stack);
+        (!sweep.is_empty()).then_some(StackWrite::Sweep { sweep, end: None })
+    }
+
+    /// Whether a failure may only mean that nodes have yet to report to this leader.
+    fn is_waiting_for_nodes(&self, view: &View, now: Instant) -> bool {
+        now - self.start < RECONNECT_TIMEOUT
+            && view.nodes().any(|node| observe::has_yet_to_report(node))
+    }
+
+    /// Whether the polls so far have seen a written service at a stage, or beyond it.
+    fn has_reached(&self, name: &str, stage: Stage) -> bool {
+        let reached = self.waits.get(name).map_or(Stage::Written, |wait| wait.reached);
+        reached >= stage
+    }
+
+    /// Returns a failure if the rollout has lasted for `seconds`; 0 means no limit. The message quotes the status of
+    /// `open`, a step that has not finished.
+    fn timeout(&self, open: &RolloutStep, seconds: u64, now: Instant) -> Option<RolloutEnd> {
+        let has_limit = seconds > 0;
+        if !has_limit || (now - self.start).as_secs() < seconds {
+            return None;
+        }
+
+        let name = &open.name;
+        let status = self.waits.get(name).map_or("not written", |wait| &wait.status);
+        let message = format!("timed out after {seconds} s; last status of {name}: {status}");
+        Some(RolloutEnd::Failed(message))
+    }
+
+    /// Updates the wait for each written service that has not reached its goal, and sets the time
+    /// of the next poll. Returns the message for the first service that has failed.
+    fn poll(&mut self, view: &View, stack: &Stack, until: Wait, now: Instant) -> Option<String> {
+        self.next_poll = now + POLL_INTERVAL;
+        let mut first_failure = None;
+
+        for step in stack.steps.iter().filter(|step| step.is_done) {
+            let name = &step.name;
+            // Other members wait for this one, so its failure must end the rollout.
+            let is_member = self.planner.spec(name).and_then(group_of).is_some();
+            let goal = goal(step, if is_member { Wait::All } else { until });
+            let new_wait = || ServiceWait::new(awaited_version(step), goal);
+            let wait = self.waits.entry(name.clone()).or_insert_with(new_wait);
+            // The goal of an existing wait rises when the last service is written.
+            wait.goal = goal;
+            if wait.reached >= goal {
+                continue;
+            }
+
+            let Some(service) = observe::service(view, step) else { continue };
+            let seen = observe::snapshot(view, service);
+            // A poll reads every task, so large rollouts are polled less often.
+            self.next_poll += POLL_INTERVAL_PER_TASK * seen.tasks.len() as u32;
+
+            match wait.update(seen, now - self.start) {
+                Step::Done => wait.reached = Stage::Converged,
+                Step::Wait(status) => wait.status = status,
+                Step::Failed(why) => {
+                    first_failure.get_or_insert(format!(
+                        "service {name}: {why}; `swarmctl service explain {name}` tells more"
+                    ));
+                }
+            }
+        }
+        first_failure
+    }
+}

@@ -1,0 +1,25 @@
+//! The decisions about stacks: `submit` and `read` for calls, `decide` and `write` for the control
+//! loop.
+
+mod advance;
+pub mod chores;
+mod cluster_snapshot;
+pub mod commands;
+pub mod content;
+pub mod data_record;
+mod data_snapshot;
+pub mod decide;
+mod deferred_order;
+pub mod ending;
+mod handover;
+pub mod observe;
+pub mod read;
+mod reruns;
+mod restored_specs;
+pub mod revisions;
+mod revival;
+pub mod rights;
+mod service_write;
+pub mod submit;
+mod sweep;
+pub(super) mod write;

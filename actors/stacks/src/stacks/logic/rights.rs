@@ -1,0 +1,278 @@
+//! A revision has the rights of its author, and no more than that author has now. Also checks who may end a rollout
+//! in progress, and limits the places that a deployment stores.
+//!
+//! A *step* is what a rollout does to one service. The *places* of a stack record where `swarmctl up` has put each
+//! mounted path: on a node, or in a volume.
+
+use std::path::Path;
+
+use actors_security::access::logic::deployer::{DeployerLimits, check_sent_folder};
+use actors_state::{api::Caller, store::View};
+use prost::Message;
+use protocol::{
+    objects::Kind,
+    operator::{Operator, OperatorRole, resource_name},
+    swarm::{
+        MountPlace, ProjectData, ProjectFacts, RevisionAuthor, RolloutStep, Stack, StackPlaces,
+    },
+    wire::ServiceSpec,
+};
+use rollout::{
+    mounts::relocation::pinned_node,
+    planner::{Planner, is_change},
+};
+
+use super::{content, revisions};
+use crate::control::Error;
+
+/// The largest encoded size of the places of one stack.
+const PLACES_BYTES_MAX: usize = 128 << 10;
+
+/// How many stacks can have stored places.
+const STACKS_MAX: usize = 10_000;
+
+/// How much of a hostname the name of an author contains.
+const HOSTNAME_CHARS_MAX: usize = 64;
+
+/// Returns the author that a revision records for a caller, which is an operator or a manager. An operator is recorded
+/// with its ID, so that the rollout can check its role again later. A manager has all rights, and needs only a name to
+/// show.
+pub fn author(view: &View, caller: &Caller) -> Result<RevisionAuthor, Error> {
+    if let Caller::Operator { name, role } = caller {
+        let id = view.named(Kind::Resource, &resource_name(name)).ok_or_else(|| revoked(name))?;
+        let is_deployer = *role < OperatorRole::Admin;
+        return Ok(RevisionAuthor { name: name.clone(), operator_id: id.to_string(), is_deployer });
+    }
+
+    let id = caller.node().ok_or_else(Error::incomplete)?;
+    let description = view.node(id).and_then(|node| node.description.as_ref());
+    let hostname = description.map_or(id.as_str(), |description| &description.hostname);
+    let name = format!("node {hostname:.HOSTNAME_CHARS_MAX$}");
+    Ok(RevisionAuthor { name, ..Default::default() })
+}
+
+pub fn revoked(name: &str) -> Error {
+    Error::PermissionDenied(format!("Permission denied: operator {name} may no longer deploy"))
+}
+
+/// What an author may do in one state of the store.
+pub enum AuthorRights<'v> {
+    /// The author is an admin or a manager.
+    Unlimited,
+    Deployer {
+        view: &'v View,
+        limits: DeployerLimits<'v>,
+    },
+    /// The operator with this name was removed, or has become a viewer.
+    Revoked(String),
+}
+
+impl<'v> AuthorRights<'v> {
+    /// Returns the rights of the lower of two roles: the one that the revision has recorded, and
+    /// the one that its author has now.
+    pub fn new(view: &'v View, author: &RevisionAuthor) -> Self {
+        let is_manager = author.operator_id.is_empty();
+        if is_manager {
+            return Self::Unlimited;
+        }
+
+        let resource = view.resource(&author.operator_id.as_str().into());
+        let operator = resource.and_then(|resource| Operator::of(&resource.body));
+        match operator.map(|operator| operator.role) {
+            None | Some(OperatorRole::Viewer) => Self::Revoked(author.name.clone()),
+            Some(OperatorRole::Admin) if !author.is_deployer => Self::Unlimited,
+            Some(OperatorRole::Admin | OperatorRole::Deployer) => {
+                Self::Deployer { view, limits: DeployerLimits::new(view) }
+            }
+        }
+    }
+
+    /// Checks that the author may change the service of a step, and give it the planned spec.
+    pub(super) fn check(&self, planner: &Planner, step: &RolloutStep) -> Result<(), Error> {
+        self.check_spec(&step.name, planner.spec(&step.name))
+    }
+
+    /// Whether the author may remove the secret or config with an ID.
+    pub(super) fn may_remove_payload(&self, id: &str) -> bool {
+        match self {
+            Self::Unlimited => true,
+            Self::Revoked(_) => false,
+            Self::Deployer { limits, .. } => limits.check_payload_removal(id).is_ok(),
+        }
+    }
+
+    /// Checks that the author may give the service with a name this spec or, without a spec, remove it.
+    pub fn check_spec(&self, service: &str, spec: Option<&ServiceSpec>) -> Result<(), Error> {
+        match self {
+            Self::Unlimited => Ok(()),
+            Self::Revoked(name) => Err(revoked(name)),
+            Self::Deployer { view, limits } => {
+                // A service to create has no ID yet, and a service to remove has no planned spec. `check_planned`
+                // accepts empty values for both.
+                let id = view.service_named(service).map(|service| service.id.as_str());
+
+                limits.check_planned(id.unwrap_or_default(), spec.cloned().unwrap_or_default())
+            }
+        }
+    }
+}
+
+/// Checks that an author may ask for the chores in the facts of a deployment, and drops what it must not report.
+pub(super) fn check_facts(
+    view: &View,
+    author: &RevisionAuthor,
+    record: &ProjectData,
+    facts: &mut ProjectFacts,
+) -> Result<(), Error> {
+    if !author.is_deployer {
+        return Ok(());
+    }
+
+    if let Some(data) = &mut facts.data {
+        // A move would give an admin's rollback other paths of a node.
+        data.moved_folders.clear();
+
+        if record.is_protected && data.protects == Some(false) {
+            let text = "Permission denied: a deployer cannot lift the protection: ask an admin";
+            return Err(Error::PermissionDenied(text.to_owned()));
+        }
+    }
+
+    for service in facts.services.values_mut() {
+        // Only admins mount files of a node. A plan would tell a deployer whether a guessed checksum is right.
+        service.files.clear();
+
+        if !service.renewed_volumes.is_empty() {
+            let text = "Permission denied: a deployer cannot empty a volume: ask an admin";
+            return Err(Error::PermissionDenied(text.to_owned()));
+        }
+    }
+
+    facts.overwrites.iter().try_for_each(|folder| check_sent_folder(&folder.volume, view))
+}
+
+/// Checks that an author may end the rollout in progress. A deployer may do so only with the rights
+/// for every write that the rollout, or its automatic rollback, can still make.
+pub fn check_takeover(view: &View, author: &RevisionAuthor, stack: &Stack) -> Result<(), Error> {
+    if !author.is_deployer {
+        return Ok(());
+    }
+    let Some(revision) = revisions::in_progress(stack) else { return Ok(()) };
+
+    let planner = Planner::new(content::load(view, &stack.name, revision)?.services);
+    let rights = AuthorRights::new(view, author);
+    let may_roll_back = revision.options.unwrap_or_default().rollback_on_failure;
+
+    for step in stack.steps.iter().filter(|step| is_change(step)) {
+        let may_be_written = !step.is_done || may_roll_back;
+        if may_be_written && let Err(error) = rights.check(&planner, step) {
+            return Err(Error::PermissionDenied(format!(
+                "{error}, or wait until revision {} is rolled out",
+                revision.number
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the size of the places that a deployment stores, and the author's right to change them. A deployer cannot
+/// change places on nodes: an admin's next deployment would bind-mount the paths that the deployer has chosen.
+pub(crate) fn check_places(
+    view: &View,
+    author: &RevisionAuthor,
+    stack: &str,
+    new: &StackPlaces,
+) -> Result<(), Error> {
+    let stored = view.state::<StackPlaces>(stack);
+
+    let is_too_large = new.encoded_len() > PLACES_BYTES_MAX;
+    let is_one_too_many = stored.is_none() && view.states::<StackPlaces>("").count() >= STACKS_MAX;
+    if is_too_large || is_one_too_many {
+        return Err(Error::invalid(format!(
+            "managers remember {} KiB of mounted paths for each of {STACKS_MAX} stacks: use named \
+             volumes",
+            PLACES_BYTES_MAX / 1024
+        )));
+    }
+
+    if new.paths.iter().any(|(key, place)| !Path::new(key).starts_with(&place.part_of)) {
+        return Err(Error::invalid("a mounted path can be a part only of a folder around it"));
+    }
+
+    let stored = stored.unwrap_or_default();
+
+    if author.is_deployer
+        && (changes_bind_mounts(&stored, new) || forgets_admin_volume(view, &stored, new))
+    {
+        let text = "Permission denied: a deployer cannot use bind mounts, or replace them: ask an \
+                    admin";
+        return Err(Error::PermissionDenied(text.to_owned()));
+    }
+
+    if author.is_deployer
+        && let Some(name) = moved_admin_service(view, &stored, new)
+    {
+        return Err(Error::PermissionDenied(format!(
+            "Permission denied: a deployer cannot choose the node of service {name}: ask an admin"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether `new` says anything else about the paths of nodes. A client of release 0.4 drops the fields that it does not
+/// know, which is no such change.
+fn changes_bind_mounts(stored: &StackPlaces, new: &StackPlaces) -> bool {
+    let is_kept = |(key, place): (&String, &MountPlace)| {
+        let as_released = MountPlace {
+            node_id: place.node_id.clone(),
+            path: place.path.clone(),
+            ..Default::default()
+        };
+        new.paths.get(key).is_some_and(|sent| sent == place || *sent == as_released)
+    };
+
+    let keeps_folder = new.folder.is_empty() || new.folder == stored.folder;
+    let adds_none = places_on_nodes(new).count() == places_on_nodes(stored).count();
+    !(keeps_folder && adds_none && places_on_nodes(stored).all(is_kept))
+}
+
+/// Whether `new` lacks or changes a path that a service of admins may mount. The next deployment could then replace the volume
+/// that stands for the path with a bind mount.
+fn forgets_admin_volume(view: &View, stored: &StackPlaces, new: &StackPlaces) -> bool {
+    let mut volumes = stored.paths.iter().filter(|(_, place)| place.is_volume());
+    if volumes.all(|(key, place)| new.paths.get(key) == Some(place)) {
+        return false;
+    }
+
+    let limits = DeployerLimits::new(view);
+    limits.find_admin_service(|service| stored.services.contains_key(service.name())).is_some()
+}
+
+/// Returns the name of a service of admins that the next deployment would put on another node because of `new`.
+fn moved_admin_service<'a>(
+    view: &'a View,
+    stored: &'a StackPlaces,
+    new: &StackPlaces,
+) -> Option<&'a str> {
+    let node_in_new = |name: &str| new.services.get(name).map(String::as_str);
+    let is_changed =
+        |name: &str| stored.services.get(name).map(String::as_str) != node_in_new(name);
+
+    let running = DeployerLimits::new(view).find_admin_service(|service| {
+        let present_node = pinned_node(&service.spec).unwrap_or_default();
+        is_changed(service.name()) && node_in_new(service.name()) != Some(present_node)
+    });
+    if let Some(service) = running {
+        return Some(service.name());
+    }
+
+    // Places outlast their services. In a stack with bind mounts, any removed service may be an admin's.
+    let has_bind_mounts = places_on_nodes(stored).next().is_some();
+    let mut names = stored.services.keys().map(String::as_str);
+    names.find(|name| has_bind_mounts && is_changed(name) && view.service_named(name).is_none())
+}
+
+/// Returns the places that name a node or a path on a node.
+fn places_on_nodes(places: &StackPlaces) -> impl Iterator<Item = (&String, &MountPlace)> {
+    places.paths.iter().filter(|(_, place)| !place.is_volume())
+}

@@ -1,0 +1,300 @@
+//! Checks a deployment or a rollback, and stores its revision. Also checks the right to *forget* a stack, which
+//! deletes its revisions.
+//!
+//! A client gets a *ticket* when it begins a deployment; the ticket identifies the deployment and records its start. A
+//! *step* is what a rollout does to one service. The *content* of a revision is its specs, which are stored in *parts*
+//! that each fit a transaction. The *places* of a stack record where `swarmctl up` has put each mounted path: on a
+//! node, or in a volume.
+
+mod deployment;
+mod dry_run;
+mod rollback;
+
+use actors_state::{
+    store,
+    store::{Transaction, View},
+};
+use prost_types::Timestamp;
+use protocol::{
+    finding::Severity,
+    id::ID_CHARS,
+    swarm::{
+        DeploymentPlan, DeploymentTicket, MountedFiles, ProjectData, RevisionAuthor, RolloutChores,
+        RolloutStep, Stack, StackPart, StackPlaces, StackRevision, stack_revision::State,
+    },
+};
+use rollout::{
+    plan::Plan,
+    planner::{Planner, is_change},
+};
+
+pub use self::{
+    deployment::{check_name, unsupported_beyond},
+    dry_run::ServiceRefusal,
+};
+use super::{
+    chores,
+    commands::{self, Intention},
+    content::{self, KeyedPart},
+    data_record, observe, revisions,
+    rights::{self, AuthorRights},
+};
+use crate::control::Error;
+
+/// A revision that is not stored yet. It is prepared and checked on a view, outside the store's
+/// thread.
+pub struct Submission {
+    name: String,
+    ticket: DeploymentTicket,
+    /// The ticket that the stack had when the submission was prepared.
+    previous_ticket: Option<DeploymentTicket>,
+    revision: StackRevision,
+    /// A revision with the services as another client has deployed them. It precedes `revision`.
+    adopted: Option<StackRevision>,
+    /// The number of the newest revision if it has not completed, but runs well.
+    recovered: Option<u64>,
+    plan: Plan,
+    /// Whether the project was protected when the submission was prepared.
+    was_protected: bool,
+    /// The places of mounts that replace the stored ones, if the request has any.
+    places: Option<StackPlaces>,
+    /// Part 0 of each new content, which is stored together with the revision.
+    first_parts: Vec<KeyedPart>,
+    /// The other parts. The caller stores them before [`Self::commit`], each in a transaction.
+    pub uploads: Vec<KeyedPart>,
+}
+
+impl Submission {
+    /// Begins a submission without specs. Fails if the ticket is invalid or older than that of the last deployment, or
+    /// if the author may not end the rollout in progress.
+    fn new(
+        view: &View,
+        stack: &Stack,
+        ticket: Option<DeploymentTicket>,
+        author: RevisionAuthor,
+        now: Timestamp,
+    ) -> Result<Self, Error> {
+        let ticket = match ticket {
+            Some(ticket) if ticket.id.len() == ID_CHARS && ticket.index <= view.index() => ticket,
+            Some(_) | None => return Err(Error::invalid("the ticket is not from Stacks/Get")),
+        };
+        rights::check_takeover(view, &author, stack)?;
+        check_not_overtaken(view, stack, &ticket)?;
+
+        let revision = StackRevision {
+            id: ticket.id.clone(),
+            author: Some(author),
+            created_at: Some(now),
+            ..Default::default()
+        };
+        Ok(Self {
+            name: stack.name.clone(),
+            ticket,
+            previous_ticket: stack.ticket.clone(),
+            revision,
+            adopted: None,
+            recovered: revisions::recovered(view, stack, now),
+            plan: Plan::default(),
+            was_protected: is_protected(view, &stack.name),
+            places: None,
+            first_parts: Vec::new(),
+            uploads: Vec::new(),
+        })
+    }
+
+    fn author(&self) -> RevisionAuthor {
+        self.revision.author.clone().unwrap_or_default()
+    }
+
+    /// Returns what the rollout would do in the view from which it was planned.
+    pub fn outline(&self) -> DeploymentPlan {
+        DeploymentPlan {
+            steps: self.plan.planned_steps.clone(),
+            findings: self.plan.findings.clone(),
+        }
+    }
+
+    /// Stores the revision, unless it is stored already or changes nothing. The ticket and the places are stored even
+    /// if no service changes, so that a deployment which began earlier is still refused.
+    pub fn commit(self, tx: &mut Transaction) -> Result<(), Error> {
+        let mut stack = stored_or_empty(tx, &self.name);
+        if has_revision_for(&stack, &self.ticket) {
+            return Ok(());
+        }
+
+        // Another deployment may have been stored since this one was prepared.
+        check_not_overtaken(tx, &stack, &self.ticket)?;
+        if stack.ticket != self.previous_ticket {
+            rights::check_takeover(tx, &self.author(), &stack)?;
+            if let Some(places) = &self.places {
+                rights::check_places(tx, &self.author(), &self.name, places)?;
+            }
+        }
+
+        check_not_relocated(tx, &self.name, &self.ticket)?;
+        self.overrule_commands(tx)?;
+        self.store_places(tx)?;
+        self.store_data_record(tx)?;
+        if tx.state::<MountedFiles>(&self.name).unwrap_or_default() != self.plan.mounted_files {
+            tx.put_state(&self.name, &self.plan.mounted_files)?;
+        }
+        stack.ticket = Some(self.ticket.clone());
+        stack.pruned = None;
+
+        // The steps are planned again, because an older rollout may have written more services.
+        let steps = self.plan.steps(&observe::running(tx, &self.name));
+        let changes_services = steps.iter().any(is_change);
+        if changes_services
+            || self.plan.chores.is_preparing
+            || !revisions::is_repetition(&stack, &self.revision)
+        {
+            self.add_revisions(tx, &mut stack, steps)?;
+        }
+        Ok(tx.put_state(&stack.name, &stack)?)
+    }
+
+    /// Keeps unfinished commands from undoing this revision. Cancelling the stop of a service needs the right to change it,
+    /// even if its spec stays the same.
+    fn overrule_commands(&self, tx: &mut Transaction) -> Result<(), Error> {
+        let running = self.plan.planner.specs().iter().filter(|spec| !spec.is_stopped());
+        let names = running.map(|spec| spec.name()).collect();
+
+        commands::drop_outdated_changes(tx, &self.name, &names)?;
+        for service in commands::overrule(tx, &self.name, Intention::Run, &names)? {
+            AuthorRights::new(tx, &self.author()).check_spec(&service, None)?;
+        }
+        Ok(())
+    }
+
+    fn store_data_record(&self, tx: &mut Transaction) -> Result<(), Error> {
+        if is_protected(tx, &self.name) != self.was_protected {
+            let text = "the protection of the project has just changed: try again";
+            return Err(Error::FailedPrecondition(text.to_owned()));
+        }
+
+        if data_record::is_kept(tx, &self.name, self.plan.planner.specs().iter()) {
+            data_record::store(tx, &self.name, &self.plan.data.record)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the stored places with the places in the request. If the request omits them, the stored places stay; if
+    /// it has an empty set, they are deleted.
+    fn store_places(&self, tx: &mut Transaction) -> Result<(), Error> {
+        let Some(places) = &self.places else { return Ok(()) };
+
+        if *places == StackPlaces::default() {
+            tx.remove_state::<StackPlaces>(&self.name)?;
+        } else {
+            let stored: StackPlaces = tx.state(&self.name).unwrap_or_default();
+            tx.put_state(&self.name, &places.clone().succeeding(&stored))?;
+        }
+        Ok(())
+    }
+
+    /// Stores part 0 of each new content, and makes this revision the newest of `stack`, with these steps. If the
+    /// running services have got a revision of their own (`adopted`), that revision is added first.
+    fn add_revisions(
+        mut self,
+        tx: &mut Transaction,
+        stack: &mut Stack,
+        steps: Vec<RolloutStep>,
+    ) -> Result<(), Error> {
+        // A revision that runs well after all becomes a target for rollbacks.
+        if let Some(newest) = stack.revisions.first_mut()
+            && self.recovered == Some(newest.number)
+        {
+            newest.set_state(State::Completed);
+            newest.message.clear();
+        }
+
+        for (key, part) in &self.first_parts {
+            tx.put_state(key, part)?;
+        }
+
+        self.revision.is_written = steps.iter().all(|step| step.is_done);
+        for revision in self.adopted.into_iter().chain([self.revision]) {
+            check_parts_exist(tx, &self.name, &revision)?;
+            revisions::push(stack, revision);
+        }
+        stack.steps = steps;
+        stack.chores = Some(self.plan.chores).filter(|chores| *chores != RolloutChores::default());
+
+        // A client that is killed prints no findings, so `stack inspect` has the grave ones.
+        self.plan.findings.retain(|finding| finding.severity() == Severity::Danger);
+        stack.findings.clear();
+        chores::add_findings(stack, self.plan.findings);
+        Ok(())
+    }
+}
+
+fn is_protected(view: &View, project: &str) -> bool {
+    view.state::<ProjectData>(project).is_some_and(|record| record.is_protected)
+}
+
+fn stored_or_empty(view: &View, name: &str) -> Stack {
+    view.state(name).unwrap_or_else(|| Stack { name: name.to_owned(), ..Default::default() })
+}
+
+/// Whether the request with this ticket is stored already, and was repeated after a lost answer.
+fn has_revision_for(stack: &Stack, ticket: &DeploymentTicket) -> bool {
+    stack.revisions.iter().any(|revision| revision.id == ticket.id)
+}
+
+/// Refuses a deployment that began before the last stored one, so that a slow client cannot
+/// overwrite newer specs.
+fn check_not_overtaken(view: &View, stack: &Stack, ticket: &DeploymentTicket) -> Result<(), Error> {
+    let Some(last) = &stack.ticket else { return Ok(()) };
+
+    // After the restore of a backup, the stored ticket can have an index beyond the log. It must not block new
+    // deployments.
+    let is_comparable = last.index <= view.index();
+    let last_began_later = (last.index, last.unix_nanos) > (ticket.index, ticket.unix_nanos);
+    if is_comparable && last_began_later && !has_revision_for(stack, ticket) {
+        return Err(Error::FailedPrecondition(format!(
+            "superseded by a deployment of stack {} that began later",
+            stack.name
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a deployment that was planned before a move. It would send the services back to their outdated folders.
+fn check_not_relocated(view: &View, project: &str, ticket: &DeploymentTicket) -> Result<(), Error> {
+    let has_moved =
+        view.state::<ProjectData>(project).is_some_and(|record| !record.relocations.is_empty());
+    if has_moved && view.state_version::<StackPlaces>(project) > Some(ticket.index) {
+        return Err(Error::FailedPrecondition(
+            "the data of the project has just moved: try again".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a revision if one of its parts is missing. The control loop deletes parts that no stored revision needs, and
+/// may have done so since this revision was prepared.
+fn check_parts_exist(view: &View, stack: &str, revision: &StackRevision) -> Result<(), Error> {
+    if content::keys(stack, revision).all(|key| view.state_version::<StackPart>(&key).is_some()) {
+        return Ok(());
+    }
+    Err(Error::FailedPrecondition("the specs were deleted meanwhile: try again".to_owned()))
+}
+
+/// Checks that an author may end the rollout of a stack and delete its revisions. That needs the
+/// right to remove all its services.
+pub fn check_forget(view: &View, name: &str, author: &RevisionAuthor) -> Result<(), Error> {
+    let stack = stored_or_empty(view, name);
+    rights::check_takeover(view, author, &stack)?;
+
+    let rights = AuthorRights::new(view, author);
+    // A step without a planned spec is checked as a removal.
+    let without_specs = Planner::default();
+    stack.steps.iter().try_for_each(|step| rights.check(&without_specs, step))
+}
+
+/// Deletes the revisions of a stack, and the checksums of its files. The record of its data stays.
+pub fn forget(tx: &mut Transaction, name: &str) -> Result<(), store::Error> {
+    data_record::note_removal(tx, name)?;
+    tx.remove_state::<MountedFiles>(name)?;
+    tx.remove_state::<Stack>(name)
+}
