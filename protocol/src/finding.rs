@@ -37,6 +37,7 @@ macro_rules! finding_codes {
     };
 }
 
+// New codes go last, because programs can depend on the numbers of released ones.
 finding_codes! {
     /// A service is pinned to a node.
     HomeNode = "home-node", Layout;
@@ -132,8 +133,6 @@ finding_codes! {
     MountElsewhere = "mount-elsewhere", Warning;
     /// A service calls its own machine, and can run on any.
     HostGateway = "host-gateway", Warning;
-    /// A service may run on a node that lacks a path which it mounts, or the address of its port.
-    MissingOnNode = "missing-on-node", Warning;
     /// Traefik may not reach a service.
     Traefik = "traefik", Warning;
     /// A volume or folder is not deleted.
@@ -174,14 +173,16 @@ finding_codes! {
     HalfInitialised = "half-initialised", Danger;
     /// Two services write to the same data.
     SecondWriter = "second-writer", Danger;
-    /// A member of a group stops while another member is not ready.
-    GroupOutage = "group-outage", Danger;
     /// A service will have no running task.
     ServiceStops = "service-stops", Danger;
     /// A route loses its password or its `allow` list.
     RestrictionRemoved = "restriction-removed", Danger;
     /// A deployment lifts the protection of a project's data.
     ProtectionLifted = "protection-lifted", Danger;
+    /// A service may run on a node that lacks a path which it mounts, or the address of its port.
+    MissingOnNode = "missing-on-node", Warning;
+    /// A member of a group stops while another member is not ready.
+    GroupOutage = "group-outage", Danger;
 }
 
 impl FindingCode {

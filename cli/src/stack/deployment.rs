@@ -144,6 +144,7 @@ impl<'d> Deployment<'d> {
         }
     }
 
+    /// Plans the writes in this process, submits them, and follows the rollout.
     async fn roll_out_under_older_leader(&mut self, client: &mut Client) -> Result<(), Error> {
         let mut leader = OlderLeader::new(&self.request, self.flags);
         let outcome = match self.submit_with_retries(client, &mut leader).await {

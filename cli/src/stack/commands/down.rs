@@ -182,7 +182,7 @@ fn files_for_volumes(
         Some(part) => stack_around(part, files)?,
         None => files.stack_without_warnings()?,
     };
-    Ok(Some(request::typed_project(&stack)))
+    Ok(Some(request::project_from_files(&stack)))
 }
 
 /// Reads the files with all profiles, because a part can share volumes with the services of any. If another profile

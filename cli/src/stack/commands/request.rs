@@ -22,15 +22,15 @@ pub(super) fn for_services(
     let stack = with_all_profiles.or_else(|_| files.stack_without_warnings());
 
     CommandRequest {
-        files: stack.as_ref().ok().map(typed_project),
+        files: stack.as_ref().ok().map(project_from_files),
         services: services.iter().map(|service| name(service).to_owned()).collect(),
         ..command_runner::new_request(&project.name, verb)
     }
 }
 
-/// Returns what a plan needs of the compose files. They are read as they are written, so a volume that stands for a bind
-/// mount is not among their volumes.
-pub(super) fn typed_project(stack: &Stack) -> Project {
+/// Returns the dependencies and the mount sources of each service, the external volumes, and the protection. The source
+/// of a bind mount is its path, even if a volume stands for that path in the cluster.
+pub(super) fn project_from_files(stack: &Stack) -> Project {
     let mut project = Project {
         external_volumes: stack.external_volumes.keys().cloned().collect(),
         protection: protection(&stack.data),
@@ -71,7 +71,7 @@ mod tests {
         let options = compose::Options { files: vec!["a.yml".into()], ..Default::default() };
         let loaded = compose::load_as_compose(&options, Some("p"), &read).unwrap();
 
-        typed_project(&compose::convert(loaded, "p").unwrap())
+        project_from_files(&compose::convert(loaded, "p").unwrap())
     }
 
     #[test]

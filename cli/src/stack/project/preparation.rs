@@ -45,6 +45,7 @@ pub(super) async fn apply(
     Ok(mount_plan(&preparation))
 }
 
+/// Calls `Projects/Prepare`, and joins the messages of its answer.
 async fn ask_leader(client: &Client, request: PrepareRequest) -> Result<Preparation, Error> {
     let mut leader =
         ProjectsClient::new(client.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);

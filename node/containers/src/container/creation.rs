@@ -76,6 +76,7 @@ impl TaskContainer {
         self.node.engine.call(CHANGE_TIMEOUT, connect).await
     }
 
+    /// Asks the engine to create the container, and remembers its ID. `networks` are kept until the engine has answered.
     pub(super) async fn send_create(
         &self,
         plan: &ContainerPlan,

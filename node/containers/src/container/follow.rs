@@ -34,6 +34,14 @@ pub(super) struct StatusRemarks {
     pub(super) about_folders: RefCell<Vec<String>>,
 }
 
+/// What becomes of a container whose health checks fail.
+enum CheckVerdict {
+    /// It has just started, and gets more time.
+    AwaitHealth,
+    Stop,
+    KeepRunning,
+}
+
 impl TaskContainer {
     /// Waits until the container has ended or, if `until_running`, until it runs and is ready.
     pub(super) async fn follow(&self, until_running: bool) -> Result<(), ExecutorError> {
@@ -111,23 +119,45 @@ impl TaskContainer {
         error: &ExecutorError,
         is_starting: bool,
     ) -> Result<(), ExecutorError> {
+        match self.judge_failed_checks(container, is_starting) {
+            CheckVerdict::AwaitHealth => {
+                Err(ExecutorError::Temporary(ContainerObstacle::describe_health_check(error)))
+            }
+            CheckVerdict::Stop => {
+                self.runs.set_exit_cause(Cause::Crash);
+                self.announce_stop(container, StopReason::Unhealthy, error.clone()).await
+            }
+            // The task stays in its start, because it has not been ready yet.
+            CheckVerdict::KeepRunning if is_starting => {
+                Err(ExecutorError::Temporary(self.unhealthy.record_failure(error)))
+            }
+            CheckVerdict::KeepRunning => {
+                self.unhealthy.record_failure(error);
+                self.search_hidden_listeners();
+                self.check_manual_changes(container, is_starting).await
+            }
+        }
+    }
+
+    /// Decides what becomes of a container whose health checks fail.
+    fn judge_failed_checks(
+        &self,
+        container: &ObservedContainer,
+        is_starting: bool,
+    ) -> CheckVerdict {
         if is_starting && self.may_still_become_healthy(container) {
-            return Err(ExecutorError::Temporary(ContainerObstacle::describe_health_check(error)));
+            return CheckVerdict::AwaitHealth;
         }
 
-        let is_failed_successor =
-            is_starting && !self.runs.has_restarted() && self.unhealthy.is_dispensable();
+        // A successor that has never been healthy gives way to its predecessor, which still serves.
+        let is_first_start = is_starting && !self.runs.has_restarted();
+        let is_failed_successor = is_first_start && self.unhealthy.is_dispensable();
+
         if is_failed_successor || !self.unhealthy.keeps(container) {
-            self.runs.set_exit_cause(Cause::Crash);
-            return self.announce_stop(container, StopReason::Unhealthy, error.clone()).await;
+            CheckVerdict::Stop
+        } else {
+            CheckVerdict::KeepRunning
         }
-
-        let remark = self.unhealthy.record_failure(error);
-        if is_starting {
-            return Err(ExecutorError::Temporary(remark));
-        }
-        self.search_hidden_listeners();
-        self.check_manual_changes(container, is_starting).await
     }
 
     /// Waits until the container has lost one of its networks or its API socket, and returns the error.
@@ -153,7 +183,8 @@ impl TaskContainer {
         container.age_at_failed_check.is_some_and(|age| age < first_health_timeout(service))
     }
 
-    /// Returns how a container has ended, given the result of its program.
+    /// Returns the error of the health checks if they have stopped the container, and otherwise the `exit` of its program.
+    /// An exit with 0 is an error too if the machine or the engine has caused it.
     fn result_of_run(
         &self,
         container: &ObservedContainer,
@@ -166,8 +197,10 @@ impl TaskContainer {
             return Err(error.clone());
         }
 
-        exit.clone()?;
-        self.check_completion(container)
+        match exit {
+            Err(error) => Err(error.clone()),
+            Ok(()) => self.check_completion(container),
+        }
     }
 
     /// Fails for a container that has exited with 0 only because its machine or its engine stopped.

@@ -19,7 +19,7 @@ use protocol::{
     local_volume::is_system_path,
     project_path::FILE_NAME,
     swarm::container_exit::Cause,
-    wire::{Mount, mount::Type},
+    wire::{ContainerSpec, Mount, mount::Type},
 };
 use tokio::{
     fs::File,
@@ -32,6 +32,7 @@ use super::{TaskContainer, journal_record::JournalRecord};
 use crate::{
     engine::{EngineAddress, EngineError},
     mounts::journals::{JOURNAL_ENDINGS, JournaledFile},
+    observed_container::ObservedContainer,
     sent_folder::parts::ReachableVolume,
 };
 
@@ -107,6 +108,28 @@ impl TaskContainer {
         Ok(false)
     }
 
+    /// Whether another container has saved a journal since the one that was created for a task has ended. Only a new
+    /// container would get that journal.
+    pub(super) async fn has_missed_journal(&self, creator: &str) -> Result<bool, ExecutorError> {
+        let Some(own_save) = self.journal_record_time(creator) else { return Ok(false) };
+
+        let files = self.single_files().await?;
+        Ok(files.iter().any(|single| single.file.has_journal_saved_after(own_save)))
+    }
+
+    /// Marks the journals as unsaved if the container has run since their save, which happens while no daemon runs.
+    pub(super) fn notice_unobserved_run(
+        &self,
+        container: &ObservedContainer,
+    ) -> Result<(), ExecutorError> {
+        let Some(last_save) = self.journal_record_time(&self.creator()) else { return Ok(()) };
+
+        if container.started.is_some_and(|started| SystemTime::from(started) > last_save) {
+            self.store_journal_record(&JournalRecord::Unsaved)?;
+        }
+        Ok(())
+    }
+
     /// Saves the journals after a start or a wait has returned, if the container has ended.
     pub(crate) async fn save_journals_after_run(&self) {
         if self.runs.has_task_ended() {
@@ -177,6 +200,12 @@ impl TaskContainer {
         JournalRecord::load(&self.node.records.journals_path(creator))
     }
 
+    /// Returns when the record of a container was last written.
+    fn journal_record_time(&self, creator: &str) -> Option<SystemTime> {
+        let record = fs::metadata(self.node.records.journals_path(creator)).ok()?;
+        record.modified().ok()
+    }
+
     fn store_journal_record(&self, record: &JournalRecord) -> Result<(), ExecutorError> {
         let path = self.node.records.journals_path(&self.creator());
 
@@ -235,7 +264,15 @@ impl TaskContainer {
             downloaded => downloaded?,
         };
 
-        let Some(modified) = modified else { return Ok(true) };
+        let Some(modified) = modified else {
+            let path = &single.target;
+            tracing::warn!(
+                container_id,
+                path,
+                "file has changed since the exit, journal not saved"
+            );
+            return Ok(true);
+        };
 
         let file = single.file.clone();
         let saved = on_disk(move || {
@@ -263,7 +300,12 @@ impl TaskContainer {
     /// Returns the files whose journals would be lost with the container.
     async fn single_files(&self) -> Result<Vec<SingleFile>, ExecutorError> {
         let mut files = Vec::new();
-        let Some(spec) = self.task.spec.as_ref().filter(|_| self.is_of_project()) else {
+
+        // A run is no service of its project, but works on the same files.
+        let is_run_of_project =
+            self.task.container().is_some_and(ContainerSpec::is_labelled_as_compose);
+        let has_project_files = self.is_of_project() || is_run_of_project;
+        let Some(spec) = self.task.spec.as_ref().filter(|_| has_project_files) else {
             return Ok(files);
         };
 

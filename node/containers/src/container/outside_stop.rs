@@ -75,6 +75,8 @@ impl TaskContainer {
                 self.runs.begin();
                 return Ok(());
             }
+
+            self.notice_unobserved_run(&container)?;
             if self.boot_policy.starts_stopped_container.get()
                 && self.has_engine_restarted(&container)
             {

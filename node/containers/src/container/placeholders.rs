@@ -86,6 +86,7 @@ impl TaskContainer {
             || self.api_socket().path().as_deref() == Some(source)
     }
 
+    /// Creates an empty folder if the original was recorded as a folder, and otherwise an empty file.
     fn create_placeholder(&self, source: &Path) -> io::Result<()> {
         let create_folder =
             |path: &Path| DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path);

@@ -115,6 +115,12 @@ impl TaskContainer {
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if !container.is_running() {
+            if self.has_outdated_journal(&self.creator()).await? {
+                let text =
+                    "a mounted file has changed, so its journal in the container is outdated";
+                return Err(ExecutorError::Failed(text.to_owned()));
+            }
+
             let has_crashed = self.exit_cause() == Some(Cause::Crash);
             let occasion = if has_crashed { Occasion::Crash } else { Occasion::Interruption };
             Box::pin(self.run_start_steps(occasion, &container)).await?;

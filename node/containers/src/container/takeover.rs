@@ -102,6 +102,7 @@ impl TaskContainer {
         let is_usable = matches!(container.phase, ContainerPhase::Ended(_))
             && !would_lose_mac_address
             && !self.has_outdated_journal(&creator).await?
+            && !self.has_missed_journal(&creator).await?
             && container.has_ingress == has_ingress(&plan)
             && container.network_owner == self.running_network_owner().await?;
 

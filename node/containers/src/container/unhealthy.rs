@@ -45,6 +45,7 @@ impl UnhealthyRule {
         }
     }
 
+    /// Keeps a member of a group, and the only replica of a service with data. A task without a permit counts only its group.
     fn by_default(task: &wire::Task) -> Self {
         let Some(permit) = &task.restart_permit else {
             let service = task.service_annotations.as_ref();

@@ -63,6 +63,12 @@ impl JournaledFile {
         paths.filter(|path| path.symlink_metadata().is_ok()).collect()
     }
 
+    /// Whether a journal was saved after a time.
+    pub(crate) fn has_journal_saved_after(&self, time: SystemTime) -> bool {
+        let mut journals = self.saved_journals().into_iter().flat_map(fs::symlink_metadata);
+        journals.any(|journal| change_time(&journal) > time)
+    }
+
     /// Copies the journals of the same file from another folder.
     pub fn copy_journals_from(&self, other: &Self) -> io::Result<()> {
         for ending in JOURNAL_ENDINGS {
@@ -92,10 +98,8 @@ impl JournaledFile {
 
         // `cp -p` sets an old modification time, but no program can set the time of the last change. That time is of
         // no use if the file has a second name, which the node renews for each container of an older engine.
-        let since_1970 =
-            Duration::new(metadata.ctime().unsigned_abs(), metadata.ctime_nsec() as u32);
         let has_second_name = metadata.nlink() > 1;
-        let changed = if has_second_name { modified } else { SystemTime::UNIX_EPOCH + since_1970 };
+        let changed = if has_second_name { modified } else { change_time(&metadata) };
 
         Ok((changed <= exit).then_some(modified))
     }
@@ -211,6 +215,12 @@ impl JournaledFile {
         unfinished.persist(self.journal_path(ending))?;
         File::open(&self.folder)?.sync_all()
     }
+}
+
+/// Returns when the content or the attributes of a file last changed.
+fn change_time(metadata: &fs::Metadata) -> SystemTime {
+    let since_1970 = Duration::new(metadata.ctime().unsigned_abs(), metadata.ctime_nsec() as u32);
+    SystemTime::UNIX_EPOCH + since_1970
 }
 
 #[cfg(test)]

@@ -129,6 +129,7 @@ fn oldest_first(nodes: &[Node]) -> Vec<Node> {
     sorted
 }
 
+/// Returns what the plan of mounts knows about the cluster. With `--reset-mounts`, it knows no recorded place.
 fn cluster_snapshot<'c>(
     request: &PrepareRequest,
     project: &DeployedProject,

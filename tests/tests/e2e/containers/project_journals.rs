@@ -58,6 +58,19 @@ fn journal_of_a_sent_file_outlasts_its_containers() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn start_gets_the_rows_that_a_run_has_left_in_its_journal() {
+    let machine = deploy_with_journal("up");
+    machine.write("append", "printf ,run >>/app/db-wal");
+    machine.run("stop");
+
+    machine.run("run --rm -T --volume ./append:/append:ro web sh /append");
+    machine.run("start");
+
+    assert_eq!(journal_in_new_container(&machine), "rows,run 7:8");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn file_that_an_operator_has_replaced_gets_no_old_journal() {
     let machine = deploy_with_journal("up");
 
