@@ -45,19 +45,14 @@ impl Controller for DockerController {
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
         Box::pin(async move {
-            let started = container.end_on_failure(container.start().await);
-            container.save_journals_after_run().await;
-            started
+            let start = async { container.end_on_failure(container.start().await) };
+            container.save_journals_after(Box::pin(start)).await
         })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move {
-            let ended = container.wait().await;
-            container.save_journals_after_run().await;
-            ended
-        })
+        Box::pin(async move { container.save_journals_after(Box::pin(container.wait())).await })
     }
 
     fn exit_cause(&self) -> Option<Cause> {

@@ -9,8 +9,7 @@ mod hidden_listeners;
 mod hooks;
 mod image_mounts;
 mod image_volumes;
-mod journal_record;
-mod journal_transfer;
+mod journals;
 mod liveness;
 mod mount_sources;
 mod name_files;
@@ -98,6 +97,7 @@ pub(super) struct TaskContainer {
     own_stop: own_stop::OwnStop,
     boot_policy: outside_stop::BootPolicy,
     placeholder_users: placeholders::PlaceholderUsers,
+    unreported_end: journals::UnreportedEnd,
     /// Keeps the container stopped before the start of the task and after its end.
     guard: RefCell<Option<StopGuard>>,
 }
@@ -126,6 +126,7 @@ impl TaskContainer {
             own_stop: Default::default(),
             boot_policy: outside_stop::BootPolicy::new(&task),
             placeholder_users: Default::default(),
+            unreported_end: Default::default(),
             guard: Default::default(),
 
             node,

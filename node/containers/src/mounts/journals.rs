@@ -5,68 +5,58 @@
 //! differ, the file has changed without the journal, which would now damage it.
 
 use std::{
-    fs::{self, DirBuilder, File, Permissions},
-    io::{self, Read, Seek},
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
 use nix::fcntl::OFlag;
 use protocol::project_path::FILE_NAME;
-use tempfile::NamedTempFile;
 
-/// What embedded databases append to the name of their file for a journal. SQLite builds its index `-shm` again.
-pub(crate) const JOURNAL_ENDINGS: [&str; 3] = ["-wal", "-journal", ".wal"];
-
-/// The bits of a mode that a saved journal keeps.
-const PERMISSION_BITS: u32 = 0o777;
+use super::journal_folder::{
+    FileAtExit, JOURNAL_ENDINGS, JournalAttributes, JournalFolder, change_time,
+};
 
 /// A file that containers mount singly.
 #[derive(Clone, Debug)]
 pub struct JournaledFile {
     file: PathBuf,
-    /// The folder with its saved journals. They have the names that they would have in the archive of the file.
-    folder: PathBuf,
-}
-
-/// The attributes of a saved journal.
-struct JournalAttributes {
-    /// The modification time of the file to which the journal belongs.
-    modified: SystemTime,
-    uid: u32,
-    gid: u32,
-    mode: u32,
+    folder: JournalFolder,
 }
 
 impl JournaledFile {
     /// Returns the file in a volume or in an unpacked archive. Its journals are beside it, and so travel with it.
     pub fn in_folder(folder: &Path) -> Self {
-        Self { file: folder.join(FILE_NAME), folder: folder.to_owned() }
+        Self { file: folder.join(FILE_NAME), folder: JournalFolder::new(folder.to_owned()) }
     }
 
     /// Returns a file of the node, or `None` if the path is no regular file. Its journals are in `store`, under a name
-    /// that stays when the project folder moves.
+    /// that stays when the project folder moves. Those that were saved while the file was away are confirmed now.
     pub(crate) fn on_node(file: &Path, store: &Path) -> Option<Self> {
         let metadata = fs::metadata(file).ok().filter(fs::Metadata::is_file)?;
         let birth = metadata.created().unwrap_or(SystemTime::UNIX_EPOCH);
         let birth_nanos =
             birth.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
 
-        let folder = store.join(format!("{}-{birth_nanos}", metadata.ino()));
-        Some(Self { file: file.to_owned(), folder })
+        let folder = JournalFolder::new(store.join(format!("{}-{birth_nanos}", metadata.ino())));
+        let found = Self { file: file.to_owned(), folder };
+        for ending in JOURNAL_ENDINGS {
+            if let Err(error) = found.confirm_journal(ending) {
+                tracing::warn!(file = %file.display(), %error, "saved journal not confirmed");
+            }
+        }
+        Some(found)
+    }
+
+    pub(crate) fn journal_folder(&self) -> &JournalFolder {
+        &self.folder
     }
 
     /// Returns the paths of the saved journals.
     pub fn saved_journals(&self) -> Vec<PathBuf> {
-        let paths = JOURNAL_ENDINGS.iter().map(|ending| self.journal_path(ending));
-        paths.filter(|path| path.symlink_metadata().is_ok()).collect()
-    }
-
-    /// Whether a journal was saved after a time.
-    pub(crate) fn has_journal_saved_after(&self, time: SystemTime) -> bool {
-        let mut journals = self.saved_journals().into_iter().flat_map(fs::symlink_metadata);
-        journals.any(|journal| change_time(&journal) > time)
+        self.folder.journals()
     }
 
     /// Copies the journals of the same file from another folder.
@@ -76,12 +66,13 @@ impl JournaledFile {
 
             let metadata = journal.metadata()?;
             let attributes = JournalAttributes {
+                bytes: metadata.len(),
                 modified: metadata.modified()?,
                 uid: metadata.uid(),
                 gid: metadata.gid(),
                 mode: metadata.mode(),
             };
-            self.write_journal(ending, &mut journal, &attributes)?;
+            self.folder.write(&self.folder.journal_path(ending), &mut journal, &attributes)?;
         }
         Ok(())
     }
@@ -91,8 +82,8 @@ impl JournaledFile {
         fs::metadata(&self.file)?.modified()
     }
 
-    /// Returns the modification time that the file had when a container ended, or `None` if it has changed since.
-    pub(crate) fn modified_at_exit(&self, exit: SystemTime) -> io::Result<Option<SystemTime>> {
+    /// Returns whether the file has changed since a container has ended.
+    pub(crate) fn state_at_exit(&self, exit: SystemTime) -> io::Result<FileAtExit> {
         let metadata = fs::metadata(&self.file)?;
         let modified = metadata.modified()?;
 
@@ -101,85 +92,43 @@ impl JournaledFile {
         let has_second_name = metadata.nlink() > 1;
         let changed = if has_second_name { modified } else { change_time(&metadata) };
 
-        Ok((changed <= exit).then_some(modified))
+        // A time in the future is from before the clock was set back.
+        let has_changed = exit < changed && changed <= SystemTime::now();
+        Ok(if has_changed { FileAtExit::Changed } else { FileAtExit::Unchanged { modified } })
     }
 
-    /// Saves a journal from the tar archive in which the engine has sent it. `modified` is the time of the file to which
-    /// the journal belongs. Returns false if the journal is empty, or no regular file.
-    pub(crate) fn save_from_archive(
-        &self,
-        ending: &str,
-        archive: impl Read,
-        modified: SystemTime,
-    ) -> io::Result<bool> {
-        let mut archive = tar::Archive::new(archive);
-        let Some(mut entry) = archive.entries()?.next().transpose()? else { return Ok(false) };
+    /// Writes a tar archive for a container in which the file is called `name`. It has the saved journals that belong to
+    /// the present content of the file.
+    pub(crate) fn pack_journals(&self, name: &str, output: impl Write) -> io::Result<()> {
+        let mut archive = tar::Builder::new(output);
+        archive.sparse(false);
 
-        let header = entry.header();
-        if !header.entry_type().is_file() || entry.size() == 0 {
-            return Ok(false);
-        }
-
-        let attributes = JournalAttributes {
-            modified,
-            uid: header.uid()?.try_into().map_err(io::Error::other)?,
-            gid: header.gid()?.try_into().map_err(io::Error::other)?,
-            mode: header.mode()?,
-        };
-        self.write_journal(ending, &mut entry, &attributes)?;
-        Ok(true)
-    }
-
-    /// Returns a tar archive with the journals for a container in which the file is called `name`. Returns `None` if
-    /// no saved journal belongs to the present content of the file.
-    pub(crate) fn pack_journals(&self, name: &str) -> io::Result<Option<File>> {
-        let mut journals = Vec::new();
         for ending in JOURNAL_ENDINGS {
-            if let Some(journal) = self.open_journal(ending)? {
-                journals.push((format!("{name}{ending}"), journal));
+            if let Some(mut journal) = self.open_journal(ending)? {
+                archive.append_file(format!("{name}{ending}"), &mut journal)?;
             }
         }
-        if journals.is_empty() {
-            return Ok(None);
-        }
-
-        let mut archive = tar::Builder::new(self.scratch_file()?);
-        archive.sparse(false);
-        for (name, mut journal) in journals {
-            archive.append_file(name, &mut journal)?;
-        }
-
-        let mut packed = archive.into_inner()?;
-        packed.rewind()?;
-        Ok(Some(packed))
+        archive.finish()
     }
 
-    /// Deletes the saved journals.
-    pub(crate) fn forget_journals(&self) -> io::Result<()> {
-        self.saved_journals().into_iter().try_for_each(fs::remove_file)?;
+    /// Makes an unconfirmed journal a saved one if the file has not changed since its container has ended.
+    fn confirm_journal(&self, ending: &str) -> io::Result<()> {
+        let path = self.folder.unconfirmed_path(ending);
+        let Ok(journal) = File::open(&path) else { return Ok(()) };
 
-        // This fails for a volume, which still has the file.
-        fs::remove_dir(&self.folder).ok();
-        Ok(())
-    }
+        let exit = journal.metadata()?.modified()?;
+        let Some(modified) = self.state_at_exit(exit)?.modified() else {
+            tracing::warn!(file = %self.file.display(), "journal is older than its file, deleted");
+            return fs::remove_file(path);
+        };
 
-    /// Returns a file without a name, on the disk that holds the journals.
-    pub(crate) fn scratch_file(&self) -> io::Result<File> {
-        self.create_folder()?;
-        tempfile::tempfile_in(&self.folder)
-    }
-
-    fn create_folder(&self) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)
-    }
-
-    fn journal_path(&self, ending: &str) -> PathBuf {
-        self.folder.join(format!("{FILE_NAME}{ending}"))
+        fs::rename(path, self.folder.journal_path(ending))?;
+        journal.set_modified(modified)
     }
 
     /// Opens a saved journal, unless the file has changed since. A task can write to a volume, so no link is followed.
     fn open_journal(&self, ending: &str) -> io::Result<Option<File>> {
-        let path = self.journal_path(ending);
+        let path = self.folder.journal_path(ending);
         if !path.symlink_metadata().is_ok_and(|found| found.is_file()) {
             return Ok(None);
         }
@@ -193,34 +142,6 @@ impl JournaledFile {
         }
         Ok(Some(journal))
     }
-
-    /// Replaces a saved journal, as a whole and durably.
-    fn write_journal(
-        &self,
-        ending: &str,
-        content: &mut impl Read,
-        attributes: &JournalAttributes,
-    ) -> io::Result<()> {
-        self.create_folder()?;
-        let mut unfinished = NamedTempFile::new_in(&self.folder)?;
-        io::copy(content, &mut unfinished)?;
-
-        let journal = unfinished.as_file();
-        // A daemon without root rights has a rootless engine, in which its own files are those of root.
-        fchown(journal, Some(attributes.uid), Some(attributes.gid)).ok();
-        journal.set_permissions(Permissions::from_mode(attributes.mode & PERMISSION_BITS))?;
-        journal.set_modified(attributes.modified)?;
-        journal.sync_all()?;
-
-        unfinished.persist(self.journal_path(ending))?;
-        File::open(&self.folder)?.sync_all()
-    }
-}
-
-/// Returns when the content or the attributes of a file last changed.
-fn change_time(metadata: &fs::Metadata) -> SystemTime {
-    let since_1970 = Duration::new(metadata.ctime().unsigned_abs(), metadata.ctime_nsec() as u32);
-    SystemTime::UNIX_EPOCH + since_1970
 }
 
 #[cfg(test)]
@@ -237,17 +158,47 @@ mod tests {
         let file = JournaledFile::in_folder(volume.path());
         fs::write(&file.file, "tables").unwrap();
 
-        let attributes =
-            JournalAttributes { modified: file.modified().unwrap(), uid: 0, gid: 0, mode: 0o4640 };
-        file.write_journal("-wal", &mut &b"rows"[..], &attributes).unwrap();
+        let attributes = JournalAttributes {
+            bytes: 4,
+            modified: file.modified().unwrap(),
+            uid: 0,
+            gid: 0,
+            mode: 0o4640,
+        };
+        file.folder
+            .write(&file.folder.journal_path("-wal"), &mut &b"rows"[..], &attributes)
+            .unwrap();
         (volume, file)
+    }
+
+    fn packed(file: &JournaledFile) -> tar::Archive<io::Cursor<Vec<u8>>> {
+        let mut archive = Vec::new();
+        file.pack_journals("shop.db", &mut archive).unwrap();
+        tar::Archive::new(io::Cursor::new(archive))
+    }
+
+    fn packed_count(file: &JournaledFile) -> usize {
+        packed(file).entries().unwrap().count()
+    }
+
+    #[test]
+    fn clock_that_was_set_back_does_not_make_a_file_changed() {
+        let (volume, file) = volume_with_journal();
+        let before_set_back = SystemTime::now() + std::time::Duration::from_secs(3600);
+
+        // No test can set the time of the last change, but a file with a second name is judged by its modification.
+        fs::hard_link(&file.file, volume.path().join("second")).unwrap();
+        File::open(&file.file).unwrap().set_modified(before_set_back).unwrap();
+
+        let state = file.state_at_exit(SystemTime::now()).unwrap();
+        assert_eq!(state, FileAtExit::Unchanged { modified: before_set_back });
     }
 
     #[test]
     fn journal_gets_the_name_of_the_file_in_the_next_container() {
         let (_volume, file) = volume_with_journal();
 
-        let mut archive = tar::Archive::new(file.pack_journals("shop.db").unwrap().unwrap());
+        let mut archive = packed(&file);
         let entry = archive.entries().unwrap().next().unwrap().unwrap();
 
         assert_eq!(entry.path().unwrap(), Path::new("shop.db-wal"));
@@ -261,17 +212,17 @@ mod tests {
 
         File::open(&file.file).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
 
-        assert!(file.pack_journals("shop.db").unwrap().is_none());
+        assert_eq!(packed_count(&file), 0);
     }
 
     #[test]
     fn link_in_the_place_of_a_journal_is_not_followed() {
         let (_volume, file) = volume_with_journal();
-        file.forget_journals().unwrap();
+        file.folder.clear().unwrap();
 
-        symlink(&file.file, file.journal_path("-wal")).unwrap();
+        symlink(&file.file, file.folder.journal_path("-wal")).unwrap();
 
-        assert!(file.pack_journals("shop.db").unwrap().is_none());
+        assert_eq!(packed_count(&file), 0);
     }
 
     #[test]
@@ -285,6 +236,6 @@ mod tests {
         fs::rename(&unpacked.file, &new_path).unwrap();
 
         let moved = JournaledFile::on_node(&new_path, store.path()).unwrap();
-        assert!(moved.pack_journals("shop.db").unwrap().is_some());
+        assert_eq!(packed_count(&moved), 1);
     }
 }

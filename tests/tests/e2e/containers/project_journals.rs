@@ -1,6 +1,7 @@
 //! The journal beside a singly mounted file lies in the container, and still outlasts that container.
 
 use super::project_machine::Machine;
+use crate::volumes::await_output;
 
 const BACKUP: &str =
     "cluster backup --volumes --stop --require-complete --passphrase-file pass saved";
@@ -82,4 +83,43 @@ fn file_that_an_operator_has_replaced_gets_no_old_journal() {
 
         assert_eq!(journal_in_new_container(&machine), "", "after {stop}");
     }
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn journal_follows_a_project_folder_that_moves_while_its_service_runs() {
+    let machine = Machine::start();
+    machine.write("old/db", "tables");
+    machine.write_services("web: {<<: *quick, volumes: [./db:/app/db]}");
+    machine.rename("compose.yml", "old/compose.yml");
+    machine.run("-f old/compose.yml up");
+    machine.shell("web", "printf rows >/app/db-wal; chown 7:8 /app/db-wal; touch /old");
+
+    machine.rename("old", "new");
+    machine.run("-f new/compose.yml up");
+
+    assert_eq!(journal_in_new_container(&machine), "rows 7:8");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn file_that_has_taken_the_path_of_a_mounted_one_gets_no_journal() {
+    let machine = deploy_with_journal("up");
+
+    machine.rename("db", "db.old");
+    machine.write("db", "other tables");
+    machine.run("up --force-recreate");
+
+    assert_eq!(journal_in_new_container(&machine), "");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn task_shows_why_its_journal_is_not_saved() {
+    let machine = deploy_with_journal("up");
+    machine.shell("web", "busybox truncate -s 5G /app/db-wal");
+
+    machine.engine.docker(&format!("kill {}", machine.container("web")));
+
+    await_output(&machine.manager, "service ps shop_web --no-trunc", "at most 4 GiB");
 }

@@ -1,0 +1,225 @@
+//! Copies the journals of singly mounted files out of a container that has ended.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Read},
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use actors_agent::agent::traits::ExecutorError;
+use bollard::{Docker, errors::Error, query_parameters::DownloadFromContainerOptions};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use protocol::wire::mount::Type;
+use tokio::{
+    io::{AsyncWriteExt, duplex},
+    task::spawn_blocking,
+};
+use tokio_util::io::SyncIoBridge;
+
+use super::{COPY_TIMEOUT, PIPE_BYTES, record::JournalRecord, single_files::SingleFile};
+use crate::{
+    container::TaskContainer,
+    mounts::journal_folder::{FileAtExit, JOURNAL_ENDINGS, JournalFolder},
+};
+
+/// A single file on which the container has run.
+#[derive(Clone)]
+struct UsedFile {
+    /// The path in the container.
+    target: String,
+    folder: JournalFolder,
+    state: FileAtExit,
+}
+
+/// The paths in the container of the files that have a journal there.
+type JournaledTargets = BTreeSet<String>;
+
+impl TaskContainer {
+    /// Copies all journals out of the container, and records that. Does nothing while the container runs.
+    pub(super) async fn download_journals(&self) -> Result<(), ExecutorError> {
+        let Some(container) = self.look().await? else {
+            return self.store_journal_record(&JournalRecord::Saved(BTreeMap::new()));
+        };
+        if container.is_running() {
+            return Ok(());
+        }
+
+        let id = &container.status.container_id;
+        let exit = container.finished.map_or(SystemTime::UNIX_EPOCH, SystemTime::from);
+        let files = self.used_files(exit).await?;
+
+        // The engine mounts all sources before it copies a single file, but exports a container without them.
+        let _placeholders = self.provide_placeholders(id).await?;
+        let journaled = if self.has_lost_mount_source() || files.iter().any(UsedFile::has_moved) {
+            self.save_from_export(id, files.clone()).await?
+        } else {
+            self.save_one_by_one(id, &files).await?
+        };
+
+        let mut times = BTreeMap::new();
+        for file in files.into_iter().filter(|file| journaled.contains(&file.target)) {
+            // For a file that has changed or moved, no time matches, so this container does not start again.
+            times.insert(file.target, file.state.modified().unwrap_or(SystemTime::UNIX_EPOCH));
+        }
+        self.store_journal_record(&JournalRecord::Saved(times))
+    }
+
+    /// Returns the files of the last run, which has ended at `exit`.
+    async fn used_files(&self, exit: SystemTime) -> Result<Vec<UsedFile>, ExecutorError> {
+        let mut unseen_folders = match self.journal_record(&self.creator()) {
+            Some(JournalRecord::Unsaved(folders)) => folders,
+            Some(JournalRecord::Saved(_)) | None => BTreeMap::new(),
+        };
+
+        let mut files = Vec::new();
+        for SingleFile { file, target } in self.single_files().await? {
+            let folder = file.journal_folder().clone();
+            let is_other_file =
+                unseen_folders.get(&target).is_some_and(|used| used != folder.path());
+            if is_other_file {
+                continue;
+            }
+
+            let state = file.state_at_exit(exit).map_err(|error| {
+                ExecutorError::Failed(format!("cannot read the source of {target}: {error}"))
+            })?;
+            unseen_folders.remove(&target);
+            files.push(UsedFile { target, folder, state });
+        }
+
+        for (target, path) in unseen_folders {
+            let state = FileAtExit::Moved { exit };
+            files.push(UsedFile { target, folder: JournalFolder::new(path), state });
+        }
+        Ok(files)
+    }
+
+    /// Whether the path of a bind mount has been moved or deleted.
+    fn has_lost_mount_source(&self) -> bool {
+        let mut mounts = self.task.container().into_iter().flat_map(|container| &container.mounts);
+
+        mounts.any(|mount| mount.r#type() == Type::Bind && !Path::new(&mount.source).exists())
+    }
+
+    async fn save_one_by_one(
+        &self,
+        container_id: &str,
+        files: &[UsedFile],
+    ) -> Result<JournaledTargets, ExecutorError> {
+        let mut journaled = JournaledTargets::new();
+
+        for file in files {
+            for ending in JOURNAL_ENDINGS {
+                if self.save_one(container_id, file.clone(), ending).await? {
+                    journaled.insert(file.target.clone());
+                }
+            }
+        }
+        Ok(journaled)
+    }
+
+    /// Saves one journal of a file. Returns false if the container has no such journal.
+    async fn save_one(
+        &self,
+        container_id: &str,
+        file: UsedFile,
+        ending: &'static str,
+    ) -> Result<bool, ExecutorError> {
+        let options = DownloadFromContainerOptions { path: format!("{}{ending}", file.target) };
+        let save_first_entry =
+            move |archive: &mut dyn Read| match tar::Archive::new(archive).entries()?.next() {
+                Some(entry) => file.folder.save(ending, entry?, file.state),
+                None => Ok(false),
+            };
+
+        let download = |docker: Docker| async move {
+            let parts = docker.download_from_container(container_id, Some(options));
+            read_on_thread(parts, save_first_entry).await
+        };
+        match self.node.engine.call(COPY_TIMEOUT, download).await {
+            Err(error) if error.is_not_found() => Ok(false),
+            downloaded => downloaded?.map_err(|error| unsaved(&error)),
+        }
+    }
+
+    /// Reads the whole file system of the container, which is slow.
+    async fn save_from_export(
+        &self,
+        container_id: &str,
+        files: Vec<UsedFile>,
+    ) -> Result<JournaledTargets, ExecutorError> {
+        let export = |docker: Docker| async move {
+            let parts = docker.export_container(container_id);
+            read_on_thread(parts, move |archive| save_exported(archive, &files)).await
+        };
+
+        self.node.engine.call(COPY_TIMEOUT, export).await?.map_err(|error| unsaved(&error))
+    }
+}
+
+impl UsedFile {
+    fn has_moved(&self) -> bool {
+        matches!(self.state, FileAtExit::Moved { .. })
+    }
+
+    /// Returns the ending of a path in the container, if that is a journal of this file.
+    fn journal_ending(&self, path: &Path) -> Option<&'static str> {
+        let ending = path.to_str()?.strip_prefix(&self.target)?;
+        JOURNAL_ENDINGS.into_iter().find(|known| *known == ending)
+    }
+}
+
+/// Saves the journals in the archive of a container's file system.
+fn save_exported(archive: &mut dyn Read, files: &[UsedFile]) -> io::Result<JournaledTargets> {
+    let mut journaled = JournaledTargets::new();
+    let mut unseen_targets =
+        BTreeSet::from_iter(files.iter().map(|file| PathBuf::from(&file.target)));
+
+    for entry in tar::Archive::new(archive).entries()? {
+        let entry = entry?;
+        let path = Path::new("/").join(entry.path()?);
+        unseen_targets.remove(&path);
+
+        let journal = files.iter().find_map(|file| Some((file, file.journal_ending(&path)?)));
+        if let Some((file, ending)) = journal
+            && file.folder.save(ending, entry, file.state)?
+        {
+            journaled.insert(file.target.clone());
+        }
+    }
+
+    // Each mounted file leaves an empty one in the container. If that is elsewhere, so are its journals.
+    match unseen_targets.first() {
+        Some(target) => Err(io::Error::other(format!(
+            "{} is behind a link, and a mounted path has moved: move that path back",
+            target.display()
+        ))),
+        None => Ok(journaled),
+    }
+}
+
+/// Passes an answer of the engine to `read`, which may block. The outer error is that of the engine.
+async fn read_on_thread<T: Send + 'static>(
+    parts: impl Stream<Item = Result<Bytes, Error>>,
+    read: impl FnOnce(&mut dyn Read) -> io::Result<T> + Send + 'static,
+) -> Result<io::Result<T>, Error> {
+    let (reader, mut writer) = duplex(PIPE_BYTES);
+    let reading = spawn_blocking(move || read(&mut SyncIoBridge::new(reader)));
+
+    let mut parts = parts.boxed_local();
+    while let Some(part) = parts.try_next().await? {
+        let has_reader_ended = writer.write_all(&part).await.is_err();
+        if has_reader_ended {
+            break;
+        }
+    }
+    drop(writer);
+
+    Ok(reading.await.unwrap_or_else(|panic| Err(panic.into())))
+}
+
+fn unsaved(error: &io::Error) -> ExecutorError {
+    ExecutorError::Failed(error.to_string())
+}
