@@ -36,26 +36,28 @@ pub(super) async fn add_waits(
         let of_service = drained.iter().filter(|old| old.service_id == *service_id);
         let slots = Vec::from_iter(of_service.map(|old| old.slot));
 
-        if await_placement(client, service_id, &slots, deadline).await? {
-            waits.add(name, service_id, None, Stage::Running);
-        } else {
+        let placements = await_placements(client, service_id, &slots, deadline).await?;
+        if placements.contains(&Placement::Impossible) {
             let finding =
                 FindingCode::NodeChange.of_service(name, "has a replica that no other node runs");
             text::findings::print(&[
                 finding.with_remedy(format!("see `swarmctl service explain {name}`"))
             ]);
+        } else {
+            // This includes the successors that a slow leader has yet to place.
+            waits.add(name, service_id, None, Stage::Running);
         }
     }
     Ok(())
 }
 
-/// Waits until the scheduler has decided on the successors in some slots. Returns whether all of them have a node.
-async fn await_placement(
+/// Waits until the scheduler has decided on the successors in some slots, or until the deadline.
+async fn await_placements(
     client: &mut Client,
     service_id: &str,
     slots: &[u64],
     deadline: Instant,
-) -> Result<bool, Error> {
+) -> Result<Vec<Placement>, Error> {
     let service_ids = vec![service_id.to_owned()];
     let filters = list_tasks_request::Filters { service_ids, ..Default::default() };
 
@@ -64,7 +66,7 @@ async fn await_placement(
         let placements = Vec::from_iter(slots.iter().map(|slot| Placement::of_slot(&tasks, *slot)));
 
         if !placements.contains(&Placement::Undecided) || Instant::now() >= deadline {
-            return Ok(placements.iter().all(|placement| *placement == Placement::Placed));
+            return Ok(placements);
         }
         sleep(POLL_INTERVAL).await;
     }
