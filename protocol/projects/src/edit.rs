@@ -19,7 +19,7 @@ pub fn edited_spec(step: &CommandStep, present: &ServiceSpec) -> Result<ServiceS
     Ok(spec)
 }
 
-/// Gives a spec its replicas back, and then the counter, the replicas and the sent files that a start asks for.
+/// Undoes the stop of a service. A start may also ask for new tasks, for another number of replicas, and for newer sent files.
 fn apply_start(start: &ServiceStart, spec: &mut ServiceSpec) -> Result<(), String> {
     spec.start();
 

@@ -24,7 +24,7 @@ const REMEMBERED_MAX: usize = 10_000;
 pub(super) struct FilledFolders<'f> {
     files: &'f dyn NodeFiles,
     /// The folders that hold a sent file at any depth.
-    source: BTreeSet<&'f Path>,
+    with_sent_files: BTreeSet<&'f Path>,
     /// Whether a folder is data, for those that the record remembers or this merge has examined.
     is_data: BTreeMap<Bytes, bool>,
     deleted_paths: BTreeSet<&'f Bytes>,
@@ -35,11 +35,12 @@ impl<'f> FilledFolders<'f> {
     pub(super) fn new(files: &'f dyn NodeFiles, record: &'f SentFolderRecord) -> io::Result<Self> {
         let unwritten_paths = unwritten_paths(files, &record.versions)?;
         let entries = record.versions.iter().flat_map(|version| &version.entries);
-        let source = folders_around(entries.filter(|entry| !unwritten_paths.contains(&entry.path)));
+        let with_sent_files =
+            ancestors_of_files(entries.filter(|entry| !unwritten_paths.contains(&entry.path)));
 
         Ok(Self {
             files,
-            source,
+            with_sent_files,
             unwritten_paths,
             is_data: record.data_folders.iter().map(|folder| (folder.clone(), true)).collect(),
             deleted_paths: record.deleted_paths.iter().collect(),
@@ -60,19 +61,20 @@ impl<'f> FilledFolders<'f> {
     pub(super) fn examine(&mut self, folder: &Path) -> io::Result<bool> {
         // The outermost comes first, so that the folders inside a database are neither read nor remembered.
         for outer in Vec::from_iter(folder.ancestors()).into_iter().rev() {
-            if self.examine_one(outer)? {
+            if self.is_filled_by_tasks(outer)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn examine_one(&mut self, folder: &Path) -> io::Result<bool> {
+    /// Whether a folder holds no sent file at any depth, and directly contains a file of a task. The answer is remembered.
+    fn is_filled_by_tasks(&mut self, folder: &Path) -> io::Result<bool> {
         let path = to_bytes(folder);
         if let Some(is_data) = self.is_data.get(&path) {
             return Ok(*is_data);
         }
-        if self.source.contains(folder) {
+        if self.with_sent_files.contains(folder) {
             return Ok(false);
         }
 
@@ -137,10 +139,12 @@ fn is_dotfile(path: &Path) -> bool {
 pub(super) fn folders_with_files<'v>(
     versions: impl IntoIterator<Item = &'v FolderListing>,
 ) -> BTreeSet<&'v Path> {
-    folders_around(versions.into_iter().flat_map(|version| &version.entries))
+    ancestors_of_files(versions.into_iter().flat_map(|version| &version.entries))
 }
 
-fn folders_around<'v>(entries: impl Iterator<Item = &'v ListedEntry>) -> BTreeSet<&'v Path> {
+/// Returns every folder that holds one of these files or links at any depth, dotfiles aside. `a/b/c.txt` gives `a/b`, `a` and the
+/// top, whose path is empty.
+fn ancestors_of_files<'v>(entries: impl Iterator<Item = &'v ListedEntry>) -> BTreeSet<&'v Path> {
     let files = entries.filter(|entry| entry.kind() != Kind::Folder);
 
     let mut folders = BTreeSet::new();
@@ -148,6 +152,7 @@ fn folders_around<'v>(entries: impl Iterator<Item = &'v ListedEntry>) -> BTreeSe
         for folder in file.ancestors().skip(1) {
             let is_new = folders.insert(folder);
             if !is_new {
+                // An earlier file has added all further parents too.
                 break;
             }
         }
