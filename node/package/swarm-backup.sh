@@ -18,7 +18,7 @@ empty_status=4
 # The exit code of restic 0.17.1 and later for a wrong passphrase.
 wrong_passphrase_status=12
 
-# How often a file is uploaded at most. Each upload of the cluster stops its services.
+# How often a file is uploaded at most. Each upload of the cluster pauses or stops its services.
 uploads_max=2
 
 usage() {
@@ -83,6 +83,14 @@ expect_next_backup() {
     swarmctl cluster update default --backup-due "$OVERDUE_AFTER" >/dev/null
 }
 
+# Only a new repository gets --pause, so that an upgrade changes no backup that works.
+choose_pause() {
+    ! grep --quiet '^[^#]*BACKUP_FLAGS' "$settings" || return 0
+
+    printf '\n%s\n' 'BACKUP_FLAGS=(--pause)' >>"$settings" ||
+        warn "cannot write to $settings, so each backup stops the services: add BACKUP_FLAGS=(--pause)"
+}
+
 initialize() {
     if restic cat config --no-lock &>/dev/null; then
         echo "The repository exists already."
@@ -103,6 +111,7 @@ initialize() {
     [[ -e $RESTIC_PASSWORD_FILE ]] || mv "$passphrase" "$RESTIC_PASSWORD_FILE"
 
     echo "Keep a copy of $RESTIC_PASSWORD_FILE outside the cluster. Nothing can be restored without it."
+    choose_pause
     expect_next_backup
 }
 
@@ -491,6 +500,10 @@ fetch() {
 
     restic dump --quiet --no-lock "$id" "/$name" >"$unfinished" || fail "$failure"
     mv "$unfinished" "$FOLDER/$name"
+
+    if [[ $(list_snapshots "$id") =~ \"time\":\"([0-9-]+)T([0-9:]+)[.0-9]*([^\"]*) ]]; then
+        echo "This backup is from ${BASH_REMATCH[1]}T${BASH_REMATCH[2]}${BASH_REMATCH[3]}." >&2
+    fi
     echo "$FOLDER/$name"
 }
 

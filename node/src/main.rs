@@ -20,7 +20,7 @@ use node::{
     dev::{self, sample},
     executor::{
         ProcessExecutor,
-        docker::{mark_shutdown, socket_keeper},
+        docker::{mark_shutdown, pause::thawer, socket_keeper},
     },
     join::arguments::without_tokens,
     lifecycle, recovery, shim,
@@ -69,6 +69,9 @@ fn main() -> ExitCode {
     }
     if socket_keeper::requested() {
         socket_keeper::main();
+    }
+    if thawer::requested() {
+        thawer::main();
     }
 
     let outcome = match Arguments::of_process() {

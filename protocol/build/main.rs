@@ -195,6 +195,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".swarm.v1.FolderComparison.merge")
         .boxed(".swarm.v1.GetStackResponse.data")
         .boxed(".swarm.v1.LocalVolume.project_path")
+        .boxed(".swarm.v1.MarkCopyRequest.accepted_path")
         .boxed(".swarm.v1.ProjectFacts.data")
         .boxed(".swarm.v1.StableSpec.workload")
 }

@@ -30,16 +30,24 @@ pub const COMPOSE_COMMANDS: &str = "compose-commands";
 /// The feature of managers that execute the commands of projects, such as `stop` and `down`.
 pub const PROJECT_COMMANDS: &str = "project-commands";
 
+/// The feature of nodes that record the directly mounted folders of projects, and check them before each start.
+pub const FOLDER_PLACES: &str = "folder-places";
+
+/// The feature of nodes that can copy volumes while their writers are paused.
+pub const PAUSED_BACKUPS: &str = "paused-backups";
+
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 15] = [
     cluster_image::FEATURE,
     COMPOSE_COMMANDS,
     exec::SETTINGS_FEATURE,
+    FOLDER_PLACES,
     LASTING_CONTAINERS,
     NETWORK_OF,
+    PAUSED_BACKUPS,
     PLANS_FEATURE,
     PROJECT_COMMANDS,
     PROJECT_PATHS,

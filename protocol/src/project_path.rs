@@ -1,12 +1,12 @@
 //! The folders and files of a project, and the volumes that stand for them. A *key* is a path as in the compose file,
 //! such as `./pg`. A *part* is a file or folder within such a volume.
 
-use std::path::Path;
+use std::{ffi::OsStr, path::Path};
 
 use crate::{
     container_option::volume_name,
     features, objects,
-    swarm::{MountPlace, ProjectPath},
+    swarm::{FolderState, MountPlace, ProjectPath},
     wire::{Mount, NodeDescription, TaskSpec, mount::Type},
 };
 
@@ -23,6 +23,11 @@ pub fn volume_of(project: &str, key: &str) -> String {
     volume_name(project, key.trim_start_matches("./"))
 }
 
+/// Whether an entry keeps its folder from counting as empty. A clone has its `.gitkeep`, but programs keep data in folders such as `.n8n`.
+pub fn may_be_data(name: &OsStr, is_folder: bool) -> bool {
+    if is_folder { name != ".git" } else { !name.as_encoded_bytes().starts_with(b".") }
+}
+
 impl ProjectPath {
     /// Returns its name in moves and backups, which is that of its volume after a move.
     pub fn name(&self) -> String {
@@ -37,6 +42,13 @@ impl ProjectPath {
         } else {
             source == Path::new(&self.path)
         }
+    }
+}
+
+impl FolderState {
+    /// Whether a task must not start on the folder, unless an operator accepts it.
+    pub fn holds_tasks(self) -> bool {
+        matches!(self, Self::Emptied | Self::Deleted | Self::DeletedEmpty)
     }
 }
 
@@ -68,6 +80,13 @@ impl objects::Node {
     /// Whether the node has [`FEATURE`].
     pub fn knows_project_paths(&self) -> bool {
         self.description.as_ref().is_some_and(|node| features::contains(node.features(), FEATURE))
+    }
+
+    /// Whether the node has [`features::FOLDER_PLACES`].
+    pub fn checks_folders(&self) -> bool {
+        self.description
+            .as_ref()
+            .is_some_and(|node| features::contains(node.features(), features::FOLDER_PLACES))
     }
 }
 

@@ -6,7 +6,7 @@ use prost::Message;
 
 use crate::{
     state::State,
-    swarm::{ProjectCommand, VolumeRecord},
+    swarm::{ProjectCommand, ProjectData, RestoredFolders, VolumeRecord, data_use::Kind},
     wire::Resource,
 };
 
@@ -17,13 +17,29 @@ pub const RESTORED_NODE_MESSAGE: &str = "expected after the restore of a backup"
 /// How long that is, from the start of the manager.
 pub const RETURN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Marks the records of local volumes among the resources of a backup. Tasks that require these volumes then start only
-/// after the nodes have reported their copies.
+/// Marks the records of local volumes and of projects among the resources of a backup. Tasks that require these volumes, or
+/// mount folders of these projects, then start only after the nodes have reported their copies.
 pub fn mark_volumes(resources: &mut [Resource]) {
+    mark_project_folders(resources);
+
     let records = resources.iter_mut().filter(|resource| resource.kind == VolumeRecord::KIND);
     for payload in records.filter_map(|resource| resource.payload.as_mut()) {
         if let Ok(record) = VolumeRecord::decode(&*payload.value) {
             payload.value = VolumeRecord { is_restored: true, ..record }.encode_to_vec();
+        }
+    }
+}
+
+fn mark_project_folders(resources: &mut [Resource]) {
+    let records = resources.iter_mut().filter(|resource| resource.kind == ProjectData::KIND);
+
+    for payload in records.filter_map(|resource| resource.payload.as_mut()) {
+        let Ok(mut record) = ProjectData::decode(&*payload.value) else { continue };
+
+        if record.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath) {
+            record.restored_folders =
+                Some(RestoredFolders { is_waiting: true, ..Default::default() });
+            payload.value = record.encode_to_vec();
         }
     }
 }

@@ -4,13 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actors_state::store::View;
 use protocol::{
-    objects::{Task, TaskState},
+    objects::{Service, Task, TaskState},
     swarm::RestartPermit,
     wire::{Mount, mount::Type},
 };
 
 use crate::{
-    attempts, kept_container,
+    attempts,
+    bindings::pinned::pinned_service,
+    kept_container,
     lasting::{
         confirmation_request, has_one_replica, is_group_member, is_old_manager, is_project_server,
         is_too_old,
@@ -44,7 +46,29 @@ pub fn permit(view: &View, task: &Task) -> Option<RestartPermit> {
         takes_over_task_id: keeps_container_of
             .map(|earlier| earlier.id.to_string())
             .unwrap_or_default(),
+        project_folders: project_folders(view, service, task),
     })
+}
+
+/// Returns the writable sources of a task that lie in its project folder, each with its name in `volume use`.
+fn project_folders(view: &View, service: &Arc<Service>, task: &Task) -> BTreeMap<String, String> {
+    let mounts = task.spec.container().into_iter().flat_map(|container| &container.mounts);
+    let mut written =
+        mounts.filter(|mount| mount.r#type() == Type::Bind && !mount.readonly).peekable();
+
+    let mut folders = BTreeMap::new();
+    let Some(pinned) = written.peek().and_then(|_| pinned_service(view, service)) else {
+        return folders;
+    };
+
+    for mount in written {
+        if let Some(path) =
+            pinned.paths.iter().find(|path| path.is_written && path.provides(&mount.source))
+        {
+            folders.insert(mount.source.clone(), path.name());
+        }
+    }
+    folders
 }
 
 /// Whether an older task should still run in the place of this one, as beside a canary or with start-first.

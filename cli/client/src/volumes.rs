@@ -51,6 +51,14 @@ impl Client {
         self.list_local_volumes(node, options).await
     }
 
+    /// Returns the local volumes of all nodes. Those of sent folders have the paths that count as data.
+    pub async fn local_volumes_with_data_paths(
+        &mut self,
+    ) -> Result<ListLocalVolumesResponse, Error> {
+        let options = ListLocalVolumesRequest { with_data_paths: true, ..Default::default() };
+        self.list_local_volumes(None, options).await
+    }
+
     /// Returns the volumes that are still bound to a node which has been removed.
     pub async fn volumes_of_removed_node(
         &self,

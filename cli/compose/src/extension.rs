@@ -12,6 +12,9 @@ pub(crate) const PROJECT_KEYS: [&str; 2] = ["files", PROTECT_KEY];
 /// The key of a service's group. It becomes a label, so that a change replaces no task.
 pub(crate) const GROUP_KEY: &str = "group";
 
+/// The key that says whether a backup may merely pause a service.
+pub(crate) const BACKUP_KEY: &str = "backup";
+
 /// `x-swarm` in the form that [`letters`] returns.
 const EXTENSION_LETTERS: &str = "xswarm";
 
@@ -20,7 +23,7 @@ const COMPARED_CHARS_MAX: usize = 100;
 
 /// Returns the keys of the `x-swarm` of a service.
 pub(crate) fn service_keys() -> Vec<String> {
-    let names = SERVICE.iter().flat_map(|setting| setting.names()).chain([GROUP_KEY]);
+    let names = SERVICE.iter().flat_map(|setting| setting.names()).chain([BACKUP_KEY, GROUP_KEY]);
     names.map(|name| name.replace('-', "_")).collect()
 }
 

@@ -6,9 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use protocol::swarm::{
-    self, MountSource, Preparation, PrepareRequest, ProjectCheckout,
-    mount_source::{Declaration, Kind},
+use protocol::{
+    project_path::may_be_data,
+    swarm::{
+        self, MountSource, Preparation, PrepareRequest, ProjectCheckout,
+        mount_source::{Declaration, Kind},
+    },
 };
 use rollout::mounts::bind_mounts;
 
@@ -22,6 +25,7 @@ impl Stack {
             folder: folder.display().to_string(),
             node_id: local_node.unwrap_or_default().to_owned(),
             sources: self.mount_sources(),
+            unused_data_paths: self.unused_data_paths(folder),
         });
 
         PrepareRequest {
@@ -69,10 +73,25 @@ impl Stack {
                 resolved_path: resolved(path).display().to_string(),
                 kind: kind_of(path).into(),
                 declaration: self.declaration_of(path).into(),
+                is_empty: is_empty_folder(path),
             };
             sources.insert(mount.source.clone(), source);
         }
         sources
+    }
+
+    /// Returns the folders in the project to which only inactive services write, and that are meant for data.
+    fn unused_data_paths(&self, project_folder: &Path) -> Vec<String> {
+        let is_for_data = |source: &&String| {
+            let path = Path::new(source);
+            let is_declared =
+                kind_of(path) == Kind::Folder && self.declaration_of(path) == Declaration::Data;
+            let has_no_source = kind_of(path) == Kind::Absent || is_empty_folder(path);
+
+            path.starts_with(project_folder) && (is_declared || has_no_source)
+        };
+
+        self.inactive_writes.iter().filter(is_for_data).cloned().collect()
     }
 
     /// Returns what the innermost entry of `x-swarm.files` around a source says.
@@ -108,6 +127,16 @@ fn kind_of(path: &Path) -> Kind {
         // An unreadable path fails when it is sent, with the reason.
         Ok(_) | Err(_) => Kind::File,
     }
+}
+
+/// Whether a path is a folder that has only dotfiles such as `.gitkeep`, and other such folders.
+pub fn is_empty_folder(path: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(path) else { return false };
+
+    entries.flatten().all(|entry| {
+        let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
+        !may_be_data(&entry.file_name(), is_folder) || (is_folder && is_empty_folder(&entry.path()))
+    })
 }
 
 /// Returns a path without symbolic links in the part that exists.

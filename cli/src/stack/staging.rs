@@ -16,12 +16,13 @@ use super::{
 use crate::text;
 
 /// The findings that hold although no service changes.
-const SHOWN_CODES: [FindingCode; 12] = [
+const SHOWN_CODES: [FindingCode; 13] = [
     FindingCode::DataAtRisk,
     FindingCode::DataLeftBehind,
     FindingCode::FileReadOnly,
     FindingCode::FileUnreadable,
     FindingCode::FilesKept,
+    FindingCode::FolderChanged,
     FindingCode::FolderUnsent,
     FindingCode::ImageOfDeployer,
     FindingCode::ImageUnresolved,

@@ -46,13 +46,16 @@ impl Controller for DockerController {
         let container = self.0.clone();
         Box::pin(async move {
             let start = async { container.end_on_failure(container.start().await) };
-            container.save_journals_after(Box::pin(start)).await
+            container.save_journals_after(Box::pin(container.watching_folders(start))).await
         })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.save_journals_after(Box::pin(container.wait())).await })
+        Box::pin(async move {
+            let wait = container.watching_folders(container.wait());
+            container.save_journals_after(Box::pin(wait)).await
+        })
     }
 
     fn exit_cause(&self) -> Option<Cause> {
@@ -82,6 +85,7 @@ impl Controller for DockerController {
         let container = self.0.clone();
         Box::pin(async move {
             let stopped = container.shutdown().await;
+            container.observe_folders_after_run().await;
             container.save_journals().await?;
             stopped
         })

@@ -13,6 +13,7 @@ mod kind;
 mod mounts;
 mod networks;
 mod observed_container;
+pub mod pause;
 mod plan;
 mod records;
 mod sent_folder;
@@ -157,6 +158,8 @@ struct NodeEngine {
     tasks: RefCell<BTreeSet<String>>,
     /// Those of them that have ended.
     ended_tasks: RefCell<BTreeSet<String>>,
+    /// The IDs of the containers that a backup has paused.
+    paused_for_backup: RefCell<BTreeSet<String>>,
     report: EngineReport,
     /// The last description of the machine by the engine.
     described: RefCell<Option<wire::NodeDescription>>,
@@ -200,6 +203,7 @@ impl DockerExecutor {
             attached: AttachedContainers::default(),
             tasks: RefCell::default(),
             ended_tasks: RefCell::default(),
+            paused_for_backup: RefCell::default(),
             report: EngineReport::default(),
             described: RefCell::default(),
             was_reachable: Cell::default(),
@@ -347,6 +351,11 @@ impl NodeEngine {
         self.ended_tasks.borrow_mut().remove(task_id);
         self.networks.release(task_id);
         self.config.api.networks.send_modify(|by_task| drop(by_task.remove(task_id)));
+    }
+
+    /// Returns the folder with the state of the agent.
+    fn state_folder(&self) -> &Path {
+        self.config.record_folder.parent().expect("the records are in a subfolder")
     }
 
     /// Returns the folder with the saved journals of the node's own files.

@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     path::{Path, PathBuf},
     rc::Rc,
 };
@@ -14,7 +15,10 @@ use bollard::{
     query_parameters::{ListContainersOptions, RemoveVolumeOptions},
 };
 use node_os::blocking::spawn_blocking;
-use protocol::swarm::{ArchivePart, CompareFolderRequest, FolderComparison, LocalVolume};
+use protocol::swarm::{
+    ArchivePart, CompareFolderRequest, DataPath, FolderComparison, FolderState, LocalVolume,
+    ProjectPath,
+};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
@@ -27,6 +31,7 @@ use super::{
 };
 use crate::{
     kind::{ENGINE, ExecutorKind},
+    mounts::folder_places::{FolderFacts, FolderPlaces},
     mounts::source_disks::{Presence, SourceDisks, mount_points},
 };
 
@@ -117,6 +122,38 @@ impl EngineVolumes {
         }
     }
 
+    /// Returns the worst state of a directly mounted path, and of the mounted paths inside it.
+    pub async fn folder_state(&self, asked: &ProjectPath) -> Result<FolderState, StorageError> {
+        let found = look_at_all(asked).await?;
+        let places = FolderPlaces::load(self.node.state_folder());
+
+        let states = found.iter().map(|(path, facts)| places.state(path, facts.as_ref()));
+        Ok(states.max().unwrap_or_default())
+    }
+
+    /// Lets tasks start on whatever a directly mounted path has now.
+    pub async fn accept_folder(&self, accepted: &ProjectPath) -> Result<(), StorageError> {
+        let found = look_at_all(accepted).await?;
+        let accept_all = |places: &mut FolderPlaces| {
+            for (path, facts) in found {
+                places.accept(&path, facts);
+            }
+        };
+
+        FolderPlaces::update(self.node.state_folder(), accept_all)
+            .map_err(|error| StorageError(format!("cannot record {}: {error}", accepted.path)))
+    }
+
+    /// Returns a folder for temporary copies, on the disk of the state directory.
+    pub fn scratch_folder(&self) -> PathBuf {
+        self.node.config.record_folder.with_extension("scratch")
+    }
+
+    /// Returns some of the paths that count as data in the volume of a sent folder. Any other volume has none.
+    pub async fn data_paths(&self, volume: &LocalVolume) -> Vec<DataPath> {
+        sent_folder::data_paths(volume).await.unwrap_or_default()
+    }
+
     /// Returns a file of this node with its saved journals. `None` for a folder.
     pub fn journaled_file(&self, path: &Path) -> Option<JournaledFile> {
         JournaledFile::on_node(path, &self.node.journal_store())
@@ -195,8 +232,22 @@ impl EngineVolumes {
     }
 }
 
+/// Returns what is at a path of a project, and at each mounted path inside it.
+async fn look_at_all(
+    asked: &ProjectPath,
+) -> Result<Vec<(PathBuf, Option<FolderFacts>)>, StorageError> {
+    let paths = Vec::from_iter(asked.inner_paths.iter().chain([&asked.path]).map(PathBuf::from));
+    let look = |path: PathBuf| FolderFacts::of(&path).map(|facts| (path, facts));
+
+    let found =
+        spawn_blocking(move || paths.into_iter().map(look).collect::<io::Result<_>>()).await;
+    found
+        .unwrap_or_else(|panic| Err(panic.into()))
+        .map_err(|error| StorageError(format!("cannot use {}: {error}", asked.path)))
+}
+
 /// Returns the volume that a mount of a container uses, or the path of a project to which it can write.
-fn used_by<'v>(
+pub(super) fn used_by<'v>(
     mount: &Value,
     volumes: &'v mut BTreeMap<String, LocalVolume>,
 ) -> Option<&'v mut LocalVolume> {
@@ -230,6 +281,6 @@ fn local_volume(listed: &Value) -> Option<LocalVolume> {
     })
 }
 
-fn failed(error: &EngineError) -> StorageError {
+pub(super) fn failed(error: &EngineError) -> StorageError {
     StorageError(error.to_string())
 }

@@ -16,16 +16,12 @@ use std::{
     time::SystemTime,
 };
 
-use node_os::{atomic_file::sync_folder, blocking::spawn_blocking, free_space::available_and_size};
+use node_os::{atomic_file::sync_folder, blocking::spawn_blocking, free_space::check_beside_log};
 use protocol::cluster_image::{self, PART_BYTES_MAX};
 use ring::digest::SHA256;
 use tonic::Status;
 
 const MIB: u64 = 1 << 20;
-
-// A tenth of the disk stays free for the log, within these limits.
-const RESERVE_BYTES_MIN: u64 = 256 * MIB;
-const RESERVE_BYTES_MAX: u64 = 4096 * MIB;
 
 /// What each file counts beside its content, so that the quota limits their number.
 pub(crate) const FILE_BYTES: u64 = 64 << 10;
@@ -201,17 +197,9 @@ impl BlobStore {
         )))
     }
 
-    /// Fails if writing `bytes` would cut into the space that is reserved for the raft log. A file system that reports
-    /// no size is not checked.
+    /// Fails if writing `bytes` would cut into the space that is reserved for the raft log.
     fn check_disk(&self, bytes: u64) -> Result<(), Status> {
-        // The folder itself may not exist yet.
-        let disk = self.folder.ancestors().find_map(available_and_size);
-        let Some([free, size]) = disk else { return Ok(()) };
-
-        let reserve = (size / 10).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
-        if size == 0 || free >= reserve.saturating_add(bytes) {
-            return Ok(());
-        }
+        let Err(reserve) = check_beside_log(&self.folder, bytes) else { return Ok(()) };
 
         Err(Status::resource_exhausted(format!(
             "the image does not fit on the disk of a manager, which keeps {} MiB free for its log: \

@@ -16,6 +16,10 @@ const FREE_BYTES_MIN: u32 = 256 << 10;
 /// The same for inodes. The directory of a task needs about ten.
 const FREE_FILES_MIN: u32 = 16;
 
+// A tenth of the disk stays free for the log, within these limits.
+const LOG_RESERVE_BYTES_MIN: u64 = 256 << 20;
+const LOG_RESERVE_BYTES_MAX: u64 = 4 << 30;
+
 /// Fails if the file system of `folder` is full or read-only. It is not written while it has room.
 pub fn check(folder: &Path) -> io::Result<()> {
     let Ok(found) = statvfs(folder) else { return Ok(()) };
@@ -33,6 +37,18 @@ pub fn check(folder: &Path) -> io::Result<()> {
         .and_then(|file| Ok(posix_fallocate(&file, 0, FREE_BYTES_MIN.into())?));
     let kinds = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::ReadOnlyFilesystem];
     allocated.or_else(|error| if kinds.contains(&error.kind()) { Err(error) } else { Ok(()) })
+}
+
+/// Fails unless `bytes` fit on the disk of a folder beside a reserve for the raft log, and returns that reserve as the error.
+/// The folder need not exist. A file system that reports no size is not checked.
+pub fn check_beside_log(folder: &Path, bytes: u64) -> Result<(), u64> {
+    let Some([available, size]) = folder.ancestors().find_map(available_and_size) else {
+        return Ok(());
+    };
+
+    let reserve = (size / 10).clamp(LOG_RESERVE_BYTES_MIN, LOG_RESERVE_BYTES_MAX);
+    let fits = size == 0 || available >= reserve.saturating_add(bytes);
+    if fits { Ok(()) } else { Err(reserve) }
 }
 
 /// Returns two numbers of bytes for the file system of `folder`: the space that is available

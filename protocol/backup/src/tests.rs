@@ -79,7 +79,7 @@ fn read_with_catalog(listed: Option<&str>) -> Result<Contents, Error> {
     let end = Content::Archive(checksum.part("".into()));
     let start = |name| Content::Start(saved(name));
     for content in [start("cut"), data.clone(), start("whole"), data, end] {
-        let volume = Some(VolumePart { content: Some(content) });
+        let volume = Some(VolumePart { content: Some(content), ..Default::default() });
         writer.write(&BackupPart { volume, ..Default::default() }).unwrap();
     }
 
@@ -120,7 +120,7 @@ fn plain_backup(archive: &[u8]) -> Vec<u8> {
     let pieces = archive.chunks(7).map(Vec::from).chain([Vec::new()]);
     let parts = pieces.map(|piece| Content::Archive(checksum.part(piece.into())));
     for content in [Content::Start(saved("data"))].into_iter().chain(parts) {
-        let volume = Some(VolumePart { content: Some(content) });
+        let volume = Some(VolumePart { content: Some(content), ..Default::default() });
         writer.write(&BackupPart { volume, ..Default::default() }).unwrap();
     }
 

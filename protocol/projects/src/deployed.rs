@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     features::COMPOSE_COMMANDS,
-    swarm::{ListLocalVolumesResponse, MissingPaths, ProjectData, command_step::RemovedKind},
+    swarm::{
+        ListLocalVolumesResponse, MissingPaths, MountPlace, ProjectData, ProjectPath,
+        command_step::RemovedKind,
+    },
     wire::{Node, Service, ServiceSpec, Task, TaskState},
 };
 use rollout::object::{service::name, task::state};
@@ -38,6 +41,10 @@ pub struct DeployedProject {
     pub missing_paths: MissingPaths,
     /// Those of [`crate::deployment::NodeQuestions::volumes`] that no node has.
     pub absent_volumes: BTreeSet<String>,
+    /// The places for the volumes of the project that have data but no user, by the names of these volumes.
+    pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
+    /// The folders of other projects that a move has turned into volumes.
+    pub moved_paths: Vec<ProjectPath>,
 }
 
 /// A secret, a config or a network.

@@ -25,6 +25,7 @@ pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
 pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
     postpone_compose_labels(running, &mut wanted);
+    postpone_hook_volumes(running, &mut wanted);
     if *running == wanted {
         return None;
     }
@@ -89,6 +90,13 @@ fn postpone_compose_labels(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     }
     if has_same_tasks(running, &unlabelled) {
         *wanted = unlabelled;
+    }
+}
+
+/// Leaves a change of the volumes that a hook shares to its next run, because every update of a job runs it.
+fn postpone_hook_volumes(running: &ServiceSpec, wanted: &mut ServiceSpec) {
+    if wanted.hook_owner().is_some() && has_same_tasks(running, wanted) {
+        wanted.compose.clone_from(&running.compose);
     }
 }
 
@@ -180,4 +188,28 @@ fn canonicalize_container(container: &mut ContainerSpec) {
     unset_empty(&mut container.dns_config);
     unset_empty(&mut container.pull_options);
     container.privileges.get_or_insert_default();
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{compose_project::PRE_START_LABEL, swarm::HookVolumes};
+
+    use super::*;
+
+    #[test]
+    fn hook_gets_the_volumes_of_its_service_only_with_its_next_run() {
+        let mut deployed = ServiceSpec { task: Some(TaskSpec::default()), ..Default::default() };
+        deployed
+            .annotations
+            .get_or_insert_default()
+            .labels
+            .insert(PRE_START_LABEL.into(), "db".into());
+
+        let mut wanted = deployed.clone();
+        wanted.compose.get_or_insert_default().hook_volumes = Some(HookVolumes::default());
+        assert_eq!(updated(&deployed, wanted.clone()), None);
+
+        wanted.task.get_or_insert_default().force_update = 1;
+        assert_eq!(updated(&deployed, wanted.clone()).unwrap().compose, wanted.compose);
+    }
 }

@@ -7,7 +7,7 @@ use protocol::{
     cluster_image,
     finding::{Finding, FindingCode},
     image::ImageReference,
-    wire::ServiceSpec,
+    wire::{ServiceSpec, Task},
     writers::{Writer, WrittenData},
 };
 
@@ -184,6 +184,15 @@ fn runs_same_program(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let is_same_image =
         ImageReference::of(&one.image).name == ImageReference::of(&other.image).name;
     (are_built || is_same_image) && one.command == other.command && one.args == other.args
+}
+
+/// Whether the image of a task declares a volume that the next task of the slot gets.
+pub(crate) fn keeps_declared_volumes(task: &Task) -> bool {
+    let Some((spec, declared)) = task.spec.as_ref().zip(task.declared_volumes()) else {
+        return false;
+    };
+    spec.instructions().keeps_image_volumes()
+        && declared.paths.iter().any(|path| !spec.has_mount_at(path))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::wire::{Annotations, ServiceSpec};
+use crate::wire::{Annotations, ServiceSpec, Task};
 
 /// The label of services whose files were read as Compose does.
 pub const COMPOSE_LABEL: &str = "swarm.stack.compose";
@@ -145,6 +145,17 @@ impl Annotations {
     }
 }
 
+impl Task {
+    /// Returns the time of the deployment that has let this task start without the data of a lost folder; 0 if none has.
+    pub fn fresh_start_time(&self) -> u64 {
+        let of_service =
+            self.service_annotations.as_ref().and_then(Annotations::fresh_start_permission);
+        let of_run = || self.container()?.labels.get(FRESH_START_LABEL).map(String::as_str);
+
+        of_service.or_else(of_run).and_then(|time| time.parse().ok()).unwrap_or_default()
+    }
+}
+
 /// The facts of a secret.
 impl Annotations {
     /// Whether the secret carries a file that a project mounts. Release 0.3 has not recorded that.
@@ -191,6 +202,12 @@ impl ServiceSpec {
     /// See [`Annotations::group`].
     pub fn group(&self) -> Option<&str> {
         self.annotations.as_ref()?.group()
+    }
+
+    /// Returns the permission for a fresh start as a label for the container of a run, which gets no label of its service.
+    pub fn fresh_start_label_for_run(&self) -> Option<(String, String)> {
+        let permission = self.label(FRESH_START_LABEL)?;
+        Some((FRESH_START_LABEL.to_owned(), permission.to_owned()))
     }
 
     /// See [`Annotations::hook_owner`].

@@ -290,7 +290,7 @@ fn client_of_release_0_4_keeps_the_tls_of_tasks() {
 
 #[test]
 fn only_a_client_that_knows_the_typed_service_can_remove_it() {
-    let typed = crate::swarm::ComposeService { is_unless_stopped: true };
+    let typed = crate::swarm::ComposeService { is_unless_stopped: true, ..Default::default() };
     let stored = ServiceSpec { compose: Some(Box::new(typed)), ..Default::default() };
 
     for (level, is_kept) in [(LEVEL_OF_0_5, true), (LEVEL_OF_0_6, false)] {

@@ -18,7 +18,8 @@ use protocol::{
     local_volume::ArchiveChecksum,
     swarm::{
         ArchivePart, CopyIdentity, CopyReport, ListLocalVolumesRequest, LocalVolume,
-        MarkCopyRequest, RemoveLocalVolumeRequest, VolumeTransfer, volume_transfer::Action,
+        MarkCopyRequest, PauseReport, RemoveLocalVolumeRequest, VolumeTransfer,
+        volume_transfer::Action,
     },
     wire::VolumeAssignment,
 };
@@ -213,6 +214,7 @@ impl NodeStorage for VolumeDisk {
             Action::Receive => Box::pin(self.clone().receive(name, parts)),
             Action::Measure => Box::pin(report_size(VOLUME_BYTES, output)),
             Action::MeasureSpace => Box::pin(report_size(FREE_BYTES, output)),
+            Action::SendPaused => Box::pin(refuse_pause(output)),
         }
     }
 }
@@ -220,4 +222,10 @@ impl NodeStorage for VolumeDisk {
 /// Answers the leader's question about the size of a volume or about the free space.
 async fn report_size(bytes: u64, output: TransferOutput) -> Result<(), StorageError> {
     output.send(TransferResponse::ByteCount(bytes)).await
+}
+
+/// Simulated tasks cannot be paused, so the leader stops them.
+async fn refuse_pause(output: TransferOutput) -> Result<(), StorageError> {
+    let report = PauseReport { obstacle: "the node is simulated".to_owned(), ..Default::default() };
+    output.send(TransferResponse::Pause(report)).await
 }

@@ -122,3 +122,18 @@ fn complete_backup_may_lack_only_what_is_read_or_saved_elsewhere() {
     assert_has(&refusal, "can be restored, but lacks bind mount /srv/shop/pg");
     shell(&daemon, &format!("{backup} --saved-elsewhere /srv/shop"));
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn new_repository_gets_backups_with_a_pause() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let program = backup_program(folder.path());
+    let daemon = Daemon::start();
+    write_settings(folder.path(), "swarmctl() { echo $*; }");
+
+    shell(&daemon, &format!("{program} init; {program} run"));
+
+    let fetched = shell(&daemon, &format!("cat $({program} fetch cluster.backup)"));
+    assert_has(&fetched, "--require-complete --pause");
+    assert_has(&fetched, "This backup is from 20");
+}

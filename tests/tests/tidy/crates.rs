@@ -132,8 +132,12 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// Upward dependencies of tests that make their changes through the control API.
-const TEST_ARROWS: &[(&str, &str)] =
-    &[("actors-loops", "actors-manager"), ("actors-security", "actors-manager")];
+const TEST_ARROWS: &[(&str, &str)] = &[
+    ("node-containers", "projects"),
+    ("node-containers", "rollout"),
+    ("actors-loops", "actors-manager"),
+    ("actors-security", "actors-manager"),
+];
 
 /// Returns cargo's description of the workspace, which all tests share.
 pub(crate) fn metadata() -> &'static Metadata {

@@ -82,7 +82,8 @@ async fn check_copy(storage: &dyn NodeStorage, check: CopyCheck) -> Result<(), S
     }
 
     if let Some(mark) = expected.due_mark(&report) {
-        let request = MarkCopyRequest { volume, executor, identity: Some(mark.clone()) };
+        let request =
+            MarkCopyRequest { volume, executor, identity: Some(mark.clone()), accepted_path: None };
         // The data is right, so the task starts in any case. The leader repeats the request.
         if let Err(error) = storage.mark_copy(request).await {
             tracing::warn!(%error, "local volume not marked");

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use actors_placement::bindings::{copies, of_volume};
+use actors_placement::bindings::{copies, of_volume, project_paths};
 use actors_sessions::{
     exec::{self, ExecBrokerHandle},
     node_calls::{NodeCallError, NodeCalls},
@@ -26,6 +26,7 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::logic::{
+    backup::paths,
     backup::restore::describe_due_report,
     dropped, generations,
     group::VolumeGroup,
@@ -102,6 +103,10 @@ impl VolumeCalls {
             )));
         }
 
+        if let Some(replaced) = found.iter().find(|copy| paths::lacks_data(copy)) {
+            return Err(refused(paths::describe_replacement(&self.store.view(), replaced)));
+        }
+
         for name in volumes {
             if !found.iter().any(|copy| copy.name == *name) {
                 return Err(refused(format!(
@@ -155,6 +160,7 @@ impl VolumeCalls {
             names: listing::known_names(&view),
             only_names: false,
             with_usage: asked.with_usage,
+            with_data_paths: asked.with_data_paths,
             ..Default::default()
         };
         let mut listed = self.nodes().list_volumes(&view, request).await?;
@@ -346,6 +352,12 @@ impl VolumeCalls {
     /// Binds the users of a volume to a copy that exists. Returns the message for the operator.
     pub async fn use_copy(self, request: BindVolumeRequest) -> Result<String, Error> {
         let view = self.store.view();
+        let folder = project_paths::written_with_name(&view, &request.name)
+            .or_else(|| project_paths::place_with_name(&view, &request.name, &request.node_id));
+        if let Some(path) = folder {
+            return self.use_folder(path, &request.node_id).await;
+        }
+
         let mut choice = CopyChoice::new(&view, &request)?;
         let volumes = choice.group.volumes.clone();
         let node = &request.node_id;

@@ -5,6 +5,7 @@ mod backup;
 mod binder;
 mod calls;
 mod export;
+mod folder_surveyor;
 mod group_members;
 mod import;
 mod logic;
@@ -12,6 +13,7 @@ mod missing_paths;
 mod mover;
 mod moves;
 mod outside_users;
+mod project_folders;
 mod sent_folders;
 mod stack_chores;
 mod surveyor;
@@ -21,5 +23,6 @@ mod transfers;
 
 pub use self::stack_chores::ChoreRunner;
 pub use self::{
-    binder::VolumeBinder, calls::VolumeCalls, mover::VolumeMover, surveyor::VolumeSurveyor,
+    binder::VolumeBinder, calls::VolumeCalls, folder_surveyor::FolderSurveyor, mover::VolumeMover,
+    surveyor::VolumeSurveyor,
 };

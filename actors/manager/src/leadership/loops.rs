@@ -32,7 +32,7 @@ use protocol::id::NodeId;
 use super::meter::NodeMeter;
 use crate::{
     http::{CertificateKeeper, traits::SharedAuthorities},
-    local_volumes::{ChoreRunner, VolumeBinder, VolumeMover, VolumeSurveyor},
+    local_volumes::{ChoreRunner, FolderSurveyor, VolumeBinder, VolumeMover, VolumeSurveyor},
     project_commands::CommandRunner,
     stacks::StackController,
 };
@@ -163,8 +163,10 @@ impl LeaderLoops {
         let broker = dispatcher_handle.exec_broker().clone();
         let volume_binder = control_loop!(move |_| VolumeBinder::new(broker.clone()));
         start_volume_mover(&tree, store, dependencies);
-        let surveyed = dispatcher_handle.exec_broker().node_calls();
-        control_loop!(move |_| VolumeSurveyor::new(surveyed.clone()));
+        let with_volumes = dispatcher_handle.exec_broker().node_calls();
+        let with_folders = with_volumes.clone();
+        control_loop!(move |_| VolumeSurveyor::new(with_volumes.clone()));
+        control_loop!(move |_| FolderSurveyor::new(with_folders.clone()));
         let stacks = control_loop!(StackController::new);
         start_chore_runner(&tree, store, dependencies);
         start_command_runner(&tree, store, dependencies);

@@ -12,14 +12,14 @@ use protocol::{
     id::NodeId,
     objects::Task,
     reason::DATA_AWAITED,
-    swarm::{ProjectPath, VolumeBinding, VolumeMove, VolumeRecord},
+    swarm::{VolumeBinding, VolumeMove, VolumeRecord},
     wire::node_status::State,
 };
 
 use super::{
-    MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies,
+    MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, copies, hook_volumes,
     pinned::pinned_service,
-    record,
+    project_paths, record,
     remedies::{self, node_argument},
     users_on,
 };
@@ -64,7 +64,7 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         return Claim::Wait(reason);
     }
 
-    let Some(user) = VolumeUser::of(view, task) else { return Claim::Prefer(Vec::new()) };
+    let Some(user) = VolumeUser::of(view, task) else { return claim_without_volumes(view, task) };
 
     let mut homes = RankedHomes::default();
     for volume in &user.volumes {
@@ -88,6 +88,29 @@ pub fn claim(view: &View, task: &Task) -> Claim {
 
     let preferred = with_data.into_iter().chain(homes.fallbacks).chain(home_of_project(view, task));
     Claim::Prefer(preferred.collect())
+}
+
+/// A `pre_start` hook and its service share the volumes of the service's image, although no spec lists them.
+fn claim_without_volumes(view: &View, task: &Task) -> Claim {
+    let home = |(volume, node_id)| VolumeHome { volume, node_id };
+
+    let Some(bound) = hook_volumes::bound_volume_of_service(view, task).map(home) else {
+        return Claim::Prefer(Vec::from_iter(
+            hook_volumes::volume_of_first_hook(view, task).map(home),
+        ));
+    };
+
+    let hold_id = record(view, &bound.volume).hold_id;
+    if !hold_id.is_empty() {
+        return Claim::Wait(hold_reason(view, &bound.volume, &hold_id));
+    }
+
+    let mut users = users_on(view, &bound.volume, &bound.node_id);
+    let unfit = users.find_map(|user| describe_unfit_copy(view, &user, &bound));
+    unfit.map_or_else(
+        || Claim::Require(bound.clone()),
+        |why| Claim::Wait(format!("{DATA_AWAITED}: {why}")),
+    )
 }
 
 /// The nodes that have the volumes of a task, from the best to the worst.
@@ -315,11 +338,20 @@ fn hold_reason(view: &View, volume: &str, hold_id: &str) -> String {
     }
 }
 
-/// Says which transfer holds a path of its project that a task mounts.
+/// Says which transfer or restore holds a path of its project that a task mounts.
 fn describe_held_path(view: &View, task: &Task) -> Option<String> {
     let pinned = pinned_service(view, view.service(&task.service_id)?)?;
-    pinned.paths.iter().map(ProjectPath::name).find_map(|name| {
+
+    for path in &pinned.paths {
+        let name = path.name();
         let hold_id = record(view, &name).hold_id;
-        (!hold_id.is_empty()).then(|| hold_reason(view, &name, &hold_id))
-    })
+        if !hold_id.is_empty() {
+            return Some(hold_reason(view, &name, &hold_id));
+        }
+
+        if let Some(why) = project_paths::describe_restore(view, path) {
+            return Some(format!("{DATA_AWAITED}: {why}"));
+        }
+    }
+    None
 }

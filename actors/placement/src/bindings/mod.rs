@@ -8,6 +8,7 @@
 mod changes;
 mod claim;
 pub mod copies;
+pub mod hook_volumes;
 pub mod image_volumes;
 pub mod moved_volumes;
 pub mod pinned;

@@ -3,23 +3,90 @@
 use std::collections::BTreeSet;
 
 use actors_state::store::View;
-use protocol::swarm::{ProjectData, ProjectPath, StackPlaces};
+use protocol::{
+    project_path::volume_of,
+    swarm::{ProjectData, ProjectPath, StackPlaces},
+};
 
-use super::{VolumeUser, of_volume};
+use super::{VolumeUser, of_volume, remedies::node_argument};
 
 /// Returns the paths of all projects.
 pub fn all(view: &View) -> Vec<ProjectPath> {
-    let mut paths = Vec::new();
-    for (project, _) in view.states::<StackPlaces>("") {
-        let places: StackPlaces = view.state(project).unwrap_or_default();
-        let of_paths = places.paths.values().map(|place| &place.node_id);
-        let nodes = BTreeSet::from_iter(of_paths.chain(places.services.values()));
+    view.states::<StackPlaces>("").flat_map(|(project, _)| of_project(view, project)).collect()
+}
 
-        for node in nodes.into_iter().filter(|node| !node.is_empty()) {
-            paths.extend(on_node(view, project, &places, node));
+/// Returns the paths of one project, on all nodes.
+pub fn of_project(view: &View, project: &str) -> Vec<ProjectPath> {
+    let places: StackPlaces = view.state(project).unwrap_or_default();
+    let of_paths = places.paths.values().map(|place| &place.node_id);
+    let nodes = BTreeSet::from_iter(of_paths.chain(places.services.values()));
+
+    let named_nodes = nodes.into_iter().filter(|node| !node.is_empty());
+    named_nodes.flat_map(|node| on_node(view, project, &places, node)).collect()
+}
+
+/// Returns the path with data that has a name such as `shop_data-CHECKSUM`.
+pub fn written_with_name(view: &View, name: &str) -> Option<ProjectPath> {
+    let projects = view.states::<StackPlaces>("").map(|(project, _)| project);
+    let mut paths = projects
+        .filter(|project| name.starts_with(project))
+        .flat_map(|project| of_project(view, project));
+
+    paths.find(|path| path.is_written && path.name() == name)
+}
+
+/// Returns the recorded place on a node that has this name, even if it lies within another, or no service mounts it.
+pub fn place_with_name(view: &View, name: &str, node: &str) -> Option<ProjectPath> {
+    let projects = view.states::<StackPlaces>("").map(|(project, _)| project);
+
+    for project in projects.filter(|project| name.starts_with(project)) {
+        let places: StackPlaces = view.state(project).unwrap_or_default();
+
+        for (key, place) in places.paths {
+            if place.node_id == node
+                && volume_of(project, &key) == name
+                && !is_mounted_volume(view, name)
+            {
+                return Some(ProjectPath {
+                    project: project.to_owned(),
+                    key,
+                    node_id: place.node_id,
+                    path: place.path,
+                    is_written: true,
+                    ..Default::default()
+                });
+            }
         }
     }
-    paths
+    None
+}
+
+/// Says why the tasks of a path wait after a restore of the managers, with the remedies. `None` if they do not.
+pub(super) fn describe_restore(view: &View, path: &ProjectPath) -> Option<String> {
+    let progress =
+        view.state::<ProjectData>(&path.project)?.restored_folders.filter(|_| path.is_written)?;
+    let name = path.name();
+    let choice_of =
+        |node: &str| format!("`swarmctl volume use {name} --node {}`", node_argument(view, node));
+
+    if let Some(rival) = progress.rival_node_ids.get(&name) {
+        return Some(format!(
+            "{} has moved to {} since the backup; select that copy with {}, or the folder with {}",
+            path.key,
+            view.node_name(rival),
+            choice_of(rival),
+            choice_of(&path.node_id)
+        ));
+    }
+
+    progress.is_waiting.then(|| {
+        format!(
+            "{} may have moved since the backup, so the nodes are asked for their copies; connect all \
+             nodes to this manager and remove the lost ones, or accept the folder with {}",
+            path.key,
+            choice_of(&path.node_id)
+        )
+    })
 }
 
 /// Returns the paths of a project on a node.

@@ -148,15 +148,56 @@ impl NodeCalls {
             return Err(NodeCallError::of_node(view, &node_id, "it needs swarmd 0.5.0 or later"));
         }
 
+        let request =
+            ListLocalVolumesRequest { project_paths: paths.to_vec(), ..Default::default() };
+        self.list_project_paths(view, node, request, limit).await
+    }
+
+    /// Asks a node whether these paths still have their data. A node of an older release says nothing.
+    pub async fn find_folder_states(
+        &self,
+        view: &View,
+        node: &str,
+        paths: Vec<ProjectPath>,
+        limit: Duration,
+    ) -> Result<Vec<ProjectPath>, NodeCallError> {
+        if view.node(&node.into()).is_none_or(|node| !node.checks_folders()) {
+            return Ok(Vec::new());
+        }
+
+        let request = ListLocalVolumesRequest {
+            project_paths: paths,
+            only_folder_states: true,
+            ..Default::default()
+        };
+        let listed = self.list_project_paths(view, node, request, limit).await?;
+        Ok(listed.into_iter().filter_map(|copy| copy.project_path.map(|path| *path)).collect())
+    }
+
+    async fn list_project_paths(
+        &self,
+        view: &View,
+        node: &str,
+        request: ListLocalVolumesRequest,
+        limit: Duration,
+    ) -> Result<Vec<LocalVolume>, NodeCallError> {
+        let paths = request.project_paths.clone();
+
         // A restore writes to the path, so a node must not be able to name another one.
         let keep_requested = |_: &NodeId, volumes: &mut Vec<LocalVolume>, volume: LocalVolume| {
             let Some(asked) = paths.iter().find(|path| path.name() == volume.name) else {
                 return Ok(());
             };
-            let ProjectPath { is_file, is_empty, has_inner_folders, identity, .. } =
+            let ProjectPath { is_file, is_empty, has_inner_folders, identity, state, .. } =
                 *volume.project_path.clone().unwrap_or_default();
-            let found =
-                ProjectPath { is_file, is_empty, has_inner_folders, identity, ..asked.clone() };
+            let found = ProjectPath {
+                is_file,
+                is_empty,
+                has_inner_folders,
+                identity,
+                state,
+                ..asked.clone()
+            };
 
             if volumes.len() < paths.len() {
                 volumes.push(LocalVolume {
@@ -168,10 +209,8 @@ impl NodeCalls {
             Ok(())
         };
 
-        let request =
-            ListLocalVolumesRequest { project_paths: paths.to_vec(), ..Default::default() };
         let answer =
-            self.gather(view, node_id, request, Deadline::after(limit), keep_requested).await;
+            self.gather(view, node.into(), request, Deadline::after(limit), keep_requested).await;
         answer.outcome.map(|()| answer.value)
     }
 

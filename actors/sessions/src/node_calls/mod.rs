@@ -24,7 +24,10 @@ use protocol::{
 pub use self::{
     error::NodeCallError,
     fan_out::GatheredAnswer,
-    requests::{MeasureSpace, MeasureVolume, NodeRequest, ReceiveVolume, SendMode, SendVolume},
+    requests::{
+        MeasureSpace, MeasureVolume, NodeRequest, PausedPart, ReceiveVolume, SendMode, SendPaused,
+        SendVolume,
+    },
 };
 use crate::exec::ExecBrokerHandle;
 

@@ -7,7 +7,7 @@ use protocol::{
     swarm::{
         ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, GetUsageRequest,
         ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeUsage,
-        ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input,
+        PauseReport, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input,
         exec_output::Output, volume_transfer::Action,
     },
 };
@@ -167,6 +167,31 @@ impl NodeRequest for SendVolume {
             SendMode::Live => Action::SendLive,
         };
         Input::Transfer(transfer(action, self.volume))
+    }
+}
+
+/// Asks for the archives of some volumes, which the node copies while their writers are paused.
+pub struct SendPaused(pub Vec<LocalVolume>);
+
+/// One message of the answer to [`SendPaused`]. The report comes first.
+pub enum PausedPart {
+    Report(PauseReport),
+    Archive(ArchivePart),
+}
+
+impl NodeRequest for SendPaused {
+    type Response = PausedPart;
+
+    fn encode(self) -> Input {
+        let action = Action::SendPaused.into();
+        Input::Transfer(VolumeTransfer { action, paused_volumes: self.0, ..Default::default() })
+    }
+
+    fn decode(output: Output) -> Option<PausedPart> {
+        if let Output::Pause(report) = output {
+            return Some(PausedPart::Report(report));
+        }
+        if let Output::Archive(part) = output { Some(PausedPart::Archive(part)) } else { None }
     }
 }
 

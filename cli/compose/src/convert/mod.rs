@@ -5,6 +5,7 @@ mod container;
 pub(crate) mod data_settings;
 mod deploy;
 mod fixed_addresses;
+mod hook_volumes;
 mod hooks;
 mod ignored;
 mod interfaces;
@@ -64,6 +65,8 @@ pub struct Stack {
     pub inactive_services: BTreeSet<String>,
     /// The services that [`Stack::select`] has left out. They are among the inactive ones.
     pub unselected: Vec<StackService>,
+    /// The absolute sources of the writable bind mounts of the services that no active profile selects.
+    pub inactive_writes: BTreeSet<String>,
     pub warnings: Vec<Diagnostic>,
     /// What a manager or a node would refuse. A stack with any must not be deployed.
     pub refusals: Vec<Diagnostic>,
@@ -146,7 +149,8 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     if scope.context.is_compose {
         shared_network::check(services, &converted, &mut scope);
     }
-    let services = order::sorted(services, converted, &mut scope)?;
+    let mut services = order::sorted(services, converted, &mut scope)?;
+    hook_volumes::share(services.iter_mut().map(|service| &mut service.spec).collect());
 
     let (mut networks, external_networks) = networks::definitions(&mut scope)?;
     fixed_addresses::reserve(&mut networks, &services)?;
@@ -166,6 +170,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         services,
         inactive_services: names_with_hooks(&inactive, &scope),
         unselected: Vec::new(),
+        inactive_writes: mounts::written_sources(&inactive),
         external_volumes: scope.external_volumes,
         data,
         project_folder,

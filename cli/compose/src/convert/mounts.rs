@@ -16,7 +16,7 @@ use super::scope::{Definition, StackScope};
 use crate::{
     diagnostic::Result,
     notation,
-    tree::{Field, Keys, Node, RELATIVE_SOURCE_KEY},
+    tree::{Field, Keys, Mapping, Node, RELATIVE_SOURCE_KEY},
 };
 
 const TYPES: [(&str, Type); 5] = [
@@ -232,6 +232,18 @@ fn volume_options(
         driver_config: Some(driver).filter(|driver| *driver != Driver::default()),
         ..VolumeOptions::default()
     })
+}
+
+/// Returns the sources of the writable bind mounts of services that are not converted. An invalid mount is skipped.
+pub(super) fn written_sources(services: &Mapping) -> BTreeSet<String> {
+    let mounts =
+        services.values().filter_map(|service| service.get("volumes")).flat_map(Node::one_or_more);
+    let is_written = |mount: &&Node| {
+        mount.text_of("type") == "bind"
+            && Field(mount.get("read_only")).flag().is_ok_and(|is_read_only| !is_read_only)
+    };
+
+    mounts.filter(is_written).map(|mount| mount.text_of("source").to_owned()).collect()
 }
 
 /// Checks the volumes that no service mounts.

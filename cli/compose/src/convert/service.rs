@@ -102,6 +102,7 @@ fn compose_service(node: &Node) -> Option<Box<ComposeService>> {
 
     let service = ComposeService {
         is_unless_stopped: !has_policy && node.text_of("restart") == "unless-stopped",
+        ..Default::default()
     };
     (service != ComposeService::default()).then(|| Box::new(service))
 }

@@ -10,7 +10,9 @@ use protocol::{
 use super::scope::StackScope;
 use crate::{
     diagnostic::{Diagnostic, Result, suggestion},
-    extension::{EXTENSION_KEY, GROUP_KEY, names_protection, protection_advice, service_keys},
+    extension::{
+        BACKUP_KEY, EXTENSION_KEY, GROUP_KEY, names_protection, protection_advice, service_keys,
+    },
     tree::{Mapping, Node},
 };
 
@@ -55,6 +57,9 @@ fn add_setting(
     if key == GROUP_KEY {
         return set_group(node, spec);
     }
+    if key == BACKUP_KEY {
+        return set_backup(node, spec);
+    }
 
     let name = key.replace('_', "-");
     let Some(setting) = SERVICE.iter().find(|setting| setting.names().any(|own| own == name))
@@ -80,6 +85,15 @@ fn add_setting(
     }
 
     setting.set(spec, scalar(node)?).map_err(|why| node.error(why))
+}
+
+fn set_backup(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
+    match node.text()? {
+        "stop" => spec.compose.get_or_insert_default().stops_for_backup = true,
+        "pause" | settings::DEFAULT => {}
+        _ => return Err(node.error("use pause or stop")),
+    }
+    Ok(())
 }
 
 fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {

@@ -21,7 +21,10 @@ use swarm_client::{Error, context::file_beside, error::reason};
 use tokio::sync::oneshot;
 use tonic::{Code, Streaming, transport::Channel};
 
-use self::sink::{BackupSink, Destination, unwritable};
+use self::{
+    sink::{BackupSink, Destination, unwritable},
+    volumes::WriterHandling,
+};
 use crate::{connection::Connection, signals::Signals, text};
 
 /// Tells a script that the backup can be restored, but lacks some data.
@@ -42,6 +45,9 @@ pub(crate) struct BackupArguments {
     /// Stop the tasks that use a volume while that volume is backed up
     #[arg(long, requires = "volumes")]
     stop: bool,
+    /// Pause the containers that write to a volume while their node copies it, and stop only those that cannot be paused
+    #[arg(long, requires = "volumes", conflicts_with = "stop")]
+    pause: bool,
     /// Leave volumes and images unencrypted, for a program such as restic that encrypts and deduplicates them
     #[arg(long, requires = "volumes")]
     plain_data: bool,
@@ -53,6 +59,18 @@ pub(crate) struct BackupArguments {
     saved_elsewhere: Vec<PathBuf>,
     /// File to create, or - for standard output
     file: PathBuf,
+}
+
+impl BackupArguments {
+    fn writer_handling(&self) -> WriterHandling {
+        if self.pause {
+            WriterHandling::Pause
+        } else if self.stop {
+            WriterHandling::Stop
+        } else {
+            WriterHandling::KeepRunning
+        }
+    }
 }
 
 /// Writes an encrypted backup. If a bound volume cannot be read, the rest is still written, and the command fails.
@@ -148,7 +166,7 @@ impl BackupJob<'_> {
 
         if arguments.volumes {
             let plan = volumes::plan(&mut client, &arguments.saved_elsewhere).await?;
-            volumes::save(&client, plan, arguments.stop, &mut sink).await?;
+            volumes::save(&client, plan, arguments.writer_handling(), &mut sink).await?;
         }
         sink.finish()
     }

@@ -18,6 +18,14 @@ use tonic::Status;
 use super::sink::BackupSink;
 use crate::text;
 
+/// What becomes of the tasks that write to a volume while it is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriterHandling {
+    KeepRunning,
+    Pause,
+    Stop,
+}
+
 /// Why a group is not in the backup.
 enum SaveError {
     /// The cluster has not delivered this group. The others are still worth saving.
@@ -87,10 +95,15 @@ fn leave_out(plan: &mut VolumeCatalog, saved_elsewhere: &[PathBuf]) {
 pub(super) async fn save(
     client: &Client,
     plan: VolumeCatalog,
-    stop: bool,
+    writers: WriterHandling,
     sink: &mut BackupSink,
 ) -> Result<(), Error> {
-    if stop {
+    if writers == WriterHandling::Pause && !plan.can_pause {
+        let finding =
+            FindingCode::OlderManager.general("the leader cannot pause tasks, so it stops them");
+        text::findings::print(&[finding.with_remedy("upgrade the managers to 0.6.0")]);
+    }
+    if writers != WriterHandling::KeepRunning {
         text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&plan.stop_warnings));
     }
 
@@ -99,7 +112,7 @@ pub(super) async fn save(
         let subject = format!("{} on {}", group.label(), group.node_name);
         text::report_line(format!("saving {subject}"));
 
-        match save_group(client, &group, stop, sink, &mut catalog.omissions).await {
+        match save_group(client, &group, writers, sink, &mut catalog.omissions).await {
             Ok(volumes) if volumes.is_empty() => {}
             Ok(volumes) => catalog.groups.push(SavedGroup { volumes, ..group }),
             Err(SaveError::Group(status)) => {
@@ -122,7 +135,7 @@ pub(super) async fn save(
 async fn save_group(
     client: &Client,
     group: &SavedGroup,
-    stop: bool,
+    writers: WriterHandling,
     sink: &mut BackupSink,
     omissions: &mut Vec<BackupOmission>,
 ) -> Result<Vec<SavedVolume>, SaveError> {
@@ -131,7 +144,8 @@ async fn save_group(
         node_id: group.node_id.clone(),
         name: names.next().unwrap_or_default(),
         other_names: names.collect(),
-        stop,
+        stop: writers != WriterHandling::KeepRunning,
+        pause: writers == WriterHandling::Pause,
         with_project_paths: group.with_project_paths,
     };
     let answer = client.volume_backups().save_group(request).await;
@@ -141,7 +155,7 @@ async fn save_group(
     while let Some(part) = parts.message().await.map_err(SaveError::Group)? {
         match &part.content {
             Some(Content::Start(volume)) => {
-                if !stop {
+                if writers == WriterHandling::KeepRunning {
                     text::findings::print(inconsistency(volume).as_slice());
                 }
                 saved.push(volume.clone());
@@ -152,7 +166,10 @@ async fn save_group(
                 }
             }
             Some(Content::Omission(omission)) => omissions.push(omission.clone()),
-            None => {}
+            None => {
+                text::report_line(format!("{}: {}", group.label(), part.notice));
+                continue;
+            }
         }
 
         let part = BackupPart { volume: Some(part), ..Default::default() };
@@ -169,5 +186,5 @@ fn inconsistency(volume: &SavedVolume) -> Option<Finding> {
     let name = &volume.name;
     let message = format!("volume {name} is in use, so its files may be inconsistent");
     let finding = FindingCode::VolumeTransfer.about(name, message);
-    Some(finding.with_remedy("--stop stops its tasks meanwhile"))
+    Some(finding.with_remedy("--pause or --stop holds its tasks meanwhile"))
 }

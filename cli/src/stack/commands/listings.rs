@@ -25,7 +25,7 @@ use swarm_client::{
 };
 use tokio::time::sleep;
 
-use super::{ServiceKeys, exec::running_task, target::DeployedProject};
+use super::{ServiceKeys, data_notes, exec::running_task, target::DeployedProject};
 use crate::{
     connection::Connection,
     output::{FORMAT_HELP, Filter, Format, json},
@@ -188,7 +188,7 @@ pub(super) async fn volumes(
         .flat_map(|container| &container.mounts);
     let mounted = BTreeSet::from_iter(mounts.map(|mount| &mount.source));
 
-    let mut listed = client.local_volumes(None).await?;
+    let mut listed = client.local_volumes_with_data_paths().await?;
     text::findings::print_all(&FindingCode::CheckIncomplete.for_each_of(&listed.warnings));
     listed.volumes.retain(|copy| {
         let is_used = mounted.contains(&copy.name)
@@ -197,11 +197,20 @@ pub(super) async fn volumes(
     });
 
     let nodes = client.volume_nodes(&[], &listed.volumes).await;
+    let record = objects::stored_stack(client, &project.name).await?.data.unwrap_or_default();
+    let is_for_people = !flags.format.quiet && matches!(flags.format.format, Format::Table);
+    let notes = data_notes::of_project(&listed.volumes, &record);
+
     let rows = listed
         .volumes
         .into_iter()
         .map(|copy| [copy.name, copy.driver, nodes.name(&copy.node_id).to_owned()]);
-    flags.format.print(["Name", "Driver", "Node"], &Vec::from_iter(rows))
+    flags.format.print(["Name", "Driver", "Node"], &Vec::from_iter(rows))?;
+
+    if is_for_people {
+        text::findings::print_all(&notes);
+    }
+    Ok(())
 }
 
 /// `swarmctl stats`.

@@ -3,6 +3,7 @@
 
 mod config;
 mod copy;
+mod data_notes;
 mod down;
 mod exec;
 mod images;

@@ -27,7 +27,7 @@ pub(crate) async fn prepare(
         project.nodes = client.all_nodes().await?;
     }
 
-    let NodeQuestions { paths, volumes } = NodeQuestions::of(&request);
+    let NodeQuestions { paths, volumes, .. } = NodeQuestions::of(&request);
     if !volumes.is_empty() {
         let search = client.search_local_volumes(volumes.into_iter().collect()).await?;
         project.absent_volumes = NodeQuestions::absent_volumes(search);

@@ -1,20 +1,17 @@
 //! Collects what this machine, the files and the flags say about the data of a project.
 
-use std::{env, path::Path, time::SystemTime};
+use std::{collections::BTreeMap, env, path::Path, time::SystemTime};
 
-use compose::Stack;
+use compose::{Stack, is_empty_folder};
 use protocol::{
     finding::Finding,
-    swarm::{DataFacts, ProjectData, ProjectOrigin, StackPlaces},
-    wire::ServiceSpec,
+    swarm::{DataFacts, FolderState, ProjectData, ProjectOrigin, StackPlaces},
+    wire::Task,
 };
-use rollout::mounts::{
-    bind_mounts,
-    moves::{PathChanges, record_folder},
-};
-use swarm_client::{Client, Error};
+use rollout::mounts::moves::{PathChanges, expects_data_in, folder_of, record_folder};
+use swarm_client::{Client, Error, object::task::is_running};
 
-use super::origin;
+use super::{copied_folder, origin};
 use crate::stack::options::DeployOptions;
 
 /// A project folder, and what has happened to the paths that the cluster mounts from this machine.
@@ -23,6 +20,8 @@ pub(super) struct LocalData {
     /// `None` unless this machine is known to be a node.
     node_id: Option<String>,
     changes: PathChanges,
+    /// The paths on which tasks may start without their data.
+    lost_paths: Vec<String>,
 }
 
 impl LocalData {
@@ -41,30 +40,61 @@ impl LocalData {
         let changes =
             node_id.as_ref().map(|node| PathChanges::follow(places, node, &origin, exists));
 
-        Self { origin, node_id, changes: changes.unwrap_or_default() }
+        Self { origin, node_id, changes: changes.unwrap_or_default(), lost_paths: Vec::new() }
     }
 
-    /// Checks the planned mounts of a stack, and completes their `places`.
+    /// Fails in a copy of the folder of a stopped project, because the user may mean either of the two.
+    pub(super) fn check_not_copied(
+        &self,
+        places: &StackPlaces,
+        tasks: &[Task],
+    ) -> Result<(), Error> {
+        if tasks.iter().any(is_running) {
+            return Ok(());
+        }
+
+        let local_places =
+            places.paths.iter().filter(|(_, place)| Some(&place.node_id) == self.node_id.as_ref());
+        for (key, place) in local_places {
+            let Some(used_folder) = folder_of(key, place) else { continue };
+            let here = Path::new(&self.origin.folder).join(key);
+
+            // Both folders may have a link to the same data.
+            let is_same =
+                here.canonicalize().is_ok_and(|resolved| resolved == Path::new(&place.path));
+            if !is_same && copied_folder::has_data_of(&here, Path::new(&place.path)) {
+                return Err(Error::Failed(format!(
+                    "nothing was deployed, because this folder has a copy of {key}, but the project \
+                     uses {}: to use the copy, add --reset-mounts; to keep the original, run `up` in \
+                     {used_folder} first",
+                    place.path
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the planned mounts of a stack with the `states` that the nodes have reported, and completes their `places`.
     pub(super) fn check(
         &mut self,
         stack: &mut Stack,
         places: &mut StackPlaces,
+        states: &BTreeMap<String, FolderState>,
         findings: &mut Vec<Finding>,
     ) -> Result<(), Error> {
+        let local_folder = self.node_id.as_ref().map(|_| self.origin.folder.as_str());
+        let lacks_files =
+            |path: &Path| is_empty_folder(path) || path.try_exists().is_ok_and(|exists| !exists);
+        self.changes.follow_reports(states, places, lacks_files);
+        self.changes.refuse_paths_of_other_checkouts(&stack.name, places, local_folder);
+
         let is_mounted =
             |path: &str| stack.services.iter().any(|service| expects_data_in(&service.spec, path));
         self.changes.check(is_mounted).map_err(Error::Failed)?;
-        self.changes.deleted_paths.retain(|path| is_mounted(path));
 
-        // The plan names each deleted folder, so its node may create it again.
-        let permission = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
-            if self.changes.deleted_paths.iter().any(|path| expects_data_in(spec, path)) {
-                spec.annotations
-                    .get_or_insert_default()
-                    .permit_fresh_start(&permission.to_string());
-            }
-        }
+        let specs = stack.services.iter_mut().map(|service| &mut service.spec).collect();
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        self.lost_paths = self.changes.permit_fresh_starts(specs, now);
 
         if let Some(node_id) = &self.node_id {
             record_folder(places, node_id, &self.origin);
@@ -101,14 +131,10 @@ impl LocalData {
             service_files: stack.services.iter().map(file_of).collect(),
             images: Default::default(),
             moved_folders: self.changes.moved_folders,
-            replaced_paths: [self.changes.replaced_paths, self.changes.deleted_paths].concat(),
+            replaced_paths: self.lost_paths,
+            keeps_origin: options.is_for_run,
+            is_named_by_caller: is_named,
             external_volumes: stack.external_volumes.keys().cloned().collect(),
         }
     }
-}
-
-/// Whether a server writes to a path. The folder of a job does not exist before its first run, and may be deleted.
-fn expects_data_in(spec: &ServiceSpec, path: &str) -> bool {
-    let runs = !spec.is_job() && spec.replicas_max() != Some(0);
-    runs && bind_mounts(spec).any(|mount| mount.source == path && !mount.readonly)
 }

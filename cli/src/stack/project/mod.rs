@@ -3,6 +3,7 @@
 mod anonymous_volumes;
 mod builds;
 mod certificates;
+mod copied_folder;
 mod data_facts;
 mod external_volumes;
 mod facts;
@@ -25,6 +26,7 @@ use protocol::{
     swarm::{DataFacts, GetStackResponse, ProjectFacts, StackPlaces},
     wire::Service,
 };
+use rollout::mounts::moves::record_checked_places;
 use swarm_client::{Client, Error, object::service::name};
 
 pub(super) use self::{
@@ -32,11 +34,12 @@ pub(super) use self::{
     certificates::check_served,
     failures::examine_tasks,
     image_volumes::{ImageVolumes, left_by_removal},
-    origin::file_key,
+    origin::{file_key, is_last_checkout},
     pulled::PulledServices,
 };
 use self::{
-    data_facts::LocalData, facts::FactSources, named_images::Deployed, sent_folders::SentFolders,
+    data_facts::LocalData, facts::FactSources, named_images::Deployed, preparation::PlannedMounts,
+    sent_folders::SentFolders,
 };
 use super::{
     objects,
@@ -97,10 +100,16 @@ pub(super) async fn prepare(
     let stored_places = stored.places.clone().unwrap_or_default();
     let mut places = stored_places.clone();
     let mut local = LocalData::examine(client, &folder, &mut places, options);
-    let mut plan = preparation::apply(client, stack, places, options, findings).await?;
+    if !options.mounts.reset_mounts {
+        local.check_not_copied(&places, &tasks)?;
+    }
+
+    let PlannedMounts { mut plan, folder_states } =
+        preparation::apply(client, stack, places, options, findings).await?;
+    record_checked_places(&mut plan.places, &stored_places, &folder_states);
     external_volumes::check(client, stack, findings).await?;
     sent::add_secrets(stack, &plan, findings)?;
-    local.check(stack, &mut plan.places, findings)?;
+    local.check(stack, &mut plan.places, &folder_states, findings)?;
 
     let mut sent_folders = SentFolders::new(&plan, options)?;
     if !stack.builds.is_empty() || !plan.fills.is_empty() {

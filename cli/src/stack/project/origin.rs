@@ -18,6 +18,15 @@ pub(super) fn of_folder(folder: &Path) -> ProjectOrigin {
     }
 }
 
+/// Whether a folder is the one from which a project was `last` deployed.
+pub(crate) fn is_last_checkout(folder: &Path, last: &ProjectOrigin) -> bool {
+    let present = of_folder(folder);
+    let has_identity = !present.folder_identity.is_empty();
+
+    present.folder_identity == last.folder_identity
+        && (has_identity || present.folder == last.folder)
+}
+
 /// The inode alone would not identify a folder, because file systems reuse it at once.
 fn identity(folder: &Path) -> Option<String> {
     let metadata = folder.metadata().ok()?;

@@ -1,18 +1,28 @@
 //! Has the leader plan the mounts of a stack, and gives the services their prepared specs.
 
-use std::{iter, mem};
+use std::{collections::BTreeMap, iter, mem};
 
 use compose::Stack;
 use projects::deployment::{mount_plan, needs_preparation};
 use protocol::{
     finding::Finding,
-    swarm::{Preparation, PrepareRequest, StackPlaces, projects_client::ProjectsClient},
+    swarm::{
+        FolderState, Preparation, PrepareRequest, StackPlaces, projects_client::ProjectsClient,
+    },
 };
 use rollout::mounts::MountPlan;
 use swarm_client::{Client, Error, connect::ANSWER_BYTES_MAX};
 use tonic::Code;
 
 use crate::stack::{older_leader, options::DeployOptions};
+
+/// What the leader has answered beside the specs.
+#[derive(Default)]
+pub(super) struct PlannedMounts {
+    pub(super) plan: MountPlan,
+    /// What the nodes have said about the directly mounted paths.
+    pub(super) folder_states: BTreeMap<String, FolderState>,
+}
 
 /// Rewrites the specs of a stack, and returns the files to send. `places` are the recorded ones.
 pub(super) async fn apply(
@@ -21,7 +31,7 @@ pub(super) async fn apply(
     places: StackPlaces,
     options: &DeployOptions,
     findings: &mut Vec<Finding>,
-) -> Result<MountPlan, Error> {
+) -> Result<PlannedMounts, Error> {
     let request = PrepareRequest {
         places: Some(places),
         resets_places: options.mounts.reset_mounts,
@@ -29,7 +39,7 @@ pub(super) async fn apply(
         ..stack.prepare_request(options.mounts.local_node(client))
     };
     if !needs_preparation(&request) {
-        return Ok(MountPlan::default());
+        return Ok(PlannedMounts::default());
     }
 
     let answer = client.until_answered(async |client| ask_leader(client, request.clone()).await);
@@ -42,7 +52,12 @@ pub(super) async fn apply(
 
     stack.apply_preparation(&preparation).map_err(Error::Failed)?;
     findings.append(&mut preparation.findings);
-    Ok(mount_plan(&preparation))
+
+    let plan = mount_plan(&preparation);
+    let states = preparation.folder_states.into_iter();
+    let folder_states =
+        states.map(|(path, state)| (path, state.try_into().unwrap_or_default())).collect();
+    Ok(PlannedMounts { plan, folder_states })
 }
 
 /// Calls `Projects/Prepare`, and joins the messages of its answer.

@@ -2,7 +2,9 @@
 
 use std::{fmt::Display, fs::File, io::Seek, path::Path, thread};
 
+use crate::text;
 use backup::Passphrase;
+use prost_types::Timestamp;
 use protocol::swarm::{ArchivePart, SavedGroup, SavedVolume, VolumeCatalog, volume_part::Content};
 use swarm_client::{Error, error::reason};
 use tokio::sync::mpsc;
@@ -33,6 +35,10 @@ impl Archives {
         let mut file = File::open(path).map_err(|error| unreadable(&reason(&error)))?;
         let contents = backup::read_parts(&file, &passphrase, drop, drop)
             .map_err(|error| unreadable(&error))?;
+        if let Some(created) = contents.header.created_at {
+            text::report_line(format!("the backup is from {}", Timestamp { nanos: 0, ..created }));
+        }
+
         let catalog = contents.catalog.ok_or_else(|| {
             unreadable(
                 &"it was made without --volumes: `swarmctl volume import` reads tar archives",

@@ -36,10 +36,22 @@ pub(super) async fn answer(
 
     let mut questions = NodeQuestions::of(&request);
     // A deployer must not learn which paths the nodes have.
-    if checked(author(&volumes.control.read().await?, &caller))?.is_deployer {
+    let view = volumes.control.read().await?;
+    if checked(author(&view, &caller))?.is_deployer {
         questions.paths.clear();
+        questions.folders.clear();
     }
-    let answers = ask_nodes(volumes, questions).await?;
+
+    // The request has other paths than the record if the project folder has moved.
+    questions.add_folders(&view.state(&request.project).unwrap_or_default());
+    let folders = mem::take(&mut questions.folders);
+    let mut answers = ask_nodes(volumes, questions).await?;
+
+    if request.checkout.is_some() {
+        let calls = volumes.calls().await?;
+        answers.folder_states = calls.find_folder_states(&request.project, folders).await;
+        answers.unused_volumes = calls.find_unused_folder_volumes(&request.project).await;
+    }
 
     let view = volumes.control.read().await?;
     let planned = run_blocking(move || {

@@ -245,6 +245,7 @@ impl TaskContainer {
         remarks.push(settings.describe(&self.task, &node, has_ingress));
         remarks.extend(settings.describe_lost_mac_address(&self.task));
         remarks.extend(name_remark);
+        remarks.extend(self.project_folders.remarks());
         remarks.extend(self.remarks.about_folders.borrow().iter().cloned());
         remarks.retain(|remark| !remark.is_empty());
 

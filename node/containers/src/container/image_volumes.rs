@@ -4,7 +4,9 @@ use std::path::Path;
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{Mount, MountType, MountVolumeOptions};
-use protocol::{image_volume::VolumeOwner, wire::ContainerStatus, writers::Writer};
+use protocol::{
+    image_volume::VolumeOwner, swarm::HookVolumes, wire::ContainerStatus, writers::Writer,
+};
 
 use super::TaskContainer;
 use crate::{
@@ -59,38 +61,57 @@ impl TaskContainer {
         plan: &mut ContainerPlan,
         known_paths: &[String],
     ) -> Result<(), ExecutorError> {
-        if !self.task.instructions().keeps_image_volumes() {
-            return Ok(());
-        }
+        let Some(owner) = self.owner_of_image_volumes() else { return Ok(()) };
 
-        let target = format!("/images/{}/json", local_name(&plan.image));
-        let image = read(&self.node.engine, |docker| answers::get(docker, &target)).await;
-        let image = image.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
+        let mut paths = known_paths.to_vec();
+        paths.extend(self.hook_volumes().into_iter().flat_map(|hook| hook.paths.clone()));
+        if self.hook_volumes().is_none_or(|hook| hook.has_image_of_service) {
+            let target = format!("/images/{}/json", local_name(&plan.image));
+            let image = read(&self.node.engine, |docker| answers::get(docker, &target)).await;
+            let image = image.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
+            paths.extend(answers::keys(&image["Config"]["Volumes"]).cloned());
+        }
 
         let host = plan.body.host_config.get_or_insert_default();
         let in_memory =
             Vec::from_iter(host.tmpfs.iter().flatten().map(|(target, _)| target.clone()));
         let mounts = host.mounts.get_or_insert_default();
-        for path in answers::keys(&image["Config"]["Volumes"]).chain(known_paths) {
+        for path in &paths {
             let mut targets =
                 mounts.iter().filter_map(|mount| mount.target.as_ref()).chain(&in_memory);
             let is_mounted = targets.any(|target| Path::new(target) == Path::new(path));
             if path.starts_with('/') && !is_mounted {
-                mounts.push(self.image_volume_mount(path));
+                mounts.push(image_volume_mount(owner, path));
             }
         }
         Ok(())
     }
 
-    /// Returns the mount of the slot's volume for a path that the image declares.
-    fn image_volume_mount(&self, path: &str) -> Mount {
-        let labels = Some([(OWNER_LABEL.to_owned(), OWNER.to_owned())].into());
-        Mount {
-            typ: Some(MountType::VOLUME),
-            source: Some(VolumeOwner::of_task(&self.task).volume_at(path)),
-            target: Some(path.to_owned()),
-            volume_options: Some(MountVolumeOptions { labels, ..Default::default() }),
-            ..Default::default()
+    /// Returns the slot whose volumes the container gets: its own, or for a `pre_start` hook that of its service.
+    fn owner_of_image_volumes(&self) -> Option<VolumeOwner<'_>> {
+        if self.task.instructions().keeps_image_volumes() {
+            return Some(VolumeOwner::of_task(&self.task));
         }
+
+        let hook = self.hook_volumes()?;
+        let service = self.task.service_annotations.as_ref()?.hook_owner()?;
+        Some(VolumeOwner::new(service, hook.slot, &hook.service_id))
+    }
+
+    fn hook_volumes(&self) -> Option<&HookVolumes> {
+        let hook = self.task.compose_service.as_ref()?.hook_volumes.as_ref();
+        hook.filter(|hook| !hook.service_id.is_empty())
+    }
+}
+
+/// Returns the mount of a slot's volume for a path that the image declares.
+fn image_volume_mount(owner: VolumeOwner<'_>, path: &str) -> Mount {
+    let labels = Some([(OWNER_LABEL.to_owned(), OWNER.to_owned())].into());
+    Mount {
+        typ: Some(MountType::VOLUME),
+        source: Some(owner.volume_at(path)),
+        target: Some(path.to_owned()),
+        volume_options: Some(MountVolumeOptions { labels, ..Default::default() }),
+        ..Default::default()
     }
 }

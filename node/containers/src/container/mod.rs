@@ -19,6 +19,7 @@ mod outside_stop;
 mod own_stop;
 mod placeholders;
 mod preparation;
+mod project_folders;
 mod project_volumes;
 mod restart;
 mod route_target;
@@ -81,6 +82,7 @@ pub(super) struct TaskContainer {
     // The steps of a start.
     handover: takeover::Handover,
     preparation: preparation::PreparationState,
+    project_folders: project_folders::ProjectFolders,
     early_checks: early_checks::EarlyChecks,
     last_hooks: hooks::LastHooks,
     target_wait: route_target::TargetWait,
@@ -113,6 +115,7 @@ impl TaskContainer {
 
             handover: takeover::Handover::new(&task),
             preparation: Default::default(),
+            project_folders: project_folders::ProjectFolders::new(&task),
             early_checks: Default::default(),
             last_hooks: Default::default(),
             target_wait: Default::default(),

@@ -19,6 +19,7 @@ use crate::{
     EngineAddress,
     engine::confinement::selinux_option,
     mounts::awaited_paths,
+    mounts::folder_places::FolderPlaces,
     mounts::source_disks::{Presence, SourceDisks, mount_points},
     mounts::used_folders::UsedFolders,
     observed_container::ObservedContainer,
@@ -43,8 +44,6 @@ impl TaskContainer {
             if let Some(fill) = self.task.instructions().fill_of(&source) {
                 VolumeFiller::new(&self.node, fill).run(mount).await?;
             }
-
-            self.await_source(mount).await?;
 
             if self.is_data_of_project(mount) && self.is_new_folder(&source).await {
                 let path = PathBuf::from(&source);
@@ -144,6 +143,14 @@ impl TaskContainer {
             return Ok(());
         };
         let is_missing = is_missing(source).await;
+
+        // The record of an earlier release counts until a task has started on the folder under this one.
+        let is_recorded_as_place = FolderPlaces::load(folder).contains(Path::new(source));
+        if self.project_folders.contains(source) && (is_recorded_as_place || !is_missing) {
+            // After a failure, the next start tries again.
+            UsedFolders::load(folder).forget(&self.task, source, folder).ok();
+            return Ok(());
+        }
 
         // No other task runs between reading and writing the record.
         let used = UsedFolders::load(folder);

@@ -37,9 +37,19 @@ impl TaskContainer {
             None => containers_of_task(&self.node, &self.task.id).await?.pop(),
         };
         let Some(id) = id else { return Ok(None) };
-        let container = ObservedContainer::look(&self.node.engine, &id).await?;
+
+        let is_in_backup = || self.node.paused_for_backup.borrow().contains(&id);
+        let was_in_backup = is_in_backup();
+        let mut container = ObservedContainer::look(&self.node.engine, &id).await?;
         if self.has_successor() {
             return Ok(None);
+        }
+
+        // The pause of a backup ends by itself, so the status of the task does not report it.
+        if let Some(found) = &mut container
+            && (was_in_backup || is_in_backup())
+        {
+            found.settings.is_paused = false;
         }
 
         let container =

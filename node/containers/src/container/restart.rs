@@ -23,6 +23,7 @@ impl TaskContainer {
         self.unhealthy.update(task);
         self.handover.update(task);
         self.boot_policy.update(task);
+        self.project_folders.update(task);
     }
 
     pub(crate) fn exit_cause(&self) -> Option<Cause> {

@@ -33,6 +33,7 @@ enum Step {
     WritePayloads,
     RecordTask,
     CreateVolumes,
+    CheckProjectFolders,
     CreateMountSources,
     AwaitMountSources,
     CreateProjectVolumes,
@@ -70,8 +71,10 @@ const STEPS: &[(Step, &[Occasion])] = &[
     // The record precedes everything that the engine creates for the task.
     (Step::RecordTask, &[Creation]),
     (Step::CreateVolumes, &[Creation]),
+    // A missing disk or restore explains a missing folder better than the next step does.
+    (Step::AwaitMountSources, &[Creation, Takeover, Crash, Interruption]),
+    (Step::CheckProjectFolders, &[Creation, FirstStart, Takeover, Crash, Interruption]),
     (Step::CreateMountSources, &[Creation, Takeover]),
-    (Step::AwaitMountSources, &[Crash, Interruption]),
     (Step::CreateProjectVolumes, &[Creation]),
     (Step::AwaitNetworkOwner, &[Takeover, Crash, Interruption]),
     // The next step reads a file of the container, for which the engine needs the sources of all mounts.
@@ -181,6 +184,7 @@ impl TaskContainer {
             Step::RecordTask => self.node.records.insert(&self.task.id)?,
             Step::CreateVolumes => self.create_volumes(&state.plan).await?,
             Step::CreateMountSources => self.create_mount_sources(&state.plan).await?,
+            Step::CheckProjectFolders => self.check_project_folders().await?,
             Step::AwaitMountSources => self.await_sources(&state.plan).await?,
             Step::CreateProjectVolumes => self.create_project_volumes().await?,
             Step::AwaitNetworkOwner => self.await_same_owner(state.container()).await?,

@@ -83,7 +83,7 @@ impl JournalFolder {
     }
 
     /// Returns the paths of the saved journals.
-    pub(super) fn journals(&self) -> Vec<PathBuf> {
+    pub(crate) fn journals(&self) -> Vec<PathBuf> {
         let paths = JOURNAL_ENDINGS.iter().map(|ending| self.journal_path(ending));
         paths.filter(|path| path.symlink_metadata().is_ok()).collect()
     }
@@ -210,7 +210,7 @@ mod tests {
         let folder = JournalFolder::new(store.path().to_owned());
         let attributes = JournalAttributes {
             bytes: 4,
-            modified: SystemTime::now(),
+            modified: SystemTime::UNIX_EPOCH,
             uid: 0,
             gid: 0,
             mode: 0o600,

@@ -93,7 +93,7 @@ impl JournaledFile {
         let changed = if has_second_name { modified } else { change_time(&metadata) };
 
         // A time in the future is from before the clock was set back.
-        let has_changed = exit < changed && changed <= SystemTime::now();
+        let has_changed = exit < changed && changed.elapsed().is_ok();
         Ok(if has_changed { FileAtExit::Changed } else { FileAtExit::Unchanged { modified } })
     }
 
@@ -116,11 +116,12 @@ impl JournaledFile {
         let path = self.folder.unconfirmed_path(ending);
         let Ok(journal) = File::open(&path) else { return Ok(()) };
 
-        let exit = journal.metadata()?.modified()?;
-        let Some(modified) = self.state_at_exit(exit)?.modified() else {
-            tracing::warn!(file = %self.file.display(), "journal is older than its file, deleted");
-            return fs::remove_file(path);
-        };
+        // A rename sets the time of the last change, so only the modification time can tell.
+        let modified = self.modified()?;
+        if modified > journal.metadata()?.modified()? {
+            tracing::warn!(file = %self.file.display(), "journal is older than its file, set aside");
+            return fs::rename(&path, path.with_extension("outdated"));
+        }
 
         fs::rename(path, self.folder.journal_path(ending))?;
         journal.set_modified(modified)
@@ -146,7 +147,7 @@ impl JournaledFile {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::{os::unix::fs::symlink, time::Duration};
 
     use tempfile::TempDir;
 
@@ -184,13 +185,14 @@ mod tests {
     #[test]
     fn clock_that_was_set_back_does_not_make_a_file_changed() {
         let (volume, file) = volume_with_journal();
-        let before_set_back = SystemTime::now() + std::time::Duration::from_secs(3600);
+        let exit = file.modified().unwrap();
+        let before_set_back = exit + Duration::from_secs(3600);
 
         // No test can set the time of the last change, but a file with a second name is judged by its modification.
         fs::hard_link(&file.file, volume.path().join("second")).unwrap();
         File::open(&file.file).unwrap().set_modified(before_set_back).unwrap();
 
-        let state = file.state_at_exit(SystemTime::now()).unwrap();
+        let state = file.state_at_exit(exit).unwrap();
         assert_eq!(state, FileAtExit::Unchanged { modified: before_set_back });
     }
 
@@ -213,6 +215,22 @@ mod tests {
         File::open(&file.file).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
 
         assert_eq!(packed_count(&file), 0);
+    }
+
+    #[test]
+    fn journal_that_was_saved_while_its_file_was_away_returns_with_that_file() {
+        let (volume, unpacked) = volume_with_journal();
+        let store = TempDir::new().unwrap();
+        let file = JournaledFile::on_node(&unpacked.file, store.path()).unwrap();
+        file.copy_journals_from(&unpacked).unwrap();
+        fs::rename(file.folder.journal_path("-wal"), file.folder.unconfirmed_path("-wal")).unwrap();
+
+        // The next rename must get a later time, and the clock of files ticks slowly.
+        std::thread::sleep(Duration::from_millis(20));
+        let new_path = volume.path().join("shop.db");
+        fs::rename(&unpacked.file, &new_path).unwrap();
+
+        assert_eq!(packed_count(&JournaledFile::on_node(&new_path, store.path()).unwrap()), 1);
     }
 
     #[test]

@@ -4,6 +4,8 @@ pub(crate) mod api_socket;
 pub(crate) mod awaited_paths;
 pub(crate) mod cdi;
 pub(crate) mod devices;
+pub(crate) mod folder_places;
+pub(crate) mod journal_download;
 pub(crate) mod journal_folder;
 pub(crate) mod journals;
 pub(crate) mod mount_check;

@@ -1,5 +1,6 @@
-//! Remembers which folders the services of projects have written to. If such a folder is moved or deleted, a task that
-//! merely restarts must not create it again, or a database would start empty without any command.
+//! Remembers which absolute paths the services of projects have written to. If such a folder is moved or deleted, a task that
+//! merely restarts must not create it again, or a database would start empty without any command. The folders within a project
+//! have the stricter check of [`super::folder_places`].
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
@@ -40,6 +41,13 @@ impl UsedFolders {
         }
         write_durable(folder, FILE, &serde_json::to_vec(&self.0)?, MODE_PRIVATE)
     }
+
+    pub(crate) fn forget(mut self, task: &Task, source: &str, folder: &Path) -> io::Result<()> {
+        if self.0.remove(&key(task, source)).is_none() {
+            return Ok(());
+        }
+        write_durable(folder, FILE, &serde_json::to_vec(&self.0)?, MODE_PRIVATE)
+    }
 }
 
 fn key(task: &Task, source: &str) -> String {
@@ -49,11 +57,16 @@ fn key(task: &Task, source: &str) -> String {
 
 /// Identifies the service of a task. For a path that a reboot may delete, it also identifies the boot.
 fn stamp(task: &Task, source: &str) -> String {
-    let is_temporary = Path::new(source).starts_with("/tmp");
-    let boot =
-        is_temporary.then(|| fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()).flatten();
-
+    let boot = boot_of_temporary_path(Path::new(source));
     format!("{}-{}", task.service_id, boot.unwrap_or_default())
+}
+
+/// Returns the ID of this boot for a path that a reboot may delete, and `None` for any other path.
+pub(super) fn boot_of_temporary_path(path: &Path) -> Option<String> {
+    if !path.starts_with("/tmp") {
+        return None;
+    }
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
 }
 
 fn permission(task: &Task) -> Option<&str> {

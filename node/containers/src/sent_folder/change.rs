@@ -13,8 +13,8 @@ use bytes::Bytes;
 use node_images::digest_of;
 use prost::Message;
 use protocol::swarm::{
-    CompareFolderRequest, FolderAnnouncement, FolderComparison, FolderListing, FolderRules,
-    SentFolderRecord, folder_comparison::State,
+    CompareFolderRequest, DataPath, FolderAnnouncement, FolderComparison, FolderListing,
+    FolderRules, SentFolderRecord, folder_comparison::State,
 };
 
 use super::{
@@ -22,7 +22,7 @@ use super::{
     image_note::ImageNote,
     layer::Layer,
     logic::{self, Need, TaskWish},
-    merge::{Merge, MergeRequest, NodeFiles, unknown_file},
+    merge::{Merge, MergeRequest, NodeFiles, data_paths, unknown_file},
     record::LockedRecord,
     summary::{self, NAMED_PATHS_MAX},
     volume_files::VolumeFiles,
@@ -57,6 +57,14 @@ impl VolumeFolder {
 
     pub(super) fn record(&self) -> io::Result<SentFolderRecord> {
         Ok(self.lock()?.record)
+    }
+
+    /// Returns the paths that count as data. A volume without a record stands for no folder, and has none.
+    pub(super) fn data_paths(&self) -> io::Result<Vec<DataPath>> {
+        if !LockedRecord::exists(&self.beside) {
+            return Ok(Vec::new());
+        }
+        data_paths(&self.record()?, &VolumeFiles::open(&self.data)?, &self.data)
     }
 
     pub(super) fn note_wish(&self, wish: &TaskWish) -> io::Result<()> {
@@ -127,7 +135,7 @@ impl VolumeFolder {
 
         // No merge follows if all changes are withheld, so the data that was found is remembered here.
         if !merge.is_needed(record) {
-            locked.record.data_folders.clone_from(&merge.data_folders);
+            merge.record_data(&mut locked.record);
             // The files still show it, so a full disk does not fail a preview.
             locked.save().ok();
         }

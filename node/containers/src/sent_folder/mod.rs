@@ -24,11 +24,14 @@ use std::{io, path::PathBuf, time::SystemTime};
 use actors_agent::agent::traits::{ExecutorError, StorageError};
 use node_os::blocking::spawn_blocking;
 use protocol::swarm::{
-    ArchivePart, CompareFolderRequest, FolderComparison, folder_comparison::State,
+    ArchivePart, CompareFolderRequest, DataPath, FolderComparison, LocalVolume,
+    folder_comparison::State,
 };
 use tokio::sync::mpsc;
 
 pub(crate) use self::logic::TaskWish;
+#[cfg(test)]
+pub(crate) use self::merge::testing;
 use self::{
     change::VolumeFolder,
     image_note::ImageNote,
@@ -89,6 +92,14 @@ pub(crate) async fn compare(
         None => folder.compare(&request, unix_seconds()),
     });
     comparison.await.map_err(|error| failed(&error))
+}
+
+/// Returns some of the paths that count as data in a listed volume.
+pub(crate) async fn data_paths(volume: &LocalVolume) -> io::Result<Vec<DataPath>> {
+    match VolumeFolder::at(PathBuf::from(&volume.path)) {
+        Some(folder) => blocking(&folder, VolumeFolder::data_paths).await,
+        None => Ok(Vec::new()),
+    }
 }
 
 /// Gives a volume the content that a starting task asks for. Returns a remark for the task's status if the volume

@@ -29,6 +29,10 @@ pub(super) struct LockedRecord<'f> {
 }
 
 impl<'f> LockedRecord<'f> {
+    pub(super) fn exists(folder: &Path) -> bool {
+        folder.join(RECORD_FILE).exists()
+    }
+
     /// Waits for the record in `folder`. One that is damaged, or describes another directory than `data`, counts as
     /// empty.
     pub(super) fn open(folder: &'f Path, data: &Path) -> io::Result<Self> {

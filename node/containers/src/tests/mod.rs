@@ -5,6 +5,7 @@ mod budget;
 mod cleanup;
 mod conditions;
 mod container;
+mod data_model;
 mod engine_loss;
 pub(super) mod fake_engine;
 mod image_collector;

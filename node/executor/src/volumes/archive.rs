@@ -4,6 +4,7 @@
 //! It also measures directories with `du`, and guards each archive with a checksum.
 
 use std::{
+    fs::File,
     io,
     os::fd::AsFd,
     path::{Path, PathBuf},
@@ -20,8 +21,8 @@ use protocol::{
     swarm::ArchivePart,
 };
 use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
-    process::{Child, ChildStdin, ChildStdout, Command},
+    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader},
+    process::{Child, ChildStdin, Command},
     sync::mpsc,
     try_join,
 };
@@ -86,6 +87,16 @@ pub(super) enum FileChanges {
     Tolerated,
     /// The archive has to be an exact copy, so packing fails.
     Refused,
+}
+
+impl FileChanges {
+    /// Returns the exit codes of tar that count as a success.
+    fn accepted_codes(self) -> &'static [i32] {
+        match self {
+            Self::Tolerated => &[EXIT_SUCCESS, EXIT_FILES_CHANGED],
+            Self::Refused => &[EXIT_SUCCESS],
+        }
+    }
 }
 
 /// Returns a command whose output does not depend on the daemon's environment. Its process is
@@ -182,38 +193,52 @@ pub(super) async fn pack(
     changes: FileChanges,
     output: &TransferOutput,
 ) -> Result<ArchivePart, StorageError> {
+    let mut tar = pack_command(source, journals, changes).spawn().map_err(failed)?;
+    let pipe = tar.stdout.take().expect("it is piped");
+    widen(&pipe);
+
+    let (_origin, last_part) =
+        try_join!(finish(&mut tar, changes.accepted_codes()), send_parts(pipe, output))?;
+    Ok(last_part)
+}
+
+/// Writes the same archive as [`pack`] to a file.
+pub(super) async fn pack_into_file(
+    source: &Path,
+    journals: &[PathBuf],
+    changes: FileChanges,
+    file: &File,
+) -> Result<(), StorageError> {
+    let mut tar = pack_command(source, journals, changes);
+    tar.stdout(file.try_clone().map_err(failed)?);
+
+    finish(&mut tar.spawn().map_err(failed)?, changes.accepted_codes()).await.map(drop)
+}
+
+fn pack_command(source: &Path, journals: &[PathBuf], changes: FileChanges) -> Command {
     let mut tar = command("tar");
     tar.args(PACK_OPTIONS).args(OPTIONS);
-    let mut accepted_codes: &[i32] = &[EXIT_SUCCESS];
     if changes == FileChanges::Tolerated {
         tar.args(LIVE_OPTIONS);
-        accepted_codes = &[EXIT_SUCCESS, EXIT_FILES_CHANGED];
     }
 
     if source.is_file() {
         tar.args(["--absolute-names", &format!("--transform=s,^/.*,{FILE_NAME},")])
             .arg("--no-unquote")
             .arg(source);
-
-        for journal in journals {
-            tar.arg("--directory").args(journal.parent()).args(journal.file_name());
-        }
     } else {
         tar.arg("--directory").arg(source).arg(".");
     }
 
-    let mut tar = tar.spawn().map_err(failed)?;
-    let pipe = tar.stdout.take().expect("it is piped");
-    widen(&pipe);
-
-    let (_origin, last_part) =
-        try_join!(finish(&mut tar, accepted_codes), send_parts(pipe, output))?;
-    Ok(last_part)
+    for journal in journals {
+        tar.arg("--directory").args(journal.parent()).args(journal.file_name());
+    }
+    tar
 }
 
 /// Sends what tar writes, in parts. Returns the last part, which has only the checksum.
-async fn send_parts(
-    mut pipe: ChildStdout,
+pub(super) async fn send_parts(
+    mut pipe: impl AsyncRead + Unpin,
     output: &TransferOutput,
 ) -> Result<ArchivePart, StorageError> {
     let mut checksum = ArchiveChecksum::default();

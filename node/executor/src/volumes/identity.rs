@@ -21,6 +21,7 @@ use node_os::{
 use prost::Message;
 use protocol::{
     local_volume::{DOCKER, PROCESS, is_name},
+    project_path::FILE_NAME,
     swarm::{CopyIdentity, CopyReport, LocalVolume, MarkCopyRequest},
 };
 
@@ -150,6 +151,7 @@ fn add_identity(volume: &mut LocalVolume) -> io::Result<()> {
     };
     volume.can_be_marked = true;
     volume.sent_image = sent_image::read(volume);
+    volume.has_single_file = Path::new(&volume.path).join(FILE_NAME).is_file();
     Ok(())
 }
 
@@ -196,7 +198,7 @@ impl NodeVolumes {
 
     /// Marks an existing volume, and returns when the mark is on the disk.
     pub(super) async fn mark(&self, request: MarkCopyRequest) -> Result<(), StorageError> {
-        let MarkCopyRequest { volume: name, executor, identity } = request;
+        let MarkCopyRequest { volume: name, executor, identity, .. } = request;
         let found = self.locate(&name, &executor).await?;
 
         let marked = spawn_blocking(move || {

@@ -4,6 +4,7 @@ mod archive;
 mod end_mark;
 mod foreign;
 mod identity;
+mod paused_copy;
 mod project_paths;
 mod receive;
 mod sent_image;
@@ -50,6 +51,8 @@ pub struct NodeVolumes {
     containers: Option<EngineVolumes>,
     /// One permit: the node receives one volume at a time.
     receiving: Arc<Semaphore>,
+    /// One permit: the node pauses containers for one backup at a time.
+    pausing: Arc<Semaphore>,
 }
 
 impl NodeVolumes {
@@ -67,6 +70,20 @@ impl NodeVolumes {
             meter: VolumeMeter::new(),
             containers,
             receiving: Arc::new(Semaphore::new(1)),
+            pausing: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Returns the volumes of the engine, or fails on a node that runs no containers.
+    fn engine(&self) -> Result<&EngineVolumes, StorageError> {
+        self.containers.as_ref().ok_or_else(|| StorageError(format!("it has no executor {DOCKER}")))
+    }
+
+    async fn add_data_paths(&self, volumes: &mut [LocalVolume]) {
+        let Some(containers) = &self.containers else { return };
+
+        for volume in volumes.iter_mut().filter(|volume| volume.executor == DOCKER) {
+            volume.data_paths = containers.data_paths(volume).await;
         }
     }
 
@@ -196,7 +213,12 @@ impl NodeStorage for NodeVolumes {
         let volumes = self.clone();
         Box::pin(async move {
             if !request.project_paths.is_empty() {
-                return match volumes.list_paths(request.project_paths).await {
+                let listed = if request.only_folder_states {
+                    volumes.list_folder_states(request.project_paths).await
+                } else {
+                    volumes.list_paths(request.project_paths).await
+                };
+                return match listed {
                     Ok(found) => (found, Ok(())),
                     Err(error) => (Vec::new(), Err(error)),
                 };
@@ -210,6 +232,9 @@ impl NodeStorage for NodeVolumes {
             if request.with_usage {
                 volumes.meter.add_usage(&mut found).await;
             }
+            if request.with_data_paths {
+                volumes.add_data_paths(&mut found).await;
+            }
             let identified = identity::add_identities(&mut found).await;
             (found, result.and(identified))
         })
@@ -222,7 +247,12 @@ impl NodeStorage for NodeVolumes {
 
     fn mark_copy(&self, request: MarkCopyRequest) -> StorageFuture<()> {
         let volumes = self.clone();
-        Box::pin(async move { volumes.mark(request).await })
+        Box::pin(async move {
+            match &request.accepted_path {
+                Some(path) => volumes.engine()?.accept_folder(path).await,
+                None => volumes.mark(request).await,
+            }
+        })
     }
 
     fn compare_folder(

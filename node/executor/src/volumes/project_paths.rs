@@ -13,7 +13,7 @@ use node_os::blocking::spawn_blocking;
 use protocol::{
     local_volume::DOCKER,
     project_path::FILE_NAME,
-    swarm::{ArchivePart, LocalVolume, ProjectPath},
+    swarm::{ArchivePart, FolderState, LocalVolume, ProjectPath},
 };
 use tokio::sync::mpsc;
 
@@ -34,15 +34,15 @@ impl NodeVolumes {
         &self,
         paths: Vec<ProjectPath>,
     ) -> Result<Vec<LocalVolume>, StorageError> {
-        let Some(containers) = &self.containers else {
-            return Err(StorageError(format!("it has no executor {DOCKER}")));
-        };
+        let containers = self.engine()?;
 
         let mut found = Vec::new();
-        for asked in paths {
+        for mut asked in paths {
             for mounted in asked.inner_paths.iter().chain([&asked.path]) {
                 containers.check_disk(mounted.into()).await?;
             }
+
+            asked.set_state(containers.folder_state(&asked).await?);
 
             let path = PathBuf::from(&asked.path);
             match spawn_blocking(move || describe(asked))
@@ -54,7 +54,47 @@ impl NodeVolumes {
                 Err(error) => return Err(failed(&path, &error)),
             }
         }
-        containers.with_users(found).await
+
+        let mut listed = containers.with_users(found).await?;
+        for copy in &mut listed {
+            if containers.has_writer_on_earlier_folder(copy).await?
+                && let Some(path) = &mut copy.project_path
+            {
+                path.set_state(path.state().max(FolderState::Replaced));
+            }
+        }
+        Ok(listed)
+    }
+
+    /// Returns all these paths with their states, whether or not they exist.
+    pub(super) async fn list_folder_states(
+        &self,
+        paths: Vec<ProjectPath>,
+    ) -> Result<Vec<LocalVolume>, StorageError> {
+        let containers = self.engine()?;
+
+        let mut listed = Vec::new();
+        for mut asked in paths {
+            // The tasks wait for a disk that is absent, so its folders are not lost.
+            let has_disk = containers.check_disk(asked.path.clone().into()).await.is_ok();
+            let state = if has_disk {
+                containers.folder_state(&asked).await
+            } else {
+                Ok(FolderState::Intact)
+            };
+
+            // A path that cannot be read must not hide the states of the others.
+            let Ok(state) = state else { continue };
+
+            asked.set_state(state);
+            let name = asked.name();
+            listed.push(LocalVolume {
+                name,
+                project_path: Some(asked.into()),
+                ..Default::default()
+            });
+        }
+        Ok(listed)
     }
 
     /// Replaces a path by the content of an archive. Present files get the ending of `aside_name`, and are returned.
@@ -82,6 +122,7 @@ impl NodeVolumes {
         let set_aside = self.make_room(original, aside_name).await?;
         rename(content, &path)?;
         on_disk(&path, sync).await?;
+        self.engine()?.accept_folder(original).await?;
 
         tracing::info!(path = original.path, "path of a project restored");
         Ok(set_aside)

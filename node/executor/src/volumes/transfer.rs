@@ -25,6 +25,11 @@ impl NodeVolumes {
         output: TransferOutput,
     ) -> Result<(), StorageError> {
         let action = request.action();
+        if action == Action::SendPaused {
+            archive::check_program().await?;
+            return self.send_paused(&request.paused_volumes, &output).await;
+        }
+
         let aside_name = (!request.aside_name.is_empty()).then_some(&*request.aside_name);
         let mut volume = request.volume.unwrap_or_default();
         volume.executor = self.select_executor(&volume.executor).await?.to_owned();
@@ -37,6 +42,9 @@ impl NodeVolumes {
             Action::MeasureSpace => TransferResponse::ByteCount(self.free_bytes(&volume).await?),
             Action::SendLive => TransferResponse::Archive(self.send_live(&volume, &output).await?),
             Action::Send => TransferResponse::Archive(self.send_unused(&volume, &output).await?),
+            Action::SendPaused => {
+                unreachable!("it concerns several volumes, and has returned above")
+            }
             // There is an answer only if the volume had files, which have moved to the new volume
             // `aside_name`.
             Action::Receive => match self.receive(&volume, aside_name, parts).await? {
@@ -107,7 +115,10 @@ impl NodeVolumes {
     }
 
     /// Returns the current state of the volume that a request names, or fails if there is none.
-    async fn find_existing(&self, wanted: &LocalVolume) -> Result<LocalVolume, StorageError> {
+    pub(super) async fn find_existing(
+        &self,
+        wanted: &LocalVolume,
+    ) -> Result<LocalVolume, StorageError> {
         let found = self.find(wanted).await?;
         found.ok_or_else(|| StorageError(format!("volume {} not found", wanted.name)))
     }

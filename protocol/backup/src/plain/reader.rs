@@ -85,5 +85,8 @@ fn next_archive_part(
     cipher.add_plain(&data);
 
     let content = Some(Content::Archive(ArchivePart { data: data.into(), ..Default::default() }));
-    Ok(Some(BackupPart { volume: Some(VolumePart { content }), ..Default::default() }))
+    Ok(Some(BackupPart {
+        volume: Some(VolumePart { content, ..Default::default() }),
+        ..Default::default()
+    }))
 }

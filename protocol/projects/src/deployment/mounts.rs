@@ -1,7 +1,7 @@
 //! Has [`rollout::mounts`] replace the bind mounts of a project by paths of nodes, volumes and secrets.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     path::{Path, PathBuf},
 };
 
@@ -16,7 +16,7 @@ use protocol::{
 use rollout::{
     mounts::{
         self, ClusterSnapshot, DeclaredSources, DeployedMounts, FileFacts, FileKind, MountPlan,
-        MountRefusal, ProjectFolder, SentFile, SentFolder, bind_mounts,
+        MountRefusal, PathFacts, ProjectFolder, SentFile, SentFolder, bind_mounts,
     },
     object::service::name,
 };
@@ -29,13 +29,14 @@ use crate::DeployedProject;
 struct SortedSources {
     written_paths: BTreeMap<String, String>,
     files: BTreeMap<String, FileFacts>,
-    large_files: BTreeSet<String>,
+    facts: PathFacts,
     declared: DeclaredSources,
 }
 
 impl SortedSources {
     fn of(checkout: &ProjectCheckout) -> Self {
         let mut sorted = Self::default();
+        sorted.facts.unused_data_paths.clone_from(&checkout.unused_data_paths);
 
         for (path, source) in &checkout.sources {
             let kind = match source.kind() {
@@ -47,7 +48,10 @@ impl SortedSources {
             sorted.files.insert(path.clone(), FileFacts { kind, resolved });
 
             if source.kind() == Kind::LargeFile {
-                sorted.large_files.insert(path.clone());
+                sorted.facts.large_files.insert(path.clone());
+            }
+            if source.is_empty {
+                sorted.facts.empty_folders.insert(path.clone());
             }
             if let Some(written) = &source.written_path {
                 sorted.written_paths.insert(path.clone(), written.clone());
@@ -76,7 +80,9 @@ pub(super) fn replace_bind_mounts(
 
     let nodes = oldest_first(&project.nodes);
     let cluster = cluster_snapshot(request, project, &nodes, &checkout.node_id);
-    let sources = SortedSources::of(checkout);
+    let mut sources = SortedSources::of(checkout);
+    add_cluster_facts(&mut sources.facts, project);
+
     let folder = ProjectFolder {
         stack: &request.project,
         path: Path::new(&checkout.folder),
@@ -90,8 +96,7 @@ pub(super) fn replace_bind_mounts(
         specs_mut(&mut request.services).collect(),
         &cluster,
         &sources.declared,
-        &project.missing_paths,
-        &sources.large_files,
+        &sources.facts,
     );
     let (plan, findings) = planned
         .map_err(|MountRefusal { service, reason }| PreparationRefusal { service, reason })?;
@@ -99,6 +104,18 @@ pub(super) fn replace_bind_mounts(
     preparation.findings.extend(findings);
     add_plan(preparation, plan);
     Ok(())
+}
+
+fn add_cluster_facts(facts: &mut PathFacts, project: &DeployedProject) {
+    facts.missing_paths.clone_from(&project.missing_paths);
+    facts.unused_volumes.clone_from(&project.unused_volumes);
+    facts.moved_paths.clone_from(&project.moved_paths);
+
+    for spec in project.services.iter().filter_map(|service| service.spec.as_ref()) {
+        let secrets = spec.container().into_iter().flat_map(|container| &container.secrets);
+        let names = secrets.map(|secret| secret.secret_name.clone());
+        facts.deployed_secrets.insert(spec.name().to_owned(), names.collect());
+    }
 }
 
 /// Fails unless a spec has a container, and the checkout describes the source of each of its bind mounts.

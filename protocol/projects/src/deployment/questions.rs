@@ -1,10 +1,13 @@
 //! What the preparation of a deployment needs to know from the nodes.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use protocol::{
     local_volume::{is_name, is_system_path},
-    swarm::{ListLocalVolumesResponse, PrepareRequest, ProjectCheckout},
+    swarm::{ListLocalVolumesResponse, PrepareRequest, ProjectCheckout, StackPlaces},
     wire::{ServiceSpec, service_spec::Mode},
 };
 use rollout::mounts::bind_mounts;
@@ -18,6 +21,8 @@ pub struct NodeQuestions {
     pub paths: BTreeSet<String>,
     /// Does any node have these volumes, each of which stands for a folder of a node?
     pub volumes: BTreeSet<String>,
+    /// Do these directly mounted paths of the project still have their data? They are listed by the IDs of their nodes.
+    pub folders: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl NodeQuestions {
@@ -33,8 +38,25 @@ impl NodeQuestions {
                 questions.paths.extend(read_paths_of_node(spec, checkout));
             }
             questions.volumes.extend(folder_volumes(spec));
+
+            for path in written_paths_of_checkout(spec, checkout) {
+                questions.folders.entry(checkout.node_id.clone()).or_default().insert(path);
+            }
         }
+
+        // A client on another machine has no node to ask.
+        questions.folders.remove("");
+        request.places.iter().for_each(|places| questions.add_folders(places));
         questions
+    }
+
+    /// Also asks for the directly mounted paths among some places.
+    pub fn add_folders(&mut self, places: &StackPlaces) {
+        for (key, place) in &places.paths {
+            if key.starts_with("./") && !place.path.is_empty() && !place.node_id.is_empty() {
+                self.folders.entry(place.node_id.clone()).or_default().insert(place.path.clone());
+            }
+        }
     }
 
     /// Returns the volumes that a search proves to be absent. A node that has not answered may have any of them.
@@ -66,6 +88,15 @@ fn read_paths_of_node(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<Str
         }
     }
     paths
+}
+
+/// Returns the writable sources of a service within the project folder, without their links.
+fn written_paths_of_checkout(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<String> {
+    let written = bind_mounts(spec)
+        .filter(|mount| !mount.readonly && Path::new(&mount.source).starts_with(&checkout.folder));
+    let sources = written.filter_map(|mount| checkout.sources.get(&mount.source));
+
+    sources.map(|source| source.resolved_path.clone()).collect()
 }
 
 fn folder_volumes(spec: &ServiceSpec) -> impl Iterator<Item = String> {

@@ -51,7 +51,7 @@ fn create_stops_new_services_and_keeps_those_that_run() {
 #[test]
 fn typed_service_is_left_out_while_a_manager_would_drop_it() {
     let mut request = request_for(&["db"]);
-    let typed = ComposeService { is_unless_stopped: true };
+    let typed = ComposeService { is_unless_stopped: true, ..Default::default() };
     request.services[0].spec.as_mut().unwrap().compose = Some(Box::new(typed));
 
     let mut project = shop();

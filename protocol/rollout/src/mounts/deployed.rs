@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use protocol::wire::{Mount, Service, ServiceSpec, Task};
 
 use crate::object::task::is_wanted;
+use crate::second_writer::keeps_declared_volumes;
 
 /// The mounts of a deployed service, and where its tasks are.
 #[derive(Debug, Default)]
@@ -58,13 +59,4 @@ impl DeployedMounts {
 pub(super) struct MountChange<'m> {
     pub(super) old: &'m Mount,
     pub(super) new: &'m Mount,
-}
-
-/// Whether the image of a task declares a volume that the next task of the slot gets.
-fn keeps_declared_volumes(task: &Task) -> bool {
-    let Some((spec, declared)) = task.spec.as_ref().zip(task.declared_volumes()) else {
-        return false;
-    };
-    spec.instructions().keeps_image_volumes()
-        && declared.paths.iter().any(|path| !spec.has_mount_at(path))
 }

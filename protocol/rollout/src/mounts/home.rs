@@ -217,7 +217,7 @@ impl MountPlanner<'_> {
     /// Whether the source of a mount is a read-only file of the project that fits into a secret.
     fn is_sendable_file(&self, mount: &Mount) -> bool {
         let is_small_file = self.kind_of(mount) == Some(FileKind::Other)
-            && !self.large_files.contains(&mount.source);
+            && !self.facts.large_files.contains(&mount.source);
 
         is_small_file && !self.sources.is_of_node(mount) && !self.sources.is_writable(mount)
     }

@@ -5,6 +5,7 @@
 //! A writable source keeps its place, wherever later deployments come from. The *home* of a service is the node on
 //! which it must run.
 
+mod adoption;
 mod deployed;
 mod home;
 pub mod moves;
@@ -25,7 +26,7 @@ use std::{
 
 use protocol::{
     finding::Finding,
-    swarm::{MissingPaths, StackPlaces},
+    swarm::{MissingPaths, MountPlace, ProjectPath, StackPlaces},
     wire::{Node, ServiceSpec},
 };
 
@@ -89,6 +90,28 @@ pub struct ClusterSnapshot<'c> {
     pub new_folder_volumes: BTreeSet<String>,
 }
 
+/// What else is known about the paths of a project. Only for our own programs.
+#[doc(hidden)]
+#[derive(Default)]
+#[non_exhaustive]
+pub struct PathFacts {
+    /// The nodes that lack the absolute paths which the project reads.
+    pub missing_paths: MissingPaths,
+    /// The sources that may not fit into a secret.
+    pub large_files: BTreeSet<String>,
+    /// The sources that are folders with only dotfiles.
+    pub empty_folders: BTreeSet<String>,
+    /// The sources without files to which services of inactive profiles write.
+    pub unused_data_paths: Vec<String>,
+    /// The places for the volumes of the project that have data but no user, as after a restore, by the names of these volumes.
+    /// `None` if the node of a volume has not said what it holds.
+    pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
+    /// The names of the secrets that each deployed service has.
+    pub deployed_secrets: BTreeMap<String, Vec<String>>,
+    /// The folders of other projects that a move has turned into volumes.
+    pub moved_paths: Vec<ProjectPath>,
+}
+
 /// What a deployment has to do beside writing the rewritten specs.
 #[derive(Debug, Default)]
 pub struct MountPlan {
@@ -148,20 +171,17 @@ pub fn plan_with_findings(
     cluster: &ClusterSnapshot<'_>,
     declared: &DeclaredSources,
 ) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
-    let missing_paths = MissingPaths::default();
-    plan_with_path_facts(project, specs, cluster, declared, &missing_paths, &BTreeSet::new())
+    plan_with_path_facts(project, specs, cluster, declared, &PathFacts::default())
 }
 
-/// As [`plan_with_findings`], and keeps services off the nodes that lack their paths. `large_files` are the sources that may not fit
-/// into a secret. Only for our own programs.
+/// As [`plan_with_findings`], with further facts. Only for our own programs.
 #[doc(hidden)]
 pub fn plan_with_path_facts(
     project: &ProjectFolder<'_>,
     mut specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
     declared: &DeclaredSources,
-    missing_paths: &MissingPaths,
-    large_files: &BTreeSet<String>,
+    facts: &PathFacts,
 ) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
     let wanted = Vec::from_iter(specs.iter().map(|spec| &**spec));
     let all = [&wanted[..], &project.unselected].concat();
@@ -169,8 +189,7 @@ pub fn plan_with_path_facts(
         project,
         cluster,
         declared,
-        missing_paths,
-        large_files,
+        facts,
         group_members: together::group_members(&all),
         members_sharing_home: together::members_sharing_home(&all, &cluster.places),
         parts: BTreeSet::new(),
@@ -181,9 +200,7 @@ pub fn plan_with_path_facts(
         findings: Vec::new(),
     };
 
-    for spec in &wanted {
-        planner.adopt_folders(spec);
-    }
+    planner.adopt_places(&wanted)?;
     for spec in wanted {
         planner.find_unsent_paths_behind_links(spec);
     }
@@ -216,8 +233,7 @@ struct MountPlanner<'p> {
     project: &'p ProjectFolder<'p>,
     cluster: &'p ClusterSnapshot<'p>,
     declared: &'p DeclaredSources,
-    missing_paths: &'p MissingPaths,
-    large_files: &'p BTreeSet<String>,
+    facts: &'p PathFacts,
     /// The names of the members of each group.
     group_members: BTreeMap<String, Vec<String>>,
     /// The members of groups whose recorded home is also that of another member.

@@ -1,13 +1,19 @@
 //! Compares the recorded paths of a project with the disk of the node on which it is deployed. Data follows its project
 //! folder, as under Compose, if that folder is provably the same.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use protocol::{
     finding::{Finding, FindingCode},
-    swarm::{MountPlace, ProjectOrigin, StackPlaces},
+    project_path::volume_of,
+    swarm::{FolderState, MountPlace, ProjectOrigin, StackPlaces},
+    wire::ServiceSpec,
 };
 
+use super::bind_mounts;
 use crate::plan::data::follow_moves;
 
 /// What has happened to the recorded paths of a node.
@@ -22,6 +28,12 @@ pub struct PathChanges {
     pub deleted_paths: Vec<String>,
     /// The paths in other folders that no longer exist, by their keys.
     pub lost_paths: BTreeMap<String, String>,
+    /// The paths on which their nodes start no task without a permission, with the reasons.
+    pub held_paths: BTreeMap<String, FolderState>,
+    /// Where each path was before its project folder moved, by its present path.
+    earlier_paths: BTreeMap<String, String>,
+    /// Why no deployment from this checkout may mount a path, by that path.
+    refusals: BTreeMap<String, String>,
     pub findings: Vec<Finding>,
 }
 
@@ -68,7 +80,9 @@ impl PathChanges {
             let history = FolderHistory::of(key, place, origin);
             if let FolderHistory::MovedFrom(earlier) = &history {
                 changes.moved_folders.insert(earlier.clone(), origin.folder.clone());
+                let earlier_path = place.path.clone();
                 follow_moves(&mut place.path, &changes.moved_folders);
+                changes.earlier_paths.insert(place.path.clone(), earlier_path);
 
                 let message = format!("{key} has moved with its project folder to {}", place.path);
                 changes.findings.push(FindingCode::FolderMoved.about(key, message));
@@ -87,10 +101,130 @@ impl PathChanges {
         changes
     }
 
+    /// Replaces the guesses of this machine by the `states` that the nodes have reported for the planned `places`. `is_empty` says
+    /// whether a path of this machine is missing or has no files.
+    pub fn follow_reports(
+        &mut self,
+        states: &BTreeMap<String, FolderState>,
+        places: &StackPlaces,
+        is_empty: impl Fn(&Path) -> bool,
+    ) {
+        for place in places.paths.values() {
+            let path = &place.path;
+            let Some(state) = states.get(path) else { continue };
+
+            match state {
+                FolderState::Unrecorded if self.earlier_paths.contains_key(path) => {
+                    self.check_moved_path(path, states, &is_empty);
+                }
+                // No task has started on it yet, as after `create`.
+                FolderState::Unrecorded if place.is_checked_by_node => {
+                    self.deleted_paths.retain(|other| other != path)
+                }
+                FolderState::Unrecorded => {}
+                FolderState::Intact => self.forget(path),
+                // A replaced project folder stays a loss, because its clone has the files of the repository.
+                FolderState::Replaced if self.replaced_paths.contains(path) => {}
+                FolderState::Replaced => self.findings.push(replaced_folder(path)),
+                FolderState::DeletedEmpty | FolderState::Emptied | FolderState::Deleted => {
+                    self.forget(path);
+                    self.held_paths.insert(path.clone(), *state);
+                }
+            }
+        }
+    }
+
+    /// Checks that a path which has moved with its project folder has brought the newest data along.
+    fn check_moved_path(
+        &mut self,
+        path: &str,
+        states: &BTreeMap<String, FolderState>,
+        is_empty: impl Fn(&Path) -> bool,
+    ) {
+        let earlier = &self.earlier_paths[path];
+
+        match states.get(earlier) {
+            // Since the move, a task has started on a new folder at the old path.
+            Some(FolderState::Intact) if !is_empty(Path::new(earlier)) => {
+                let refusal = format!(
+                    "nothing was deployed, because this project folder has moved, and tasks have since \
+                     written to {earlier}: to keep their data, run `swarmctl stop`, put it in the place \
+                     of {path}, and run `up`; otherwise, move it away"
+                );
+                self.refusals.insert(path.to_owned(), refusal);
+            }
+            Some(FolderState::Replaced | FolderState::Emptied | FolderState::Deleted)
+                if is_empty(Path::new(path)) =>
+            {
+                self.replaced_paths.push(path.to_owned());
+            }
+            Some(_) | None => {}
+        }
+    }
+
+    /// Refuses the held paths that lie in another checkout than `local_folder`, which is `None` on any other machine. That checkout
+    /// may only have moved, and a later deployment from there would then return to the old data.
+    pub fn refuse_paths_of_other_checkouts(
+        &mut self,
+        project: &str,
+        places: &StackPlaces,
+        local_folder: Option<&str>,
+    ) {
+        for (key, place) in
+            places.paths.iter().filter(|(_, place)| self.held_paths.contains_key(&place.path))
+        {
+            let is_in_this_checkout = local_folder
+                .is_some_and(|local| folder_of(key, place).is_none_or(|folder| folder == local));
+            if is_in_this_checkout {
+                continue;
+            }
+
+            let refusal = format!(
+                "nothing was deployed, because the data of {key} was in {}, which was moved, deleted or \
+                 replaced: put it back, or run `up` in its project folder; to start without it, run \
+                 `swarmctl volume use {} --node {}`",
+                place.path,
+                volume_of(project, key),
+                place.node_id
+            );
+            self.refusals.insert(place.path.clone(), refusal);
+        }
+    }
+
+    fn forget(&mut self, path: &str) {
+        self.replaced_paths.retain(|other| other != path);
+        self.deleted_paths.retain(|other| other != path);
+    }
+
+    /// Lets the planned services start without the data of lost paths, and returns the paths that the plan of the data must
+    /// name for that. `time` is in milliseconds since 1970.
+    pub fn permit_fresh_starts(&self, specs: Vec<&mut ServiceSpec>, time: u128) -> Vec<String> {
+        let mut named = BTreeSet::from_iter(self.replaced_paths.iter());
+
+        for spec in specs {
+            let held = Vec::from_iter(
+                self.held_paths.iter().filter(|(path, _)| starts_writer(spec, path)),
+            );
+            let deleted = Vec::from_iter(
+                self.deleted_paths.iter().filter(|path| expects_data_in(spec, path)),
+            );
+            if held.is_empty() && deleted.is_empty() {
+                continue;
+            }
+
+            let with_data =
+                held.into_iter().filter(|(_, state)| **state != FolderState::DeletedEmpty);
+            named.extend(with_data.map(|(path, _)| path).chain(deleted));
+            spec.annotations.get_or_insert_default().permit_fresh_start(&time.to_string());
+        }
+        named.into_iter().cloned().collect()
+    }
+
     /// Fails if a deployment would mount a lost path, which its node would create empty.
     pub fn check(&self, is_mounted: impl Fn(&str) -> bool) -> Result<(), String> {
         let Some((key, path)) = self.lost_paths.iter().find(|(_, path)| is_mounted(path)) else {
-            return Ok(());
+            let refused = self.refusals.iter().find(|(path, _)| is_mounted(path));
+            return refused.map_or(Ok(()), |(_, refusal)| Err(refusal.clone()));
         };
 
         Err(format!(
@@ -98,6 +232,37 @@ impl PathChanges {
              exists: put it back or mount its disk; or, to use what this project folder has, add \
              --reset-mounts"
         ))
+    }
+}
+
+fn replaced_folder(path: &str) -> Finding {
+    let message = format!(
+        "{path} was replaced since its last task started, and new tasks get the present files"
+    );
+    FindingCode::FolderMoved.about(path, message)
+}
+
+/// Whether a spec starts tasks that can write to a path.
+fn starts_writer(spec: &ServiceSpec, path: &str) -> bool {
+    spec.replicas_max() != Some(0)
+        && bind_mounts(spec).any(|mount| mount.source == path && !mount.readonly)
+}
+
+/// Whether a server writes to a path. The folder of a job does not exist before its first run, and may be deleted.
+pub fn expects_data_in(spec: &ServiceSpec, path: &str) -> bool {
+    !spec.is_job() && starts_writer(spec, path)
+}
+
+/// Marks the places that are not `stored` yet, if their nodes have reported `states` for them.
+pub fn record_checked_places(
+    places: &mut StackPlaces,
+    stored: &StackPlaces,
+    states: &BTreeMap<String, FolderState>,
+) {
+    for (key, place) in &mut places.paths {
+        if !stored.paths.contains_key(key) && states.contains_key(&place.path) {
+            place.is_checked_by_node = true;
+        }
     }
 }
 

@@ -63,7 +63,7 @@ impl MountPlanner<'_> {
                 is_known && !has_address(node, address)
             }
             NodeNeed::Path(path) => {
-                let without_path = self.missing_paths.nodes.get(path);
+                let without_path = self.facts.missing_paths.nodes.get(path);
                 without_path.is_some_and(|nodes| nodes.ids.contains(&node.id))
             }
         }
@@ -108,7 +108,7 @@ impl MountPlanner<'_> {
         let usable = suited.into_iter().filter(|node| is_active(node) || is_local(node));
 
         usable.min_by_key(|node| {
-            let is_silent = self.missing_paths.silent_node_ids.contains(&node.id);
+            let is_silent = self.facts.missing_paths.silent_node_ids.contains(&node.id);
             (is_silent, self.other_members_on(spec, node), !is_local(node))
         })
     }

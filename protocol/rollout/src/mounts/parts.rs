@@ -36,7 +36,8 @@ impl MountPlanner<'_> {
         }
 
         // A deployed reader keeps its copy, because an unchanged deployment replaces no task.
-        let is_new = deployed.is_none() || self.sources.is_writable(mount);
+        let has_copy = deployed.is_some() && self.has_deployed_copy(spec, mount, None);
+        let is_new = !has_copy || self.sources.is_writable(mount);
         let is_possible = !self.is_local(home)
             && (is_file || self.all_nodes_mount_inner_folders(spec))
             && self.can_run_beside(spec, slice::from_ref(&outer));
@@ -65,7 +66,7 @@ impl MountPlanner<'_> {
         found
     }
 
-    fn all_nodes_mount_inner_folders(&self, spec: &ServiceSpec) -> bool {
+    pub(super) fn all_nodes_mount_inner_folders(&self, spec: &ServiceSpec) -> bool {
         let suitable = self.cluster.nodes.iter().filter(|node| can_run(node, spec));
         let nodes = Vec::from_iter(suitable.filter_map(|node| node.description.as_ref()));
 

@@ -96,12 +96,20 @@ fn nested_data(paths: &[ProjectPath], mounts: &[Mount]) -> Vec<Mount> {
 }
 
 fn mount_copy(original: &ProjectPath, mount: Mount, spec: &mut ServiceSpec) {
-    let inner = Path::new(&mount.source).strip_prefix(&original.path);
-    let inner = inner.map(|inner| inner.display().to_string()).unwrap_or_default();
-    let subpath = if original.is_file { FILE_NAME } else { &inner };
+    let subpath = &part_of_copy(original, &mount.source);
 
     // Only a name that no stack can have makes this fail.
     VolumePlace { project: &original.project, key: &original.key, subpath }.mount(mount, spec).ok();
+}
+
+/// Returns where a source is within the volume that a path has become.
+fn part_of_copy(original: &ProjectPath, source: &str) -> String {
+    if original.is_file {
+        return FILE_NAME.to_owned();
+    }
+
+    let inner = Path::new(source).strip_prefix(&original.path);
+    inner.map(|inner| inner.display().to_string()).unwrap_or_default()
 }
 
 /// Keeps a mount that was not copied. The new node must not create an empty folder for it.
@@ -156,6 +164,7 @@ pub fn record_data(relocation: &Relocation, record: &mut ProjectData) {
     for moved in &relocation.paths {
         for data_use in record.uses.iter_mut().filter(|one| moved.provides(&one.location)) {
             data_use.set_kind(Kind::SentFolder);
+            data_use.subpath = Some(part_of_copy(moved, &data_use.location));
             data_use.location = moved.name();
         }
         record.own_volumes.push(moved.name());

@@ -9,12 +9,12 @@ use protocol::{
     container_option::PortAddress,
     finding::FindingCode,
     project_path::{FILE_NAME, volume_of},
-    swarm::MountPlace,
+    swarm::{MountPlace, ProjectPath},
     wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
 use super::{
-    FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder, bind_mounts, deployed::MountChange,
+    FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder, bind_mounts,
     volume_mount::VolumePlace,
 };
 
@@ -29,25 +29,19 @@ enum Replacement {
     Secret,
 }
 
+/// Returns the name of the secret that stands for a key.
+pub(super) fn secret_of(project: &str, key: &str) -> String {
+    let long_name = volume_of(project, key);
+    let (words, checksum) = long_name.rsplit_once('-').expect("it ends in a checksum");
+
+    format!("{words:.SECRET_WORDS_BYTES_MAX$}-{checksum}")
+}
+
 fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     spec.container_mut().expect("every service of a stack has one")
 }
 
 impl MountPlanner<'_> {
-    /// Records the writable folders of a service that `stack deploy` has created, so that it keeps them.
-    pub(super) fn adopt_folders(&mut self, spec: &ServiceSpec) {
-        let deployed = self.cluster.deployed.get(spec.name());
-        let Some(deployed) = deployed.filter(|service| !service.is_compose) else { return };
-
-        for MountChange { old, new } in deployed.replaced_by(spec) {
-            if old.r#type() == Type::Bind && self.sources.is_writable(new) {
-                let node_id = deployed.node_id.clone().unwrap_or_default();
-                let place = MountPlace { node_id, path: old.source.clone(), ..Default::default() };
-                self.plan.places.paths.entry(self.sources.key(new).to_owned()).or_insert(place);
-            }
-        }
-    }
-
     /// Replaces the bind mounts of a service, and ties it to its home if it has one.
     pub(super) fn add_service(&mut self, spec: &mut ServiceSpec) -> Result<(), String> {
         if !self.may_need_home(spec) {
@@ -215,7 +209,9 @@ impl MountPlanner<'_> {
     }
 
     fn has_writer(&self, mount: &Mount, place: &MountPlace) -> bool {
-        self.sources.is_writable(mount) || self.sources.is_written_by_others(&place.path)
+        self.sources.is_writable(mount)
+            || self.sources.is_written_by_others(&place.path)
+            || self.is_inside_written_folder(place)
     }
 
     /// Returns the path for a source that was writable once. It follows a new checkout on its node, and otherwise stays
@@ -282,6 +278,18 @@ impl MountPlanner<'_> {
             self.findings.push(FindingCode::NodePath.of_service(name, statement));
         }
 
+        let is_original =
+            |moved: &&ProjectPath| home == Some(&moved.node_id) && moved.provides(&path);
+        if let Some(moved) = self.facts.moved_paths.iter().find(is_original) {
+            let statement = format!(
+                "{key} is outdated, because the project {} has moved that data to volume {}",
+                moved.project,
+                moved.name()
+            );
+            let finding = FindingCode::MountElsewhere.of_service(name, statement);
+            self.findings.push(finding.with_remedy("mount that volume as an external one"));
+        }
+
         container(spec).mounts.push(Mount { source: path, ..mount });
     }
 
@@ -338,9 +346,7 @@ impl MountPlanner<'_> {
     /// Plans the secret that stands for a file or a read-only folder.
     fn send_file(&mut self, mount: Mount, service: &str) {
         let key = self.sources.key(&mount);
-        let long_name = volume_of(self.project.stack, key);
-        let (words, checksum) = long_name.rsplit_once('-').expect("it ends in a checksum");
-        let secret = format!("{words:.SECRET_WORDS_BYTES_MAX$}-{checksum}");
+        let secret = secret_of(self.project.stack, key);
 
         let statement = format!("{key} is sent to the cluster as secret {secret}");
         if mount.readonly {

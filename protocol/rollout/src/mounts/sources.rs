@@ -70,7 +70,11 @@ impl Sources {
 
     /// Whether any service of the files can write to the source of a mount.
     pub(super) fn is_writable(&self, mount: &Mount) -> bool {
-        self.writable.contains(&mount.source)
+        self.is_writable_source(&mount.source)
+    }
+
+    pub(super) fn is_writable_source(&self, source: &str) -> bool {
+        self.writable.contains(source)
     }
 
     /// Whether a service that this deployment leaves out writes to a path of a node.
@@ -99,7 +103,7 @@ fn overlapping_node_paths(
 }
 
 /// Returns the name of a source that is the same in every checkout: `./data`, `../shared`, `~/data` or `/srv`.
-fn key_of(source: &str, project: &ProjectFolder<'_>) -> String {
+pub(super) fn key_of(source: &str, project: &ProjectFolder<'_>) -> String {
     let written = project.relative_sources.get(source);
 
     let is_in_home_folder = written.is_some_and(|written| written.starts_with('~'));

@@ -10,7 +10,12 @@ use protocol::{
 };
 
 use super::snapshot::{ClusterFacts, Executor};
-use crate::{compare, group::group_of, health::is_active, second_writer::continuously_written};
+use crate::{
+    compare,
+    group::group_of,
+    health::is_active,
+    second_writer::{continuously_written, keeps_declared_volumes},
+};
 
 /// Stops each writer with hooks before the rollout, if it gets new tasks. Names those that cannot be stopped.
 pub(super) fn stop_writers(
@@ -21,11 +26,18 @@ pub(super) fn stop_writers(
 ) -> Vec<Finding> {
     let with_hooks = BTreeSet::from_iter(wanted.iter().filter_map(|spec| spec.hook_owner()));
 
+    let shares_volumes = |job: &&&ServiceSpec| {
+        job.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some())
+    };
+    let sharing = BTreeSet::from_iter(
+        wanted.iter().filter(shares_volumes).filter_map(|job| job.hook_owner()),
+    );
+
     let mut findings = Vec::new();
-    for spec in wanted
-        .iter()
-        .filter(|spec| with_hooks.contains(spec.name()) && replaces_writer(spec, cluster))
-    {
+    for spec in wanted.iter().filter(|spec| {
+        with_hooks.contains(spec.name())
+            && replaces_writer(spec, sharing.contains(spec.name()), cluster)
+    }) {
         let name = spec.name();
         if !can_stop(spec, cluster) {
             let finding = FindingCode::SecondWriter
@@ -45,7 +57,11 @@ pub(super) fn stop_writers(
 }
 
 /// Whether a spec replaces running tasks that tolerate no other writer.
-fn replaces_writer(spec: &ServiceSpec, cluster: &ClusterFacts<'_>) -> bool {
+fn replaces_writer(
+    spec: &ServiceSpec,
+    shares_image_volumes: bool,
+    cluster: &ClusterFacts<'_>,
+) -> bool {
     let name = spec.name();
     let Some((service, deployed)) = cluster.running.get(name).zip(cluster.deployed_spec(name))
     else {
@@ -54,12 +70,14 @@ fn replaces_writer(spec: &ServiceSpec, cluster: &ClusterFacts<'_>) -> bool {
 
     let is_exclusive = Writer::of_service(spec)
         .is_some_and(|writer| writer.is_exclusive(cluster.is_required_by_default));
-    let writes =
-        is_active(service, cluster.tasks_of(name)) && !continuously_written(deployed).is_empty();
+    let tasks = cluster.tasks_of(name);
+    let has_image_volumes = shares_image_volumes && tasks.iter().any(keeps_declared_volumes);
+    let has_own_data =
+        has_image_volumes || (is_exclusive && !continuously_written(deployed).is_empty());
     let gets_new_tasks = compare::updated(deployed, spec.clone())
         .is_some_and(|written| !compare::has_same_tasks(deployed, &written));
 
-    is_exclusive && writes && gets_new_tasks
+    has_own_data && is_active(service, tasks) && gets_new_tasks
 }
 
 /// Whether a service has a gap in each update anyway. The members of a group must not stop together.

@@ -7,8 +7,8 @@ use futures_util::future::LocalBoxFuture;
 use protocol::{
     swarm::{
         ArchivePart, CompareFolderRequest, CopyReport, ExecOutput, FolderComparison,
-        ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, RemoveLocalVolumeRequest,
-        VolumeTransfer, exec_output::Output,
+        ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, PauseReport,
+        RemoveLocalVolumeRequest, VolumeTransfer, exec_output::Output,
     },
     wire::VolumeAssignment,
 };
@@ -79,6 +79,8 @@ pub enum TransferResponse {
     Archive(ArchivePart),
     /// The new volume that has taken the earlier content of a received volume.
     SetAside(Box<LocalVolume>),
+    /// Whether volumes were copied in a pause of their writers.
+    Pause(PauseReport),
 }
 
 /// Carries the answer to a [`VolumeTransfer`] to the leader, and hides its encoding from the storage.
@@ -96,6 +98,7 @@ impl TransferOutput {
             TransferResponse::ByteCount(bytes) => Output::ByteCount(bytes),
             TransferResponse::Archive(part) => Output::Archive(part),
             TransferResponse::SetAside(volume) => Output::Volume(*volume),
+            TransferResponse::Pause(report) => Output::Pause(report),
         };
 
         let sent = self.0.send(output.into()).await;

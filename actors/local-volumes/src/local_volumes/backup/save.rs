@@ -20,6 +20,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::{
+    parts::{send, send_start},
+    pause::PauseOutcome,
+};
 use crate::{
     control::Error,
     local_volumes::{
@@ -39,13 +43,21 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The paths of projects in a group, as their node has found them.
+struct ListedPaths {
+    /// Those that have their data.
+    found: Vec<LocalVolume>,
+    /// Whether a task could not start again, because a folder is missing or replaced.
+    has_lost_any: bool,
+}
+
 impl VolumeCalls {
     /// Returns the groups that a backup should get, and the mounts that it cannot get.
     pub fn list_groups(&self, request: ListGroupsRequest) -> VolumeCatalog {
         let view = self.store.view();
         let written = if request.with_project_paths { paths::savable(&view) } else { Vec::new() };
 
-        let mut catalog = catalog::plan(&view, &written);
+        let mut catalog = VolumeCatalog { can_pause: true, ..catalog::plan(&view, &written) };
         if view.services().any(|service| service.spec.group().is_some()) {
             let warnings = catalog.groups.iter().flat_map(|saved| stop_warnings(&view, saved));
             catalog.stop_warnings = warnings.collect();
@@ -80,7 +92,8 @@ impl VolumeCalls {
         names.retain(|name| written.iter().all(|path| path.name() != *name));
 
         let mut copies = self.copies_to_save(&request.node_id, &names, mode, &parts).await?;
-        copies.extend(self.paths_to_save(&request.node_id, &written, &parts).await?);
+        let paths = self.paths_to_save(&request.node_id, &written, &parts).await?;
+        copies.extend(paths.found);
         if !request.stop || copies.is_empty() {
             return self
                 .while_leased(&lease, self.send_archives(copies, mode, &lease, &parts))
@@ -88,17 +101,40 @@ impl VolumeCalls {
         }
 
         let group = self.stopped_volumes(&request)?;
-        let running_before = self.running_count(&group);
+        if request.pause && copies.iter().any(|copy| copy.is_open) {
+            let attempt = self.save_in_pause(&group, &copies, &lease, &parts);
+            if self.while_leased(&lease, attempt).await? == PauseOutcome::Saved {
+                return Ok(());
+            }
+        }
+
+        if paths.has_lost_any && self.running_count(&group) > 0 {
+            return Err(refused(
+                "its tasks are not stopped, because a folder that they need to start again is lost",
+            ));
+        }
+        self.save_in_stop(&group, copies, &lease, &parts).await
+    }
+
+    /// Stops the tasks of a group, sends the archives, and waits until the tasks run again.
+    async fn save_in_stop(
+        &self,
+        group: &VolumeGroup,
+        copies: Vec<LocalVolume>,
+        lease: &HoldLease,
+        parts: &mpsc::Sender<VolumePart>,
+    ) -> Result<(), Error> {
+        let running_before = self.running_count(group);
         let work = async {
-            self.stop_tasks(&group.for_reading(), &lease).await?;
-            self.send_archives(copies, mode, &lease, &parts).await
+            self.stop_tasks(&group.for_reading(), lease).await?;
+            self.send_archives(copies, SendMode::Exact, lease, parts).await
         };
-        self.while_leased(&lease, work).await?;
-        self.resume_tasks(group.clone(), &lease).await?;
+        self.while_leased(lease, work).await?;
+        self.resume_tasks(group.clone(), lease).await?;
 
         // The next group may be that of another replica, and the replicas must not all be down at once.
         let began = Instant::now();
-        while self.running_count(&group) < running_before && began.elapsed() < RESTART_TIMEOUT {
+        while self.running_count(group) < running_before && began.elapsed() < RESTART_TIMEOUT {
             sleep(RESTART_POLL_INTERVAL).await;
         }
         Ok(())
@@ -152,19 +188,33 @@ impl VolumeCalls {
         Ok(copies)
     }
 
-    /// Asks the node for paths of projects, and tells the client which of them do not exist.
+    /// Asks the node for paths of projects, and tells the client which of them lack their data.
     async fn paths_to_save(
         &self,
         node: &str,
         written: &[ProjectPath],
         parts: &mpsc::Sender<VolumePart>,
-    ) -> Result<Vec<LocalVolume>, Error> {
-        let found = self.find_with_paths(node, &[], written).await?;
-        for path in written.iter().filter(|path| found.iter().all(|copy| copy.name != path.name()))
-        {
-            send(parts, Content::Omission(paths::missing(&self.store.view(), path))).await?;
+    ) -> Result<ListedPaths, Error> {
+        let mut found = self.find_with_paths(node, &[], written).await?;
+
+        let view = self.store.view();
+        let missing =
+            written.iter().filter(|path| found.iter().all(|copy| copy.name != path.name()));
+        let mut omissions = Vec::from_iter(missing.map(|path| paths::missing(&view, path)));
+
+        let replaced = found.extract_if(.., |copy| paths::lacks_data(copy));
+        omissions.extend(replaced.filter_map(|copy| paths::replaced(&view, &copy)));
+
+        let holds_tasks = |copy: &LocalVolume| {
+            copy.project_path.as_ref().is_some_and(|path| path.state().holds_tasks())
+        };
+        let has_lost_any = omissions.iter().any(|omission| !omission.is_dispensable)
+            || found.iter().any(holds_tasks);
+
+        for omission in omissions {
+            send(parts, Content::Omission(omission)).await?;
         }
-        Ok(found)
+        Ok(ListedPaths { found, has_lost_any })
     }
 
     async fn send_archives(
@@ -175,9 +225,7 @@ impl VolumeCalls {
         parts: &mpsc::Sender<VolumePart>,
     ) -> Result<(), Error> {
         for (position, volume) in copies.into_iter().enumerate() {
-            let archive_id = format!("{}-{position}", lease.id);
-            let entry = catalog::entry(&self.store.view(), &volume, archive_id);
-            send(parts, Content::Start(entry)).await?;
+            send_start(parts, &self.store.view(), &volume, lease, position).await?;
 
             // People and other programs also write to a project folder, which must not fail the backup.
             let mode = if volume.project_path.is_some() { SendMode::Live } else { mode };
@@ -208,9 +256,4 @@ fn stop_warnings(view: &View, saved: &SavedGroup) -> Vec<String> {
         // Saving these volumes reports the error, and stops nothing.
         Err(_) => Vec::new(),
     }
-}
-
-async fn send(parts: &mpsc::Sender<VolumePart>, content: Content) -> Result<(), Error> {
-    let part = VolumePart { content: Some(content) };
-    parts.send(part).await.map_err(|_| refused("the client has left"))
 }

@@ -16,6 +16,7 @@ pub(super) mod relocation;
 pub(super) mod removal;
 pub(super) mod reported_images;
 pub(super) mod requests;
+pub(super) mod restored_folders;
 pub(super) mod search;
 pub(super) mod standing;
 pub(super) mod survey;

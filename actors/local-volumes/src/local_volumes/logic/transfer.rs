@@ -86,7 +86,7 @@ pub(crate) fn begin_hold(
     }
 
     group.hold(tx, id)?;
-    group.replace_tasks(tx, now, random)
+    Ok(group.replace_tasks(tx, now, random)?)
 }
 
 /// Says how far the tasks of a group have come, `waited` after they were told to stop.

@@ -5,8 +5,8 @@ use actors_state::store::Transaction;
 use protocol::{
     project_path::volume_of,
     swarm::{
-        BindVolumeRequest, LocalVolume, MountPlace, SavedGroup, SavedVolume, StackPlaces,
-        VolumeRecord,
+        BindVolumeRequest, CopyIdentity, LocalVolume, MountPlace, ProjectData, RestoredFolders,
+        SavedGroup, SavedVolume, StackPlaces, VolumeRecord,
     },
     wire::{Mount, mount::Type},
 };
@@ -19,6 +19,7 @@ use crate::local_volumes::logic::{
     group::{Reach, VolumeGroup},
     moves,
     relocation::{GroupMove, movable_paths},
+    restored_folders,
 };
 
 fn name() -> String {
@@ -156,4 +157,45 @@ fn reader_of_an_inner_folder_follows_a_move() {
 
     let places: StackPlaces = tx.state("shop").unwrap();
     assert_eq!(places.paths["./pg/log"].part_of, "./pg");
+}
+
+/// Returns a restored store that has learnt of a copy of `./pg` on the node `b`.
+fn after_report_of_moved_folder(progress: RestoredFolders) -> Transaction {
+    let mut tx = project_on("a");
+    tx.put_state("shop", &ProjectData { restored_folders: Some(progress), ..Default::default() })
+        .unwrap();
+
+    let identity = Some(CopyIdentity { id: "moved".into(), generation: 1, is_superseded: false });
+    let copy = LocalVolume { name: name(), node_id: "b".into(), identity, ..Default::default() };
+    let answers = [("b".to_owned(), vec![copy])].into();
+
+    restored_folders::record_answers(&mut tx, "shop", &answers, NOW, &mut StdRng::seed_from_u64(1))
+        .unwrap();
+    tx
+}
+
+#[test]
+fn restored_manager_adopts_the_volume_that_a_folder_has_become() {
+    let tx =
+        after_report_of_moved_folder(RestoredFolders { is_waiting: true, ..Default::default() });
+
+    assert_eq!(project_paths::all(&tx), []);
+    assert!(
+        matches!(claim(&tx, &running_task(&tx, "b")), Claim::Require(home) if home.node_id == "b")
+    );
+}
+
+#[test]
+fn copy_that_is_reported_after_the_wait_needs_the_choice_of_an_admin() {
+    let late = RestoredFolders { silent_node_ids: vec!["b".into()], ..Default::default() };
+    let mut tx = after_report_of_moved_folder(late);
+    let task = running_task(&tx, "a");
+    assert!(
+        matches!(claim(&tx, &task), Claim::Wait(reason) if reason.contains("./pg has moved to"))
+    );
+
+    let path = project_paths::all(&tx).remove(0);
+    restored_folders::accept_folder(&mut tx, &path).unwrap();
+
+    assert_eq!(claim(&tx, &task), Claim::Prefer(Vec::new()));
 }

@@ -1,12 +1,15 @@
 //! Answers `Projects/Prepare`, which plans the mounts of a deployment.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use actors_state::store::View;
 pub use projects::deployment::NodeQuestions;
 use protocol::{
     finding::Finding,
-    swarm::{MissingPaths, Preparation, PrepareRequest},
+    swarm::{FolderState, MissingPaths, MountPlace, Preparation, PrepareRequest},
     wire::Mount,
 };
 use rollout::mounts::bind_mounts;
@@ -27,6 +30,8 @@ const BIND_MOUNTS_MAX: usize = 2000;
 pub struct NodeAnswers {
     pub missing_paths: MissingPaths,
     pub absent_volumes: BTreeSet<String>,
+    pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
+    pub folder_states: BTreeMap<String, FolderState>,
     /// The warning if the paths could not be checked. Every node then counts as having them.
     pub warning: Option<Finding>,
 }
@@ -70,9 +75,13 @@ pub fn prepare(view: &View, request: PrepareRequest, answers: NodeAnswers) -> Pr
     let mut project = snapshot::take_for_deployment(view, &request);
     project.missing_paths = answers.missing_paths;
     project.absent_volumes = answers.absent_volumes;
+    project.unused_volumes = answers.unused_volumes;
 
     let mut preparation = projects::deployment::prepare(request, &project);
     preparation.findings.extend(answers.warning);
+    for (path, state) in answers.folder_states {
+        preparation.folder_states.insert(path, state.into());
+    }
     preparation
 }
 

@@ -1,6 +1,6 @@
 //! Reads from the store what the plan of a command needs.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
@@ -8,7 +8,8 @@ use projects::{DeployedProject, NamedObject};
 use protocol::{
     objects,
     swarm::{
-        CommandRequest, PrepareRequest, Stack, command_request::Verb, command_step::RemovedKind,
+        CommandRequest, PrepareRequest, ProjectCheckout, ProjectData, ProjectPath, Stack,
+        command_request::Verb, command_step::RemovedKind,
     },
     wire::{Annotations, ManagerStatus, Node, NodeRole, Service, Task},
 };
@@ -47,7 +48,26 @@ pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> Depl
     if request.checkout.is_some() {
         project.tasks = tasks_of(view, &project.services);
     }
+
+    let is_outside = |checkout: &ProjectCheckout| {
+        checkout.sources.keys().any(|source| !Path::new(source).starts_with(&checkout.folder))
+    };
+    if request.checkout.as_ref().is_some_and(is_outside) {
+        project.moved_paths = moved_paths_of_others(view, &request.project);
+    }
     project
+}
+
+/// Returns the written folders that other projects have moved into volumes.
+fn moved_paths_of_others(view: &View, project: &str) -> Vec<ProjectPath> {
+    let mut paths = Vec::new();
+
+    for (other, _) in view.states::<ProjectData>("").filter(|(other, _)| *other != project) {
+        let record: ProjectData = view.state(other).unwrap_or_default();
+        let moved = record.relocations.into_iter().flat_map(|relocation| relocation.paths);
+        paths.extend(moved.filter(|path| path.is_written));
+    }
+    paths
 }
 
 /// Returns the project of a request, without the volumes of the nodes.

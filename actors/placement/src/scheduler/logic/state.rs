@@ -11,7 +11,7 @@ use actors_state::store::{Changes, ObjectChange, View, state_key};
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{List, Service, Task, TaskState},
-    swarm::VolumeRecord,
+    swarm::{ProjectData, VolumeRecord},
     wire::{GenericResource, VolumeAttachment},
 };
 
@@ -156,8 +156,9 @@ impl SchedulerState {
         // The cluster spec says whether tasks wait for their local volumes by default. A changed
         // record may end a wait: the nodes have reported their copies, or a move or export has
         // finished. `state_key` also matches the bindings and the records of copies.
-        let mut resource_ids = changes.resources.keys();
-        if has_cluster_changed || resource_ids.any(|id| state_key::<VolumeRecord>(id).is_some()) {
+        let is_record =
+            |id| state_key::<VolumeRecord>(id).or(state_key::<ProjectData>(id)).is_some();
+        if has_cluster_changed || changes.resources.keys().any(is_record) {
             self.queue.bound.all_due();
         }
     }

@@ -8,10 +8,11 @@ use proptest::prelude::*;
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
+    compose_project::PRE_START_LABEL,
     objects::{Network, Service, Task, Volume},
     rpc::{RPCS, find},
     swarm::{
-        ExecInput, ExecStart, PauseRequest, PlanRequest, StableSpec, StartRunRequest,
+        ExecInput, ExecStart, HookVolumes, PauseRequest, PlanRequest, StableSpec, StartRunRequest,
         exec_input::Input,
     },
     wire::{
@@ -400,6 +401,23 @@ fn deployer_cannot_run_its_service_as_a_host_process() {
 #[test]
 fn deployer_cannot_run_a_service_of_admins() {
     assert!(!is_allowed("/StartRun", &run_of("agent"), &view()));
+}
+
+#[test]
+fn deployer_cannot_share_the_image_volumes_of_an_admin_with_a_hook() {
+    let may_create_hook_of = |service: &str| {
+        let mut hook = spec(|_, _| {});
+        hook.annotations
+            .get_or_insert_default()
+            .labels
+            .insert(PRE_START_LABEL.into(), service.into());
+        hook.compose.get_or_insert_default().hook_volumes = Some(HookVolumes::default());
+
+        is_allowed("/CreateService", &wire::CreateServiceRequest { spec: Some(hook) }, &view())
+    };
+
+    assert!(may_create_hook_of("web"));
+    assert!(!may_create_hook_of("agent"));
 }
 
 /// An admin could write that version between the check and the run, so an unchecked spec would run.

@@ -6,7 +6,11 @@ use std::{
     sync::Arc,
 };
 
-use actors_placement::{bindings::copies, lasting, permit::permit};
+use actors_placement::{
+    bindings::{copies, hook_volumes},
+    lasting,
+    permit::permit,
+};
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
@@ -195,8 +199,12 @@ impl TaskAdditions {
         let is_live = task.status.state <= TaskState::RUNNING;
         let service = view.service(&task.service_id).filter(|_| is_live)?;
 
-        let additions =
-            Self { permit: permit(view, task), compose_service: service.spec.compose.clone() };
+        let mut compose_service = service.spec.compose.clone();
+        if let Some(compose) = &mut compose_service {
+            compose.hook_volumes = hook_volumes::of_hook(view, service);
+        }
+
+        let additions = Self { permit: permit(view, task), compose_service };
         (additions != Self::default()).then_some(additions)
     }
 }

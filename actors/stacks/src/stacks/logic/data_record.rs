@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors_placement::bindings::of_volume;
 use actors_state::store::{self, Transaction, View};
 use projects::protection::protected_volumes;
 use prost::Message;
 use protocol::{
     finding::FindingCode,
-    swarm::{ProjectData, Stack},
+    swarm::{DataUse, ProjectData, Stack},
     wire::ServiceSpec,
 };
 use rollout::{
@@ -150,6 +151,8 @@ pub(super) fn note_removal(tx: &mut Transaction, project: &str) -> Result<(), st
 
 /// Drops a deleted volume from the records of removed projects, so that those of previews do not pile up.
 pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
+    forget_left_volume(tx, volume)?;
+
     let is_concerned = |project: &&str| {
         let record = tx.state(project).unwrap_or_default();
         let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume);
@@ -163,6 +166,23 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
         store_remains(tx, &project, &Running::new())?;
     }
     Ok(())
+}
+
+/// Stops listing a deleted volume as left behind.
+fn forget_left_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
+    let is_deleted =
+        |left: &DataUse| left.location == volume && of_volume(tx, volume).next().is_none();
+
+    let mut changed = Vec::new();
+    for (project, _) in tx.states::<ProjectData>("") {
+        let mut record: ProjectData = tx.state(project).unwrap_or_default();
+
+        if record.left_uses.iter().any(is_deleted) && changed.len() < SHARERS_MAX {
+            record.left_uses.retain(|left| !is_deleted(left));
+            changed.push((project.to_owned(), record));
+        }
+    }
+    changed.iter().try_for_each(|(project, record)| tx.put_state(project, record))
 }
 
 fn store_remains(

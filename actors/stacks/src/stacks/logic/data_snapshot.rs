@@ -9,7 +9,8 @@ use protocol::{
     objects::Service,
     project_path::volume_of,
     swarm::{
-        DeployStackRequest, ImagePaths, ProjectData, ServiceImages, StackPlaces, VolumeBinding,
+        DeployStackRequest, ImagePaths, ProjectData, ProjectOrigin, ServiceImages, StackPlaces,
+        VolumeBinding,
     },
     wire::ServiceSpec,
 };
@@ -52,7 +53,7 @@ pub(super) fn add_request(snapshot: &mut DataSnapshot, view: &View, request: &De
 
     let origin = request.facts.as_ref().and_then(|facts| facts.data.as_ref()?.origin.as_ref());
     if let Some(origin) = origin.filter(|_| is_new(view, project)) {
-        add_other_projects(snapshot, view, &origin.folder_identity);
+        add_other_projects(snapshot, view, origin);
     }
 }
 
@@ -61,19 +62,25 @@ pub(super) fn is_new(view: &View, project: &str) -> bool {
     view.state_version::<ProjectData>(project).is_none() && !is_deployed(view, project)
 }
 
-fn add_other_projects(snapshot: &mut DataSnapshot, view: &View, folder_identity: &str) {
+fn add_other_projects(snapshot: &mut DataSnapshot, view: &View, origin: &ProjectOrigin) {
     for (name, _) in view.states::<ProjectData>("") {
         let record: ProjectData = view.state(name).unwrap_or_default();
         snapshot.foreign_volumes.extend(volumes_in(&record).map(str::to_owned));
 
+        let last = record.origin.clone().unwrap_or_default();
         let has_same_folder =
-            record.origin.as_ref().is_some_and(|origin| origin.folder_identity == folder_identity);
-        if has_same_folder && !folder_identity.is_empty() {
+            !origin.folder_identity.is_empty() && last.folder_identity == origin.folder_identity;
+        let has_same_remote =
+            !origin.remote_hash.is_empty() && last.remote_hash == origin.remote_hash;
+
+        // One repository can have several projects at once, such as staging and production.
+        if has_same_folder || (has_same_remote && !is_deployed(view, name)) {
             add_bindings(snapshot, view, volumes_in(&record));
 
             let mut earlier = EarlierProject::default();
             name.clone_into(&mut earlier.name);
             earlier.is_deployed = is_deployed(view, name);
+            earlier.is_of_other_clone = !has_same_folder;
             earlier.record = record;
             snapshot.predecessors.push(earlier);
         }
@@ -129,7 +136,7 @@ fn named_after<'v>(view: &'v View, project: &str) -> BTreeSet<&'v str> {
 }
 
 pub(super) fn volumes_in(record: &ProjectData) -> impl Iterator<Item = &str> {
-    let used = record.uses.iter().map(|one| &one.location);
+    let used = record.uses.iter().chain(&record.left_uses).map(|one| &one.location);
     used.chain(&record.own_volumes).map(String::as_str)
 }
 

@@ -15,6 +15,7 @@ mod handover;
 pub mod observe;
 pub mod read;
 mod reruns;
+mod reserved_ids;
 mod restored_specs;
 pub mod revisions;
 mod revival;

@@ -17,7 +17,7 @@ use rollout::{
     planner::{Operation, Planner, is_change},
 };
 
-use super::{observe, revisions};
+use super::{observe, reserved_ids, revisions};
 use crate::control::{
     Error,
     logic::{
@@ -95,8 +95,12 @@ impl ServiceWrite {
         // A spec that a rollback restores goes to all tasks, without canaries.
         valid.is_restored = revisions::is_rollback(revision);
 
+        reserved_ids::reserve_for_hook(tx, valid.spec(), random)?;
+
         let Some(before) = observe::service(tx, step).cloned() else {
-            return service::create(tx, ServiceId::random(random), &valid, now);
+            let reserved = reserved_ids::take(tx, valid.spec())?;
+            let id = reserved.unwrap_or_else(|| ServiceId::random(random));
+            return service::create(tx, id, &valid, now);
         };
         service::update(
             tx,

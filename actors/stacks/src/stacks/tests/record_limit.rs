@@ -40,6 +40,7 @@ impl StackRig {
             target: "/old".into(),
             kind: DataKind::NodePath.into(),
             location: "x".repeat(bytes),
+            subpath: None,
         };
         let record = ProjectData { uses: vec![data_use], is_protected: true, ..Default::default() };
 

@@ -3,9 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use compose::Stack;
 use protocol::{
+    finding::{Finding, FindingCode},
     swarm::SentContent,
-    wire::{ContainerSpec, Service, list_secrets_request::Filters, secret_reference::Target},
+    wire::{
+        ContainerSpec, SecretReference, Service, ServiceSpec, list_secrets_request::Filters,
+        secret_reference::Target,
+    },
 };
 use swarm_client::{Error, payload::PayloadKind};
 
@@ -17,6 +22,7 @@ use crate::stack::{
     options::{BuildPolicy, DeployOptions},
     staging::stage,
 };
+use crate::{stack::project::is_last_checkout, text};
 
 /// Sends the files of the services that mount sent files, if the compose files are here. Returns what was sent, by the
 /// full names of the services.
@@ -31,6 +37,16 @@ pub(super) async fn send(
     }
 
     let mut stack = files.stack_for(&keys, |_| Ok(())).map_err(|error| with_way_out(&error))?;
+    if !is_from_last_checkout(project, &stack).await? {
+        let message =
+            "no files are sent, because the project was last deployed from another checkout";
+        let finding = FindingCode::FolderUnsent.about(&project.name, message);
+        text::findings::print(&[
+            finding.with_remedy("to deploy the files of this one, run `swarmctl up`")
+        ]);
+        return Ok(BTreeMap::new());
+    }
+
     stack.retain(|service| keys.contains(&service.key));
     stack.secrets = Default::default();
     stack.configs = Default::default();
@@ -45,11 +61,47 @@ pub(super) async fn send(
 
     let mut sent = BTreeMap::new();
     for spec in staged.map_err(|error| with_way_out(&error))? {
-        if let Some(container) = spec.container() {
-            sent.insert(spec.name().to_owned(), content_of(container));
+        let Some(container) = spec.container() else { continue };
+        sent.insert(spec.name().to_owned(), content_of(container));
+
+        if let Some(deployed) = project.named(spec.name()) {
+            text::findings::print(&replaced_files(spec_of(deployed), container));
         }
     }
     Ok(sent)
+}
+
+/// Whether these files have deployed the project. Another checkout may be older, and would undo the last deployment.
+async fn is_from_last_checkout(
+    project: &mut DeployedProject,
+    stack: &Stack,
+) -> Result<bool, Error> {
+    let record = objects::stored_stack(&mut project.client, &project.name).await?.data;
+
+    // A leader before 0.5 records no origin.
+    let Some(last) = record.and_then(|record| record.origin) else { return Ok(true) };
+    Ok(stack.project_folder.as_ref().is_some_and(|folder| is_last_checkout(folder, &last)))
+}
+
+/// Names the sent files of a staged container that the deployed service has in another version.
+fn replaced_files(deployed: &ServiceSpec, staged: &ContainerSpec) -> Vec<Finding> {
+    let present = deployed.container().map_or(&[][..], |container| &container.secrets);
+    let mut findings = Vec::new();
+
+    for secret in &staged.secrets {
+        let Some(Target::File(file)) = &secret.target else { continue };
+        let is_older = |old: &SecretReference| {
+            let has_same_target =
+                matches!(&old.target, Some(Target::File(other)) if other.name == file.name);
+            has_same_target && old.secret_id != secret.secret_id
+        };
+
+        if present.iter().any(is_older) {
+            let message = format!("Replacing {} in {}", file.name, deployed.name());
+            findings.push(FindingCode::FolderChanged.about(deployed.name(), message));
+        }
+    }
+    findings
 }
 
 /// Returns the content of a staged container, all of whose secrets are sent files.

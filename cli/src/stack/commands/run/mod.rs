@@ -160,6 +160,7 @@ impl RunInProject {
         let mut additions = self.overrides.read(&project.client, outline.as_ref())?;
 
         let mut spec: Option<ServiceSpec> = None;
+        let mut labels = labels_of_run(&project.name, key);
         let sent =
             if project.client.is_local() { Vec::new() } else { take_bind_mounts(&mut additions) };
         if project.defined_keys.contains(key) || self.preparation.build || !sent.is_empty() {
@@ -167,16 +168,13 @@ impl RunInProject {
                 from_files::prepare(project, key, &self.preparation, sent, files, connection)
                     .await?,
             );
+            labels.extend(spec.as_ref().and_then(ServiceSpec::fresh_start_label_for_run));
         } else if !self.overrides.is_empty() {
             spec = project.service(key)?.spec.clone();
         }
 
-        let mut options = RunOptions {
-            spec,
-            labels: labels_of_run(&project.name, key),
-            is_removed: self.rm && self.detach,
-            keeps_aliases: false,
-        };
+        let mut options =
+            RunOptions { spec, labels, is_removed: self.rm && self.detach, keeps_aliases: false };
         self.overrides.apply(&additions, &mut options)?;
         Ok(options)
     }

@@ -205,6 +205,11 @@ pub(super) fn stop_first_note(spec: &ServiceSpec) -> Finding {
 pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
     let name = spec.name();
 
+    // Such a hook has the volumes of its service, which are described there.
+    if spec.compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some()) {
+        return Vec::new();
+    }
+
     let mut findings = Vec::new();
     for path in unmounted(spec, paths) {
         let effect = effect_on_service(spec);

@@ -6,8 +6,12 @@ use futures_util::StreamExt;
 use tokio::{io::duplex, task::spawn_blocking};
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
-use super::{COPY_TIMEOUT, PIPE_BYTES, single_files::SingleFile};
-use crate::{container::TaskContainer, engine::EngineError};
+use super::single_files::SingleFile;
+use crate::{
+    container::TaskContainer,
+    engine::EngineError,
+    mounts::journal_download::{COPY_TIMEOUT, PIPE_BYTES},
+};
 
 impl TaskContainer {
     /// Gives a new container the saved journals of its files.

@@ -20,14 +20,8 @@ use self::{record::JournalRecord, single_files::SingleFile};
 use super::TaskContainer;
 use crate::observed_container::ObservedContainer;
 
-/// How long one copy into or out of a container may take.
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
-
 /// The pause after a journal could not be saved. Each attempt can copy gigabytes.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-
-/// How much of an archive can be on its way between the engine and the disk.
-const PIPE_BYTES: usize = 64 << 10;
 
 /// The result with which a task has ended, while its journals are not saved.
 #[derive(Default)]

@@ -8,30 +8,15 @@ use std::{
 };
 
 use actors_agent::agent::traits::ExecutorError;
-use bollard::{Docker, errors::Error, query_parameters::DownloadFromContainerOptions};
-use bytes::Bytes;
-use futures_util::{Stream, StreamExt, TryStreamExt};
+use bollard::Docker;
 use protocol::wire::mount::Type;
-use tokio::{
-    io::{AsyncWriteExt, duplex},
-    task::spawn_blocking,
-};
-use tokio_util::io::SyncIoBridge;
 
-use super::{COPY_TIMEOUT, PIPE_BYTES, record::JournalRecord, single_files::SingleFile};
+use super::{record::JournalRecord, single_files::SingleFile};
 use crate::{
     container::TaskContainer,
+    mounts::journal_download::{COPY_TIMEOUT, UsedFile, read_on_thread},
     mounts::journal_folder::{FileAtExit, JOURNAL_ENDINGS, JournalFolder},
 };
-
-/// A single file on which the container has run.
-#[derive(Clone)]
-struct UsedFile {
-    /// The path in the container.
-    target: String,
-    folder: JournalFolder,
-    state: FileAtExit,
-}
 
 /// The paths in the container of the files that have a journal there.
 type JournaledTargets = BTreeSet<String>;
@@ -68,7 +53,8 @@ impl TaskContainer {
 
     /// Returns the files of the last run, which has ended at `exit`.
     async fn used_files(&self, exit: SystemTime) -> Result<Vec<UsedFile>, ExecutorError> {
-        let mut unseen_folders = match self.journal_record(&self.creator()) {
+        // The files that are still at their paths are taken out of this.
+        let mut of_moved_files = match self.journal_record(&self.creator()) {
             Some(JournalRecord::Unsaved(folders)) => folders,
             Some(JournalRecord::Saved(_)) | None => BTreeMap::new(),
         };
@@ -77,7 +63,7 @@ impl TaskContainer {
         for SingleFile { file, target } in self.single_files().await? {
             let folder = file.journal_folder().clone();
             let is_other_file =
-                unseen_folders.get(&target).is_some_and(|used| used != folder.path());
+                of_moved_files.get(&target).is_some_and(|used| used != folder.path());
             if is_other_file {
                 continue;
             }
@@ -85,11 +71,11 @@ impl TaskContainer {
             let state = file.state_at_exit(exit).map_err(|error| {
                 ExecutorError::Failed(format!("cannot read the source of {target}: {error}"))
             })?;
-            unseen_folders.remove(&target);
+            of_moved_files.remove(&target);
             files.push(UsedFile { target, folder, state });
         }
 
-        for (target, path) in unseen_folders {
+        for (target, path) in of_moved_files {
             let state = FileAtExit::Moved { exit };
             files.push(UsedFile { target, folder: JournalFolder::new(path), state });
         }
@@ -111,37 +97,12 @@ impl TaskContainer {
         let mut journaled = JournaledTargets::new();
 
         for file in files {
-            for ending in JOURNAL_ENDINGS {
-                if self.save_one(container_id, file.clone(), ending).await? {
-                    journaled.insert(file.target.clone());
-                }
+            let saved = file.save_journals(&self.node.engine, container_id).await;
+            if saved.map_err(|error| unsaved(&error))? {
+                journaled.insert(file.target.clone());
             }
         }
         Ok(journaled)
-    }
-
-    /// Saves one journal of a file. Returns false if the container has no such journal.
-    async fn save_one(
-        &self,
-        container_id: &str,
-        file: UsedFile,
-        ending: &'static str,
-    ) -> Result<bool, ExecutorError> {
-        let options = DownloadFromContainerOptions { path: format!("{}{ending}", file.target) };
-        let save_first_entry =
-            move |archive: &mut dyn Read| match tar::Archive::new(archive).entries()?.next() {
-                Some(entry) => file.folder.save(ending, entry?, file.state),
-                None => Ok(false),
-            };
-
-        let download = |docker: Docker| async move {
-            let parts = docker.download_from_container(container_id, Some(options));
-            read_on_thread(parts, save_first_entry).await
-        };
-        match self.node.engine.call(COPY_TIMEOUT, download).await {
-            Err(error) if error.is_not_found() => Ok(false),
-            downloaded => downloaded?.map_err(|error| unsaved(&error)),
-        }
     }
 
     /// Reads the whole file system of the container, which is slow.
@@ -174,13 +135,13 @@ impl UsedFile {
 /// Saves the journals in the archive of a container's file system.
 fn save_exported(archive: &mut dyn Read, files: &[UsedFile]) -> io::Result<JournaledTargets> {
     let mut journaled = JournaledTargets::new();
-    let mut unseen_targets =
+    let mut targets_not_found =
         BTreeSet::from_iter(files.iter().map(|file| PathBuf::from(&file.target)));
 
     for entry in tar::Archive::new(archive).entries()? {
         let entry = entry?;
         let path = Path::new("/").join(entry.path()?);
-        unseen_targets.remove(&path);
+        targets_not_found.remove(&path);
 
         let journal = files.iter().find_map(|file| Some((file, file.journal_ending(&path)?)));
         if let Some((file, ending)) = journal
@@ -191,33 +152,13 @@ fn save_exported(archive: &mut dyn Read, files: &[UsedFile]) -> io::Result<Journ
     }
 
     // Each mounted file leaves an empty one in the container. If that is elsewhere, so are its journals.
-    match unseen_targets.first() {
+    match targets_not_found.first() {
         Some(target) => Err(io::Error::other(format!(
             "{} is behind a link, and a mounted path has moved: move that path back",
             target.display()
         ))),
         None => Ok(journaled),
     }
-}
-
-/// Passes an answer of the engine to `read`, which may block. The outer error is that of the engine.
-async fn read_on_thread<T: Send + 'static>(
-    parts: impl Stream<Item = Result<Bytes, Error>>,
-    read: impl FnOnce(&mut dyn Read) -> io::Result<T> + Send + 'static,
-) -> Result<io::Result<T>, Error> {
-    let (reader, mut writer) = duplex(PIPE_BYTES);
-    let reading = spawn_blocking(move || read(&mut SyncIoBridge::new(reader)));
-
-    let mut parts = parts.boxed_local();
-    while let Some(part) = parts.try_next().await? {
-        let has_reader_ended = writer.write_all(&part).await.is_err();
-        if has_reader_ended {
-            break;
-        }
-    }
-    drop(writer);
-
-    Ok(reading.await.unwrap_or_else(|panic| Err(panic.into())))
 }
 
 fn unsaved(error: &io::Error) -> ExecutorError {

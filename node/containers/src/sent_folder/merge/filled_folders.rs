@@ -18,7 +18,7 @@ use super::{
 };
 
 /// How many folders and deleted paths a record remembers. Further folders are data for as long as they have files.
-const REMEMBERED_MAX: usize = 10_000;
+pub(super) const REMEMBERED_MAX: usize = 10_000;
 
 /// Looks into each folder of a volume at most once, and collects those that are data.
 pub(super) struct FilledFolders<'f> {

@@ -1,12 +1,15 @@
 //! Compares what was sent, what the client has now, and what the volume has, and decides about each file. It changes
 //! nothing. `docs/reference/bind-mounts.md` gives the rules.
 
+mod data_paths;
 mod filled_folders;
 mod hints;
 #[cfg(test)]
 mod model;
 mod rules;
 mod survey;
+#[cfg(test)]
+pub(crate) mod testing;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,15 +19,16 @@ use std::{
 use bytes::Bytes;
 use protocol::swarm::{FolderListing, ListedEntry, SentFolderRecord};
 
+pub(super) use self::{
+    data_paths::data_paths,
+    hints::{as_path, to_bytes},
+    survey::{FoundEntry, NodeFiles},
+};
 use self::{
     filled_folders::{FilledFolders, folders_with_files},
     hints::ProjectHints,
     rules::{MergeJudge, MergeRule, Ruling},
     survey::{Survey, with_journals},
-};
-pub(super) use self::{
-    hints::{as_path, to_bytes},
-    survey::{FoundEntry, NodeFiles},
 };
 
 /// What a merge is asked to do.
@@ -46,7 +50,8 @@ pub(super) struct Merge {
     pub(super) missing: BTreeSet<Bytes>,
     pub(super) contested: BTreeSet<Bytes>,
     /// What the record remembers afterwards, in its fields of these names.
-    pub(super) data_folders: Vec<Bytes>,
+    data_folders: Vec<Bytes>,
+    ignored_data: Vec<Bytes>,
     deleted_paths: Vec<Bytes>,
 }
 
@@ -89,7 +94,7 @@ impl Merge {
             paths: &paths,
             began_empty: record.began_empty,
             overwrites,
-            written_units: BTreeMap::new(),
+            written_units: record.ignored_data.iter().map(|unit| (unit.clone(), true)).collect(),
         };
         let mut draft = MergeDraft {
             judge,
@@ -131,6 +136,12 @@ impl Merge {
         record.image.clear();
     }
 
+    /// Notes which paths are data.
+    pub(super) fn record_data(&self, record: &mut SentFolderRecord) {
+        record.data_folders.clone_from(&self.data_folders);
+        record.ignored_data.clone_from(&self.ignored_data);
+    }
+
     /// Notes that all steps are done.
     pub(super) fn record_end(&self, record: &mut SentFolderRecord) {
         let updated = BTreeSet::from_iter(
@@ -140,7 +151,7 @@ impl Merge {
         record.updated_paths =
             updated.into_iter().filter(|path| self.sent.get(path).is_some()).cloned().collect();
         record.versions = vec![self.sent.clone()];
-        record.data_folders.clone_from(&self.data_folders);
+        self.record_data(record);
         record.deleted_paths.clone_from(&self.deleted_paths);
         record.is_partial = !self.withheld.is_empty();
     }
@@ -239,7 +250,8 @@ impl MergeDraft<'_> {
 
         let data_folders = self.data_folders(&sent);
         let deleted_paths = self.deleted_paths(&sent);
-        Ok(Merge { sent, data_folders, deleted_paths, ..self.merge })
+        let ignored_data = self.judge.ignored_data();
+        Ok(Merge { sent, data_folders, ignored_data, deleted_paths, ..self.merge })
     }
 
     /// A folder stays data until it is declared as source, or `--overwrite` sends files into it.

@@ -1,4 +1,8 @@
-//! The rules for a path that has changed on the client. The first one that applies decides.
+//! The three rules for a path that has changed on the client:
+//!
+//! 1. Data is never changed.
+//! 2. Any other file is sent, unless a task has written to it too. Then the deployment stops.
+//! 3. A missing file that Git ignores is not deleted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,43 +11,32 @@ use std::{
 };
 
 use bytes::Bytes;
+use protocol::swarm::data_path::Reason;
 
 use super::{
-    filled_folders::FilledFolders,
-    hints::{Declaration, ProjectHints, as_path},
+    filled_folders::{FilledFolders, REMEMBERED_MAX},
+    hints::{Declaration, ProjectHints, as_path, to_bytes},
     survey::{FoundEntry, Survey},
 };
 
+/// A rule, or a reason of the first one. A test turns each off, to show that it is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MergeRule {
-    DeclaredData,
-    Overwrite,
-    /// The node does not know what was sent, as after an import.
-    UnknownContent,
-    DeclaredSource,
-    /// Tasks have filled a folder that holds no sent file.
-    FilledByTasks,
-    AlreadyEqual,
-    BeganEmpty,
-    /// Tasks write to an ignored file or folder.
-    IgnoredData,
-    /// Every clone lacks the ignored files.
-    IgnoredAndMissing,
-    WrittenByTasks,
+    DataStays(Reason),
+    WrittenFilesStop,
+    IgnoredFilesStay,
 }
 
 impl MergeRule {
-    pub(super) const ALL: [Self; 10] = [
-        Self::DeclaredData,
-        Self::Overwrite,
-        Self::UnknownContent,
-        Self::DeclaredSource,
-        Self::FilledByTasks,
-        Self::AlreadyEqual,
-        Self::BeganEmpty,
-        Self::IgnoredData,
-        Self::IgnoredAndMissing,
-        Self::WrittenByTasks,
+    /// The first reason that applies to a path counts.
+    pub(super) const ALL: [Self; 7] = [
+        Self::DataStays(Reason::Declared),
+        Self::DataStays(Reason::UnknownContent),
+        Self::DataStays(Reason::FilledByTasks),
+        Self::DataStays(Reason::BeganEmpty),
+        Self::DataStays(Reason::IgnoredAndWritten),
+        Self::WrittenFilesStop,
+        Self::IgnoredFilesStay,
     ];
 }
 
@@ -72,7 +65,7 @@ pub(super) struct MergeJudge<'j> {
     pub(super) paths: &'j BTreeSet<Bytes>,
     pub(super) began_empty: bool,
     pub(super) overwrites: bool,
-    /// For each ignored file or folder that was examined, whether tasks have written to it.
+    /// For each ignored file or folder that the record remembers or this merge has examined, whether tasks have written to it.
     pub(super) written_units: BTreeMap<Bytes, bool>,
 }
 
@@ -80,42 +73,98 @@ impl MergeJudge<'_> {
     pub(super) fn decide(&mut self, path: &Bytes) -> io::Result<Ruling> {
         // A journal shares the fate of its database.
         let main = self.survey.main_file(path)?;
+        let data = self.reason_for_data(path, &main)?;
 
-        // A folder must be known as data before a declaration sends a single file into it.
-        self.is_in_filled_folder(path)?;
+        if let Some(wish) = self.wish_of_user(&main, data)? {
+            return Ok(wish);
+        }
+        match data {
+            Some(reason) => self.decide_about_data(path, reason),
+            None => self.decide_about_source(path, &main),
+        }
+    }
+
+    /// Says why a path is data. `None` if it is source.
+    fn reason_for_data(&mut self, path: &Bytes, main: &Bytes) -> io::Result<Option<Reason>> {
+        // This comes first, because a folder must be remembered as data before a declaration sends a single file into it.
+        let is_in_filled_folder = self.is_in_filled_folder(path)?;
 
         for rule in self.rules {
-            if let Some(ruling) = self.apply(*rule, path, &main)? {
-                return Ok(ruling);
+            let MergeRule::DataStays(reason) = *rule else { continue };
+
+            let applies = match reason {
+                Reason::Declared => self.hints.is_data(path) || self.hints.is_data(main),
+                Reason::UnknownContent => self.survey.sent.is_empty(),
+                Reason::FilledByTasks => is_in_filled_folder,
+                Reason::BeganEmpty => self.began_empty,
+                Reason::IgnoredAndWritten => self.is_ignored_data(main)?,
+            };
+            if applies {
+                return Ok(Some(reason));
             }
+        }
+        Ok(None)
+    }
+
+    /// Returns what a declaration or `--overwrite` asks for, if anything.
+    fn wish_of_user(&mut self, main: &Bytes, data: Option<Reason>) -> io::Result<Option<Ruling>> {
+        if data == Some(Reason::Declared) {
+            return Ok(Some(Ruling::Leave));
+        }
+        if self.overwrites {
+            return Ok(Some(if self.belongs_to_tasks(main)? {
+                Ruling::Leave
+            } else {
+                Ruling::Force
+            }));
+        }
+
+        // Without a record of what was sent, any file of a declared folder may be from a task.
+        let is_declared_source = data != Some(Reason::UnknownContent) && self.is_source(main)?;
+        Ok(is_declared_source.then_some(Ruling::Force))
+    }
+
+    /// Rule 1. The change is named, unless the volume has an equal file.
+    fn decide_about_data(&mut self, path: &Bytes, reason: Reason) -> io::Result<Ruling> {
+        let if_equal = match reason {
+            Reason::Declared | Reason::UnknownContent => None,
+            Reason::FilledByTasks => {
+                let wanted = self.survey.wanted.get(path);
+                self.survey.find(path)?.equals(wanted).then_some(Ruling::Leave)
+            }
+            Reason::BeganEmpty | Reason::IgnoredAndWritten => self.ruling_if_equal(path)?,
+        };
+        Ok(if_equal.unwrap_or(Ruling::Withhold))
+    }
+
+    /// Rules 2 and 3.
+    fn decide_about_source(&mut self, path: &Bytes, main: &Bytes) -> io::Result<Ruling> {
+        if let Some(ruling) = self.ruling_if_equal(path)? {
+            return Ok(ruling);
+        }
+
+        let is_ignored_and_missing =
+            self.survey.wanted.get(main).is_none() && self.ignored_unit(main).is_some();
+        if is_ignored_and_missing && self.rules.contains(&MergeRule::IgnoredFilesStay) {
+            return Ok(Ruling::KeepMissing);
+        }
+
+        let is_contested = !self.changes_only_mode(path) && self.survey.is_written(main)?;
+        if is_contested && self.rules.contains(&MergeRule::WrittenFilesStop) {
+            return Ok(Ruling::Contest);
         }
         Ok(Ruling::Apply)
     }
 
-    fn apply(&mut self, rule: MergeRule, path: &Bytes, main: &Bytes) -> io::Result<Option<Ruling>> {
-        let is_missing = self.survey.wanted.get(main).is_none();
+    /// Returns the ignored files and folders that are data afterwards. Only the user's wish lifts that.
+    pub(super) fn ignored_data(&self) -> Vec<Bytes> {
+        if self.overwrites {
+            return Vec::new();
+        }
 
-        let ruling = match rule {
-            MergeRule::DeclaredData => {
-                (self.hints.is_data(path) || self.hints.is_data(main)).then_some(Ruling::Leave)
-            }
-            MergeRule::Overwrite if !self.overwrites => None,
-            MergeRule::Overwrite if self.belongs_to_tasks(main)? => Some(Ruling::Leave),
-            MergeRule::Overwrite => Some(Ruling::Force),
-            MergeRule::UnknownContent => self.survey.sent.is_empty().then_some(Ruling::Withhold),
-            MergeRule::DeclaredSource => self.is_source(main)?.then_some(Ruling::Force),
-            MergeRule::FilledByTasks => self.ruling_if_in_filled_folder(path)?,
-            MergeRule::AlreadyEqual => self.ruling_if_equal(path)?,
-            MergeRule::BeganEmpty => self.began_empty.then_some(Ruling::Withhold),
-            MergeRule::IgnoredData => self.is_ignored_data(main)?.then_some(Ruling::Withhold),
-            MergeRule::IgnoredAndMissing => {
-                (is_missing && self.ignored_unit(main).is_some()).then_some(Ruling::KeepMissing)
-            }
-            MergeRule::WrittenByTasks => (!self.changes_only_mode(path)
-                && self.survey.is_written(main)?)
-            .then_some(Ruling::Contest),
-        };
-        Ok(ruling)
+        let written = self.written_units.iter().filter(|(_, is_written)| **is_written);
+        let kept = written.map(|(unit, _)| unit).filter(|unit| !self.hints.is_source(unit));
+        kept.take(REMEMBERED_MAX).cloned().collect()
     }
 
     /// Whether tasks have written a file that the client lacks.
@@ -148,16 +197,6 @@ impl MergeJudge<'_> {
         self.filled_folders.examine(as_path(path).parent().unwrap_or(Path::new("")))
     }
 
-    fn ruling_if_in_filled_folder(&mut self, path: &Bytes) -> io::Result<Option<Ruling>> {
-        if !self.is_in_filled_folder(path)? {
-            return Ok(None);
-        }
-
-        let wanted = self.survey.wanted.get(path);
-        let is_equal = self.survey.find(path)?.equals(wanted);
-        Ok(Some(if is_equal { Ruling::Leave } else { Ruling::Withhold }))
-    }
-
     /// Decides about a path at which the volume has the wanted content. A file of a task does not become a sent one
     /// because the user has a copy, or the deletion of that copy would delete the original.
     fn ruling_if_equal(&mut self, path: &Bytes) -> io::Result<Option<Ruling>> {
@@ -186,6 +225,12 @@ impl MergeJudge<'_> {
     }
 
     fn is_ignored_data(&mut self, path: &Bytes) -> io::Result<bool> {
+        // What the record remembers holds even in a branch that does not ignore it.
+        let is_written = |outer: &Path| self.written_units.get(&to_bytes(outer)) == Some(&true);
+        if as_path(path).ancestors().any(is_written) {
+            return Ok(true);
+        }
+
         let Some(unit) = self.ignored_unit(path) else { return Ok(false) };
 
         if !self.written_units.contains_key(&unit) {

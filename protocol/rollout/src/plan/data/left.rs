@@ -7,6 +7,7 @@ use std::{
 
 use protocol::{
     finding::{Finding, FindingCode},
+    project_path::FILE_NAME,
     swarm::{DataUse, ImagePaths, ProjectData, data_use::Kind},
 };
 
@@ -156,11 +157,25 @@ impl<'d> LeftData<'d> {
     pub(super) fn place(&self, cluster: &DataSnapshot) -> String {
         let location = &self.old.location;
 
-        match cluster.bound_volumes.get(location) {
+        let whole = match cluster.bound_volumes.get(location) {
             Some(node) => format!("volume {location} on {node}"),
             None if self.old.kind() == Kind::NodePath => location.clone(),
             None => format!("volume {location}"),
+        };
+        match self.old.subpath() {
+            "" | FILE_NAME => whole,
+            folder => format!("{folder} in {whole}"),
         }
+    }
+
+    /// Whether the data still exists, and no service has it.
+    pub(super) fn stays_unused(&self) -> bool {
+        self.cause == LossCause::OtherPlace
+    }
+
+    /// Whether the path shows another part of the same volume.
+    fn has_other_part(&self) -> bool {
+        self.new.is_some_and(|new| new.location == self.old.location)
     }
 
     pub(super) fn finding(&self, cluster: &DataSnapshot) -> Finding {
@@ -208,6 +223,13 @@ impl<'d> LeftData<'d> {
             LossCause::OtherPlace if self.old.kind() == Kind::NodePath => {
                 format!("to use that data, mount {location} at {target}")
             }
+            LossCause::OtherPlace if self.has_other_part() => {
+                format!("to use that data, give {target} its earlier source or subpath")
+            }
+            LossCause::OtherPlace if !self.old.subpath().is_empty() => format!(
+                "to use that data, mount a volume with `name: {location}` and `subpath: {}` at {target}",
+                self.old.subpath()
+            ),
             LossCause::OtherPlace => {
                 let mounting =
                     format!("to use that data, mount a volume with `name: {location}` at {target}");

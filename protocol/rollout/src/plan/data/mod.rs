@@ -18,6 +18,9 @@ pub use self::uses::{follow_moves, location_of};
 use self::{left::LeftData, uses::ServiceMounts};
 use crate::planner::Running;
 
+/// How many places with data that was left behind a record lists.
+const LEFT_USES_MAX: usize = 100;
+
 /// What the cluster knows about the data of a project.
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -34,7 +37,7 @@ pub struct DataSnapshot {
     pub sent_volumes: BTreeSet<String>,
     /// The volumes that other projects or services have.
     pub foreign_volumes: BTreeSet<String>,
-    /// Only for a new project: the others that were last deployed from its folder.
+    /// Only for a new project: the others that were last deployed from its folder, and the removed ones from its repository.
     pub predecessors: Vec<EarlierProject>,
     /// Only for a project without a record: the unused volumes that an earlier release may have left of it.
     pub unclaimed_volumes: Vec<String>,
@@ -47,6 +50,8 @@ pub struct EarlierProject {
     pub name: String,
     pub record: ProjectData,
     pub is_deployed: bool,
+    /// Whether it was deployed from another folder with the same Git remote.
+    pub is_of_other_clone: bool,
 }
 
 /// What a change means for the data of a project.
@@ -109,7 +114,9 @@ pub fn plan_data(
         DataPlan { record: next_record(&before, &services, &left), ..Default::default() };
     plan.record.is_protected = facts.protects.unwrap_or(before.is_protected);
     plan.record.service_files.extend(facts.service_files.clone());
-    plan.record.origin = facts.origin.clone().or(before.origin.clone());
+    if facts.origin.is_some() && !(facts.keeps_origin && before.origin.is_some()) {
+        plan.record.origin.clone_from(&facts.origin);
+    }
     if facts.resets_mounts {
         plan.record.relocations.clear();
     }
@@ -195,6 +202,7 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     record.moved_folders.clear();
     record.relocations.clear();
     record.restarts.clear();
+    record.reserved_service_ids.clear();
 
     let is_needed =
         record.is_protected || !record.uses.is_empty() || !record.own_volumes.is_empty();
@@ -214,6 +222,7 @@ pub fn left_by_update(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Finding>
 fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
     let mut record = cluster.record.clone();
     record.uses.retain(|one| has_data(one, cluster));
+    record.left_uses.retain(|one| has_data(one, cluster));
     record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
 
     let users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
@@ -234,7 +243,7 @@ fn has_data(data_use: &DataUse, cluster: &DataSnapshot) -> bool {
     data_use.kind() == Kind::NodePath || cluster.bound_volumes.contains_key(&data_use.location)
 }
 
-/// Returns a record in which these services have their new uses. What a finding has named is not named again.
+/// Returns a record in which these services have their new uses. It drops the `left` ones, so that each loss stops only one deployment.
 fn next_record(
     before: &ProjectData,
     services: &[ServiceMounts<'_>],
@@ -255,7 +264,24 @@ fn next_record(
     record
         .uses
         .sort_by(|one, other| (&one.service, &one.target).cmp(&(&other.service, &other.target)));
+    record_left_uses(&mut record, left);
     record
+}
+
+/// Adds the data that stays behind to a record, and drops the data that is in use again.
+fn record_left_uses(record: &mut ProjectData, left: &[LeftData<'_>]) {
+    let newly_left = left.iter().filter(|one| one.stays_unused());
+    record.left_uses.extend(newly_left.map(|one| one.old.clone()));
+
+    let used = BTreeSet::from_iter(record.uses.iter().map(uses::mounted_path));
+    let mut seen = BTreeSet::new();
+    record.left_uses.retain(|one| {
+        let path = uses::mounted_path(one);
+        !used.contains(&path) && seen.insert(path)
+    });
+
+    let excess = record.left_uses.len().saturating_sub(LEFT_USES_MAX);
+    record.left_uses.drain(..excess);
 }
 
 /// Makes a project the owner of the volumes that it is the first to use.

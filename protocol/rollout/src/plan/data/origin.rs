@@ -9,7 +9,7 @@ use protocol::{
     swarm::{DataFacts, DataUse, ProjectData, ProjectOrigin, data_use::Kind},
 };
 
-use super::{DataPlan, DataSnapshot, EarlierProject};
+use super::{DataPlan, DataSnapshot, EarlierProject, has_data};
 use crate::object::listed;
 
 pub(super) fn check(plan: &mut DataPlan, facts: &DataFacts, cluster: &DataSnapshot) {
@@ -17,7 +17,11 @@ pub(super) fn check(plan: &mut DataPlan, facts: &DataFacts, cluster: &DataSnapsh
 
     check_namesake(plan, facts, origin, cluster);
     for earlier in &cluster.predecessors {
-        check_predecessor(plan, facts, earlier, cluster);
+        if earlier.is_of_other_clone {
+            check_other_clone(plan, facts, earlier, cluster);
+        } else {
+            check_predecessor(plan, facts, earlier, cluster);
+        }
     }
     name_unclaimed_volumes(plan, cluster);
 }
@@ -97,7 +101,8 @@ fn check_predecessor(
         let must_stop = old.kind() == Kind::SentFolder
             || earlier.record.is_protected
             || plan.record.is_protected;
-        if is_in_doubt && must_stop && !facts.leaving_services.contains(&new.service) {
+        let needs_choice = (is_in_doubt && must_stop) || may_replace_protected(facts, earlier);
+        if needs_choice && !facts.leaving_services.contains(&new.service) {
             plan.stops.push(format!(
                 "this folder was the project {name}, whose data of {} is in volume {}: to keep it, \
                  add `name: {name}` to the compose file; to start without it, add --leave-data {}",
@@ -116,19 +121,72 @@ fn check_predecessor(
     }
 }
 
+/// Whether a new project may be a removed, protected one under another name. A name from `-p` is meant for another project.
+fn may_replace_protected(facts: &DataFacts, earlier: &EarlierProject) -> bool {
+    earlier.record.is_protected && !earlier.is_deployed && !facts.is_named_by_caller
+}
+
+/// Deals with a new project whose repository has had another project, which is removed.
+fn check_other_clone(
+    plan: &mut DataPlan,
+    facts: &DataFacts,
+    earlier: &EarlierProject,
+    cluster: &DataSnapshot,
+) {
+    if facts.is_disposable || !earlier.record.disposable_by.is_empty() {
+        return;
+    }
+
+    let name = &earlier.name;
+    for new in &plan.record.uses {
+        // One repository can hold unrelated projects, so the service must have the same key too.
+        let key = new.service.strip_prefix(&cluster.project);
+        let is_same_path =
+            |old: &&DataUse| old.target == new.target && old.service.strip_prefix(name) == key;
+        let Some(old) = earlier.record.uses.iter().find(is_same_path) else { continue };
+
+        let has_same_data =
+            old.location == new.location && !facts.replaced_paths.contains(&new.location);
+        if has_same_data
+            || !has_data(old, cluster)
+            || cluster.bound_volumes.contains_key(&new.location)
+        {
+            continue;
+        }
+
+        let noun = if old.kind() == Kind::NodePath { "" } else { "volume " };
+        let loss = format!(
+            "{} lacks the data that the project {name} of the same Git repository had in {noun}{}",
+            new.target, old.location
+        );
+        if may_replace_protected(facts, earlier) && !facts.leaving_services.contains(&new.service) {
+            plan.stops.push(format!(
+                "{loss}: to keep it, write `name: {name}` in the compose file; to start without it, \
+                 add --leave-data {}",
+                new.service
+            ));
+        }
+
+        let remedy =
+            format!("to use that data, run `swarmctl down`, and deploy with `name: {name}`");
+        plan.findings
+            .push(FindingCode::VolumeEmpty.of_service(&new.service, loss).with_remedy(remedy));
+    }
+}
+
 /// Returns the volume that an earlier project has for a path, if the new project starts without data there.
 fn counterpart<'e>(
     new: &DataUse,
     earlier: &'e EarlierProject,
     cluster: &DataSnapshot,
 ) -> Option<&'e DataUse> {
-    let has_data = |one: &DataUse| cluster.bound_volumes.contains_key(&one.location);
+    let is_bound = |one: &DataUse| cluster.bound_volumes.contains_key(&one.location);
     let key = new.service.strip_prefix(&cluster.project);
 
     let candidates =
-        earlier.record.uses.iter().filter(|old| old.target == new.target && has_data(old));
+        earlier.record.uses.iter().filter(|old| old.target == new.target && is_bound(old));
     let best = candidates.max_by_key(|old| old.service.strip_prefix(&earlier.name) == key);
-    best.filter(|_| !has_data(new))
+    best.filter(|_| !is_bound(new))
 }
 
 /// Names the volumes that a project may have had under an earlier release, if it now starts without them.

@@ -86,7 +86,11 @@ impl<'s> ServiceMounts<'s> {
         } else {
             Kind::Volume
         };
-        let data_use = self.use_of(kind, &mount.target, location_of(mount));
+        let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
+        let data_use = DataUse {
+            subpath: Some(normalized(Path::new(subpath.trim_start_matches("./")))),
+            ..self.use_of(kind, &mount.target, location_of(mount))
+        };
 
         let is_own_folder = kind == Kind::NodePath && !is_system_path(&mount.source);
         if !mount.readonly && (is_own_folder || mount.binds()) {
@@ -118,6 +122,7 @@ impl<'s> ServiceMounts<'s> {
             target: normalized(Path::new(target)),
             kind: kind.into(),
             location: normalized(Path::new(location)),
+            subpath: Some(String::new()),
         }
     }
 
@@ -140,8 +145,17 @@ impl<'s> ServiceMounts<'s> {
 
 /// Whether a use shows the same files that `outer` has at its path.
 pub(super) fn is_part_of(inner: &DataUse, outer: &DataUse) -> bool {
-    let rest = Path::new(&inner.target).strip_prefix(&outer.target);
-    rest.is_ok_and(|rest| Path::new(&outer.location).join(rest) == Path::new(&inner.location))
+    let Ok(rest) = Path::new(&inner.target).strip_prefix(&outer.target) else { return false };
+
+    if inner.subpath.is_none() || outer.subpath.is_none() {
+        return Path::new(&outer.location).join(rest) == Path::new(&inner.location);
+    }
+    mounted_path(outer).join(rest) == mounted_path(inner)
+}
+
+/// Returns the path on the node, or the name of the volume followed by its mounted part.
+pub(super) fn mounted_path(data_use: &DataUse) -> PathBuf {
+    Path::new(&data_use.location).join(data_use.subpath())
 }
 
 /// Drops a trailing slash.
@@ -164,7 +178,8 @@ pub fn follow_moves(path: &mut String, moves: &BTreeMap<String, String>) {
 
 /// Lets the places of a record follow their folders, and remembers the moves for rollbacks.
 pub(super) fn record_moves(record: &mut ProjectData, moves: &BTreeMap<String, String>) {
-    let locations = record.uses.iter_mut().map(|one| &mut one.location);
+    let locations =
+        record.uses.iter_mut().chain(&mut record.left_uses).map(|one| &mut one.location);
     for path in locations.chain(record.moved_folders.values_mut()) {
         follow_moves(path, moves);
     }

@@ -1,11 +1,14 @@
 //! The written paths of projects in a backup. They are saved like volumes, and restored at their present path.
 
-use actors_placement::bindings::{pinned::services_pinned_to, project_paths};
+use actors_placement::bindings::{
+    pinned::services_pinned_to, project_paths, remedies::node_argument,
+};
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     project_path::FEATURE,
     swarm::{
-        BackupOmission, LocalVolume, MountPlace, ProjectPath, SavedGroup, SavedVolume, StackPlaces,
+        BackupOmission, FolderState, LocalVolume, MountPlace, ProjectPath, SavedGroup, SavedVolume,
+        StackPlaces,
     },
 };
 
@@ -31,12 +34,44 @@ pub(super) fn unreachable(view: &View, path: &ProjectPath) -> BackupOmission {
 
 /// Reports a path that does not exist. The folder of a job, or of a removed project, may well be deleted.
 pub(crate) fn missing(view: &View, path: &ProjectPath) -> BackupOmission {
+    lost(view, path, "it does not exist")
+}
+
+/// Whether a listed path no longer leads to the data of its tasks. A running container keeps the folder of its start.
+pub(crate) fn lacks_data(copy: &LocalVolume) -> bool {
+    let Some(path) = &copy.project_path else { return false };
+    let has_lost_files = matches!(path.state(), FolderState::Emptied | FolderState::Deleted);
+
+    has_lost_files || (path.state() == FolderState::Replaced && copy.is_open && !path.is_file)
+}
+
+/// Says what to do about a listed path that lacks its data.
+pub(crate) fn describe_replacement(view: &View, copy: &LocalVolume) -> String {
+    format!("{} {}", copy.path, cause_of_replacement(view, copy))
+}
+
+/// Reports a listed path that lacks its data.
+pub(crate) fn replaced(view: &View, copy: &LocalVolume) -> Option<BackupOmission> {
+    let cause = format!("it {}", cause_of_replacement(view, copy));
+    Some(lost(view, copy.project_path.as_ref()?, &cause))
+}
+
+fn cause_of_replacement(view: &View, copy: &LocalVolume) -> String {
+    format!(
+        "was replaced since its tasks started: put the earlier one back, or accept this one with \
+         `swarmctl volume use {} --node {}` and restart them",
+        copy.name,
+        node_argument(view, &copy.node_id)
+    )
+}
+
+fn lost(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {
     let mut users = services_pinned_to(view, &path.node_id)
         .into_iter()
         .filter(|pinned| pinned.sees(&path.name()));
     let is_dispensable = users.all(|pinned| pinned.service.spec.is_job());
 
-    BackupOmission { is_dispensable, ..omission(view, path, "it does not exist") }
+    BackupOmission { is_dispensable, ..omission(view, path, cause) }
 }
 
 fn omission(view: &View, path: &ProjectPath, cause: &str) -> BackupOmission {

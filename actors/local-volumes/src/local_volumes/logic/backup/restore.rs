@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use actors_placement::bindings::{
     awaited_nodes, binding, copies, key, of_volume,
     pinned::pinned_service,
-    record,
+    project_paths, record,
     remedies::{node_argument, repair_listing},
 };
 use actors_state::store::{Transaction, View};
@@ -25,6 +25,7 @@ use protocol::{
 use rand::RngCore;
 
 use super::paths;
+use crate::local_volumes::logic::restored_folders;
 use crate::{
     control::{Error, logic::node},
     local_volumes::logic::{
@@ -340,6 +341,10 @@ pub(crate) fn check_no_newer_copy(
 
 /// Says which ready node has yet to report its copy of a volume after `swarmd restore`, and what an operator can do.
 pub(crate) fn describe_due_report(view: &View, volume: &str) -> Option<String> {
+    if let Some(path) = project_paths::written_with_name(view, volume) {
+        return describe_due_report_of_folder(view, &path);
+    }
+
     // The nodes are never asked for a volume without bindings.
     of_volume(view, volume).next()?;
 
@@ -354,6 +359,17 @@ pub(crate) fn describe_due_report(view: &View, volume: &str) -> Option<String> {
         view.node_name(ready.id.as_str()),
         repair_listing(view, ready.id.as_str())
     ))
+}
+
+fn describe_due_report_of_folder(view: &View, path: &ProjectPath) -> Option<String> {
+    let progress =
+        restored_folders::progress(view, &path.project).filter(|progress| progress.is_waiting)?;
+    let mut silent =
+        progress.silent_node_ids.iter().filter_map(|id| view.node(&id.as_str().into()));
+
+    let is_due = progress.silent_node_ids.is_empty()
+        || silent.any(|node| node.status.state() == State::Ready);
+    is_due.then(|| "the nodes have not yet reported their copies: try again".to_owned())
 }
 
 /// Whether a node is away, and not known to be lost. A younger node with its name shows the loss only after

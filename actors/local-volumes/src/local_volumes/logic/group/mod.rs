@@ -22,7 +22,7 @@ use actors_placement::{
     singleton::is_live,
     spec::satisfies_constraints,
 };
-use actors_state::store::{Transaction, View};
+use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
@@ -237,7 +237,7 @@ impl VolumeGroup {
         tx: &mut Transaction,
         now: Timestamp,
         random: &mut impl RngCore,
-    ) -> Result<(), Error> {
+    ) -> Result<(), store::Error> {
         for task in self.live_tasks(tx) {
             if is_wanted(&task) {
                 replace(tx, &task, now, random)?;

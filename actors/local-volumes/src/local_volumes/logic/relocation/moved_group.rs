@@ -1,6 +1,10 @@
 //! Gives the pinned services of a moved group their new node, and turns the paths of their projects into volumes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+};
 
 use actors_placement::bindings::{
     MAIN, key, of_volume, pinned::pinned_service, project_paths, record,
@@ -9,14 +13,18 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::Node,
+    objects::Service,
     project_path::INNER_FOLDERS_SINCE,
+    swarm::MountPlace,
     swarm::{
         LocalVolume, ProjectData, ProjectPath, Relocation, Stack, StackPlaces, VolumeBinding,
         VolumeRecord,
     },
+    wire::Mount,
 };
 use rand::RngCore;
-use rollout::mounts::relocation;
+use rollout::NAMESPACE_LABEL;
+use rollout::mounts::{bind_mounts, relocation};
 
 use super::services::rewrite;
 use crate::{
@@ -68,6 +76,18 @@ pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Erro
         return Err(refused(format!("{obstacle}: change that with `swarmctl up` first")));
     }
 
+    for path in group.paths.iter().filter(|path| path.is_written) {
+        if let Some(outsider) = outsider_of(view, path) {
+            return Err(refused(format!(
+                "{} of another project mounts {}, and would keep its old files: remove that mount, move \
+                 the data, and mount the volume {} instead",
+                outsider.name(),
+                path.path,
+                path.name()
+            )));
+        }
+    }
+
     for project in projects(group) {
         if view
             .state::<Stack>(project)
@@ -79,6 +99,31 @@ pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Erro
         }
     }
     Ok(())
+}
+
+/// Returns a service of another project that sees a path on its node. A mount of more than the project folder does not count,
+/// because monitoring tools mount whole disks.
+fn outsider_of<'v>(view: &'v View, path: &ProjectPath) -> Option<&'v Arc<Service>> {
+    let place = MountPlace { path: path.path.clone(), ..Default::default() };
+    let project_folder = place.project_folder(&path.key).unwrap_or_else(|| path.path.clone());
+    let sees_path = |mount: &Mount| {
+        let is_around = Path::new(&path.path).starts_with(&mount.source)
+            && Path::new(&mount.source).starts_with(&project_folder);
+        is_around || path.provides(&mount.source)
+    };
+    let is_on_node = |service: &Service| {
+        service.spec.pins().last() == Some(&path.node_id)
+            || view.tasks_of_service(&service.id).any(|task| task.node_id.as_str() == path.node_id)
+    };
+
+    let is_of_other_project = |service: &Service| {
+        service.runs().is_none() && service.spec.label(NAMESPACE_LABEL) != Some(&path.project)
+    };
+    view.services().find(|service| {
+        is_of_other_project(service)
+            && bind_mounts(&service.spec).any(sees_path)
+            && is_on_node(service)
+    })
 }
 
 fn projects(group: &VolumeGroup) -> BTreeSet<&String> {

@@ -30,7 +30,7 @@ use super::is_held;
 pub(crate) type Answers = BTreeMap<String, Vec<LocalVolume>>;
 
 /// How many nodes the record of a volume names as silent.
-const SILENT_MAX: usize = 16;
+pub(crate) const SILENT_MAX: usize = 16;
 
 /// How far the nodes have reported on a volume since a restore of the managers.
 #[derive(Clone, PartialEq)]
@@ -92,7 +92,7 @@ struct VolumeSurvey<'s> {
 }
 
 /// Whether a node lists copies by name. Docker engines and nodes before 0.3 do not.
-fn lists_copies(node: &Node) -> bool {
+pub(crate) fn lists_copies(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|own| features::contains(own.features(), FEATURE))
 }
 

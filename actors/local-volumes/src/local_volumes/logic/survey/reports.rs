@@ -43,6 +43,7 @@ pub(crate) fn due_mark(view: &View, copy: &LocalVolume) -> Option<MarkCopyReques
         volume: name.clone(),
         executor: copy.executor.clone(),
         identity: Some(identity),
+        accepted_path: None,
     })
 }
 

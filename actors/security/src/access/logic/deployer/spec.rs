@@ -204,7 +204,7 @@ pub(super) fn check_service(
         schedule: _,
         canary: _,
         autoscale: _,
-        compose: _,
+        compose,
         networks,
         task,
     } = spec;
@@ -215,8 +215,25 @@ pub(super) fn check_service(
         return Err(option.name);
     }
 
+    if compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some()) {
+        check_owner_of_hook(spec, view, volumes)?;
+    }
+
     check_networks(networks, view, volumes)?;
     task.iter().try_for_each(|task| check_task(task, view, volumes))
+}
+
+/// Checks the service of a hook that can write to the volumes of its image.
+fn check_owner_of_hook(hook: &ServiceSpec, view: &View, volumes: &SharedVolumes<'_>) -> Verdict {
+    let Some(owner) = hook.hook_owner().and_then(|name| view.service_named(name)) else {
+        return Ok(());
+    };
+
+    // A hook has no hooks, so this check cannot go round in a circle.
+    if owner.spec.hook_owner().is_some() || needs_admin(&owner.spec, view, volumes) {
+        return Err("the volumes of a service that only admins may change");
+    }
+    Ok(())
 }
 
 /// Checks that a spec adds no HTTP route for a host name that an admin's service serves. Such a

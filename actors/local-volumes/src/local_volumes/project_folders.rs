@@ -1,0 +1,129 @@
+//! The calls about the folders of projects: what a deployment asks the nodes, and `volume use` for a directly mounted folder.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use actors_placement::bindings::{MAIN, binding, users_on};
+use futures_util::future::join_all;
+use protocol::{
+    image_volume::VolumeOwner,
+    project_path::volume_of,
+    swarm::{FolderState, MarkCopyRequest, MountPlace, ProjectPath, StackPlaces, VolumeBinding},
+};
+
+use super::{
+    VolumeCalls,
+    logic::{refused, restored_folders},
+};
+use crate::control::Error;
+
+/// How long a deployment waits for the nodes.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How many paths of one node a deployment asks for. The node still checks the others before each start.
+const PATHS_MAX: usize = 2_000;
+
+impl VolumeCalls {
+    /// Returns the states of directly mounted paths, which are listed by the IDs of their nodes. Those of a node that does not
+    /// answer are left out.
+    pub async fn find_folder_states(
+        &self,
+        project: &str,
+        paths_by_node: BTreeMap<String, BTreeSet<String>>,
+    ) -> BTreeMap<String, FolderState> {
+        let view = self.store.view();
+        let calls = self.nodes();
+
+        let question_for = |path: &String| ProjectPath {
+            project: project.to_owned(),
+            key: path.clone(),
+            path: path.clone(),
+            ..Default::default()
+        };
+        let asked = paths_by_node.iter().map(|(node, paths)| {
+            let questions = paths.iter().take(PATHS_MAX).map(question_for).collect();
+            calls.find_folder_states(&view, node, questions, ANSWER_TIMEOUT)
+        });
+
+        let answers = join_all(asked).await.into_iter().flatten().flatten();
+        answers.map(|found| (found.path.clone(), found.state())).collect()
+    }
+
+    /// Returns the places for the volumes that may stand for folders of a project, although its record does not say so. A place is
+    /// `None` if its node does not list the volume.
+    pub async fn find_unused_folder_volumes(
+        &self,
+        project: &str,
+    ) -> BTreeMap<String, Option<MountPlace>> {
+        let view = self.store.view();
+        let mut names_by_node = BTreeMap::<String, Vec<String>>::new();
+
+        let places: StackPlaces = view.state(project).unwrap_or_default();
+        let recorded = BTreeSet::from_iter(places.paths.keys().map(|key| volume_of(project, key)));
+
+        for (key, _) in view.states::<VolumeBinding>(&format!("{project}_")).take(PATHS_MAX) {
+            let Some(name) = key.strip_suffix('/') else { continue };
+            let Some(main) = binding(&view, name, MAIN) else { continue };
+
+            let is_used = users_on(&view, name, &main.node_id).next().is_some();
+            if !is_used && !recorded.contains(name) && VolumeOwner::of_volume(name).is_none() {
+                names_by_node.entry(main.node_id).or_default().push(name.to_owned());
+            }
+        }
+
+        let calls = self.nodes();
+        let asked = names_by_node
+            .iter()
+            .map(|(node, names)| calls.find_volumes(&view, node, names, ANSWER_TIMEOUT));
+        let copies = Vec::from_iter(join_all(asked).await.into_iter().flatten().flatten());
+
+        let place_of = |name: String| {
+            let copy = copies.iter().find(|copy| copy.name == name);
+            (
+                name,
+                copy.map(|copy| MountPlace { is_file: copy.has_single_file, ..Default::default() }),
+            )
+        };
+        names_by_node.into_values().flatten().map(place_of).collect()
+    }
+
+    /// Lets the tasks of a directly mounted path use what a node has: its own node the present folder, and any other node a
+    /// volume with the name of the path. Returns the message for the operator.
+    pub(super) async fn use_folder(self, path: ProjectPath, node: &str) -> Result<String, Error> {
+        let view = self.store.view();
+        let node_name = view.node_name(node);
+
+        if node != path.node_id {
+            let names = restored_folders::names_moved_with(&view, &path);
+            let copies = self.find(node, &names).await?;
+            let message = format!(
+                "tasks now use {} on {node_name} instead of {}",
+                names.join(", "),
+                path.path
+            );
+
+            let target = node.to_owned();
+            let now = self.now;
+            let mut random = self.random.clone();
+            self.write(move |tx| {
+                restored_folders::adopt_copy(tx, &path, &target, copies, now, &mut random)
+            })
+            .await?;
+
+            self.wait_for_marks(&names).await;
+            return Ok(message);
+        }
+
+        if view.node(&node.into()).is_some_and(|node| node.checks_folders()) {
+            let request =
+                MarkCopyRequest { accepted_path: Some(path.clone().into()), ..Default::default() };
+            self.nodes().call(&view, &node.into(), request).await.map_err(refused)?;
+        }
+
+        let message = format!("tasks now use {} on {node_name} as it is", path.path);
+        self.write(move |tx| Ok(restored_folders::accept_folder(tx, &path)?)).await?;
+        Ok(message)
+    }
+}

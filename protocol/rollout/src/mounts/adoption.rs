@@ -1,0 +1,314 @@
+//! Gives a source that has no place yet the place in which its data already is, or in which another service will write it.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use protocol::{
+    finding::FindingCode,
+    project_path::volume_of,
+    swarm::MountPlace,
+    wire::{Mount, ServiceSpec, mount::Type},
+};
+
+use super::{
+    FileKind, MountPlanner, MountRefusal, bind_mounts, deployed::MountChange, home::is_global,
+    rewrite::secret_of, sources::key_of,
+};
+
+/// The key of the project folder itself.
+const PROJECT_FOLDER: &str = "./";
+
+/// A source in the project, with the services of this deployment that mount it.
+struct SharedSource<'s> {
+    /// Any of its mounts.
+    mount: &'s Mount,
+    uses: Vec<(&'s ServiceSpec, &'s Mount)>,
+}
+
+impl MountPlanner<'_> {
+    /// Records a place for each source of these services whose data exists already.
+    pub(super) fn adopt_places(&mut self, specs: &[&ServiceSpec]) -> Result<(), MountRefusal> {
+        for spec in specs {
+            self.adopt_folders(spec);
+        }
+        if self.cluster.resets_places {
+            return Ok(());
+        }
+
+        for source in self.sources_outermost_first(specs) {
+            if self.recorded_place(source.mount).is_some() {
+                continue;
+            }
+
+            let found = self
+                .unused_volume(&source)?
+                .or_else(|| self.path_on_node(&source))
+                .or_else(|| self.volume_of_inactive_writer(&source));
+            if let Some(place) = found {
+                self.record_adopted(source.mount, place);
+            } else {
+                self.find_copy_of_direct_data(&source);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the writable folders of a service that `stack deploy` has created, so that it keeps them.
+    fn adopt_folders(&mut self, spec: &ServiceSpec) {
+        let deployed = self.cluster.deployed.get(spec.name());
+        let Some(deployed) = deployed.filter(|service| !service.is_compose) else { return };
+
+        for MountChange { old, new } in deployed.replaced_by(spec) {
+            if old.r#type() == Type::Bind && self.sources.is_writable(new) {
+                let node_id = deployed.node_id.clone().unwrap_or_default();
+                let place = MountPlace { node_id, path: old.source.clone(), ..Default::default() };
+                self.plan.places.paths.entry(self.sources.key(new).to_owned()).or_insert(place);
+            }
+        }
+    }
+
+    fn sources_outermost_first<'s>(&self, specs: &[&'s ServiceSpec]) -> Vec<SharedSource<'s>> {
+        let mut by_path = BTreeMap::<&Path, SharedSource<'s>>::new();
+
+        for spec in specs {
+            for mount in bind_mounts(spec).filter(|mount| !self.sources.is_of_node(mount)) {
+                let unused = SharedSource { mount, uses: Vec::new() };
+                by_path.entry(Path::new(&mount.source)).or_insert(unused).uses.push((spec, mount));
+            }
+        }
+        by_path.into_values().collect()
+    }
+
+    fn record_adopted(&mut self, mount: &Mount, place: MountPlace) {
+        let paths = &mut self.plan.places.paths;
+
+        if !place.part_of.is_empty() {
+            paths.entry(place.part_of.clone()).or_default();
+        }
+        paths.insert(self.sources.key(mount).to_owned(), place);
+    }
+
+    /// Returns the volume that a restore has brought into a cluster without the record of the project.
+    fn unused_volume(&self, source: &SharedSource<'_>) -> Result<Option<MountPlace>, MountRefusal> {
+        let key = self.sources.key(source.mount);
+        let volume = volume_of(self.project.stack, key);
+
+        match self
+            .facts
+            .unused_volumes
+            .get(&volume)
+            .filter(|_| self.sources.is_writable(source.mount))
+        {
+            None => Ok(None),
+            Some(Some(place)) => Ok(Some(place.clone())),
+            Some(None) => Err(MountRefusal {
+                service: source.uses[0].0.name().to_owned(),
+                reason: format!(
+                    "the data of {key} is in volume {volume}, whose node does not answer: try again"
+                ),
+            }),
+        }
+    }
+
+    /// Warns if a source is sent from another machine, although it lies within a directly mounted data folder.
+    fn find_copy_of_direct_data(&mut self, source: &SharedSource<'_>) {
+        let mount = source.mount;
+        let Some((outer_key, outer)) = self.direct_folder_around(mount) else { return };
+
+        let is_meant_as_source = outer_key == PROJECT_FOLDER
+            || self.kind_of(mount) == Some(FileKind::Other)
+            || self.declared.source.contains(&mount.source);
+        // In another checkout on the same node, the source is not sent but mounted, which has a warning of its own.
+        let is_mounted = self.cluster.local_node.is_some() && !self.has_user_without_home(source);
+        if is_meant_as_source || is_mounted {
+            return;
+        }
+
+        let key = self.sources.key(mount);
+        let message = format!(
+            "{key} is a copy of this folder's files, and not the live data in {}",
+            outer.path
+        );
+        let remedy = "declare it under x-swarm.files as `source`; or as `data`, before its service is first deployed";
+        self.findings.push(FindingCode::MountElsewhere.about(key, message).with_remedy(remedy));
+    }
+
+    /// Returns the key and the place of the innermost recorded folder around a source, if that is mounted directly.
+    fn direct_folder_around(&self, mount: &Mount) -> Option<(&String, &MountPlace)> {
+        let key = Path::new(self.sources.key(mount));
+        let around = self.plan.places.paths.iter().filter(|(outer, _)| key.starts_with(outer));
+
+        let innermost = around.max_by_key(|(outer, _)| outer.len());
+        innermost.filter(|(_, place)| !place.path.is_empty() && !place.node_id.is_empty())
+    }
+
+    /// Returns the path at which other services have the data of a source, if all its users can mount that path.
+    fn path_on_node(&self, source: &SharedSource<'_>) -> Option<MountPlace> {
+        let mount = source.mount;
+        let place = self.path_in_direct_folder(mount).or_else(|| self.path_of_reader(mount))?;
+
+        // A service on this node gets that path without a place, unless an earlier deployment has sent it its files.
+        let needs_no_place =
+            self.is_in_this_checkout(mount, &place) && !self.has_user_without_home(source);
+
+        let can_share = |(spec, own): &(&ServiceSpec, &Mount)| {
+            self.can_run_on(spec, &place.node_id)
+                && !self.has_deployed_copy(spec, own, Some(&place.path))
+        };
+        (!needs_no_place && source.uses.iter().all(can_share)).then_some(place)
+    }
+
+    /// Returns the path of a source within the data of a directly mounted folder, such as `./data/db` within `./data`.
+    fn path_in_direct_folder(&self, mount: &Mount) -> Option<MountPlace> {
+        let key = Path::new(self.sources.key(mount));
+        let (outer_key, outer) = self.direct_folder_around(mount)?;
+
+        // Files that are only read are source. So is most of a project folder, even if a service can write to all of it.
+        let is_written_folder = self.sources.is_writable(mount)
+            && self.kind_of(mount) == Some(FileKind::Folder)
+            && outer_key != PROJECT_FOLDER
+            && !self.declared.source.contains(&mount.source);
+
+        let path = Path::new(&outer.path).join(key.strip_prefix(outer_key).ok()?);
+        let place = place_at(&outer.node_id, &path);
+        let is_live_folder = self.kind_of(mount) == Some(FileKind::Folder)
+            && outer_key != PROJECT_FOLDER
+            && self.is_in_this_checkout(mount, &place);
+
+        (is_written_folder || is_live_folder || self.has_no_source(mount)).then_some(place)
+    }
+
+    /// Whether a place is the very path that this checkout has as the source of a mount.
+    fn is_in_this_checkout(&self, mount: &Mount, place: &MountPlace) -> bool {
+        self.is_local(Some(&place.node_id)) && self.is_source_of(mount, &place.path)
+    }
+
+    /// Whether an earlier deployment has recorded that a user of a source may run on any node, so that it gets its files sent.
+    fn has_user_without_home(&self, source: &SharedSource<'_>) -> bool {
+        let home_of = |spec: &ServiceSpec| self.plan.places.services.get(spec.name());
+        source.uses.iter().any(|(spec, _)| home_of(spec).is_some_and(String::is_empty))
+    }
+
+    /// Returns the path that a deployed service reads from the project folder on its node, if this source gets a writer.
+    fn path_of_reader(&self, mount: &Mount) -> Option<MountPlace> {
+        let has_writer =
+            self.sources.is_writable(mount) || self.inactive_writer_around(mount).is_some();
+        let folder = &self.plan.places.folder;
+        if !has_writer || !self.has_no_source(mount) || folder.is_empty() {
+            return None;
+        }
+
+        let path = Path::new(folder).join(self.sources.key(mount).strip_prefix(PROJECT_FOLDER)?);
+        let is_within = |read: &Mount| {
+            read.r#type() == Type::Bind && Path::new(&read.source).starts_with(&path)
+        };
+
+        let mut deployed = self.cluster.deployed.values();
+        let reader =
+            deployed.find(|service| service.is_pinned && service.mounts.iter().any(is_within))?;
+        Some(place_at(reader.node_id.as_deref()?, &path))
+    }
+
+    /// Returns the volume that a service of an inactive profile will fill, such as a certbot with `./certs`.
+    fn volume_of_inactive_writer(&self, source: &SharedSource<'_>) -> Option<MountPlace> {
+        let mount = source.mount;
+        let written = self.inactive_writer_around(mount)?;
+        let outer_key = key_of(written, self.project);
+
+        let has_copy =
+            source.uses.iter().any(|(spec, own)| self.has_deployed_copy(spec, own, None));
+        let is_direct =
+            self.plan.places.paths.get(&outer_key).is_some_and(|place| !place.is_volume());
+        if self.cluster.local_node.is_some()
+            || self.sources.is_writable(mount)
+            || has_copy
+            || is_direct
+        {
+            return None;
+        }
+
+        if Path::new(written) == Path::new(&mount.source) {
+            return Some(MountPlace::default());
+        }
+        let can_mount_part =
+            source.uses.iter().all(|(spec, _)| self.all_nodes_mount_inner_folders(spec));
+        can_mount_part.then(|| MountPlace { part_of: outer_key, ..Default::default() })
+    }
+
+    /// Returns the source of a service of an inactive profile that contains the source of a mount.
+    fn inactive_writer_around(&self, mount: &Mount) -> Option<&str> {
+        let mut written = self.facts.unused_data_paths.iter().map(String::as_str);
+        written.find(|path| Path::new(&mount.source).starts_with(path))
+    }
+
+    /// Whether this checkout has no files for a mount, or declares them as data.
+    fn has_no_source(&self, mount: &Mount) -> bool {
+        self.kind_of(mount) == Some(FileKind::Absent)
+            || self.facts.empty_folders.contains(&mount.source)
+            || self.declared.data.contains(&mount.source)
+    }
+
+    /// Whether nothing keeps a service from a node.
+    fn can_run_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
+        let has_other_home =
+            self.recorded_home(spec).is_ok_and(|home| home.is_some_and(|home| home != node_id));
+        let has_volumes_elsewhere =
+            self.node_of_volumes(spec).is_some_and(|other| other != node_id);
+
+        !is_global(spec)
+            && self.is_allowed_on(spec, node_id)
+            && !has_other_home
+            && !has_volumes_elsewhere
+    }
+
+    /// Whether a service is deployed with a copy of a source: a secret, a volume, or another path than `shared_path`.
+    pub(super) fn has_deployed_copy(
+        &self,
+        spec: &ServiceSpec,
+        mount: &Mount,
+        shared_path: Option<&str>,
+    ) -> bool {
+        let key = self.sources.key(mount);
+        let secret = secret_of(self.project.stack, key);
+        let mut secrets = self.facts.deployed_secrets.get(spec.name()).into_iter().flatten();
+
+        let volume = volume_of(self.project.stack, key);
+        let is_copy = |old: &Mount| {
+            let is_other_path = old.r#type() == Type::Bind
+                && Some(old.source.as_str()) != shared_path
+                && Path::new(&old.source)
+                    .ends_with(key.trim_start_matches(PROJECT_FOLDER).trim_start_matches("../"));
+            old.target == mount.target && (old.source == volume || is_other_path)
+        };
+        let mut mounts =
+            self.cluster.deployed.get(spec.name()).into_iter().flat_map(|old| &old.mounts);
+
+        secrets.any(|name| name.starts_with(&secret)) || mounts.any(is_copy)
+    }
+
+    /// Whether a service writes to a directly mounted folder around a place.
+    pub(super) fn is_inside_written_folder(&self, inner: &MountPlace) -> bool {
+        let mut around = self.plan.places.paths.iter().filter(|(_, outer)| {
+            let is_other_path = !outer.path.is_empty() && outer.path != inner.path;
+            is_other_path
+                && outer.node_id == inner.node_id
+                && Path::new(&inner.path).starts_with(&outer.path)
+        });
+
+        around.any(|(key, outer)| {
+            let is_written_in_files = self
+                .sources
+                .with_key(key)
+                .is_some_and(|source| self.sources.is_writable_source(source));
+            is_written_in_files || self.sources.is_written_by_others(&outer.path)
+        })
+    }
+}
+
+fn place_at(node_id: &str, path: &Path) -> MountPlace {
+    // Collecting the components drops a trailing slash.
+    let path = PathBuf::from_iter(path).display().to_string();
+    MountPlace { node_id: node_id.to_owned(), path, ..Default::default() }
+}
