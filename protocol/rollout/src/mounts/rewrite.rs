@@ -127,7 +127,12 @@ impl MountPlanner<'_> {
             return;
         }
 
-        let read_only = of_project().filter(|mount| !self.sources.is_writable(mount));
+        // A source within the data of another checkout stays there.
+        let stays_with_data = |mount: &Mount| {
+            self.recorded_place(mount).is_some_and(|place| self.is_inside_written_folder(place))
+        };
+        let read_only = of_project()
+            .filter(|mount| !self.sources.is_writable(mount) && !stays_with_data(mount));
         let sources = read_only.map(|mount| PathBuf::from(&mount.source)).collect();
         self.plan.followed_sources.insert(spec.name().to_owned(), sources);
     }

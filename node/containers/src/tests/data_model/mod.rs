@@ -118,6 +118,8 @@ struct ProjectModel {
     /// Whether the user has taken a folder away since the database last started.
     is_disturbed: bool,
     has_moved: bool,
+    /// Whether the database has had its rows in the folder of the reader, which then keeps that place.
+    has_used_read_folder: bool,
     last_token: u32,
 }
 
@@ -136,6 +138,7 @@ impl ProjectModel {
             rows: None,
             is_disturbed: false,
             has_moved: false,
+            has_used_read_folder: false,
             last_token: 0,
         }
     }
@@ -213,6 +216,8 @@ impl ProjectModel {
             return Ok(());
         };
         prop_assert!(self.cluster.is_running(DATABASE), "up has succeeded, but the database waits");
+
+        self.has_used_read_folder |= self.file.storage == Storage::Folder(READ_FOLDER);
 
         let is_named = findings.iter().any(|finding| {
             finding.code == FindingCode::DataLeftBehind.name()
@@ -304,7 +309,9 @@ impl ProjectModel {
     fn check_new_reader(&self, findings: &[Finding]) -> TestCaseResult {
         let written = match self.file.storage {
             Storage::Folder(READ_FOLDER) => (ROWS_FILE.to_owned(), ROWS_FILE),
-            Storage::Folder("data") => (format!("db/{LOG_FILE}"), LOG_FILE),
+            Storage::Folder("data") if !self.has_used_read_folder => {
+                (format!("db/{LOG_FILE}"), LOG_FILE)
+            }
             Storage::Folder(_) | Storage::Volume { .. } => return Ok(()),
         };
 
