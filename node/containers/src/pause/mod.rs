@@ -21,7 +21,10 @@ use protocol::{
 use self::thawer::{ThawOrder, Thawer};
 use crate::{
     CALL_TIMEOUT, EngineVolumes, NodeEngine,
-    engine::answers::{self, items, text},
+    engine::{
+        EngineError,
+        answers::{self, items, text},
+    },
     mounts::{
         folder_places::FolderPlaces,
         journal_download::UsedFile,
@@ -31,6 +34,9 @@ use crate::{
     read,
     volumes::{failed, used_by},
 };
+
+/// On a busy machine, the freezer of cgroup v1 sometimes gives up on a container with many threads.
+const PAUSE_ATTEMPTS_MAX: usize = 5;
 
 /// A container that can write to the volumes, whether or not it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,8 +119,7 @@ impl EngineVolumes {
         };
 
         for id in &paused.paused_ids {
-            let pause = |docker: Docker| async move { docker.pause_container(id).await };
-            self.node.engine.call(CALL_TIMEOUT, pause).await.map_err(|error| failed(&error))?;
+            pause_container(&self.node, id).await.map_err(|error| failed(&error))?;
         }
         Ok(paused)
     }
@@ -172,6 +177,18 @@ impl Drop for PausedWriters {
         let own_ids = BTreeSet::from_iter(&self.paused_ids);
         self.node.paused_for_backup.borrow_mut().retain(|id| !own_ids.contains(id));
     }
+}
+
+async fn pause_container(node: &NodeEngine, id: &str) -> Result<(), EngineError> {
+    let pause = |docker: Docker| async move { docker.pause_container(id).await };
+
+    for _ in 1..PAUSE_ATTEMPTS_MAX {
+        match node.engine.call(CALL_TIMEOUT, pause).await {
+            Err(EngineError::Refused { status: 500, .. }) => {}
+            outcome => return outcome,
+        }
+    }
+    node.engine.call(CALL_TIMEOUT, pause).await
 }
 
 /// Fails if a container may have a journal of another file than the one at the path, which that journal would damage.
