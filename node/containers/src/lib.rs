@@ -23,6 +23,7 @@ mod streams;
 mod takeovers;
 #[cfg(test)]
 mod tests;
+mod volume_writers;
 mod volumes;
 
 use std::{

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use bollard::Docker;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, stdin},
     process::{Child, Command},
@@ -17,10 +16,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{
-    CALL_TIMEOUT, EngineAddress, RETRY_DELAY,
-    engine::{Engine, answers},
-};
+use super::freezer::try_to_continue;
+use crate::{CALL_TIMEOUT, EngineAddress, RETRY_DELAY, engine::Engine};
 
 /// The process name with which the program of the daemon runs as a thawer.
 const NAME: &str = "swarm-thaw";
@@ -118,20 +115,6 @@ pub(super) async fn thaw(engine: &Engine, container_ids: &[String], patience: Du
         }
         paused = still_paused;
         sleep(RETRY_DELAY).await;
-    }
-}
-
-/// Returns whether a container is not paused afterwards. The engine also refuses the call for one that is not paused.
-async fn try_to_continue(engine: &Engine, id: &str) -> bool {
-    let unpause = |docker: Docker| async move { docker.unpause_container(id).await };
-    if engine.call(CALL_TIMEOUT, unpause).await.is_ok() {
-        return true;
-    }
-
-    let target = format!("/containers/{id}/json");
-    match engine.call(CALL_TIMEOUT, |docker| answers::get(docker, &target)).await {
-        Ok(container) => container["State"]["Paused"] != true,
-        Err(error) => error.is_not_found(),
     }
 }
 

@@ -1,16 +1,45 @@
 //! `cluster backup --pause` saves the data of running containers, and never leaves them paused.
 
-use std::{env, fs, os::unix::fs::PermissionsExt};
+use std::{
+    env, fs,
+    os::unix::fs::PermissionsExt,
+    process::{Child, Stdio},
+    thread,
+    time::Duration,
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 use super::project_machine::Machine;
 use crate::{
-    daemon::{eventually, swarmctl},
+    daemon::{eventually, eventually_after, swarmctl},
     volume_data::assert_has,
 };
 
 const BACKUP: &str =
     "cluster backup --volumes --pause --require-complete --passphrase-file pass saved";
 const RESTORE: &str = "volume restore --replace --passphrase-file pass saved";
+
+/// After this time, `swarm-thaw` ends a pause.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Only the copy during a pause goes to a file and is exact. It hangs until the daemon ends.
+const TAR_THAT_HANGS_IN_A_PAUSE: &str = r#"#!/bin/sh
+case "$*" in *no-file-changed*) exec /bin/tar "$@" ;; esac
+[ -f /dev/stdout ] || exec /bin/tar "$@"
+while kill -0 $PPID 2>/dev/null; do sleep 0.1; done
+"#;
+
+/// The first copy that goes to a file is the trial.
+const TAR_THAT_HANGS_IN_A_TRIAL: &str = r#"#!/bin/sh
+[ -f /dev/stdout ] && exec sleep 60
+exec /bin/tar "$@"
+"#;
+
+const DU_THAT_FINDS_A_PEBIBYTE: &str = "#!/bin/sh\necho $((1 << 40)) folder\n";
 
 fn deploy(keys: &str) -> Machine {
     let machine = Machine::start();
@@ -67,26 +96,74 @@ fn service_that_must_not_be_paused_is_stopped_with_the_reason() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn data_that_suits_no_pause_is_saved_in_a_stop_with_the_reason() {
+    let mut machine = deploy("volumes: [data:/data]");
+
+    for (program, script, reason) in [
+        ("tar", TAR_THAT_HANGS_IN_A_TRIAL, "a copy of the data takes more than 10s"),
+        ("du", DU_THAT_FINDS_A_PEBIBYTE, "a copy of 1073741824 MiB does not fit on the disk"),
+    ] {
+        relaunch_with_program(&mut machine, program, script);
+
+        assert_has(&machine.run(BACKUP), &format!("instead of pausing them: {reason}"));
+
+        fs::remove_file(machine.folder.path().join("saved")).expect("the backup");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn pause_ends_although_commands_keep_starting_in_the_container() {
+    let machine = deploy("volumes: [data:/data]");
+    let container = machine.container("web");
+
+    thread::scope(|scope| {
+        let backups = scope.spawn(|| {
+            for _ in 0..5 {
+                assert_has(&machine.run(BACKUP), "its containers were paused for");
+                fs::remove_file(machine.folder.path().join("saved")).expect("the backup");
+            }
+        });
+
+        // The engine refuses the commands that come during a pause.
+        while !backups.is_finished() {
+            machine.engine.try_docker(&format!("exec --detach {container} true")).ok();
+        }
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn containers_continue_if_the_daemon_is_killed_during_their_pause() {
     let mut machine = deploy("volumes: [data:/data]");
     let container = machine.container("web");
-    relaunch_with_tar_that_hangs_in_a_pause(&mut machine);
-    let await_state = |machine: &Machine, wanted: &str| {
-        eventually(wanted, || {
-            let state = machine.engine.inspect(&container)["State"]["Status"].to_string();
-            if state.contains(wanted) { Ok(()) } else { Err(state) }
-        });
-    };
-
-    let mut backup = swarmctl(&machine.manager.socket(), &Vec::from_iter(BACKUP.split(' ')));
-    let mut backup = backup.current_dir(machine.folder.path()).spawn().expect("swarmctl starts");
-    await_state(&machine, "paused");
+    let mut backup = begin_backup_that_hangs_in_its_pause(&mut machine, &container);
     assert!(!machine.run("ps").contains("paused"));
 
     machine.manager.kill();
 
-    await_state(&machine, "running");
+    eventually("the end of the pause", || check_state(&machine, &container, "running"));
     assert!(!backup.wait().expect("it ends").success());
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn containers_continue_at_the_limit_if_the_daemon_hangs_during_their_pause() {
+    let mut machine = deploy("volumes: [data:/data]");
+    let container = machine.container("web");
+    let backup = begin_backup_that_hangs_in_its_pause(&mut machine, &container);
+    let daemon = Pid::from_raw(machine.manager.pid());
+
+    kill(daemon, Signal::SIGSTOP).expect("the daemon runs");
+
+    eventually_after(PAUSE_MAX, "the end of the pause", || {
+        check_state(&machine, &container, "running")
+    });
+
+    kill(daemon, Signal::SIGCONT).expect("the daemon exists");
+    let output = backup.wait_with_output().expect("it ends");
+    let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    assert!(!text.contains("were paused for"), "the copy is not discarded: {text}");
 }
 
 #[test]
@@ -107,18 +184,34 @@ fn new_folder_is_not_saved_while_a_container_runs_on_the_old_one() {
     );
 }
 
-/// Only the copy during a pause is exact, and so has no option that tolerates changed files. It ends with the daemon.
-fn relaunch_with_tar_that_hangs_in_a_pause(machine: &mut Machine) {
-    let script = "#!/bin/sh\ncase \"$*\" in *no-file-changed*|--version) exec /bin/tar \"$@\";; esac\n\
-                  while kill -0 $PPID 2>/dev/null; do sleep 0.1; done\n";
-    machine.write("bin/tar", script);
-    let programs = machine.folder.path().join("bin");
-    fs::set_permissions(programs.join("tar"), PermissionsExt::from_mode(0o755))
+fn check_state(machine: &Machine, container: &str, wanted: &str) -> Result<(), String> {
+    let state = machine.engine.inspect(container)["State"]["Status"].to_string();
+    if state.contains(wanted) { Ok(()) } else { Err(state) }
+}
+
+/// Returns the running `swarmctl` once the container is paused.
+fn begin_backup_that_hangs_in_its_pause(machine: &mut Machine, container: &str) -> Child {
+    relaunch_with_program(machine, "tar", TAR_THAT_HANGS_IN_A_PAUSE);
+
+    let mut command = swarmctl(&machine.manager.socket(), &Vec::from_iter(BACKUP.split(' ')));
+    command.current_dir(machine.folder.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let backup = command.spawn().expect("swarmctl starts");
+
+    eventually("the pause", || check_state(machine, container, "paused"));
+    backup
+}
+
+/// Starts the daemon again, with a script in the place of one program.
+fn relaunch_with_program(machine: &mut Machine, program: &str, script: &str) {
+    let folder_name = format!("own-{program}");
+    machine.write(&format!("{folder_name}/{program}"), script);
+    let folder = machine.folder.path().join(folder_name);
+    fs::set_permissions(folder.join(program), PermissionsExt::from_mode(0o755))
         .expect("the script");
 
     machine.manager.kill();
     let mut command = machine.manager.command();
-    command.env("PATH", format!("{}:{}", programs.display(), env::var("PATH").expect("a path")));
+    command.env("PATH", format!("{}:{}", folder.display(), env::var("PATH").expect("a path")));
     machine.manager.spawn_command(command);
 
     eventually("the volume of the node", || {
