@@ -5,6 +5,7 @@
 
 mod actions;
 mod backups;
+mod busy_databases;
 mod client;
 mod cluster;
 mod copies;
