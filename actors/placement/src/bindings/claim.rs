@@ -64,9 +64,16 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         return Claim::Wait(reason);
     }
 
-    let Some(user) = VolumeUser::of(view, task) else { return claim_without_volumes(view, task) };
+    let hook_home = match home_of_hook(view, task) {
+        Continue(home) => home,
+        Break(wait) => return wait,
+    };
+    let Some(user) = VolumeUser::of(view, task) else {
+        return hook_home.map_or_else(|| claim_without_volumes(view, task), Claim::Require);
+    };
 
-    let mut homes = RankedHomes::default();
+    let is_required = user.is_required || hook_home.is_some();
+    let mut homes = RankedHomes { own: Vec::from_iter(hook_home), ..Default::default() };
     for volume in &user.volumes {
         if let Break(wait) = homes.add(view, task, &user, volume) {
             return wait;
@@ -76,7 +83,7 @@ pub fn claim(view: &View, task: &Task) -> Claim {
     let mut with_data = homes.own;
     with_data.extend(homes.shared);
     if let Some((first, others)) = with_data.split_first()
-        && user.is_required
+        && is_required
         && !injected_bug!(RequiredVolumeLeft)
     {
         if let Some(why) = with_data.iter().find_map(|home| describe_unfit_copy(view, &user, home))
@@ -90,27 +97,33 @@ pub fn claim(view: &View, task: &Task) -> Claim {
     Claim::Prefer(preferred.collect())
 }
 
-/// A `pre_start` hook and its service share the volumes of the service's image, although no spec lists them.
-fn claim_without_volumes(view: &View, task: &Task) -> Claim {
-    let home = |(volume, node_id)| VolumeHome { volume, node_id };
-
-    let Some(bound) = hook_volumes::bound_volume_of_service(view, task).map(home) else {
-        return Claim::Prefer(Vec::from_iter(
-            hook_volumes::volume_of_first_hook(view, task).map(home),
-        ));
+/// For a `pre_start` hook, returns the node with the volumes of its service's image. The hook shares them, although no spec
+/// lists them. Breaks with the claim if the hook has to wait.
+fn home_of_hook(view: &View, task: &Task) -> ControlFlow<Claim, Option<VolumeHome>> {
+    let Some((volume, node_id)) = hook_volumes::bound_volume_of_service(view, task) else {
+        return Continue(None);
     };
+    let home = VolumeHome { volume, node_id };
 
-    let hold_id = record(view, &bound.volume).hold_id;
+    let hold_id = record(view, &home.volume).hold_id;
     if !hold_id.is_empty() {
-        return Claim::Wait(hold_reason(view, &bound.volume, &hold_id));
+        return Break(Claim::Wait(hold_reason(view, &home.volume, &hold_id)));
     }
 
-    let mut users = users_on(view, &bound.volume, &bound.node_id);
-    let unfit = users.find_map(|user| describe_unfit_copy(view, &user, &bound));
-    unfit.map_or_else(
-        || Claim::Require(bound.clone()),
-        |why| Claim::Wait(format!("{DATA_AWAITED}: {why}")),
-    )
+    let unfit = users_on(view, &home.volume, &home.node_id)
+        .find_map(|user| describe_unfit_copy(view, &user, &home));
+    match unfit {
+        Some(why) => Break(Claim::Wait(format!("{DATA_AWAITED}: {why}"))),
+        None => Continue(Some(home)),
+    }
+}
+
+/// A task without bound volumes prefers the node on which the first `pre_start` hook has filled those of the image.
+fn claim_without_volumes(view: &View, task: &Task) -> Claim {
+    let filled = hook_volumes::volume_of_first_hook(view, task);
+    let home = filled.map(|(volume, node_id)| VolumeHome { volume, node_id });
+
+    Claim::Prefer(Vec::from_iter(home))
 }
 
 /// The nodes that have the volumes of a task, from the best to the worst.

@@ -4,13 +4,18 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use actors_loops::orchestrator::task::awaits_its_node;
-use actors_placement::{bindings::VolumeUser, spec::is_dirty};
+use actors_placement::{
+    bindings::{Claim, VolumeHome, VolumeUser, claim},
+    spec::is_dirty,
+};
 use protocol::{
+    compose_project::PRE_START_LABEL,
     container_option::Instruction,
     image_volume::VolumeOwner,
     objects::Kind,
-    swarm::{DeclaredVolumes, ServiceImages, Sticky},
+    swarm::{DeclaredVolumes, HookVolumes, ImagePaths, ProjectData, ServiceImages, Sticky},
 };
+use rollout::NAMESPACE_LABEL;
 
 use super::*;
 use crate::local_volumes::logic::{
@@ -288,4 +293,48 @@ fn images_of_a_removed_service_are_forgotten() {
     commit(&mut tx, |tx| tx.remove(Kind::Service, &"db".into()).unwrap());
 
     assert_eq!(tx.state::<ServiceImages>("db"), None);
+}
+
+/// Adds the job of a `pre_start` hook of `db` that mounts some named volumes, and returns its task.
+fn add_hook(tx: &mut Transaction, named_volumes: &[&str]) -> Task {
+    let in_project = |spec: &mut wire::ServiceSpec| {
+        spec.annotations.as_mut().unwrap().labels.insert(NAMESPACE_LABEL.into(), "shop".into());
+    };
+    update_db(tx, in_project);
+
+    let images = ImagePaths { paths: vec![PATH.into()], ..Default::default() };
+    let record = ProjectData { images: [("db".into(), images)].into(), ..Default::default() };
+    tx.put_state("shop", &record).unwrap();
+
+    add_service(tx, "hook", named_volumes);
+    let mut job = Service::clone(tx.service_named("hook").unwrap());
+    let spec = Arc::make_mut(&mut job.spec);
+    in_project(spec);
+    spec.annotations.as_mut().unwrap().labels.insert(PRE_START_LABEL.into(), "db".into());
+    spec.compose.get_or_insert_default().hook_volumes = Some(HookVolumes::default());
+    tx.update(job.clone()).unwrap();
+
+    Task {
+        service_id: job.id.clone(),
+        service_annotations: job.spec.annotations.clone().unwrap().into(),
+        spec: job.spec.task.clone().unwrap().into(),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn hook_follows_the_image_volume_of_its_service_whatever_else_it_mounts() {
+    for named_volumes in [&[][..], &["cache"]] {
+        let mut tx = project(1);
+        run_task(&mut tx, &[PATH]);
+        bind(&mut tx, "cache", MAIN, "down");
+        let hook = add_hook(&mut tx, named_volumes);
+
+        let home = VolumeHome { volume: volume_at(PATH), node_id: "down".into() };
+        assert_eq!(claim(&tx, &hook), Claim::Require(home), "{named_volumes:?}");
+
+        let held = VolumeRecord { hold_id: "backup".into(), ..Default::default() };
+        tx.put_state(&volume_at(PATH), &held).unwrap();
+        assert!(matches!(claim(&tx, &hook), Claim::Wait(_)), "{named_volumes:?}");
+    }
 }
