@@ -17,7 +17,7 @@ use rand::RngCore;
 use super::{
     group::{Reach, VolumeGroup},
     refused,
-    relocation::GroupMove,
+    relocation::{GroupMove, check_services_can_leave},
     requests::CopyChoice,
     survey::{Answers, SILENT_MAX, lists_copies},
 };
@@ -158,6 +158,7 @@ pub(crate) fn adopt_copy(
 ) -> Result<(), Error> {
     let group = VolumeGroup::reaching(tx, &path.name(), &path.node_id, Reach::Needs)?;
     group.check_free(tx)?;
+    check_services_can_leave(tx, &group)?;
     copies.retain(|copy| group.volumes.contains(&copy.name));
 
     let mut found_paths = group.paths.clone();

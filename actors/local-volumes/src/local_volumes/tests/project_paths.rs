@@ -199,3 +199,19 @@ fn copy_that_is_reported_after_the_wait_needs_the_choice_of_an_admin() {
 
     assert_eq!(claim(&tx, &task), Claim::Prefer(Vec::new()));
 }
+
+#[test]
+fn copy_on_another_node_is_not_used_by_a_service_that_would_lose_another_path() {
+    let identity = Some(CopyIdentity { id: "moved".into(), generation: 1, is_superseded: false });
+    let copy = LocalVolume { name: name(), node_id: "b".into(), identity, ..Default::default() };
+
+    let mut tx = project_on("a");
+    update_db(&mut tx, |spec| spec.container_mut().unwrap().mounts.push(bind("/srv/media")));
+    let path = project_paths::all(&tx).remove(0);
+
+    let mut random = StdRng::seed_from_u64(1);
+    let adopted = restored_folders::adopt_copy(&mut tx, &path, "b", vec![copy], NOW, &mut random);
+
+    let refusal = adopted.unwrap_err().to_string();
+    assert!(refusal.contains("db mounts /srv/media"), "{refusal}");
+}

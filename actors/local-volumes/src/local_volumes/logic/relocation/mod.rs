@@ -6,5 +6,5 @@ mod services;
 
 pub(crate) use self::{
     lost_node::{PinChange, TargetKind},
-    moved_group::{GroupMove, check_movable, movable_paths},
+    moved_group::{GroupMove, check_movable, check_services_can_leave, movable_paths},
 };

@@ -68,13 +68,20 @@ pub(crate) fn movable_paths(view: &View, only_node: Option<&str>) -> Vec<LocalVo
     paths.into_values().collect()
 }
 
-/// Fails if a pinned service cannot leave its node, or a rollout could bring it back.
-pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Error> {
+/// Fails if a pinned service needs something on its node that the group does not take along.
+pub(crate) fn check_services_can_leave(view: &View, group: &VolumeGroup) -> Result<(), Error> {
     let mut present_pinned =
         group.pinned_ids().filter_map(|id| pinned_service(view, view.service(id)?));
-    if let Some(obstacle) = present_pinned.find_map(|pinned| pinned.obstacle_to_move(view)) {
-        return Err(refused(format!("{obstacle}: change that with `swarmctl up` first")));
+
+    match present_pinned.find_map(|pinned| pinned.obstacle_to_move(view)) {
+        Some(obstacle) => Err(refused(format!("{obstacle}: change that with `swarmctl up` first"))),
+        None => Ok(()),
     }
+}
+
+/// Fails if a pinned service cannot leave its node, another project uses a path, or a rollout could bring a service back.
+pub(crate) fn check_movable(view: &View, group: &VolumeGroup) -> Result<(), Error> {
+    check_services_can_leave(view, group)?;
 
     for path in group.paths.iter().filter(|path| path.is_written) {
         if let Some(outsider) = outsider_of(view, path) {
