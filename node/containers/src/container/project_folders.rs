@@ -14,7 +14,7 @@ use protocol::{
     swarm::FolderState,
     wire::{self, ContainerSpec, mount::Type},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::TaskContainer;
 use crate::{
@@ -25,6 +25,9 @@ use crate::{
 /// The pauses between two looks at a folder that has no files yet. They grow, because most tasks write at their start.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// How long a disk that hangs may delay the report that a task has ended.
+const LAST_LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The writable sources of a task that lie in its project folder.
 #[derive(Default)]
@@ -99,7 +102,7 @@ impl TaskContainer {
         let state =
             verdict.map_err(|state| ExecutorError::Temporary(self.describe_wait(source, state)))?;
 
-        if state == FolderState::Replaced && Path::new(source).is_dir() {
+        if state == FolderState::Replaced && is_folder(source).await {
             let remark = format!("{source} is another folder than at the last start");
             tracing::warn!(task_id = self.task.id, source, "task starts on a replaced folder");
             self.project_folders.remarks.borrow_mut().push(remark);
@@ -152,7 +155,7 @@ impl TaskContainer {
     pub(crate) async fn observe_folders_after_run(&self) {
         let has_started = *self.observation.has_started.borrow();
         if has_started {
-            Box::pin(self.observe_project_folders()).await;
+            timeout(LAST_LOOK_TIMEOUT, Box::pin(self.observe_project_folders())).await.ok();
         }
     }
 
@@ -190,4 +193,8 @@ impl TaskContainer {
 async fn look_at(source: &str) -> std::io::Result<Option<FolderFacts>> {
     let path = PathBuf::from(source);
     spawn_blocking(move || FolderFacts::of(&path)).await?
+}
+
+async fn is_folder(source: &str) -> bool {
+    tokio::fs::metadata(source).await.is_ok_and(|found| found.is_dir())
 }

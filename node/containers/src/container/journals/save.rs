@@ -37,7 +37,8 @@ impl TaskContainer {
 
         // The engine mounts all sources before it copies a single file, but exports a container without them.
         let _placeholders = self.provide_placeholders(id).await?;
-        let journaled = if self.has_lost_mount_source() || files.iter().any(UsedFile::has_moved) {
+        let has_moved_file = files.iter().any(UsedFile::has_moved);
+        let journaled = if has_moved_file || self.has_lost_mount_source().await {
             self.save_from_export(id, files.clone()).await?
         } else {
             self.save_one_by_one(id, &files).await?
@@ -83,10 +84,15 @@ impl TaskContainer {
     }
 
     /// Whether the path of a bind mount has been moved or deleted.
-    fn has_lost_mount_source(&self) -> bool {
-        let mut mounts = self.task.container().into_iter().flat_map(|container| &container.mounts);
+    async fn has_lost_mount_source(&self) -> bool {
+        let mounts = self.task.container().into_iter().flat_map(|container| &container.mounts);
 
-        mounts.any(|mount| mount.r#type() == Type::Bind && !Path::new(&mount.source).exists())
+        for mount in mounts.filter(|mount| mount.r#type() == Type::Bind) {
+            if tokio::fs::metadata(&mount.source).await.is_err() {
+                return true;
+            }
+        }
+        false
     }
 
     async fn save_one_by_one(
