@@ -36,8 +36,11 @@ pub(super) async fn add_waits(
         let of_service = drained.iter().filter(|old| old.service_id == *service_id);
         let slots = Vec::from_iter(of_service.map(|old| old.slot));
 
-        let placements = await_placements(client, service_id, &slots, deadline).await?;
-        if placements.contains(&Placement::Impossible) {
+        let service_ids = vec![service_id.clone()];
+        let filters = list_tasks_request::Filters { service_ids, ..Default::default() };
+        let list_tasks = async || client.tasks(filters.clone()).await;
+
+        if has_slot_without_node(list_tasks, &slots, deadline).await? {
             let finding =
                 FindingCode::NodeChange.of_service(name, "has a replica that no other node runs");
             text::findings::print(&[
@@ -51,22 +54,18 @@ pub(super) async fn add_waits(
     Ok(())
 }
 
-/// Waits until the scheduler has decided on the successors in some slots, or until the deadline.
-async fn await_placements(
-    client: &mut Client,
-    service_id: &str,
+/// Waits until the scheduler has decided on the successors in some slots, or until the deadline. Returns whether it has refused any.
+async fn has_slot_without_node(
+    mut list_tasks: impl AsyncFnMut() -> Result<Vec<Task>, Error>,
     slots: &[u64],
     deadline: Instant,
-) -> Result<Vec<Placement>, Error> {
-    let service_ids = vec![service_id.to_owned()];
-    let filters = list_tasks_request::Filters { service_ids, ..Default::default() };
-
+) -> Result<bool, Error> {
     loop {
-        let tasks = client.tasks(filters.clone()).await?;
+        let tasks = list_tasks().await?;
         let placements = Vec::from_iter(slots.iter().map(|slot| Placement::of_slot(&tasks, *slot)));
 
         if !placements.contains(&Placement::Undecided) || Instant::now() >= deadline {
-            return Ok(placements);
+            return Ok(placements.contains(&Placement::Impossible));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -122,5 +121,21 @@ mod tests {
 
         let refused = pending_task("", "no suitable node");
         assert_eq!(Placement::of_slot(&[refused], 1), Placement::Impossible);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusal_counts_only_if_it_comes_before_the_deadline() {
+        for (seconds_until_refusal, is_refused) in [(14, true), (16, false)] {
+            let refusal_time = Instant::now() + Duration::from_secs(seconds_until_refusal);
+            let list_tasks = async || {
+                let error = if Instant::now() < refusal_time { "" } else { "no suitable node" };
+                Ok(vec![pending_task("", error)])
+            };
+
+            let deadline = Instant::now() + PLACEMENT_TIMEOUT;
+            let outcome = has_slot_without_node(list_tasks, &[1], deadline).await;
+
+            assert_eq!(outcome.unwrap(), is_refused, "{seconds_until_refusal}");
+        }
     }
 }
