@@ -129,7 +129,7 @@ fn kind_of(path: &Path) -> Kind {
     }
 }
 
-/// Whether a path is a folder that has only dotfiles such as `.gitkeep`, and other such folders.
+/// Whether a path is a folder that has no file at any depth, apart from dotfiles such as `.gitkeep` and the content of `.git`.
 pub fn is_empty_folder(path: &Path) -> bool {
     let Ok(entries) = fs::read_dir(path) else { return false };
 

@@ -3,9 +3,12 @@
 use protocol::{
     swarm::{
         ComposeService, CreateVerb, DependencyCondition, MountSource, PrepareRequest,
-        ProjectCheckout, StackService,
+        ProjectCheckout, ProjectPath, StackService, mount_source::Kind,
     },
-    wire::{ManagerStatus, Mount, Node, NodeDescription, mount::Type},
+    wire::{
+        EngineDescription, ManagerStatus, Mount, Node, NodeDescription, PluginDescription,
+        mount::Type,
+    },
 };
 
 use super::{service, shop};
@@ -32,6 +35,15 @@ fn add_read_only_mount(request: &mut PrepareRequest, source: &str) {
     };
     let spec = request.services[0].spec.as_mut().unwrap();
     spec.container_mut().unwrap().mounts.push(mount);
+}
+
+fn node_with_engine(id: &str) -> Node {
+    let docker = PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
+    let engine = EngineDescription { plugins: vec![docker], ..Default::default() };
+    let mut description = NodeDescription { engine: Some(engine), ..Default::default() };
+    description.set_own_version();
+
+    Node { id: id.into(), description: Some(description), ..Default::default() }
 }
 
 #[test]
@@ -90,4 +102,37 @@ fn nodes_are_asked_only_for_paths_outside_of_the_project() {
     request.checkout.as_mut().unwrap().sources.insert("/srv/shared".into(), relative);
 
     assert_eq!(Vec::from_iter(NodeQuestions::of(&request).paths), ["/opt/certificates"]);
+}
+
+#[test]
+fn mount_of_a_folder_that_another_project_has_moved_is_called_outdated() {
+    let mut request = request_for(&["report"]);
+    add_read_only_mount(&mut request, "/srv/blog/data");
+
+    let source = MountSource {
+        written_path: Some("../blog/data".into()),
+        resolved_path: "/srv/blog/data".into(),
+        kind: Kind::Folder.into(),
+        ..Default::default()
+    };
+    let checkout = request.checkout.as_mut().unwrap();
+    checkout.node_id = "n1".into();
+    checkout.sources.insert("/srv/blog/data".into(), source);
+
+    let is_warned_after_move_from = |node_id: &str| {
+        let mut project = shop();
+        project.nodes.push(node_with_engine("n1"));
+        project.moved_paths.push(ProjectPath {
+            project: "blog".into(),
+            key: "./data".into(),
+            node_id: node_id.into(),
+            path: "/srv/blog/data".into(),
+            ..Default::default()
+        });
+
+        let findings = prepare(request.clone(), &project).findings;
+        findings.iter().any(|finding| finding.message.contains("../blog/data is outdated"))
+    };
+    assert!(is_warned_after_move_from("n1"));
+    assert!(!is_warned_after_move_from("n2"));
 }
