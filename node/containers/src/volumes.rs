@@ -122,9 +122,20 @@ impl EngineVolumes {
         }
     }
 
-    /// Returns the worst state of a directly mounted path, and of the mounted paths inside it.
+    /// Returns the worst state of a directly mounted path, and of the mounted paths inside it. Those to which a
+    /// recorded folder has moved are recorded first.
     pub async fn folder_state(&self, asked: &ProjectPath) -> Result<FolderState, StorageError> {
         let found = look_at_all(asked).await?;
+
+        let recognise_all = |places: &mut FolderPlaces| {
+            for (path, facts) in &found {
+                places.recognise_moved(path, facts.as_ref());
+            }
+        };
+        if let Err(error) = FolderPlaces::update(self.node.state_folder(), recognise_all) {
+            tracing::warn!(path = asked.path, %error, "moved folder not recorded");
+        }
+
         let places = FolderPlaces::load(self.node.state_folder());
 
         let states = found.iter().map(|(path, facts)| places.state(path, facts.as_ref()));

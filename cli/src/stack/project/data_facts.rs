@@ -88,9 +88,10 @@ impl LocalData {
         self.changes.follow_reports(states, places, lacks_files);
         self.changes.refuse_paths_of_other_checkouts(&stack.name, places, local_folder);
 
-        let is_mounted =
-            |path: &str| stack.services.iter().any(|service| expects_data_in(&service.spec, path));
+        let planned = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
+        let is_mounted = |path: &str| planned.iter().any(|spec| expects_data_in(spec, path));
         self.changes.check(is_mounted).map_err(Error::Failed)?;
+        self.changes.settle_incomplete_moves(places, &planned).map_err(Error::Failed)?;
 
         let specs = stack.services.iter_mut().map(|service| &mut service.spec).collect();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();

@@ -139,6 +139,18 @@ impl FolderPlaces {
         }
     }
 
+    /// Records a path to which a recorded folder has moved, so that its data is protected there before any task starts on it.
+    pub(crate) fn recognise_moved(&mut self, path: &Path, found: Option<&FolderFacts>) {
+        let Some(found) = found.filter(|found| found.has_files && !self.contains(path)) else {
+            return;
+        };
+
+        let earlier = self.0.values().find(|place| place.facts.identity == found.identity);
+        if let Some(permission) = earlier.map(|place| place.permission) {
+            self.record(path, Some(found.clone()), permission);
+        }
+    }
+
     /// Records a start, and returns the state in which it has found the folder. Fails with that state if the task must wait.
     pub(crate) fn begin_start(
         &mut self,
@@ -243,6 +255,21 @@ mod tests {
         assert!(places.observe(Path::new(PATH), Some(folder("first", true)), 0));
 
         assert!(!start(&mut places, Some(folder("second", false)), 0));
+    }
+
+    #[test]
+    fn only_a_folder_that_tasks_have_had_is_recorded_at_a_new_path() {
+        let new_path = Path::new("/srv/new/data");
+
+        for (identity, state) in
+            [("first", FolderState::Deleted), ("other", FolderState::Unrecorded)]
+        {
+            let mut places = after_start_on(folder("first", true));
+
+            places.recognise_moved(new_path, Some(&folder(identity, true)));
+
+            assert_eq!(places.state(new_path, None), state, "{identity}");
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     path::{Path, PathBuf},
 };
 
@@ -47,9 +48,9 @@ impl MountPlanner<'_> {
                 .or_else(|| self.path_on_node(&source))
                 .or_else(|| self.volume_of_inactive_writer(&source));
             if let Some(place) = found {
-                self.record_adopted(source.mount, place);
-            } else {
-                self.find_copy_of_direct_data(&source);
+                self.record_place(source.mount, place);
+            } else if self.is_sent(&source) {
+                self.sent_without_place.push(source.mount.clone());
             }
         }
         Ok(())
@@ -81,15 +82,6 @@ impl MountPlanner<'_> {
         by_path.into_values().collect()
     }
 
-    fn record_adopted(&mut self, mount: &Mount, place: MountPlace) {
-        let paths = &mut self.plan.places.paths;
-
-        if !place.part_of.is_empty() {
-            paths.entry(place.part_of.clone()).or_default();
-        }
-        paths.insert(self.sources.key(mount).to_owned(), place);
-    }
-
     /// Returns the volume that a restore has brought into a cluster without the record of the project.
     fn unused_volume(&self, source: &SharedSource<'_>) -> Result<Option<MountPlace>, MountRefusal> {
         let key = self.sources.key(source.mount);
@@ -112,17 +104,26 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Warns if a source is sent from another machine, although it lies within a directly mounted data folder.
-    fn find_copy_of_direct_data(&mut self, source: &SharedSource<'_>) {
-        let mount = source.mount;
+    /// Whether any user of a source without a place gets a copy of it. In a checkout on a node, the others mount it.
+    fn is_sent(&self, source: &SharedSource<'_>) -> bool {
+        self.cluster.local_node.is_none() || self.has_user_without_home(source)
+    }
+
+    /// Warns of the sources that are sent, although they lie within a directly mounted data folder. Call it once all folders
+    /// have their places.
+    pub(super) fn find_copies_of_direct_data(&mut self) {
+        for mount in mem::take(&mut self.sent_without_place) {
+            self.find_copy_of_direct_data(&mount);
+        }
+    }
+
+    fn find_copy_of_direct_data(&mut self, mount: &Mount) {
         let Some((outer_key, outer)) = self.direct_folder_around(mount) else { return };
 
         let is_meant_as_source = outer_key == PROJECT_FOLDER
             || self.kind_of(mount) == Some(FileKind::Other)
             || self.declared.source.contains(&mount.source);
-        // In another checkout on the same node, the source is not sent but mounted, which has a warning of its own.
-        let is_mounted = self.cluster.local_node.is_some() && !self.has_user_without_home(source);
-        if is_meant_as_source || is_mounted {
+        if is_meant_as_source {
             return;
         }
 
@@ -138,7 +139,8 @@ impl MountPlanner<'_> {
     /// Returns the key and the place of the innermost recorded folder around a source, if that is mounted directly.
     fn direct_folder_around(&self, mount: &Mount) -> Option<(&String, &MountPlace)> {
         let key = Path::new(self.sources.key(mount));
-        let around = self.plan.places.paths.iter().filter(|(outer, _)| key.starts_with(outer));
+        let is_around = |outer: &String| key.starts_with(outer) && key != Path::new(outer);
+        let around = self.plan.places.paths.iter().filter(|(outer, _)| is_around(outer));
 
         let innermost = around.max_by_key(|(outer, _)| outer.len());
         innermost.filter(|(_, place)| !place.path.is_empty() && !place.node_id.is_empty())
@@ -215,12 +217,12 @@ impl MountPlanner<'_> {
     fn volume_of_inactive_writer(&self, source: &SharedSource<'_>) -> Option<MountPlace> {
         let mount = source.mount;
         let written = self.inactive_writer_around(mount)?;
-        let outer_key = key_of(written, self.project);
+        let written_key = key_of(written, self.project);
+        let written_place = self.plan.places.paths.get(&written_key);
 
         let has_copy =
             source.uses.iter().any(|(spec, own)| self.has_deployed_copy(spec, own, None));
-        let is_direct =
-            self.plan.places.paths.get(&outer_key).is_some_and(|place| !place.is_volume());
+        let is_direct = written_place.is_some_and(|place| !place.is_volume());
         if self.cluster.local_node.is_some()
             || self.sources.is_writable(mount)
             || has_copy
@@ -232,6 +234,12 @@ impl MountPlanner<'_> {
         if Path::new(written) == Path::new(&mount.source) {
             return Some(MountPlace::default());
         }
+
+        // The folder of the writer may itself be a part of a volume.
+        let outer_key = match written_place {
+            Some(place) if !place.part_of.is_empty() => place.part_of.clone(),
+            Some(_) | None => written_key,
+        };
         let can_mount_part =
             source.uses.iter().all(|(spec, _)| self.all_nodes_mount_inner_folders(spec));
         can_mount_part.then(|| MountPlace { part_of: outer_key, ..Default::default() })

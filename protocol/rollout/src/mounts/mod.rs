@@ -27,7 +27,7 @@ use std::{
 use protocol::{
     finding::Finding,
     swarm::{MissingPaths, MountPlace, ProjectPath, StackPlaces},
-    wire::{Node, ServiceSpec},
+    wire::{Mount, Node, ServiceSpec},
 };
 
 use self::sources::Sources;
@@ -99,7 +99,7 @@ pub struct PathFacts {
     pub missing_paths: MissingPaths,
     /// The sources that may not fit into a secret.
     pub large_files: BTreeSet<String>,
-    /// The sources that are folders with only dotfiles.
+    /// The sources that are folders without a file at any depth, apart from dotfiles and the content of `.git`.
     pub empty_folders: BTreeSet<String>,
     /// The sources without files to which services of inactive profiles write.
     pub unused_data_paths: Vec<String>,
@@ -193,6 +193,7 @@ pub fn plan_with_path_facts(
         group_members: together::group_members(&all),
         members_sharing_home: together::members_sharing_home(&all, &cluster.places),
         parts: BTreeSet::new(),
+        sent_without_place: Vec::new(),
         sources: Sources::new(project, &all, &cluster.deployed),
         shares_loopback: home::shares_loopback(&all),
         network_groups: together::network_groups(&all),
@@ -212,6 +213,7 @@ pub fn plan_with_path_facts(
         planner.find_unplaced_host_gateway(spec);
         planner.find_bypassed_middlewares(spec);
     }
+    planner.find_copies_of_direct_data();
     planner.find_sources_inside_volumes();
     planner.find_sources_apart_from_their_data();
     planner.find_folders_with_two_names();
@@ -241,6 +243,8 @@ struct MountPlanner<'p> {
     sources: Sources,
     /// The sources that are mounted as parts of an outer volume.
     parts: BTreeSet<String>,
+    /// A mount of each source that gets sent because no place of its data was found.
+    sent_without_place: Vec<Mount>,
     /// Whether a service on the network of its node may use a port of another service on loopback.
     shares_loopback: bool,
     /// The services that share a network, with the specs that they have in the files.

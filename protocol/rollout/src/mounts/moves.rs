@@ -32,9 +32,22 @@ pub struct PathChanges {
     pub held_paths: BTreeMap<String, FolderState>,
     /// Where each path was before its project folder moved, by its present path.
     earlier_paths: BTreeMap<String, String>,
+    /// The moved paths that their node does not recognise as the folders on which tasks have run.
+    incomplete_moves: BTreeMap<String, IncompleteMove>,
     /// Why no deployment from this checkout may mount a path, by that path.
     refusals: BTreeMap<String, String>,
     pub findings: Vec<Finding>,
+}
+
+/// Why the node does not recognise a path that has moved with its project folder.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum IncompleteMove {
+    /// Since the move, a task has started on a new folder at the earlier path, and has written to it.
+    WrittenAtEarlierPath,
+    /// Neither path has the data.
+    DataLost,
+    /// The path has files, but is another folder, as after a restore by hand. Only a start has the node record it.
+    OtherFolder,
 }
 
 /// How a project folder relates to the one in which a place was recorded.
@@ -143,23 +156,54 @@ impl PathChanges {
     ) {
         let earlier = &self.earlier_paths[path];
 
-        match states.get(earlier) {
-            // Since the move, a task has started on a new folder at the old path.
+        let incomplete = match states.get(earlier) {
+            None | Some(FolderState::Unrecorded | FolderState::DeletedEmpty) => return,
             Some(FolderState::Intact) if !is_empty(Path::new(earlier)) => {
-                let refusal = format!(
-                    "nothing was deployed, because this project folder has moved, and tasks have since \
-                     written to {earlier}: to keep their data, run `swarmctl stop`, put it in the place \
-                     of {path}, and run `up`; otherwise, move it away"
-                );
-                self.refusals.insert(path.to_owned(), refusal);
+                IncompleteMove::WrittenAtEarlierPath
             }
-            Some(FolderState::Replaced | FolderState::Emptied | FolderState::Deleted)
-                if is_empty(Path::new(path)) =>
-            {
+            Some(_) if !is_empty(Path::new(path)) => IncompleteMove::OtherFolder,
+            Some(FolderState::Intact) => return,
+            Some(FolderState::Replaced | FolderState::Emptied | FolderState::Deleted) => {
                 self.replaced_paths.push(path.to_owned());
+                IncompleteMove::DataLost
             }
-            Some(_) | None => {}
+        };
+        self.incomplete_moves.insert(path.to_owned(), incomplete);
+    }
+
+    /// Fails if a planned service could later start on the wrong data at a moved path. An incomplete move that concerns none
+    /// of the `specs` is taken back in `places`, so that the deployment of its service notices it again.
+    pub fn settle_incomplete_moves(
+        &self,
+        places: &mut StackPlaces,
+        specs: &[&ServiceSpec],
+    ) -> Result<(), String> {
+        for place in places.paths.values_mut() {
+            let path = &place.path;
+            let Some(incomplete) = self.incomplete_moves.get(path) else { continue };
+            let earlier = &self.earlier_paths[path];
+
+            if !specs.iter().any(|spec| writes_to(spec, path)) {
+                place.path.clone_from(earlier);
+                continue;
+            }
+
+            let has_start = specs.iter().any(|spec| starts_writer(spec, path));
+            let problem = match incomplete {
+                IncompleteMove::WrittenAtEarlierPath => format!(
+                    "tasks have since written to {earlier}: to keep their data, run `swarmctl stop`, put \
+                     it in the place of {path}, and run `up`; otherwise, move it away"
+                ),
+                IncompleteMove::OtherFolder if !has_start => format!(
+                    "{path} is not the folder that tasks have had: start its service with `swarmctl up`"
+                ),
+                IncompleteMove::OtherFolder | IncompleteMove::DataLost => continue,
+            };
+            return Err(format!(
+                "nothing was deployed, because this project folder has moved, and {problem}"
+            ));
         }
+        Ok(())
     }
 
     /// Refuses the held paths that lie in another checkout than `local_folder`, which is `None` on any other machine. That checkout
@@ -244,8 +288,11 @@ fn replaced_folder(path: &str) -> Finding {
 
 /// Whether a spec starts tasks that can write to a path.
 fn starts_writer(spec: &ServiceSpec, path: &str) -> bool {
-    spec.replicas_max() != Some(0)
-        && bind_mounts(spec).any(|mount| mount.source == path && !mount.readonly)
+    spec.replicas_max() != Some(0) && writes_to(spec, path)
+}
+
+fn writes_to(spec: &ServiceSpec, path: &str) -> bool {
+    bind_mounts(spec).any(|mount| mount.source == path && !mount.readonly)
 }
 
 /// Whether a server writes to a path. The folder of a job does not exist before its first run, and may be deleted.

@@ -148,7 +148,7 @@ impl MountPlanner<'_> {
         if let Replacement::Path(place) | Replacement::Volume(place) = &replacement
             && self.sources.is_writable(&mount)
         {
-            self.plan.places.paths.insert(self.sources.key(&mount).to_owned(), place.clone());
+            self.record_place(&mount, place.clone());
         }
 
         match replacement {
@@ -157,6 +157,17 @@ impl MountPlanner<'_> {
             Replacement::Secret => self.send_file(mount, spec.name()),
         }
         Ok(())
+    }
+
+    /// Records the place of a source. If that is a part of an outer folder's volume, that folder stays a volume too, even if
+    /// none of its own services is deployed yet.
+    pub(super) fn record_place(&mut self, mount: &Mount, place: MountPlace) {
+        let paths = &mut self.plan.places.paths;
+
+        if !place.part_of.is_empty() {
+            paths.entry(place.part_of.clone()).or_default();
+        }
+        paths.insert(self.sources.key(mount).to_owned(), place);
     }
 
     /// Decides what stands for the source of a mount.

@@ -31,6 +31,10 @@ impl ModelDisk {
         Some(FolderFacts { identity: inode.to_string(), has_files })
     }
 
+    pub(super) fn lacks_files(&self, folder: &Path) -> bool {
+        self.facts(folder).is_none_or(|facts| !facts.has_files)
+    }
+
     pub(super) fn create_folder(&mut self, path: &Path) {
         for folder in path.ancestors() {
             self.last_inode += 1;

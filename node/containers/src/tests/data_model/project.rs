@@ -20,19 +20,32 @@ use super::disk::ModelDisk;
 
 pub(super) const PROJECT: &str = "shop";
 
-/// The services, each with the path of its only mount.
-pub(super) const DATABASE: (&str, &str) = ("shop_db", "/db");
-pub(super) const APPLICATION: (&str, &str) = ("shop_app", "/code");
-pub(super) const READER: (&str, &str) = ("shop_reader", "/read");
+/// A path in the container of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ContainerPath {
+    pub(super) service: &'static str,
+    pub(super) target: &'static str,
+    /// The file that matters there.
+    pub(super) file: &'static str,
+}
 
-/// The file with the source of the application, and the file with the rows of the database.
-pub(super) const SOURCE_FILE: &str = "main";
-pub(super) const ROWS_FILE: &str = "rows";
+pub(super) const DATABASE: &str = "shop_db";
+pub(super) const APPLICATION: &str = "shop_app";
+pub(super) const READER: &str = "shop_reader";
+
+pub(super) const ROWS: ContainerPath =
+    ContainerPath { service: DATABASE, target: "/db", file: "rows" };
+pub(super) const ARCHIVE: ContainerPath =
+    ContainerPath { service: DATABASE, target: "/archive", file: "segment" };
+pub(super) const SOURCE: ContainerPath =
+    ContainerPath { service: APPLICATION, target: "/code", file: "main" };
+pub(super) const READ_ROWS: ContainerPath =
+    ContainerPath { service: READER, target: "/read", file: "rows" };
 
 /// The folder that the reader mounts. The database writes to it or to its parent, or not at all.
 pub(super) const READ_FOLDER: &str = "data/db";
 
-/// Where the database has its rows.
+/// What the database has mounted at a path.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Storage {
     Volume { name: &'static str, subpath: &'static str },
@@ -42,11 +55,35 @@ pub(super) enum Storage {
 /// What the compose file says.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct ComposeFile {
-    pub(super) storage: Storage,
+    pub(super) rows: Storage,
+    pub(super) archive: Option<Storage>,
     /// Whether a service mounts the whole project folder.
     pub(super) has_application: bool,
     pub(super) has_reader: bool,
     pub(super) is_protected: bool,
+}
+
+/// The services of the file that a command is about.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Selection {
+    All,
+    /// The command names all services but this one.
+    Unnamed(&'static str),
+    /// This service has a profile that is not active.
+    InactiveProfile(&'static str),
+}
+
+impl Selection {
+    pub(super) fn left_out(self) -> Option<&'static str> {
+        match self {
+            Self::All => None,
+            Self::Unnamed(service) | Self::InactiveProfile(service) => Some(service),
+        }
+    }
+
+    pub(super) fn includes(self, service: &str) -> bool {
+        self.left_out() != Some(service)
+    }
 }
 
 /// A project folder on a machine.
@@ -67,16 +104,26 @@ impl Checkout<'_> {
     }
 
     /// Describes the services and their sources, as `swarmctl` does.
-    pub(super) fn request(&self, file: ComposeFile) -> PrepareRequest {
-        let specs = self.specs(file);
-        let sources = specs
-            .iter()
-            .flat_map(bind_mounts)
-            .map(|mount| (mount.source.clone(), self.source(mount)));
+    pub(super) fn request(&self, file: ComposeFile, selection: Selection) -> PrepareRequest {
+        let (selected, left_out): (Vec<_>, Vec<_>) =
+            self.specs(file).into_iter().partition(|spec| selection.includes(spec.name()));
+        let (unselected, inactive) = match selection {
+            Selection::InactiveProfile(_) => (Vec::new(), left_out),
+            Selection::All | Selection::Unnamed(_) => (left_out, Vec::new()),
+        };
+
+        let described = selected.iter().chain(&unselected).flat_map(bind_mounts);
+        let sources = described.map(|mount| (mount.source.clone(), self.source(mount)));
+
+        let is_for_data =
+            |mount: &&Mount| !mount.readonly && self.disk.lacks_files(Path::new(&mount.source));
+        let unused_data = inactive.iter().flat_map(bind_mounts).filter(is_for_data);
+
         let checkout = ProjectCheckout {
             folder: self.folder.display().to_string(),
             node_id: self.node_id.to_owned(),
             sources: sources.collect(),
+            unused_data_paths: unused_data.map(|mount| mount.source.clone()).collect(),
             ..Default::default()
         };
 
@@ -84,13 +131,31 @@ impl Checkout<'_> {
         PrepareRequest {
             project: PROJECT.to_owned(),
             checkout: Some(checkout),
-            services: specs.into_iter().map(service).collect(),
+            services: selected.into_iter().map(service).collect(),
+            unselected_services: unselected.into_iter().map(service).collect(),
             ..Default::default()
         }
     }
 
     fn specs(&self, file: ComposeFile) -> Vec<ServiceSpec> {
-        let storage = match file.storage {
+        let mut of_database = vec![self.mount(ROWS, file.rows)];
+        if let Some(storage) = file.archive {
+            of_database.push(self.mount(ARCHIVE, storage));
+        }
+
+        let mut specs = vec![spec(DATABASE, of_database)];
+        if file.has_application {
+            specs.push(spec(APPLICATION, vec![self.mount(SOURCE, Storage::Folder(""))]));
+        }
+        if file.has_reader {
+            let mount = self.mount(READ_ROWS, Storage::Folder(READ_FOLDER));
+            specs.push(spec(READER, vec![Mount { readonly: true, ..mount }]));
+        }
+        specs
+    }
+
+    fn mount(&self, path: ContainerPath, storage: Storage) -> Mount {
+        let mount = match storage {
             Storage::Folder(inner) => self.bind(inner),
             Storage::Volume { name, subpath } => Mount {
                 r#type: Type::Volume.into(),
@@ -102,15 +167,7 @@ impl Checkout<'_> {
                 ..Default::default()
             },
         };
-
-        let mut specs = vec![spec(DATABASE, storage)];
-        if file.has_application {
-            specs.push(spec(APPLICATION, self.bind("")));
-        }
-        if file.has_reader {
-            specs.push(spec(READER, Mount { readonly: true, ..self.bind(READ_FOLDER) }));
-        }
-        specs
+        Mount { target: path.target.to_owned(), ..mount }
     }
 
     fn bind(&self, inner: &str) -> Mount {
@@ -137,16 +194,12 @@ impl Checkout<'_> {
     }
 }
 
-fn spec((name, target): (&str, &str), mount: Mount) -> ServiceSpec {
+fn spec(name: &str, mounts: Vec<Mount>) -> ServiceSpec {
     let mut annotations = Annotations { name: name.to_owned(), ..Default::default() };
     annotations.labels.insert(NAMESPACE_LABEL.to_owned(), PROJECT.to_owned());
     annotations.mark_as_of_project();
 
-    let container = ContainerSpec {
-        image: "shop".to_owned(),
-        mounts: vec![Mount { target: target.to_owned(), ..mount }],
-        ..Default::default()
-    };
+    let container = ContainerSpec { image: "shop".to_owned(), mounts, ..Default::default() };
     ServiceSpec {
         annotations: Some(annotations),
         task: Some(TaskSpec { runtime: Some(Runtime::Container(container)), ..Default::default() }),
