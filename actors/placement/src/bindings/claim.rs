@@ -69,11 +69,16 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         Break(wait) => return wait,
     };
     let Some(user) = VolumeUser::of(view, task) else {
-        return hook_home.map_or_else(|| claim_without_volumes(view, task), Claim::Require);
+        return match hook_home {
+            Some(HookHome { home, is_required: true }) => Claim::Require(home),
+            Some(HookHome { home, is_required: false }) => Claim::Prefer(vec![home]),
+            None => prefer_node_of_first_hook(view, task),
+        };
     };
 
-    let is_required = user.is_required || hook_home.is_some();
-    let mut homes = RankedHomes { own: Vec::from_iter(hook_home), ..Default::default() };
+    let is_required = user.is_required || hook_home.as_ref().is_some_and(|hook| hook.is_required);
+    let mut homes = RankedHomes::default();
+    homes.own.extend(hook_home.map(|hook| hook.home));
     for volume in &user.volumes {
         if let Break(wait) = homes.add(view, task, &user, volume) {
             return wait;
@@ -97,9 +102,16 @@ pub fn claim(view: &View, task: &Task) -> Claim {
     Claim::Prefer(preferred.collect())
 }
 
+/// Where the volumes are that a `pre_start` hook shares with its service.
+struct HookHome {
+    home: VolumeHome,
+    /// False if the service may start elsewhere without its data, as with `sticky: prefer`.
+    is_required: bool,
+}
+
 /// For a `pre_start` hook, returns the node with the volumes of its service's image. The hook shares them, although no spec
 /// lists them. Breaks with the claim if the hook has to wait.
-fn home_of_hook(view: &View, task: &Task) -> ControlFlow<Claim, Option<VolumeHome>> {
+fn home_of_hook(view: &View, task: &Task) -> ControlFlow<Claim, Option<HookHome>> {
     let Some((volume, node_id)) = hook_volumes::bound_volume_of_service(view, task) else {
         return Continue(None);
     };
@@ -110,16 +122,20 @@ fn home_of_hook(view: &View, task: &Task) -> ControlFlow<Claim, Option<VolumeHom
         return Break(Claim::Wait(hold_reason(view, &home.volume, &hold_id)));
     }
 
-    let unfit = users_on(view, &home.volume, &home.node_id)
-        .find_map(|user| describe_unfit_copy(view, &user, &home));
-    match unfit {
+    let users = Vec::from_iter(users_on(view, &home.volume, &home.node_id));
+    let may_leave = !users.is_empty() && users.iter().all(|user| !user.is_required);
+    if may_leave {
+        return Continue(Some(HookHome { home, is_required: false }));
+    }
+
+    match users.iter().find_map(|user| describe_unfit_copy(view, user, &home)) {
         Some(why) => Break(Claim::Wait(format!("{DATA_AWAITED}: {why}"))),
-        None => Continue(Some(home)),
+        None => Continue(Some(HookHome { home, is_required: true })),
     }
 }
 
 /// A task without bound volumes prefers the node on which the first `pre_start` hook has filled those of the image.
-fn claim_without_volumes(view: &View, task: &Task) -> Claim {
+fn prefer_node_of_first_hook(view: &View, task: &Task) -> Claim {
     let filled = hook_volumes::volume_of_first_hook(view, task);
     let home = filled.map(|(volume, node_id)| VolumeHome { volume, node_id });
 

@@ -338,3 +338,14 @@ fn hook_follows_the_image_volume_of_its_service_whatever_else_it_mounts() {
         assert!(matches!(claim(&tx, &hook), Claim::Wait(_)), "{named_volumes:?}");
     }
 }
+
+#[test]
+fn hook_may_leave_the_image_volume_of_a_service_that_may() {
+    let mut tx = project(1);
+    run_task(&mut tx, &[PATH]);
+    set_sticky(&mut tx, Sticky::Prefer);
+    let hook = add_hook(&mut tx, &[]);
+
+    let home = VolumeHome { volume: volume_at(PATH), node_id: "down".into() };
+    assert_eq!(claim(&tx, &hook), Claim::Prefer(vec![home]));
+}
