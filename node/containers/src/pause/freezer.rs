@@ -1,9 +1,14 @@
 //! Pauses and continues one container, and works around two faults of engines.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use bollard::Docker;
 use nix::{
+    errno::Errno,
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
@@ -17,10 +22,13 @@ use crate::{
     engine::{Engine, EngineError, answers},
 };
 
-/// On a busy machine, the freezer of cgroup v1 sometimes gives up on a container with many threads.
+/// On a busy machine, the freezer of cgroup v1 sometimes gives up on a container with many threads. The engine then answers with 500.
 const PAUSE_ATTEMPTS_MAX: usize = 5;
 
-/// How long a search of all processes may delay the next step. Reading the command line of a process can hang with its disk.
+/// The runtimes whose start of a command a pause can catch halfway.
+const RUNTIMES: [&str; 2] = ["runc", "crun"];
+
+/// How long a search of all processes may delay the next step.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pauses a container, so that the engine can also inspect it and continue it.
@@ -34,13 +42,16 @@ pub(super) async fn pause(engine: &Engine, id: &str) -> Result<(), EngineError> 
 async fn request_pause(engine: &Engine, id: &str) -> Result<(), EngineError> {
     let pause = |docker: Docker| async move { docker.pause_container(id).await };
 
-    for _ in 1..PAUSE_ATTEMPTS_MAX {
-        match engine.call(CALL_TIMEOUT, pause).await {
-            Err(EngineError::Refused { status: 500, .. }) => {}
-            outcome => return outcome,
+    let mut attempts = 0;
+    loop {
+        let outcome = engine.call(CALL_TIMEOUT, pause).await;
+        attempts += 1;
+
+        let has_freezer_given_up = matches!(outcome, Err(EngineError::Refused { status: 500, .. }));
+        if !has_freezer_given_up || attempts == PAUSE_ATTEMPTS_MAX {
+            return outcome;
         }
     }
-    engine.call(CALL_TIMEOUT, pause).await
 }
 
 /// Returns whether a container is not paused afterwards. The engine also refuses the call for one that is not paused.
@@ -76,21 +87,36 @@ async fn keep_cancelling_commands(container_id: &str) {
 /// even the one that would continue it. The runtime refuses new commands in a paused container, so one search finds all.
 async fn cancel_starting_commands(container_id: &str) {
     let container_id = container_id.to_owned();
-    let search = spawn_blocking(move || kill_command_starters(&container_id));
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
+    let search = spawn_blocking(move || kill_command_starters(&container_id, deadline));
 
     timeout(SEARCH_TIMEOUT, search).await.ok();
 }
 
-fn kill_command_starters(container_id: &str) {
+/// Kills nothing after the `deadline`, because the container may run again by then.
+fn kill_command_starters(container_id: &str, deadline: Instant) {
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Ok(pid) = process.file_name().to_string_lossy().parse() else { continue };
-        let command_line = fs::read(process.path().join("cmdline")).unwrap_or_default();
+        let Some(command_line) = command_line_of_runtime(&process.path()) else { continue };
+        if !starts_command_in(&command_line, container_id) || Instant::now() >= deadline {
+            continue;
+        }
 
-        if starts_command_in(&String::from_utf8_lossy(&command_line), container_id) {
-            // The process may have ended meanwhile.
-            kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
+        match kill(Pid::from_raw(pid), Signal::SIGKILL) {
+            Ok(()) | Err(Errno::ESRCH) => {}
+            Err(error) => tracing::warn!(container_id, pid, %error, "command not cancelled"),
         }
     }
+}
+
+/// Returns `None` for any other program, because reading its command line can hang with its disk. Reading its name cannot.
+fn command_line_of_runtime(process: &Path) -> Option<String> {
+    let name = fs::read_to_string(process.join("comm")).ok()?;
+    if !RUNTIMES.contains(&name.trim_end()) {
+        return None;
+    }
+
+    fs::read_to_string(process.join("cmdline")).ok()
 }
 
 /// Whether a command line is the one with which containerd has a runtime start a command in a container:

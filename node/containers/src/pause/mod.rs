@@ -12,6 +12,7 @@ use std::{
 };
 
 use actors_agent::agent::traits::StorageError;
+use nix::unistd::geteuid;
 use protocol::{
     project_path::FILE_NAME,
     swarm::{FolderState, LocalVolume},
@@ -47,6 +48,11 @@ impl EngineVolumes {
         volumes: &[LocalVolume],
         limit: Duration,
     ) -> Result<PausedWriters, StorageError> {
+        // Only root can cancel a starting command, which would keep the engine from ending the pause.
+        if !geteuid().is_root() {
+            return Err(StorageError("the swarmd of the node does not run as root".to_owned()));
+        }
+
         let mut writers = list_writers(&self.node, volumes).await?;
 
         let mut paused_ids = Vec::new();
