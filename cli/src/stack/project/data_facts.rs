@@ -8,11 +8,26 @@ use protocol::{
     swarm::{DataFacts, FolderState, ProjectData, ProjectOrigin, StackPlaces},
     wire::Task,
 };
-use rollout::mounts::moves::{PathChanges, expects_data_in, folder_of, record_folder};
+use rollout::mounts::moves::{LocalDisk, PathChanges, expects_data_in, folder_of, record_folder};
 use swarm_client::{Client, Error, object::task::is_running};
 
 use super::{copied_folder, origin};
 use crate::stack::options::DeployOptions;
+
+struct ThisDisk;
+
+impl LocalDisk for ThisDisk {
+    fn lacks_files(&self, path: &Path) -> bool {
+        is_empty_folder(path) || path.try_exists().is_ok_and(|exists| !exists)
+    }
+
+    fn is_same(&self, one: &Path, other: &Path) -> bool {
+        match (one.canonicalize(), other.canonicalize()) {
+            (Ok(one), Ok(other)) => one == other,
+            (Err(_), _) | (_, Err(_)) => false,
+        }
+    }
+}
 
 /// A project folder, and what has happened to the paths that the cluster mounts from this machine.
 pub(super) struct LocalData {
@@ -83,15 +98,14 @@ impl LocalData {
         findings: &mut Vec<Finding>,
     ) -> Result<(), Error> {
         let local_folder = self.node_id.as_ref().map(|_| self.origin.folder.as_str());
-        let lacks_files =
-            |path: &Path| is_empty_folder(path) || path.try_exists().is_ok_and(|exists| !exists);
-        self.changes.follow_reports(states, places, lacks_files);
+        self.changes.follow_reports(states, places, &ThisDisk);
         self.changes.refuse_paths_of_other_checkouts(&stack.name, places, local_folder);
 
         let planned = Vec::from_iter(stack.services.iter().map(|service| &service.spec));
         let is_mounted = |path: &str| planned.iter().any(|spec| expects_data_in(spec, path));
         self.changes.check(is_mounted).map_err(Error::Failed)?;
-        self.changes.settle_incomplete_moves(places, &planned).map_err(Error::Failed)?;
+        self.changes.check_moves(&planned).map_err(Error::Failed)?;
+        self.changes.take_back_unused_moves(places, &planned);
 
         let specs = stack.services.iter_mut().map(|service| &mut service.spec).collect();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();

@@ -141,9 +141,10 @@ impl FolderPlaces {
 
     /// Records a path to which a recorded folder has moved, so that its data is protected there before any task starts on it.
     pub(crate) fn recognise_moved(&mut self, path: &Path, found: Option<&FolderFacts>) {
-        let Some(found) = found.filter(|found| found.has_files && !self.contains(path)) else {
+        let Some(found) = found else { return };
+        if !found.has_files || self.contains(path) {
             return;
-        };
+        }
 
         let earlier = self.0.values().find(|place| place.facts.identity == found.identity);
         if let Some(permission) = earlier.map(|place| place.permission) {

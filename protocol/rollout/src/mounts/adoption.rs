@@ -104,7 +104,7 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Whether any user of a source without a place gets a copy of it. In a checkout on a node, the others mount it.
+    /// Whether any user of a source without a place gets a copy of it. In a checkout on a node, the users with a home mount it.
     fn is_sent(&self, source: &SharedSource<'_>) -> bool {
         self.cluster.local_node.is_none() || self.has_user_without_home(source)
     }

@@ -8,6 +8,7 @@
 mod adoption;
 mod deployed;
 mod home;
+mod incomplete_move;
 pub mod moves;
 mod nested;
 mod node_needs;

@@ -13,14 +13,18 @@ use protocol::{
     wire::ServiceSpec,
 };
 
-use super::bind_mounts;
+pub use super::incomplete_move::LocalDisk;
+use super::{
+    incomplete_move::{IncompleteMove, MovedPath},
+    sources::{starts_writer, writes_to},
+};
 use crate::plan::data::follow_moves;
 
 /// What has happened to the recorded paths of a node.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct PathChanges {
-    /// The new path of each project folder that has moved, by its old one.
+    /// The new path of each project folder that has moved, by its old one. A path whose move is taken back leads to itself.
     pub moved_folders: BTreeMap<String, String>,
     /// The paths that were replaced together with their project folder.
     pub replaced_paths: Vec<String>,
@@ -32,22 +36,11 @@ pub struct PathChanges {
     pub held_paths: BTreeMap<String, FolderState>,
     /// Where each path was before its project folder moved, by its present path.
     earlier_paths: BTreeMap<String, String>,
-    /// The moved paths that their node does not recognise as the folders on which tasks have run.
+    /// The moved paths that may not have the newest data.
     incomplete_moves: BTreeMap<String, IncompleteMove>,
     /// Why no deployment from this checkout may mount a path, by that path.
     refusals: BTreeMap<String, String>,
     pub findings: Vec<Finding>,
-}
-
-/// Why the node does not recognise a path that has moved with its project folder.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum IncompleteMove {
-    /// Since the move, a task has started on a new folder at the earlier path, and has written to it.
-    WrittenAtEarlierPath,
-    /// Neither path has the data.
-    DataLost,
-    /// The path has files, but is another folder, as after a restore by hand. Only a start has the node record it.
-    OtherFolder,
 }
 
 /// How a project folder relates to the one in which a place was recorded.
@@ -114,22 +107,21 @@ impl PathChanges {
         changes
     }
 
-    /// Replaces the guesses of this machine by the `states` that the nodes have reported for the planned `places`. `is_empty` says
-    /// whether a path of this machine is missing or has no files.
+    /// Replaces the guesses of this machine by the `states` that the nodes have reported for the planned `places`.
     pub fn follow_reports(
         &mut self,
         states: &BTreeMap<String, FolderState>,
         places: &StackPlaces,
-        is_empty: impl Fn(&Path) -> bool,
+        disk: &impl LocalDisk,
     ) {
         for place in places.paths.values() {
             let path = &place.path;
             let Some(state) = states.get(path) else { continue };
 
+            self.record_incomplete_move(path, states, disk);
+
             match state {
-                FolderState::Unrecorded if self.earlier_paths.contains_key(path) => {
-                    self.check_moved_path(path, states, &is_empty);
-                }
+                FolderState::Unrecorded if self.earlier_paths.contains_key(path) => {}
                 // No task has started on it yet, as after `create`.
                 FolderState::Unrecorded if place.is_checked_by_node => {
                     self.deleted_paths.retain(|other| other != path)
@@ -147,63 +139,51 @@ impl PathChanges {
         }
     }
 
-    /// Checks that a path which has moved with its project folder has brought the newest data along.
-    fn check_moved_path(
+    fn record_incomplete_move(
         &mut self,
         path: &str,
         states: &BTreeMap<String, FolderState>,
-        is_empty: impl Fn(&Path) -> bool,
+        disk: &impl LocalDisk,
     ) {
-        let earlier = &self.earlier_paths[path];
+        let Some(earlier) = self.earlier_paths.get(path) else { return };
+        let moved = MovedPath { earlier, present: path };
+        let Some(incomplete) = IncompleteMove::of(moved, states, disk) else { return };
 
-        let incomplete = match states.get(earlier) {
-            None | Some(FolderState::Unrecorded | FolderState::DeletedEmpty) => return,
-            Some(FolderState::Intact) if !is_empty(Path::new(earlier)) => {
-                IncompleteMove::WrittenAtEarlierPath
-            }
-            Some(_) if !is_empty(Path::new(path)) => IncompleteMove::OtherFolder,
-            Some(FolderState::Intact) => return,
-            Some(FolderState::Replaced | FolderState::Emptied | FolderState::Deleted) => {
-                self.replaced_paths.push(path.to_owned());
-                IncompleteMove::DataLost
-            }
-        };
+        match incomplete {
+            IncompleteMove::DataLost => self.replaced_paths.push(path.to_owned()),
+            IncompleteMove::OtherFolder => self.findings.push(replaced_folder(path)),
+            IncompleteMove::WrittenAtEarlierPath => {}
+        }
         self.incomplete_moves.insert(path.to_owned(), incomplete);
     }
 
-    /// Fails if a planned service could later start on the wrong data at a moved path. An incomplete move that concerns none
-    /// of the `specs` is taken back in `places`, so that the deployment of its service notices it again.
-    pub fn settle_incomplete_moves(
-        &self,
-        places: &mut StackPlaces,
-        specs: &[&ServiceSpec],
-    ) -> Result<(), String> {
-        for place in places.paths.values_mut() {
-            let path = &place.path;
-            let Some(incomplete) = self.incomplete_moves.get(path) else { continue };
-            let earlier = &self.earlier_paths[path];
+    /// Fails if a `planned` service could start on the wrong data at a moved path.
+    pub fn check_moves(&self, planned: &[&ServiceSpec]) -> Result<(), String> {
+        for (present, incomplete) in &self.incomplete_moves {
+            let moved = MovedPath { earlier: &self.earlier_paths[present], present };
 
-            if !specs.iter().any(|spec| writes_to(spec, path)) {
-                place.path.clone_from(earlier);
+            if let Some(refusal) = incomplete.refusal(moved, planned) {
+                return Err(refusal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes back each incomplete move of a path to which no `planned` service writes, so that the deployment of its writer
+    /// notices the move again.
+    pub fn take_back_unused_moves(&mut self, places: &mut StackPlaces, planned: &[&ServiceSpec]) {
+        for (key, place) in &mut places.paths {
+            let is_written = planned.iter().any(|spec| writes_to(spec, &place.path));
+            if is_written || !self.incomplete_moves.contains_key(&place.path) {
                 continue;
             }
 
-            let has_start = specs.iter().any(|spec| starts_writer(spec, path));
-            let problem = match incomplete {
-                IncompleteMove::WrittenAtEarlierPath => format!(
-                    "tasks have since written to {earlier}: to keep their data, run `swarmctl stop`, put \
-                     it in the place of {path}, and run `up`; otherwise, move it away"
-                ),
-                IncompleteMove::OtherFolder if !has_start => format!(
-                    "{path} is not the folder that tasks have had: start its service with `swarmctl up`"
-                ),
-                IncompleteMove::OtherFolder | IncompleteMove::DataLost => continue,
-            };
-            return Err(format!(
-                "nothing was deployed, because this project folder has moved, and {problem}"
-            ));
+            let earlier = &self.earlier_paths[&place.path];
+            self.moved_folders.insert(earlier.clone(), earlier.clone());
+            self.findings
+                .retain(|finding| finding.subject != *key && finding.subject != place.path);
+            place.path.clone_from(earlier);
         }
-        Ok(())
     }
 
     /// Refuses the held paths that lie in another checkout than `local_folder`, which is `None` on any other machine. That checkout
@@ -286,15 +266,6 @@ fn replaced_folder(path: &str) -> Finding {
     FindingCode::FolderMoved.about(path, message)
 }
 
-/// Whether a spec starts tasks that can write to a path.
-fn starts_writer(spec: &ServiceSpec, path: &str) -> bool {
-    spec.replicas_max() != Some(0) && writes_to(spec, path)
-}
-
-fn writes_to(spec: &ServiceSpec, path: &str) -> bool {
-    bind_mounts(spec).any(|mount| mount.source == path && !mount.readonly)
-}
-
 /// Whether a server writes to a path. The folder of a job does not exist before its first run, and may be deleted.
 pub fn expects_data_in(spec: &ServiceSpec, path: &str) -> bool {
     !spec.is_job() && starts_writer(spec, path)
@@ -334,4 +305,43 @@ fn is_of_other_checkout(key: &str, place: &MountPlace, origin: &ProjectOrigin) -
     let here = base.map(|base| base.join(key.trim_start_matches("../")));
 
     key.starts_with('.') && here.is_none_or(|here| here != Path::new(&place.path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rollback_does_not_follow_a_move_that_was_taken_back() {
+        let mut changes = PathChanges {
+            moved_folders: [("/old".into(), "/new".into())].into(),
+            earlier_paths: [("/new/data".into(), "/old/data".into())].into(),
+            incomplete_moves: [("/new/data".into(), IncompleteMove::DataLost)].into(),
+            ..Default::default()
+        };
+        let place = MountPlace { path: "/new/data".into(), ..Default::default() };
+        let mut places =
+            StackPlaces { paths: [("./data".into(), place)].into(), ..Default::default() };
+
+        changes.take_back_unused_moves(&mut places, &[]);
+
+        let facts = protocol::swarm::DataFacts {
+            moved_folders: changes.moved_folders,
+            ..Default::default()
+        };
+        let plan = crate::plan::data::plan_data(
+            &[],
+            &[],
+            &facts,
+            &Default::default(),
+            &Default::default(),
+        );
+        let mut sources = ["/old/data".to_owned(), "/old/conf".to_owned()];
+        for source in &mut sources {
+            follow_moves(source, &plan.record.moved_folders);
+        }
+
+        assert_eq!(sources, ["/old/data", "/new/conf"]);
+        assert_eq!(places.paths["./data"].path, "/old/data");
+    }
 }

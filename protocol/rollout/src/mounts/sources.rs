@@ -18,6 +18,16 @@ pub fn bind_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.r#type() == Type::Bind)
 }
 
+/// Whether a spec mounts exactly this path, and can write to it.
+pub(super) fn writes_to(spec: &ServiceSpec, path: &str) -> bool {
+    bind_mounts(spec).any(|mount| mount.source == path && !mount.readonly)
+}
+
+/// Whether a spec starts tasks that can write to a path.
+pub(super) fn starts_writer(spec: &ServiceSpec, path: &str) -> bool {
+    spec.replicas_max() != Some(0) && writes_to(spec, path)
+}
+
 /// The sources of all bind mounts of a project, by their absolute paths.
 pub(super) struct Sources {
     /// Only the keys of the project's own paths are relative.

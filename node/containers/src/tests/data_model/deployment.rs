@@ -98,15 +98,17 @@ impl ModelCluster {
 
         let places = preparation.places.get_or_insert_default();
         record_checked_places(places, &self.places, &states);
-        changes.follow_reports(&states, places, |path| self.disk.lacks_files(path));
+        changes.follow_reports(&states, places, &self.disk);
         changes.refuse_paths_of_other_checkouts(PROJECT, places, local_folder);
 
         let specs = Vec::from_iter(
             preparation.services.iter_mut().filter_map(|service| service.spec.as_mut()),
         );
         changes.check(|path| specs.iter().any(|spec| expects_data_in(spec, path)))?;
-        changes
-            .settle_incomplete_moves(places, &Vec::from_iter(specs.iter().map(|spec| &**spec)))?;
+        let planned = Vec::from_iter(specs.iter().map(|spec| &**spec));
+        changes.check_moves(&planned)?;
+        changes.take_back_unused_moves(places, &planned);
+
         let replaced_paths = changes.permit_fresh_starts(specs, self.time);
         record_folder(places, checkout.node_id, &origin);
 

@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rollout::mounts::moves::LocalDisk;
+
 use crate::{mounts::folder_places::FolderFacts, sent_folder::testing::Tokens};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,6 +21,17 @@ pub(super) struct ModelDisk {
     last_inode: u32,
 }
 
+impl LocalDisk for ModelDisk {
+    fn lacks_files(&self, folder: &Path) -> bool {
+        self.facts(folder).is_none_or(|facts| !facts.has_files)
+    }
+
+    /// The model has no links.
+    fn is_same(&self, one: &Path, other: &Path) -> bool {
+        one == other
+    }
+}
+
 impl ModelDisk {
     pub(super) fn exists(&self, path: &Path) -> bool {
         self.entries.contains_key(path)
@@ -29,10 +42,6 @@ impl ModelDisk {
         let has_files = !self.files(path).0.is_empty();
 
         Some(FolderFacts { identity: inode.to_string(), has_files })
-    }
-
-    pub(super) fn lacks_files(&self, folder: &Path) -> bool {
-        self.facts(folder).is_none_or(|facts| !facts.has_files)
     }
 
     pub(super) fn create_folder(&mut self, path: &Path) {

@@ -14,7 +14,10 @@ use protocol::{
         task_spec::Runtime,
     },
 };
-use rollout::{NAMESPACE_LABEL, mounts::bind_mounts};
+use rollout::{
+    NAMESPACE_LABEL,
+    mounts::{bind_mounts, moves::LocalDisk},
+};
 
 use super::disk::ModelDisk;
 

@@ -184,8 +184,9 @@ pub(super) fn record_moves(record: &mut ProjectData, moves: &BTreeMap<String, St
         follow_moves(path, moves);
     }
 
-    record.moved_folders.extend(moves.clone());
+    // A folder may have moved back. Among the new moves, a path that leads to itself is an exception from the move around it.
     record.moved_folders.retain(|old, new| old != new);
+    record.moved_folders.extend(moves.clone());
 }
 
 /// Corrects the uses of the services that a failed or partial rollout has left with the paths from before a move.

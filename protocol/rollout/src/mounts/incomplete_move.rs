@@ -1,0 +1,188 @@
+//! Judges whether a path that has moved with its project folder has brought the newest data along.
+
+use std::{collections::BTreeMap, path::Path};
+
+use protocol::{swarm::FolderState, wire::ServiceSpec};
+
+use super::sources::{bind_mounts, starts_writer, writes_to};
+
+/// The disk of the machine that deploys a project.
+pub trait LocalDisk {
+    /// Whether a path is missing or has no files.
+    fn lacks_files(&self, path: &Path) -> bool;
+
+    /// Whether symbolic links make two paths name the same file or folder.
+    fn is_same(&self, one: &Path, other: &Path) -> bool;
+}
+
+/// A path that has moved with its project folder.
+#[derive(Clone, Copy)]
+pub(super) struct MovedPath<'p> {
+    pub(super) earlier: &'p str,
+    pub(super) present: &'p str,
+}
+
+/// Why a moved path may not have the newest data.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum IncompleteMove {
+    /// Since the move, a task has started on a new folder at the earlier path, and has written to it.
+    WrittenAtEarlierPath,
+    /// Neither path has the data.
+    DataLost,
+    /// The path has files, but is another folder, as after a restore by hand. The node records it only when a task starts.
+    OtherFolder,
+}
+
+impl IncompleteMove {
+    /// Returns `None` if the move is complete. `states` are what the node reports for both paths.
+    pub(super) fn of(
+        moved: MovedPath<'_>,
+        states: &BTreeMap<String, FolderState>,
+        disk: &impl LocalDisk,
+    ) -> Option<Self> {
+        let earlier = Path::new(moved.earlier);
+        let present = Path::new(moved.present);
+        let earlier_state = *states.get(moved.earlier)?;
+
+        let is_earlier_in_use = earlier_state == FolderState::Intact && !disk.lacks_files(earlier);
+        if is_earlier_in_use && !disk.is_same(earlier, present) {
+            return Some(Self::WrittenAtEarlierPath);
+        }
+
+        // The node protects a path that it has recorded.
+        let is_recorded = states.get(moved.present) != Some(&FolderState::Unrecorded);
+        let had_no_data =
+            matches!(earlier_state, FolderState::Unrecorded | FolderState::DeletedEmpty);
+        if is_recorded || had_no_data {
+            return None;
+        }
+
+        if !disk.lacks_files(present) {
+            return Some(Self::OtherFolder);
+        }
+        let has_lost_files = earlier_state != FolderState::Intact;
+        has_lost_files.then_some(Self::DataLost)
+    }
+
+    /// Returns why the `planned` services could start on the wrong data, now or later.
+    pub(super) fn refusal(self, moved: MovedPath<'_>, planned: &[&ServiceSpec]) -> Option<String> {
+        let MovedPath { earlier, present } = moved;
+
+        let problem = match self {
+            Self::WrittenAtEarlierPath if planned.iter().any(|spec| sees(spec, present)) => {
+                format!(
+                    "tasks have since written to {earlier}: to keep their data, run `swarmctl stop`, put \
+                 it in the place of {present}, and run `up`; otherwise, move it away"
+                )
+            }
+            Self::OtherFolder if creates_only_stopped_writers(planned, present) => format!(
+                "{present} is not the folder that its service last used: start its service with \
+                 `swarmctl up`, with at least one replica"
+            ),
+            Self::WrittenAtEarlierPath | Self::OtherFolder | Self::DataLost => return None,
+        };
+        Some(format!("nothing was deployed, because this project folder has moved, and {problem}"))
+    }
+}
+
+/// Whether a service mounts a path, a folder around it, or a part of it.
+fn sees(spec: &ServiceSpec, path: &str) -> bool {
+    let path = Path::new(path);
+
+    bind_mounts(spec).any(|mount| {
+        let source = Path::new(&mount.source);
+        source.starts_with(path) || path.starts_with(source)
+    })
+}
+
+fn creates_only_stopped_writers(planned: &[&ServiceSpec], path: &str) -> bool {
+    let has_writer = planned.iter().any(|spec| writes_to(spec, path));
+    let has_start = planned.iter().any(|spec| starts_writer(spec, path));
+
+    has_writer && !has_start
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{
+        ContainerSpec, Mount, ReplicatedService, TaskSpec, mount::Type, service_spec::Mode,
+        task_spec::Runtime,
+    };
+
+    use super::*;
+
+    const MOVED: MovedPath<'_> = MovedPath { earlier: "/old/data", present: "/new/data" };
+
+    /// A disk on which every path has files.
+    struct FullDisk {
+        has_link: bool,
+    }
+
+    impl LocalDisk for FullDisk {
+        fn lacks_files(&self, _: &Path) -> bool {
+            false
+        }
+
+        fn is_same(&self, _: &Path, _: &Path) -> bool {
+            self.has_link
+        }
+    }
+
+    fn judge_with_both_recorded(disk: &FullDisk) -> Option<IncompleteMove> {
+        let states = [MOVED.earlier, MOVED.present].map(|path| (path.into(), FolderState::Intact));
+
+        IncompleteMove::of(MOVED, &states.into(), disk)
+    }
+
+    fn service(source: &str, readonly: bool, replicas: u64) -> ServiceSpec {
+        let mount = Mount {
+            r#type: Type::Bind.into(),
+            source: source.into(),
+            readonly,
+            ..Default::default()
+        };
+        let container = ContainerSpec { mounts: vec![mount], ..Default::default() };
+        let runtime = Some(Runtime::Container(container));
+
+        ServiceSpec {
+            task: Some(TaskSpec { runtime, ..Default::default() }),
+            mode: Some(Mode::Replicated(ReplicatedService { replicas })),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn writes_at_the_earlier_path_count_although_the_node_knows_the_present_one() {
+        let verdict = judge_with_both_recorded(&FullDisk { has_link: false });
+
+        assert_eq!(verdict, Some(IncompleteMove::WrittenAtEarlierPath));
+    }
+
+    #[test]
+    fn link_at_the_earlier_path_is_no_second_folder() {
+        assert_eq!(judge_with_both_recorded(&FullDisk { has_link: true }), None);
+    }
+
+    #[test]
+    fn no_reader_gets_a_folder_whose_newer_data_is_at_the_earlier_path() {
+        for (source, is_refused) in
+            [("/new/data", true), ("/new", true), ("/new/data/db", true), ("/new/conf", false)]
+        {
+            let reader = service(source, true, 1);
+
+            let refusal = IncompleteMove::WrittenAtEarlierPath.refusal(MOVED, &[&reader]);
+
+            assert_eq!(refusal.is_some(), is_refused, "{source}");
+        }
+    }
+
+    #[test]
+    fn other_folder_is_accepted_only_with_a_start() {
+        let refusal_with = |replicas| {
+            IncompleteMove::OtherFolder.refusal(MOVED, &[&service(MOVED.present, false, replicas)])
+        };
+
+        assert!(refusal_with(0).is_some());
+        assert_eq!(refusal_with(1), None);
+    }
+}
