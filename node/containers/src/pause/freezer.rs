@@ -1,10 +1,6 @@
 //! Pauses and continues one container, and works around two faults of engines.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, time::Duration};
 
 use bollard::Docker;
 use nix::{
@@ -14,7 +10,7 @@ use nix::{
 };
 use tokio::{
     task::spawn_blocking,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -59,6 +55,7 @@ pub(super) async fn try_to_continue(engine: &Engine, id: &str) -> bool {
     let unpause = |docker: Docker| async move { docker.unpause_container(id).await };
 
     let answer = tokio::select! {
+        biased;
         answer = engine.call(CALL_TIMEOUT, unpause) => answer,
         () = keep_cancelling_commands(id) => unreachable!("it does not end"),
     };

@@ -163,8 +163,8 @@ fn containers_continue_at_the_limit_if_the_daemon_hangs_during_their_pause() {
     kill(daemon, Signal::SIGCONT).expect("the daemon exists");
     let output = backup.wait_with_output().expect("it ends");
     let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-    eprintln!("OUT {:?} {text}", output.status);
-    assert!(!text.contains("were paused for"), "the pause counts as a success: {text}");
+    assert!(output.status.success(), "{text}");
+    assert_has(&text, "instead of pausing them: the copy was unfinished");
 }
 
 #[test]

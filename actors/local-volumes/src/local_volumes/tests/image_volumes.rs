@@ -302,7 +302,7 @@ fn add_hook(tx: &mut Transaction, named_volumes: &[&str]) -> Task {
     };
     update_db(tx, in_project);
 
-    let images = ImagePaths { paths: vec![PATH.into()], ..Default::default() };
+    let images = ImagePaths { paths: vec![PATH.into()] };
     let record = ProjectData { images: [("db".into(), images)].into(), ..Default::default() };
     tx.put_state("shop", &record).unwrap();
 

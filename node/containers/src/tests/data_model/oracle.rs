@@ -80,6 +80,8 @@ pub(super) struct ProjectModel {
     /// Whether the user has taken a folder away since the database last started.
     is_disturbed: bool,
     has_moved: bool,
+    /// Whether the user has ever put another folder in the place of one, which its node then cannot recognise.
+    has_replaced_folder: bool,
     /// Whether the database has had its rows in the folder of the reader, which then keeps that place.
     has_used_read_folder: bool,
     last_token: u32,
@@ -100,6 +102,7 @@ impl ProjectModel {
             written: BTreeMap::new(),
             is_disturbed: false,
             has_moved: false,
+            has_replaced_folder: false,
             has_used_read_folder: false,
             last_token: 0,
         }
@@ -126,6 +129,7 @@ impl ProjectModel {
                 self.has_moved = true;
             }
             ModelStep::RestoreByHand(inner) => {
+                self.has_replaced_folder = true;
                 self.cluster.disk.renew(&self.cluster.project_folder.join(inner));
             }
             ModelStep::Disturb(disturbance) => self.disturb(disturbance),
@@ -137,6 +141,7 @@ impl ProjectModel {
         let folder = self.cluster.project_folder.clone();
         let disk = &mut self.cluster.disk;
         self.is_disturbed = true;
+        self.has_replaced_folder |= !matches!(disturbance, Disturbance::MoveProjectFolder);
 
         match disturbance {
             Disturbance::DeleteFolder(inner) => disk.delete(&folder.join(inner)),
@@ -235,7 +240,9 @@ impl ProjectModel {
 
     /// Whether a refusal is for a case that only the user can settle.
     fn has_way_out(&self, refusal: &str, only_creates: bool) -> bool {
-        let needs_up = only_creates && refusal.contains("start its service with `swarmctl up`");
+        let needs_up = only_creates
+            && self.has_replaced_folder
+            && refusal.contains("start its service with `swarmctl up`");
         // After a move, an earlier folder of the database is still on the manager.
         let is_on_two_nodes = self.has_moved && refusal.contains("its bind mounts are on");
         let needs_work_on_disk =

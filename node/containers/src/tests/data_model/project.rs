@@ -127,7 +127,6 @@ impl Checkout<'_> {
             node_id: self.node_id.to_owned(),
             sources: sources.collect(),
             unused_data_paths: unused_data.map(|mount| mount.source.clone()).collect(),
-            ..Default::default()
         };
 
         let service = |spec| StackService { spec: Some(spec), ..Default::default() };
