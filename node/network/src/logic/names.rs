@@ -150,11 +150,16 @@ fn add_name(table: &mut NameTable, name: &str, addresses: &[Ipv4Addr]) {
     table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
 }
 
-/// Adds the names of a service. `NAME` leads to its lasting address or virtual IP if it has one, and `tasks.NAME`
+/// Adds the names of a service. `NAME` leads to its fixed address, lasting address or virtual IP if it has one, and `tasks.NAME`
 /// always leads to its tasks.
 fn add_service(table: &mut NameTable, service: &OverlayService, tasks: &[Ipv4Addr]) {
-    let address =
-        if service.names_lasting_address { service.lasting_address } else { service.virtual_ip };
+    let address = if service.fixed_address != 0 {
+        service.fixed_address
+    } else if service.names_lasting_address {
+        service.lasting_address
+    } else {
+        service.virtual_ip
+    };
     let addresses = if address == 0 { tasks } else { &[Ipv4Addr::from(address)] };
 
     for name in &service.names {

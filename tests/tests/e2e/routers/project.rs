@@ -111,6 +111,8 @@ fn names_files_and_settings_are_those_of_compose(hosts: &Hosts) {
     assert!(output.starts_with(files_and_unexpanded_template), "{output}");
     let shm_size = "size=8192k";
     assert_has(&output, shm_size);
+
+    assert_has(&hosts.shell("shop_web", "busybox nslookup -type=a database"), "Address: 10.90.0.2");
 }
 
 /// `web` publishes port 8080 on all addresses, and `db.main` publishes 8081 only on 127.0.0.1.

@@ -244,6 +244,7 @@ pub(super) fn services(service: &Service) -> BTreeMap<String, OverlayService> {
             virtual_ip: address.and_then(|address| ipv4(&address.addr)).map_or(0, u32::from),
             lasting_address: lasting.map_or(0, u32::from),
             names_lasting_address: lasting.is_some() && lasting_address::qualifies(service),
+            fixed_address: fixed_address_in(service, attachment).map_or(0, u32::from),
         });
 
         // Among several replicas, `shop-web-1` is the name of the first task.
@@ -256,6 +257,18 @@ pub(super) fn services(service: &Service) -> BTreeMap<String, OverlayService> {
         );
     }
     entries
+}
+
+/// Returns the `ipv4_address` of a project's service in a network.
+fn fixed_address_in(
+    service: &Service,
+    attachment: &wire::NetworkAttachmentConfig,
+) -> Option<Ipv4Addr> {
+    if !service.spec.is_of_project() {
+        return None;
+    }
+
+    ipv4(attachment.addresses.first()?)
 }
 
 /// Returns the address that each task of a service has in a network.
