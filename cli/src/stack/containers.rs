@@ -53,8 +53,34 @@ pub(super) async fn transfer(
     input: &mut dyn Read,
     output: &mut dyn Write,
 ) -> Result<(), Error> {
+    exchange(client, request_for(task, operation), input, output).await
+}
+
+/// Unpacks an archive in a folder of a container. Its files get the user of the container if `gives_files_to_user`.
+pub(super) async fn write_files(
+    client: &Client,
+    task: &Task,
+    folder: String,
+    archive: &mut dyn Read,
+    gives_files_to_user: bool,
+) -> Result<(), Error> {
     let start =
-        ExecStart { task_id: task.id.clone(), operation: Some(operation), ..Default::default() };
+        ExecStart { gives_files_to_user, ..request_for(task, Operation::WritePath(folder)) };
+
+    exchange(client, start, archive, &mut io::sink()).await
+}
+
+fn request_for(task: &Task, operation: Operation) -> ExecStart {
+    ExecStart { task_id: task.id.clone(), operation: Some(operation), ..Default::default() }
+}
+
+async fn exchange(
+    client: &Client,
+    start: ExecStart,
+    input: &mut dyn Read,
+    output: &mut dyn Write,
+) -> Result<(), Error> {
+    let task_id = start.task_id.clone();
 
     let (sender, requests) = mpsc::channel::<ExecInput>(1);
     sender.try_send(Input::Start(start).into()).expect("a new channel has room");
@@ -75,7 +101,7 @@ pub(super) async fn transfer(
             Some(_) | None => {}
         }
     }
-    Err(Error::Failed(format!("the node of task {} has not finished: try again", task.id)))
+    Err(Error::Failed(format!("the node of task {task_id} has not finished: try again")))
 }
 
 /// Sends at most `count` parts. Returns whether more follow.

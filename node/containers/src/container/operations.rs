@@ -31,11 +31,20 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The bit of a folder in the modes of Go.
 const FOLDER_MODE: u32 = 1 << 31;
 
+/// Who owns the files that are copied into a container.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileOwner {
+    OfArchive,
+    /// The user of the container, as with `docker cp --archive`.
+    User,
+}
+
 impl TaskContainer {
     /// Runs an operation until it ends, or its client is gone.
     pub(super) async fn operate(
         &self,
         operation: Operation,
+        owner: FileOwner,
         streams: ExecStreams,
     ) -> Result<(), ExecutorError> {
         let ExecStreams { stdin, mut controls, output } = streams;
@@ -56,7 +65,7 @@ impl TaskContainer {
                     Ok(())
                 }
                 Operation::ReadPath(path) => self.read_path(path, &output).await,
-                Operation::WritePath(path) => self.write_path(path, stdin).await,
+                Operation::WritePath(path) => self.write_path(path, owner, stdin).await,
             }
         };
         let departure = async { while controls.recv().await.is_some() {} };
@@ -130,6 +139,7 @@ impl TaskContainer {
     async fn write_path(
         &self,
         path: String,
+        owner: FileOwner,
         mut archive: LocalBoxStream<'static, Bytes>,
     ) -> Result<(), ExecutorError> {
         let id = &self.container_id().await?;
@@ -149,7 +159,7 @@ impl TaskContainer {
         let options = UploadToContainerOptions {
             path,
             no_overwrite_dir_non_dir: Some("true".to_owned()),
-            copy_uidgid: None,
+            copy_uidgid: (owner == FileOwner::User).then(|| "true".to_owned()),
         };
         let write = |docker: Docker| async move {
             docker.upload_to_container(id, Some(options), body).await

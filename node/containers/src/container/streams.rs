@@ -14,6 +14,7 @@ use protocol::{
     wire::ContainerSpec,
 };
 
+use super::operations::FileOwner;
 use super::{TaskContainer, destroyed};
 use crate::{
     CALL_TIMEOUT,
@@ -33,7 +34,11 @@ impl TaskContainer {
         streams: ExecStreams,
     ) -> Result<i32, ExecutorError> {
         match start.operation {
-            Some(operation) => Box::pin(self.operate(operation, streams)).await.map(|()| 0),
+            Some(operation) => {
+                let owner =
+                    if start.gives_files_to_user { FileOwner::User } else { FileOwner::OfArchive };
+                Box::pin(self.operate(operation, owner, streams)).await.map(|()| 0)
+            }
             None => run_command(&self.node, &self.task.id, start, streams).await,
         }
     }

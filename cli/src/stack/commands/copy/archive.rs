@@ -1,10 +1,13 @@
 //! The tar archives of `cp`. Each has one file or folder at its top.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, Seek},
-    path::Path,
+    os::unix::fs::{MetadataExt, PermissionsExt, chown},
+    path::{Component, Path},
 };
+
+use nix::{sys::stat::Mode, unistd::mkfifo};
 
 use crate::image::archive::scratch_file;
 
@@ -46,21 +49,63 @@ pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Resul
     }
 
     // Files can only be renamed within a file system.
-    let beside = if target.is_dir() { target } else { target.parent().unwrap_or(target) };
+    let beside = if is_folder(target) { target } else { target.parent().unwrap_or(target) };
     let scratch = tempfile::tempdir_in(Path::new(".").join(beside))?;
     let unpacked = scratch.path().join("archive");
 
-    let mut archive = tar::Archive::new(file);
+    let mut archive = tar::Archive::new(&file);
+    archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(owners == Owners::OfArchive);
     // Where case is ignored, as on macOS, `A` would silently replace `a`.
     archive.set_overwrite(false);
     archive.unpack(&unpacked)?;
 
+    file.rewind()?;
+    restore_fifos(&file, &unpacked)?;
+
     merge(&unpacked.join(top), target)
 }
 
+/// Whether a path is a folder, and no link to one.
+fn is_folder(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|found| found.is_dir())
+}
+
+/// Replaces the empty files that the library has unpacked for FIFOs.
+fn restore_fifos(file: &File, unpacked: &Path) -> io::Result<()> {
+    for entry in tar::Archive::new(file).entries_with_seek()? {
+        let entry = entry?;
+        let inner = entry.path()?;
+
+        // The library has checked only such a path, and has skipped or changed any other.
+        let is_plain =
+            inner.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+        if !entry.header().entry_type().is_fifo() || !is_plain {
+            continue;
+        }
+
+        replace_by_fifo(&unpacked.join(inner))?;
+    }
+    Ok(())
+}
+
+fn replace_by_fifo(path: &Path) -> io::Result<()> {
+    let stand_in = path.symlink_metadata()?;
+
+    // The folder already has its final mode, which may forbid changes.
+    let folder = path.parent().unwrap_or(path);
+    let final_mode = folder.metadata()?.permissions();
+    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+
+    fs::remove_file(path)?;
+    mkfifo(path, Mode::empty())?;
+    chown(path, Some(stand_in.uid()), Some(stand_in.gid()))?;
+    fs::set_permissions(path, stand_in.permissions())?;
+
+    fs::set_permissions(folder, final_mode)
+}
+
 fn merge(source: &Path, target: &Path) -> io::Result<()> {
-    let is_folder = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
     if !is_folder(source) || !is_folder(target) {
         return fs::rename(source, target);
     }
@@ -74,7 +119,7 @@ fn merge(source: &Path, target: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{FileTypeExt, symlink};
 
     use super::*;
 
@@ -94,6 +139,50 @@ mod tests {
 
         assert!(unpack(file, &target, Owners::ThisUser).is_err());
         assert!(!outside.join("file").exists());
+    }
+
+    #[test]
+    fn nothing_is_unpacked_behind_a_link_at_the_target() {
+        let root = tempfile::tempdir().unwrap();
+        let [source, target, outside] =
+            ["source", "target", "outside"].map(|name| root.path().join(name));
+        fs::write(&source, "").unwrap();
+        fs::create_dir(&outside).unwrap();
+        symlink(&outside, &target).unwrap();
+        File::open(&outside).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+
+        let mut file = pack(&source, Path::new("top")).unwrap();
+        file.rewind().unwrap();
+        unpack(file, &target, Owners::ThisUser).unwrap();
+
+        assert_eq!(outside.metadata().unwrap().mtime(), 0);
+    }
+
+    #[test]
+    fn fifo_and_setuid_bit_are_kept() {
+        let root = tempfile::tempdir().unwrap();
+        let target = root.path().join("target");
+
+        let mut archive = tar::Builder::new(scratch_file().unwrap());
+        archive.append_dir("top", root.path()).unwrap();
+        for (name, kind, mode) in
+            [("top/pipe", tar::EntryType::Fifo, 0o640), ("top/su", tar::EntryType::Regular, 0o4755)]
+        {
+            let mut header = tar::Header::new_gnu();
+            header.set_entry_type(kind);
+            header.set_mode(mode);
+            header.set_size(0);
+            archive.append_data(&mut header, name, io::empty()).unwrap();
+        }
+        let mut file = archive.into_inner().unwrap();
+        file.rewind().unwrap();
+
+        unpack(file, &target, Owners::ThisUser).unwrap();
+
+        let pipe = target.join("pipe").metadata().unwrap();
+        assert!(pipe.file_type().is_fifo());
+        assert_eq!(pipe.mode() & 0o7777, 0o640);
+        assert_eq!(target.join("su").metadata().unwrap().mode() & 0o7777, 0o4755);
     }
 
     #[test]

@@ -14,8 +14,10 @@ use std::{
 use clap::Args;
 use prost::Message;
 use protocol::{
+    features::PROJECT_COMMANDS,
+    finding::FindingCode,
     swarm::{ContainerPath, exec_start::Operation},
-    wire::{Task, TaskState, TaskStatus},
+    wire::{Node, Task, TaskState, TaskStatus},
 };
 use swarm_client::{
     Client, Error,
@@ -24,7 +26,7 @@ use swarm_client::{
 
 use self::archive::Owners;
 use super::{exec::running_task, ps::current_tasks, target::DeployedProject};
-use crate::stack::containers::{check_nodes, operate, started_tasks, transfer};
+use crate::stack::containers::{check_nodes, operate, started_tasks, transfer, write_files};
 use crate::{
     connection::Connection,
     image::{archive::scratch_file, push::blocking},
@@ -44,7 +46,7 @@ pub(crate) struct CopyFiles {
     /// Also copy into the containers of runs
     #[arg(long)]
     all: bool,
-    /// Keep the owners of the files that are copied out of a container; this needs root
+    /// Give copied files to the user of the container; out of a container, keep their owners, which needs root
     #[arg(short, long)]
     archive: bool,
     /// If the source is a symbolic link, copy what it leads to
@@ -120,6 +122,9 @@ impl CopyFiles {
         let tasks = self.receivers(&mut project, key).await?;
         let client = &mut project.client;
         check_nodes(client, &tasks).await?;
+        if self.archive {
+            warn_of_older_nodes(client, &tasks).await?;
+        }
 
         let given = if self.source == STREAM { Some(blocking(read_input).await?) } else { None };
         for task in &tasks {
@@ -129,8 +134,7 @@ impl CopyFiles {
             };
 
             file.rewind()?;
-            transfer(client, task, Operation::WritePath(folder), &mut file, &mut io::sink())
-                .await?;
+            write_files(client, task, folder, &mut file, self.archive).await?;
         }
         Ok(())
     }
@@ -210,6 +214,20 @@ impl CopyFiles {
         let packed = blocking(move || Ok(archive::pack(&source, &name))).await?;
         Ok((folder.display().to_string(), packed.map_err(unreadable)?))
     }
+}
+
+/// Warns if a manager or the node of a task ignores `--archive`, as those before 0.6.0 do.
+async fn warn_of_older_nodes(client: &mut Client, tasks: &[Task]) -> Result<(), Error> {
+    let is_involved = |node: &&Node| {
+        node.manager_status.is_some() || tasks.iter().any(|task| task.node_id == node.id)
+    };
+
+    let nodes = client.all_nodes().await?;
+    if nodes.iter().filter(is_involved).any(|node| node.lacks_feature(PROJECT_COMMANDS)) {
+        let finding = FindingCode::IneffectiveFlag.general("older nodes ignore --archive");
+        text::findings::print(&[finding.with_remedy("upgrade the nodes to swarmd 0.6.0")]);
+    }
+    Ok(())
 }
 
 /// Returns the path that the copy of `source` gets. It goes into an existing folder, unless only its content is meant.
