@@ -95,8 +95,6 @@ pub(super) const FLAGS: &[ComposeFlag] = &[
     refused("resolve-image-digests", &["config"], USE_IMAGES),
     refused("sbom", &["build"], USE_BUILDX).with_value(),
     refused("until", &["events"], "without --follow, the events end at the present").with_value(),
-    refused("volumes", &["rm"], "`swarmctl up --renew-anon-volumes` empties anonymous volumes")
-        .with_letter('v'),
     refused("watch", &["up"], "run `swarmctl up` after each change").with_letter('w'),
     refused(
         "yes",

@@ -9,6 +9,8 @@ use clap::{Args, ValueEnum};
 use compose::{Dependencies, Stack};
 use projects::{deleted_volumes, steps};
 use protocol::{
+    container_option::volume_name,
+    local_volume::SLOT_SUFFIX,
     swarm::{
         CommandRequest, Project, RemoveVerb, VolumeCopy, command_request::Verb, remove_verb::Scope,
     },
@@ -80,9 +82,12 @@ pub(crate) struct RemoveStopped {
     /// Also remove the services that are running
     #[arg(short, long)]
     stop: bool,
+    /// Also delete their anonymous volumes, and those that their images declare
+    #[arg(short, long)]
+    volumes: bool,
 }
 
-/// Removes the services that are stopped or have ended. Their networks and volumes stay.
+/// Removes the services that are stopped or have ended. Their networks and named volumes stay.
 pub(super) async fn remove_stopped(
     flags: RemoveStopped,
     files: ProjectFiles,
@@ -92,8 +97,9 @@ pub(super) async fn remove_stopped(
     let candidates = chosen_services(&mut project, &files, &flags.services.keys).await?;
 
     let scope = if flags.stop { Scope::ServicesWithoutRuns } else { Scope::EndedServices };
-    let verb = Verb::Remove(RemoveVerb { scope: scope.into(), ..Default::default() });
-    let mut request = request::for_services(&project, &files, &candidates, verb);
+    let verb = RemoveVerb { scope: scope.into(), ..Default::default() };
+    let mut request =
+        request::for_services(&project, &files, &candidates, Verb::Remove(verb.clone()));
 
     let progress = CommandProgress::default();
     let planned = command_runner::plan(&mut project.client, &request).await?;
@@ -112,9 +118,39 @@ pub(super) async fn remove_stopped(
         confirm_removal(&format!("Remove {}?", keys.join(", ")), "add --force").await?;
     }
 
-    progress.show_findings(&left_by_removal(&mut project.client, &services).await);
     request.services = services.iter().map(|service| name(service).to_owned()).collect();
+    if flags.volumes {
+        request.files = files_for_anonymous_volumes(&files, &services)?;
+        add_volumes(&mut project.client, &mut request, verb, &progress, flags.force).await?;
+    } else {
+        progress.show_findings(&left_by_removal(&mut project.client, &services).await);
+    }
     command_runner::run(&mut project.client, &request, &progress).await.map(drop)
+}
+
+/// Returns the files as if the `removed` services had only their anonymous volumes, so that no other volume is deleted.
+fn files_for_anonymous_volumes(
+    files: &ProjectFiles,
+    removed: &[Service],
+) -> Result<Option<Project>, Error> {
+    if files.outline()?.is_none() {
+        return Ok(None);
+    }
+
+    let mut stack = stack_around(removed, files)?;
+    for service in &mut stack.services {
+        if removed.iter().all(|deployed| name(deployed) != service.spec.name()) {
+            continue;
+        }
+
+        let key = &service.key;
+        let Some(container) = service.spec.container_mut() else { continue };
+        container.mounts.retain(|mount| {
+            let anonymous = format!("{}_{}", stack.name, volume_name(key, &mount.target));
+            mount.source.trim_end_matches(SLOT_SUFFIX) == anonymous
+        });
+    }
+    Ok(Some(request::project_from_files(&stack)))
 }
 
 /// Removes the stack of a project, or some of its services. With `-p`, the compose files are needed only for `--volumes`
@@ -139,12 +175,7 @@ pub(super) async fn run(
         flags.rmi.map(|kind| image_names(kind, &files, &flags.services.keys)).transpose()?;
 
     let scope = if part.is_some() { Scope::NamedServices } else { Scope::WholeProject };
-    let mut verb = RemoveVerb {
-        scope: scope.into(),
-        ends_runs: with_orphans,
-        deletes_volumes: flags.volumes,
-        confirmed_volumes: Vec::new(),
-    };
+    let verb = RemoveVerb { scope: scope.into(), ends_runs: with_orphans, ..Default::default() };
     let mut request = request::for_services(&project, &files, &removed, Verb::Remove(verb.clone()));
     request.manner = Some(flags.timeout.manner());
 
@@ -153,9 +184,7 @@ pub(super) async fn run(
 
     if flags.volumes {
         request.files = files_for_volumes(&files, part.as_deref())?;
-        verb.confirmed_volumes =
-            confirmed_volumes(&mut project.client, &request, &progress, flags.yes).await?;
-        request.verb = Some(Verb::Remove(verb));
+        add_volumes(&mut project.client, &mut request, verb, &progress, flags.yes).await?;
     } else {
         progress.show_findings(&left_by_removal(&mut project.client, &removed).await);
     }
@@ -193,6 +222,22 @@ fn stack_around(part: &[Service], files: &ProjectFiles) -> Result<Stack, Error> 
         let lacks_part = part.iter().any(|service| stack.inactive_services.contains(name(service)));
         if lacks_part { Err(error) } else { Ok(stack) }
     })
+}
+
+/// Lets the removal of a request also delete volumes, once the user has agreed to them.
+async fn add_volumes(
+    client: &mut Client,
+    request: &mut CommandRequest,
+    mut verb: RemoveVerb,
+    progress: &CommandProgress,
+    has_agreed: bool,
+) -> Result<(), Error> {
+    verb.deletes_volumes = true;
+    request.verb = Some(Verb::Remove(verb.clone()));
+
+    verb.confirmed_volumes = confirmed_volumes(client, request, progress, has_agreed).await?;
+    request.verb = Some(Verb::Remove(verb));
+    Ok(())
 }
 
 /// Lists the volumes that a request would delete, and returns them once the user has agreed.

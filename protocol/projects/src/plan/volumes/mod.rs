@@ -79,7 +79,7 @@ fn check_all_nodes_answered(project: &DeployedProject) -> Result<(), String> {
 
     Err(format!(
         "nothing was removed, because not all volumes are known: {}; start or remove that node, \
-         or run `down` without --volumes",
+         or leave out --volumes",
         project.volumes.warnings.join("; ")
     ))
 }
