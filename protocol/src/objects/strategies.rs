@@ -110,6 +110,7 @@ fn status() -> impl Strategy<Value = wire::TaskStatus> {
             restarts: None,
             is_unhealthy: false,
             stop_reason: 0,
+            has_health_check: false,
         };
         wire::task_status::RuntimeStatus::Container(container)
     });

@@ -2,7 +2,10 @@
 //!
 //! Its steps are boxed, because every running container keeps one of these futures.
 
-use std::{cell::RefCell, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    time::Duration,
+};
 
 use actors_agent::agent::traits::ExecutorError;
 use node_task_inputs::values::INTERRUPTED;
@@ -32,6 +35,8 @@ pub(super) struct StatusRemarks {
     pub(super) shown: RefCell<Option<String>>,
     /// Says which sent folders have not got the version of this task.
     pub(super) about_folders: RefCell<Vec<String>>,
+    /// Whether the status has said that the container waits for its first health check.
+    has_reported_start: Cell<bool>,
 }
 
 /// What becomes of a container whose health checks fail.
@@ -82,6 +87,11 @@ impl TaskContainer {
                     if until_running && container.phase == ContainerPhase::Running {
                         return Box::pin(self.await_route_target(&container)).await;
                     }
+                    if until_running && self.take_unreported_start() {
+                        return Err(ExecutorError::InProgress(
+                            "waiting for its health check".into(),
+                        ));
+                    }
                 }
                 ContainerPhase::Unhealthy(ref error) => {
                     Box::pin(self.handle_failed_checks(&container, error, until_running)).await?;
@@ -109,6 +119,14 @@ impl TaskContainer {
                 return self.announce_stop(&container, StopReason::Disconnected, loss).await;
             }
         }
+    }
+
+    /// Returns true once for the task of a project, so that its status shows its process before the first health check.
+    /// `up --detach` and dependent services wait for that.
+    fn take_unreported_start(&self) -> bool {
+        let is_first_start = self.is_of_project() && !self.runs.has_restarted();
+
+        is_first_start && !self.remarks.has_reported_start.replace(true)
     }
 
     /// Stops or keeps a container whose health checks fail. Succeeds if it runs on, and its status already says so.

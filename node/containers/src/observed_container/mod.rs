@@ -220,6 +220,7 @@ impl ObservedContainer {
                 pid: number("Pid").unwrap_or_default(),
                 exit_code: number("ExitCode").unwrap_or_default(),
                 image_volumes: Some(Box::new(declared_volumes(container))),
+                has_health_check: state["Health"].is_object(),
                 ..Default::default()
             },
             ports,

@@ -142,6 +142,7 @@ async fn start_with_check_failed_at(node: &DockerNode, time: &str) -> Result<(),
     labels.insert(protocol::writers::COMPOSE_LABEL.to_owned(), "true".to_owned());
     let controller = node.controller(&task);
     assert_eq!(controller.prepare().await, Ok(()));
+    assert!(matches!(controller.start().await, Err(ExecutorError::InProgress(_))));
 
     let fail = async {
         sleep(Duration::from_secs(60)).await;

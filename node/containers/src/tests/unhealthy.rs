@@ -81,6 +81,11 @@ fn fail_checks(node: &DockerNode) {
 async fn starting(node: &DockerNode, task: &wire::Task) -> Rc<dyn Controller> {
     let controller = node.controller(task);
     controller.prepare().await.unwrap();
+
+    let report = controller.start().await;
+    assert!(matches!(report, Err(ExecutorError::InProgress(_))), "{report:?}");
+    assert!(controller.container_status().is_some_and(|status| status.has_health_check));
+
     timeout(Duration::from_secs(60), controller.start()).await.expect_err("it is not healthy");
     controller
 }
