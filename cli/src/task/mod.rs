@@ -1,6 +1,7 @@
 //! `swarmctl task`, and the table of tasks below other pages.
 
 pub(crate) mod container_page;
+pub(crate) mod container_state;
 pub(crate) mod exec;
 mod listing;
 pub(crate) mod lost;

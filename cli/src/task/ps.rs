@@ -6,7 +6,7 @@ use clap::Args;
 use protocol::{
     cluster_image,
     image::ImageReference,
-    wire::{Task, TaskState, list_tasks_request},
+    wire::{Task, TaskState, TaskStatus, list_tasks_request},
 };
 use serde_json::json;
 use swarm_client::{
@@ -16,6 +16,7 @@ use swarm_client::{
 };
 
 use super::{
+    container_state::ContainerFields,
     last_state,
     lost::{is_lost, task_json},
     ports,
@@ -197,6 +198,13 @@ pub(super) async fn print_template(
     nodes.request(client, tasks.iter().map(|task| &*task.node_id)).await;
     template.print(tasks.iter().map(|task| {
         let service = client.name_or_id(service_name(task), &task.service_id);
+        let container = task.status.as_ref().and_then(TaskStatus::container);
+        let fields = if is_lost(task, &nodes) {
+            ContainerFields::unknown()
+        } else {
+            ContainerFields::of(task, &text::now())
+        };
+
         json!({
             "ID": task.id,
             "Name": name(service, &place(task, &global).2),
@@ -207,6 +215,11 @@ pub(super) async fn print_template(
             "CurrentState": current_state(task, &nodes),
             "Error": error_text(task, &nodes),
             "Ports": ports(task, "*"),
+            "ContainerID": container.map_or("", |container| &container.container_id),
+            "State": fields.state,
+            "Health": fields.health,
+            "Status": fields.status,
+            "ExitCode": fields.exit_code,
         })
     }))
 }

@@ -9,19 +9,22 @@ use std::{
 use clap::{Args, ValueEnum};
 use protocol::{
     finding::FindingCode,
-    wire::{Service, Task, TaskState},
+    wire::{Service, Task},
 };
-use rollout::health::{ObstacleKind, TaskCondition};
+use rollout::health::TaskCondition;
 use swarm_client::{
     Client, Error,
-    object::task::{created, is_wanted, state},
+    object::task::{created, is_wanted},
 };
 
 use super::{ServiceKeys, target::DeployedProject};
 use crate::{
     connection::Connection,
     stack::{files::ProjectFiles, objects},
-    task::ps::{self, PsOptions},
+    task::{
+        container_state::ContainerState,
+        ps::{self, PsOptions},
+    },
     text::{self, Page},
 };
 
@@ -41,33 +44,9 @@ pub(crate) struct ListTasks {
     services: bool,
     /// List only the replicas with this status, as does --filter status=STATUS
     #[arg(long, value_enum)]
-    status: Vec<ContainerStatus>,
+    status: Vec<ContainerState>,
     #[command(flatten)]
     options: PsOptions,
-}
-
-/// The states of containers under Compose.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum ContainerStatus {
-    Created,
-    Running,
-    Restarting,
-    Exited,
-}
-
-impl ContainerStatus {
-    fn of(task: &Task) -> Self {
-        let condition = TaskCondition::of(task);
-        if condition.has_ended() || task.is_stopped_outside() {
-            Self::Exited
-        } else if condition.is_held_by(ObstacleKind::BetweenStarts) {
-            Self::Restarting
-        } else if state(task) < TaskState::Starting {
-            Self::Created
-        } else {
-            Self::Running
-        }
-    }
 }
 
 /// Lists the tasks of a project that should run, or those that the flags select.
@@ -78,7 +57,7 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     for value in flags.options.take_filters("status") {
         let unknown = |_| Error::usage("the status is one of created, running, restarting, exited");
-        flags.status.push(ContainerStatus::from_str(&value, false).map_err(unknown)?);
+        flags.status.push(ContainerState::from_str(&value, false).map_err(unknown)?);
     }
 
     let mut project = DeployedProject::open(&files, connection).await?;
@@ -132,7 +111,7 @@ impl ListTasks {
 
         if !self.status.is_empty() {
             tasks = current_tasks(&tasks);
-            tasks.retain(|task| self.status.contains(&ContainerStatus::of(task)));
+            tasks.retain(|task| self.status.contains(&ContainerState::of(task)));
         } else if !with_ended && self.options.is_plain_table() && !self.services {
             tasks = wanted_and_failed(&tasks);
         } else if !with_ended {
@@ -184,7 +163,7 @@ fn wanted_and_failed(tasks: &[Task]) -> Vec<Task> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::TaskStatus;
+    use protocol::wire::{TaskState, TaskStatus};
 
     use super::*;
 
