@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     features::COMPOSE_COMMANDS,
     swarm::{
-        ListLocalVolumesResponse, MissingPaths, MountPlace, ProjectData, ProjectPath,
-        command_step::RemovedKind,
+        DependencyCondition, ListLocalVolumesResponse, MissingPaths, MountPlace, ProjectData,
+        ProjectPath, StackService, command_step::RemovedKind,
     },
     wire::{Node, Service, ServiceSpec, Task, TaskState},
 };
@@ -23,6 +23,8 @@ pub struct DeployedProject {
     pub tasks: Vec<Task>,
     /// The dependencies of each service in the newest revision, by their full names.
     pub dependencies: BTreeMap<String, Vec<String>>,
+    /// The services for whose health or completion another one waits in that revision.
+    pub needed_healthy: BTreeSet<String>,
     pub nodes: Vec<Node>,
 
     /// The other services of the cluster, which include the one-off runs of the project. Only a removal needs this and
@@ -56,6 +58,24 @@ pub struct NamedObject {
 }
 
 impl DeployedProject {
+    /// Takes the dependencies from the services of the newest revision.
+    pub fn record_dependencies(&mut self, revision: Vec<StackService>) {
+        for StackService { spec, depends_on } in revision {
+            for (needed, condition) in &depends_on {
+                let condition = DependencyCondition::try_from(*condition).unwrap_or_default();
+                if matches!(
+                    condition,
+                    DependencyCondition::Healthy | DependencyCondition::Completed
+                ) {
+                    self.needed_healthy.insert(needed.clone());
+                }
+            }
+
+            let name = spec.unwrap_or_default().name().to_owned();
+            self.dependencies.insert(name, depends_on.into_keys().collect());
+        }
+    }
+
     /// Returns the service with a full name.
     pub(crate) fn service(&self, wanted: &str) -> Option<&Service> {
         self.services.iter().find(|service| name(service) == wanted)

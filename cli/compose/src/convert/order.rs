@@ -58,12 +58,6 @@ fn dependencies<'n>(
                         format!("the deployment waits for {key}, and fails if {key} fails");
                     scope.ignore(required, &instead);
                 }
-                // Under Compose, a started container can be reached at once, but a task only when it is healthy. So
-                // a project waits for the health of any dependency that has a health check.
-                let needs_health =
-                    scope.context.is_compose && all[key].get("healthcheck").is_some();
-                let condition =
-                    if needs_health { condition.max(Condition::Healthy) } else { condition };
                 own.insert(key, (condition, node));
                 continue;
             }

@@ -1,8 +1,6 @@
 //! Plans and executes a command in this process, for Docker and for managers before 0.6.0. The command then ends with
 //! the process.
 
-use std::collections::BTreeMap;
-
 use projects::{
     DeployedProject, NamedObject, check_confirmed, deleted_volumes, execute, needs_volumes,
     protection::check_none_protected, steps,
@@ -10,7 +8,7 @@ use projects::{
 use protocol::{
     swarm::{
         CommandRequest, CommandStep, FindProtectedVolumesRequest, ForgetStackRequest,
-        GetStackRequest, IntendedCall, ProjectCommand, RemoveLocalVolumeRequest,
+        GetStackRequest, IntendedCall, ProjectCommand, RemoveLocalVolumeRequest, StackService,
         command_request::Verb,
         command_step::{Action, RemovedKind},
         projects_client::ProjectsClient,
@@ -93,10 +91,10 @@ async fn read_project(
         record: *objects::stored_stack(client, name).await?.data.unwrap_or_default(),
         tasks: objects::tasks(client, &services).await?,
         services,
-        dependencies: read_dependencies(client, name).await,
         nodes: client.all_nodes().await?,
         ..Default::default()
     };
+    project.record_dependencies(read_newest_revision(client, name).await);
 
     if let Some(Verb::Remove(_)) = request.verb {
         let listed = client.control.list_services(ListServicesRequest::default()).await?;
@@ -113,17 +111,12 @@ async fn read_project(
     Ok(project)
 }
 
-/// Returns the dependencies in the newest revision, if the leader has one.
-async fn read_dependencies(client: &mut Client, project: &str) -> BTreeMap<String, Vec<String>> {
+/// Returns the services of the newest revision, if the leader has one.
+async fn read_newest_revision(client: &mut Client, project: &str) -> Vec<StackService> {
     let request = GetStackRequest { name: project.to_owned(), with_specs: true, revision: 0 };
-    let Ok(revision) = client.stacks.get(request).await else { return BTreeMap::new() };
+    let Ok(revision) = client.stacks.get(request).await else { return Vec::new() };
 
-    let mut dependencies = BTreeMap::new();
-    for service in revision.into_inner().services {
-        let name = service.spec.unwrap_or_default().name().to_owned();
-        dependencies.insert(name, service.depends_on.into_keys().collect());
-    }
-    dependencies
+    revision.into_inner().services
 }
 
 /// Returns the secrets, configs and networks of a project, in this order.

@@ -45,6 +45,7 @@ pub(super) async fn apply(
     let answer = client.until_answered(async |client| ask_leader(client, request.clone()).await);
     let mut preparation = match answer.await {
         Err(error) if error.has_code(Code::Unimplemented) => {
+            older_leader::await_health_checks(stack);
             older_leader::prepare(client, request).await?
         }
         answer => answer?,

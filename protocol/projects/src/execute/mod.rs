@@ -53,7 +53,14 @@ pub async fn execute(
 
         command.begun_stages = position as u32 + 1;
         cluster.begin_stage(command).await?;
-        Box::pin(execute_in_manner(stage, command, cluster)).await?;
+
+        let is_last = position + 1 == stages.len();
+        let wait = if is_last {
+            StageWait::for_last(stage, &stages[..position])
+        } else {
+            StageWait::new(stage)
+        };
+        Box::pin(execute_in_manner(stage, wait, command, cluster)).await?;
     }
 
     let has_succeeded = command.errors.is_empty();
@@ -70,8 +77,9 @@ fn changed_service_id(step: &CommandStep) -> Option<String> {
 /// Executes a stage with the timeout or the kill of its command, and adds the findings and errors to the command.
 ///
 /// The manner covers only the services of this stage, because a later request can still take over the others.
-async fn execute_in_manner(
-    stage: &CommandStage,
+async fn execute_in_manner<'s>(
+    stage: &'s CommandStage,
+    wait: StageWait<'s>,
     command: &mut ProjectCommand,
     cluster: &impl Cluster,
 ) -> Result<(), Interruption> {
@@ -83,18 +91,18 @@ async fn execute_in_manner(
         command.findings.extend_from_slice(lease.findings());
     }
 
-    let errors = lease.during(cluster, Box::pin(execute_stage(stage, cluster))).await?;
+    let errors = lease.during(cluster, Box::pin(execute_stage(stage, wait, cluster))).await?;
     command.errors.extend(errors);
     command.errors.truncate(ERRORS_MAX);
     Ok(())
 }
 
 /// Does all steps of a stage, and waits for their tasks. Returns what has gone wrong.
-async fn execute_stage(
-    stage: &CommandStage,
+async fn execute_stage<'s>(
+    stage: &'s CommandStage,
+    mut wait: StageWait<'s>,
     cluster: &impl Cluster,
 ) -> Result<Vec<String>, Interruption> {
-    let mut wait = StageWait::new(stage);
     let mut errors = Vec::new();
 
     for step in &stage.steps {

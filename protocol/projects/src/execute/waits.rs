@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::{
     container_option::HookPhase,
-    swarm::{CommandStage, CommandStep, ServiceStart},
+    swarm::{CommandStage, CommandStep, ServiceStart, command_step::Action},
     wire::{Task, TaskState},
 };
 use rollout::{
@@ -37,6 +37,8 @@ pub(super) struct StageWait<'s> {
     ending_service_ids: Vec<String>,
     tasks_with_hooks: Vec<&'s String>,
     starting: Vec<StartingService<'s>>,
+    /// The last stage of a command waits until all are healthy, also those that were ready when they had started.
+    is_last: bool,
 }
 
 impl<'s> StageWait<'s> {
@@ -47,7 +49,21 @@ impl<'s> StageWait<'s> {
             ending_service_ids: Vec::new(),
             tasks_with_hooks: Vec::new(),
             starting: Vec::new(),
+            is_last: false,
         }
+    }
+
+    /// Returns the wait of the last stage, which includes the health of the services that `earlier` stages have only started.
+    pub(super) fn for_last(stage: &CommandStage, earlier: &'s [CommandStage]) -> Self {
+        let mut wait = Self { is_last: true, ..Self::new(stage) };
+
+        for step in earlier.iter().flat_map(|stage| &stage.steps) {
+            if matches!(&step.action, Some(Action::Start(start)) if start.is_ready_when_started) {
+                let health = ServiceWait::new(None, Stage::Running);
+                wait.starting.push(StartingService { step, wait: health });
+            }
+        }
+        wait
     }
 
     pub(super) fn began(&self) -> Instant {
@@ -67,7 +83,13 @@ impl<'s> StageWait<'s> {
         start: &ServiceStart,
         spec_version: u64,
     ) {
-        let goal = if start.is_job { Stage::Converged } else { Stage::Running };
+        let goal = if start.is_job {
+            Stage::Converged
+        } else if start.is_ready_when_started && !self.is_last {
+            Stage::Started
+        } else {
+            Stage::Running
+        };
         let written_version = (!step.changes_nothing).then_some(spec_version);
 
         self.starting.push(StartingService { step, wait: ServiceWait::new(written_version, goal) });
@@ -135,9 +157,13 @@ impl<'s> StageWait<'s> {
             let Some(slowest) = self.starting.first() else { return Ok(()) };
 
             if let Some(seconds) = self.exceeded_seconds() {
+                let consequence = if self.is_last {
+                    ""
+                } else {
+                    ", so the services that depend on it were not started"
+                };
                 return Err(Fault::Refused(format!(
-                    "timed out after {seconds} s waiting for a service, so the services that \
-                     depend on it were not started; last status of {}: {}",
+                    "timed out after {seconds} s waiting for a service{consequence}; last status of {}: {}",
                     slowest.step.name, slowest.wait.status
                 )));
             }

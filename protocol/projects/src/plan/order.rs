@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::{compose_project::restarts_with, swarm::Project, wire::Service};
+use protocol::{
+    compose_project::restarts_with,
+    swarm::Project,
+    wire::{Annotations, Service},
+};
 use rollout::object::service::name;
 
 use crate::deployed::{DeployedProject, spec_of};
@@ -43,6 +47,17 @@ impl<'p> DependencyGraph<'p> {
     /// Returns some services together with all that they depend on.
     pub(super) fn with_dependencies(&self, services: &[&'p Service]) -> Vec<&'p Service> {
         self.reachable(&self.dependencies, services)
+    }
+
+    /// Whether a deployed job, or a service with `service_healthy`, depends on a service.
+    pub(super) fn is_needed_healthy(&self, needed: &str) -> bool {
+        self.services.iter().map(spec_of).any(|spec| {
+            let depends =
+                self.dependencies.get(spec.name()).is_some_and(|all| all.contains(needed));
+            let mut healthy = spec.annotations.iter().flat_map(Annotations::healthy_dependencies);
+
+            (depends && spec.is_job()) || healthy.any(|name| name == needed)
+        })
     }
 
     /// Returns some services together with all that restart with them.

@@ -1,4 +1,4 @@
-//! Plans `start` and `restart`. Each service starts after its dependencies run.
+//! Plans `start` and `restart`. Each service starts after its dependencies.
 
 use protocol::{
     finding::{Finding, FindingCode},
@@ -47,7 +47,7 @@ pub(super) fn plan(
     let mut stages = Vec::new();
     for level in context.graph.levels(&services) {
         for batch in split_by_groups(project, level) {
-            let steps = batch.iter().map(|service| start_step(project, service, verb));
+            let steps = batch.iter().map(|service| start_step(context, service, verb));
 
             stages.push(CommandStage {
                 steps: steps.collect::<Result<_, _>>()?,
@@ -103,10 +103,11 @@ fn is_running_member(project: &DeployedProject, service: &Service) -> bool {
 
 /// Returns the step that starts one service. Tasks that run or have ended start again through a forced update.
 fn start_step(
-    project: &DeployedProject,
+    context: &PlanContext<'_>,
     service: &Service,
     verb: &StartVerb,
 ) -> Result<CommandStep, String> {
+    let project = context.project;
     let spec = spec_of(service);
     let interrupts_tasks = verb.is_restart && !spec.is_stopped();
     let has_broken_tasks = has_ended(service, &project.tasks) || has_failed_update(service);
@@ -118,11 +119,22 @@ fn start_step(
         replicas: verb.replicas.get(spec.name()).copied(),
         force_update: (interrupts_tasks || has_broken_tasks).then(|| counter.saturating_add(1)),
         sent_content: verb.sent_content.get(spec.name()).cloned(),
+        is_ready_when_started: !verb.is_restart && is_ready_when_started(context, service),
     };
 
     let mut step = service_step(service, Action::Start(start));
     step.changes_nothing = edited_spec(&step, spec)? == *spec;
     Ok(step)
+}
+
+/// Whether later services may start before this one is healthy, as under Compose. Its health check may need them.
+fn is_ready_when_started(context: &PlanContext<'_>, service: &Service) -> bool {
+    let project = context.project;
+    let is_needed_healthy = project.needed_healthy.contains(name(service))
+        || context.graph.is_needed_healthy(name(service));
+
+    // The running members of a group take turns.
+    !is_needed_healthy && !spec_of(service).is_job() && !is_running_member(project, service)
 }
 
 /// Warns if a running member of a group restarts while another member is down, and the command does not start that one.

@@ -2,7 +2,8 @@
 
 use protocol::{
     swarm::{
-        Project, ProjectService, StartVerb, StopVerb, command_request::Verb, start_verb::Companions,
+        CommandStep, Project, ProjectService, StartVerb, StopVerb, command_request::Verb,
+        command_step::Action, start_verb::Companions,
     },
     wire::{ContainerStatus, UpdateConfig, task_status::RuntimeStatus, update_config::UpdateOrder},
 };
@@ -153,4 +154,28 @@ fn restart_with_start_first_says_that_it_replaces_the_containers() {
     let command = plan(&request(restart(Companions::None), &["web"]), &project).unwrap();
 
     assert!(messages(&command)[0].contains("gets new containers"), "{:?}", command.findings);
+}
+
+/// Returns the services whose dependents need not wait for their health.
+fn ready_when_started(project: &DeployedProject, verb: Verb) -> Vec<String> {
+    let command = plan(&request(verb, &ALL), project).unwrap();
+    let is_ready = |step: &&CommandStep| matches!(&step.action, Some(Action::Start(start)) if start.is_ready_when_started);
+
+    steps(&command).filter(is_ready).map(|step| step.name.clone()).collect()
+}
+
+#[test]
+fn start_awaits_the_health_of_a_dependency_only_for_those_that_ask() {
+    let mut project = shop();
+    assert_eq!(ready_when_started(&project, start(Companions::None)), ["db", "api", "web"]);
+
+    let api = spec_mut(&mut project, "api").annotations.as_mut().unwrap();
+    api.set_healthy_dependencies(&["db".into()]);
+    project.needed_healthy.insert("api".into());
+    assert_eq!(ready_when_started(&project, start(Companions::None)), ["web"]);
+}
+
+#[test]
+fn restart_awaits_the_health_of_each_dependency() {
+    assert!(ready_when_started(&shop(), restart(Companions::None)).is_empty());
 }

@@ -204,6 +204,7 @@ fn progress(
         let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
         let explained = [
             ObstacleKind::Preparation,
+            ObstacleKind::HealthCheck,
             ObstacleKind::BetweenStarts,
             ObstacleKind::Restarted,
             ObstacleKind::Stopping,

@@ -43,6 +43,8 @@ pub struct ProgressTracker {
     up: Option<(BTreeSet<String>, Duration)>,
     /// The restarts of all containers at the last poll. A quick restart shows only in this number.
     restarts: u64,
+    /// Whether other services wait for the health of this one. Without a health check, its tasks must stay up for [`STABLE_PERIOD`].
+    pub(crate) needs_health: bool,
 }
 
 impl ProgressTracker {

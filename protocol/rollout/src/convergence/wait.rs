@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use protocol::wire::{Task, TaskState, service_spec::Mode};
+use protocol::wire::{ContainerSpec, ServiceSpec, Task, TaskState, service_spec::Mode};
 
 use super::{
     evaluate::{self, Slot},
@@ -87,10 +87,20 @@ impl ServiceWait {
         if has_started(seen) {
             self.reached = self.reached.max(Stage::Started);
         }
-        if self.tracker.has_all_running() {
+
+        let must_prove_stable = self.tracker.needs_health && !has_health_check(seen);
+        if self.tracker.has_all_running() && !must_prove_stable {
             self.reached = self.reached.max(Stage::Running);
         }
     }
+}
+
+/// Whether a service has a health check: in its spec, or in the image of its containers.
+fn has_health_check(seen: &ServiceSnapshot) -> bool {
+    let container = seen.service.spec.as_ref().and_then(ServiceSpec::container);
+    let mut wanted = seen.tasks.iter().filter(|task| is_wanted(task));
+
+    container.is_some_and(ContainerSpec::has_health_check) || wanted.all(Task::has_health_check)
 }
 
 /// Returns the placeholder for the slowest slot while there is no task to show.
@@ -111,7 +121,7 @@ pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
         // `up_to_date` can omit a task that has ended, so its spec version counts too.
         let is_current = seen.up_to_date.contains(&task.id)
             || task.spec_version.is_some() && task.spec_version == seen.service.spec_version;
-        let awaits_check = has_check && state(task) == TaskState::Starting;
+        let awaits_check = state(task) == TaskState::Starting && (has_check || task.has_process());
         let is_up = is_wanted(task) && (awaits_check || seen.condition(task).is_alive());
         let has_completed = seen.has_completed(task);
 

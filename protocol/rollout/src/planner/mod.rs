@@ -12,7 +12,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use protocol::{
-    swarm::{DependencyCondition, RolloutStep, StackService, rollout_step::Action},
+    swarm::{DependencyCondition, ReplaceCause, RolloutStep, StackService, rollout_step::Action},
     wire::{Service, ServiceSpec},
 };
 
@@ -20,7 +20,7 @@ use self::handover::FreedClaims;
 pub(crate) use self::handover::conflicts_with_route;
 pub use self::{
     handover::ports_conflict,
-    order::{MemberState, Operation, awaited_version, goal, revives},
+    order::{MemberState, Operation, awaited_version, goal, revives, wait_for_step},
 };
 use crate::compare;
 
@@ -97,6 +97,7 @@ impl Planner {
             let service = running.get(name);
             steps.push(RolloutStep {
                 is_job: spec.is_job(),
+                starts_service: service.is_none_or(is_stopped),
                 takes_ports_from: freed.holders_in_the_way_of(spec),
                 ..new_step(name, self.action(name, service), service)
             });
@@ -137,12 +138,37 @@ impl Planner {
         step: &RolloutStep,
     ) -> impl Iterator<Item = (&str, DependencyCondition)> + use<'_> {
         let waiting = if is_change(step) { self.by_name.get(&step.name) } else { None };
+        let needs_health = self.needs_healthy_dependencies(step);
 
         let encoded = waiting.into_iter().flat_map(|service| &service.depends_on);
-        encoded.map(|(name, &condition)| {
-            (name.as_str(), DependencyCondition::try_from(condition).unwrap_or_default())
+        encoded.map(move |(name, &condition)| {
+            let written = DependencyCondition::try_from(condition).unwrap_or_default();
+            let is_raised = needs_health
+                && written == DependencyCondition::Started
+                && self.spec(name).is_some_and(defines_health_check);
+
+            (name.as_str(), if is_raised { DependencyCondition::Healthy } else { written })
         })
     }
+
+    /// Whether a plain `depends_on` of a step also waits for a health check. A project's job gets no second try, and an
+    /// update must not replace a task that works with one that cannot. A service that merely starts does not wait, as under
+    /// Compose, because the check of its dependency may need it.
+    fn needs_healthy_dependencies(&self, step: &RolloutStep) -> bool {
+        let is_of_project = self.spec(&step.name).is_some_and(ServiceSpec::is_of_project);
+        let has_ended = matches!(step.cause(), ReplaceCause::Ended | ReplaceCause::EndedReplicas);
+        let only_starts = step.starts_service || has_ended;
+
+        is_of_project && (step.is_job || !only_starts)
+    }
+}
+
+fn defines_health_check(spec: &ServiceSpec) -> bool {
+    spec.container().is_some_and(|container| container.has_health_check())
+}
+
+fn is_stopped(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(ServiceSpec::is_stopped)
 }
 
 /// Returns a step that remembers its service as it runs now, so that changes by other clients can

@@ -12,9 +12,9 @@ use protocol::{
     wire::update_status::UpdateState,
 };
 
-use super::Planner;
+use super::{Planner, is_change};
 use crate::{
-    convergence::{ServiceSnapshot, Stage},
+    convergence::{ServiceSnapshot, ServiceWait, Stage},
     group::group_of,
     health::{has_failed_update, has_turned_unhealthy},
     object::task::is_wanted,
@@ -249,6 +249,15 @@ pub fn goal(step: &RolloutStep, wait: Wait) -> Stage {
         (Wait::All, Action::Keep) if !step.is_job => Stage::Running.max(stage(step.awaited())),
         (Wait::All, _) => Stage::Converged,
     }
+}
+
+/// Begins the wait for the service of a written step. If others wait for its health and it has no check, its new tasks must
+/// prove that they stay up, because even a program that crashes runs for a moment.
+pub fn wait_for_step(step: &RolloutStep, goal: Stage) -> ServiceWait {
+    let mut wait = ServiceWait::new(awaited_version(step), goal);
+
+    wait.tracker.needs_health = is_change(step) && step.awaited() == DependencyCondition::Healthy;
+    wait
 }
 
 /// Returns the spec version whose tasks count for the wait of a step, even if they have ended before it. `None` if the

@@ -1,6 +1,6 @@
 //! Reads from the store what the plan of a command needs.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
@@ -9,7 +9,7 @@ use protocol::{
     objects,
     swarm::{
         CommandRequest, PrepareRequest, ProjectCheckout, ProjectData, ProjectPath, Stack,
-        command_request::Verb, command_step::RemovedKind,
+        StackService, command_request::Verb, command_step::RemovedKind,
     },
     wire::{Annotations, ManagerStatus, Node, NodeRole, Service, Task},
 };
@@ -77,7 +77,7 @@ pub(super) fn take(view: &View, request: &CommandRequest) -> DeployedProject {
 
     project.record = view.state(name).unwrap_or_default();
     project.tasks = tasks_of(view, &project.services);
-    project.dependencies = dependencies(view, name);
+    project.record_dependencies(newest_revision(view, name));
 
     if let Some(Verb::Remove(_)) = request.verb {
         let others =
@@ -88,17 +88,12 @@ pub(super) fn take(view: &View, request: &CommandRequest) -> DeployedProject {
     project
 }
 
-/// Returns the dependencies in the newest revision. A project whose revision is lost can still be stopped and removed.
-fn dependencies(view: &View, project: &str) -> BTreeMap<String, Vec<String>> {
+/// Returns the services of the newest revision. A project whose revision is lost can still be stopped and removed.
+fn newest_revision(view: &View, project: &str) -> Vec<StackService> {
     let stack: Stack = view.state(project).unwrap_or_default();
-    let Some(newest) = stack.revisions.first() else { return BTreeMap::new() };
+    let Some(newest) = stack.revisions.first() else { return Vec::new() };
 
-    let mut dependencies = BTreeMap::new();
-    for service in content::load(view, project, newest).unwrap_or_default().services {
-        let name = service.spec.unwrap_or_default().name().to_owned();
-        dependencies.insert(name, service.depends_on.into_keys().collect());
-    }
-    dependencies
+    content::load(view, project, newest).unwrap_or_default().services
 }
 
 /// Returns a node as a client would list it. A plan only asks whether it has the status of a manager.

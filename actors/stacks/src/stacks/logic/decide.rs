@@ -15,7 +15,7 @@ use protocol::swarm::{RevisionKind, RolloutStep, Stack, StackRevision, rollout_o
 use rollout::{
     convergence::{ServiceWait, Stage, Step},
     group::group_of,
-    planner::{MemberState, Planner, awaited_version, goal, is_change},
+    planner::{MemberState, Planner, goal, is_change, wait_for_step},
 };
 
 use super::{
@@ -244,7 +244,7 @@ impl FollowedRollout {
         let down = observe::steps_that_are_down(view, stack);
 
         for step in &down {
-            let mut wait = ServiceWait::new(awaited_version(step), goal(step, Wait::All));
+            let mut wait = wait_for_step(step, goal(step, Wait::All));
             wait.status = "it no longer serves".to_owned();
             self.waits.insert(step.name.clone(), wait);
         }
@@ -299,7 +299,7 @@ impl FollowedRollout {
             // Other members wait for this one, so its failure must end the rollout.
             let is_member = self.planner.spec(name).and_then(group_of).is_some();
             let goal = goal(step, if is_member { Wait::All } else { until });
-            let new_wait = || ServiceWait::new(awaited_version(step), goal);
+            let new_wait = || wait_for_step(step, goal);
             let wait = self.waits.entry(name.clone()).or_insert_with(new_wait);
             // The goal of an existing wait rises when the last service is written.
             wait.goal = goal;

@@ -10,7 +10,7 @@ use protocol::{
     container_option::PORT_ADDRESS,
     finding::FindingCode,
     swarm::{StackRevision, stack_revision::State},
-    wire::{Mount, ServiceSpec},
+    wire::{ContainerSpec, Mount, ServiceSpec},
 };
 use rollout::health::is_active;
 use swarm_client::{
@@ -201,14 +201,17 @@ async fn await_dependencies(
 ) -> Result<(), Error> {
     let mut waits = ServiceWaits::default();
     for (name, condition) in conditions {
+        let Some(service) = project.named(name) else { continue };
+        let has_check = spec_of(service).container().is_some_and(ContainerSpec::has_health_check);
+
         let goal = match condition {
+            // A run gets no second try.
+            Condition::Started if has_check => Stage::Running,
             Condition::Unconditional | Condition::Started => Stage::Started,
             Condition::Healthy => Stage::Running,
             Condition::Completed => Stage::Converged,
         };
-        if let Some(service) = project.named(name) {
-            waits.add(name, &service.id, service.spec_version.map(|version| version.index), goal);
-        }
+        waits.add(name, &service.id, service.spec_version.map(|version| version.index), goal);
     }
 
     waits.poll(&mut project.client).await?;

@@ -7,6 +7,8 @@ use protocol::swarm::{
     rollout_step::Action,
 };
 
+use protocol::wire::{ReplicatedService, service_spec::Mode};
+
 use super::*;
 use crate::{
     convergence::Stage,
@@ -111,4 +113,40 @@ fn unchanged_service_need_only_run_unless_it_must_complete() {
     ] {
         assert_eq!(goal(&step, Wait::All), expected, "{step:?}");
     }
+}
+
+/// Returns what `web` awaits of `db`, on which it has a plain dependency in a project. Only `db` has a health check.
+fn awaited_by_web(
+    edit_web: impl Fn(&mut ServiceSpec),
+    deployed: Option<ServiceSpec>,
+) -> DependencyCondition {
+    let mut db = spec("db", "v1");
+    let check = protocol::wire::HealthConfig { test: vec!["CMD".into()], ..Default::default() };
+    db.container_mut().unwrap().healthcheck = Some(check);
+
+    let mut web = spec("web", "v2");
+    web.annotations.as_mut().unwrap().mark_as_of_project();
+    edit_web(&mut web);
+
+    let planner = Planner::new(vec![independent(db), depending_on_db(web, Started)]);
+    planner.steps(&running(deployed), prune_nothing)[DB].awaited()
+}
+
+#[test]
+fn service_that_is_created_or_started_awaits_only_the_start_of_its_dependency() {
+    let mut stopped = spec("web", "v1");
+    stopped.mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
+    stopped.stop();
+
+    assert_eq!(awaited_by_web(|_| {}, None), Started);
+    assert_eq!(awaited_by_web(|_| {}, Some(stopped)), Started);
+}
+
+#[test]
+fn updates_and_jobs_await_the_health_of_a_plain_dependency() {
+    let make_job =
+        |spec: &mut ServiceSpec| spec.mode = Some(Mode::ReplicatedJob(Default::default()));
+
+    assert_eq!(awaited_by_web(|_| {}, Some(spec("web", "v1"))), Healthy);
+    assert_eq!(awaited_by_web(make_job, None), Healthy);
 }
