@@ -18,6 +18,12 @@ pub const NO_VOLUME: &str = "cannot find volume to satisfy mount with source";
 /// Part of the error of [`StatusReason::NoVolume`] if the task has no node yet.
 pub const NO_NODE_WITH_VOLUME: &str = "cannot fulfill requested CSI volume mounts";
 
+/// How the message of a starting task begins that waits for another task on its node.
+pub const TURN_AWAITED: &str = "waiting for";
+
+/// Part of the error of a task that has no node because other tasks have its port there.
+pub const PORT_IN_USE: &str = "host-mode port already in use";
+
 /// How the message of a task begins that was assigned to a node without its data.
 pub const DATA_LEFT: &str = "data stayed behind";
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use actix::{Handler, Message};
 use actors_runtime::supervision::Address;
 use protocol::id::TaskId;
+use protocol::reason::TURN_AWAITED;
 use tokio::time::sleep;
 
 use super::{Agent, traits::ExecutorError};
@@ -43,7 +44,7 @@ impl Handler<FindStartObstacle> for Agent {
         if let Some(name) =
             self.task_table.awaited_dependency(&task, &self.shared.environment.clock.now())
         {
-            return Some(StartObstacle::Dependency(format!("waiting for {name}")));
+            return Some(StartObstacle::Dependency(format!("{TURN_AWAITED} {name}")));
         }
         self.describe_earlier_writer(&task).map(StartObstacle::DataInUse)
     }
@@ -60,13 +61,13 @@ impl Agent {
         let is_removing_unknown_tasks = self.cleanup.is_some() && self.failed_cleanups == 0;
         if is_removing_unknown_tasks && let Some(data) = exclusive_data.first() {
             return Some(format!(
-                "waiting for the end of unknown tasks, which may write to {data}"
+                "{TURN_AWAITED} the end of unknown tasks, which may write to {data}"
             ));
         }
 
         exclusive_data.iter().find_map(|data| {
             let id = &self.task_table.earlier_writer(task, data)?.task.id;
-            Some(format!("waiting for the end of task {id}, which writes to {data}"))
+            Some(format!("{TURN_AWAITED} the end of task {id}, which writes to {data}"))
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Decides from snapshots of a service whether it has converged to its spec, or cannot.
 
 mod evaluate;
+mod first_start;
 mod progress;
 mod snapshot;
 mod task_exits;
@@ -11,6 +12,7 @@ mod wait;
 
 pub use self::{
     evaluate::{Slot, slots},
+    first_start::{FirstStart, StartProgress},
     progress::{ProgressTracker, Step},
     snapshot::ServiceSnapshot,
     wait::{ServiceWait, Stage},

@@ -102,7 +102,7 @@ impl Filter {
             Self::Encryption => "encrypted networks not supported",
             Self::Constraints => "scheduling constraints not satisfied",
             Self::Platform => "unsupported platform",
-            Self::HostPort => "host-mode port already in use",
+            Self::HostPort => protocol::reason::PORT_IN_USE,
             Self::MaxReplicas => "max replicas per node limit exceed",
             Self::Volumes => protocol::reason::NO_NODE_WITH_VOLUME,
         }

@@ -1,6 +1,7 @@
 //! Tests of the evaluation of single snapshots.
 
 mod abandoned;
+mod first_start;
 mod group;
 mod modes;
 mod updates;
