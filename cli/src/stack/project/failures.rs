@@ -39,12 +39,9 @@ pub(crate) async fn examine_tasks(
 
     let mut failures = Vec::new();
     for service in &services {
-        let own = tasks.iter().filter(|task| {
-            task.service_id == service.id
-                && (is_created_since(task, since) || has_crashed_since(task, since))
-        });
+        let own = tasks_of_deployment(&tasks, service, since);
         let earlier = before.iter().find(|earlier| earlier.id == service.id);
-        failures.extend(failure_of(service, earlier, &Vec::from_iter(own)));
+        failures.extend(failure_of(service, earlier, &own));
     }
 
     // The services that have not recovered get their lines first.
@@ -76,6 +73,18 @@ pub(crate) async fn examine_tasks(
         }
     }
     Ok(())
+}
+
+/// Returns the tasks that a deployment has given to a service. If it has given none, it returns those that have crashed
+/// meanwhile. Otherwise such a crash is one of the old version, which the deployment may have repaired.
+fn tasks_of_deployment<'t>(tasks: &'t [Task], service: &Service, since: i64) -> Vec<&'t Task> {
+    let own = tasks.iter().filter(|task| task.service_id == service.id);
+
+    let new = Vec::from_iter(own.clone().filter(|task| is_created_since(task, since)));
+    if !new.is_empty() {
+        return new;
+    }
+    own.filter(|task| has_crashed_since(task, since)).collect()
 }
 
 /// Names a task whose `container_name` another container has.
