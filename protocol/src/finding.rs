@@ -141,7 +141,7 @@ finding_codes! {
     RestrictionKept = "restriction-kept", Warning;
     /// A task has failed during the deployment.
     TaskFailed = "task-failed", Warning;
-    /// A task of a run cannot start yet.
+    /// A task of a run, or of a detached deployment, cannot start yet.
     TaskWaiting = "task-waiting", Warning;
     /// Lines of a log, or events, may be missing.
     OutputIncomplete = "output-incomplete", Warning;

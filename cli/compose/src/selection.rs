@@ -55,6 +55,17 @@ impl Project<'_> {
         service.insert("scale", service.with_text(replicas.to_string()));
         Ok(())
     }
+
+    /// Lets the containers of a service stay ended, as under Compose, unless the files say how they restart.
+    pub fn disable_default_restart(&mut self, key: &str) {
+        let service = self.root.get_mut("services").and_then(|services| services.get_mut(key));
+        let Some(service) = service else { return };
+
+        let policy = service.get("deploy").and_then(|deploy| deploy.get("restart_policy"));
+        if policy.is_none() && service.get("restart").is_none() {
+            service.insert("restart", service.with_text("no".to_owned()));
+        }
+    }
 }
 
 impl Stack {

@@ -34,9 +34,6 @@ impl ComposeFlag {
     }
 }
 
-const USE_RUN: &str =
-    "use `swarmctl run --rm SERVICE`, or `up -d` and then `swarmctl wait SERVICE`";
-const USE_LOGS: &str = "use `swarmctl logs --follow SERVICE` after `up`";
 const USE_BUILDX: &str = "use `docker buildx build`";
 const USE_IMAGES: &str = "`up` pins the digests, and `swarmctl images` lists them";
 
@@ -66,21 +63,16 @@ pub(super) const FLAGS: &[ComposeFlag] = &[
     accepted("parallel", &[TOP_LEVEL]).with_value(),
     accepted("wait", &["start"]),
     // Without the effect of these, a script would go wrong.
-    refused("abort-on-container-exit", &["up"], USE_RUN),
-    refused("abort-on-container-failure", &["up"], USE_RUN),
     refused("all", &["stats"], "`swarmctl ps --all` lists the stopped tasks").with_letter('a'),
     refused(
         "all-resources",
         &[TOP_LEVEL],
         "use `swarmctl network create`; a volume is created by its first task",
     ),
-    refused("attach", &["up"], USE_LOGS).with_value(),
-    refused("attach-dependencies", &["up"], USE_LOGS),
     refused("check", &["build"], USE_BUILDX),
     refused("detach", &["exec"], "use `swarmctl run --detach`, or start the command with `setsid`")
         .with_letter('d'),
     refused("dry-run", CHANGING_COMMANDS, "only `swarmctl up --dry-run` shows a plan"),
-    refused("exit-code-from", &["up"], USE_RUN).with_value(),
     refused("format", &["version"], "use --short").with_letter('f').with_value(),
     refused("json", &["events"], "use --format json"),
     refused("lock-image-digests", &["config"], USE_IMAGES),

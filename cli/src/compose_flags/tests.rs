@@ -77,12 +77,7 @@ fn flag_in_line(line: &str) -> Option<String> {
 fn refused_flag_names_the_nearest_way_unless_it_is_switched_off() {
     let outcome = |line: &str| check(&command().try_get_matches_from(line.split(' ')).unwrap());
 
-    assert!(
-        outcome("swarmctl up --exit-code-from test")
-            .unwrap_err()
-            .to_string()
-            .contains("swarmctl run")
-    );
+    assert!(outcome("swarmctl exec -d web true").unwrap_err().to_string().contains("swarmctl run"));
     assert!(outcome("swarmctl --dry-run down").is_err());
     assert!(outcome("swarmctl --ansi never up --watch=false --quiet-pull web").is_ok());
 }

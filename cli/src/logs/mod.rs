@@ -164,6 +164,26 @@ pub(crate) async fn follow_tasks(
     print(client, selector, &flags).await
 }
 
+/// What becomes of the lines that tasks have written before a command attaches to them.
+#[derive(Clone, Copy)]
+pub(crate) enum EarlierLines {
+    Shown,
+    Hidden,
+}
+
+/// Copies the output of tasks until they end, with their names.
+pub(crate) async fn attach(
+    mut client: Client,
+    task_ids: Vec<String>,
+    earlier: EarlierLines,
+) -> Result<(), Error> {
+    let mut flags = LogFlags { follow: true, ..LogFlags::default() };
+    if let EarlierLines::Hidden = earlier {
+        flags.tail = encoded_tail(0);
+    }
+    print(&mut client, LogSelector { task_ids, ..LogSelector::default() }, &flags).await.map(drop)
+}
+
 /// Copies logs to standard output and standard error until they end. With `--follow`, they end with
 /// the selected services or tasks.
 async fn print(

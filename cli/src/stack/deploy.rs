@@ -19,7 +19,7 @@ use super::{
     project::{self},
     report::Report,
 };
-use crate::{connection::Connection, value};
+use crate::{connection::Connection, text, value};
 
 /// `stack deploy`.
 #[derive(Args)]
@@ -50,7 +50,23 @@ pub(super) async fn deploy_stack(
         Report { changes: None, findings: file_findings(&stack), is_verbose: flags.verbose };
 
     let outcome = Box::pin(attempt(stack, &mut flags, connection, &mut report)).await;
+    if outcome.is_ok() && flags.is_attached {
+        // The output and the exits of the containers follow.
+        report.findings.retain(|finding| finding.code != FindingCode::TaskFailed.name());
+    }
+
+    let has_failed_tasks = report.has_failed_tasks();
     let printed = report.print(flags.manner, outcome.is_ok());
+
+    // The last lines of a task would otherwise end the output, as if the deployment had failed.
+    if outcome.is_ok() && has_failed_tasks {
+        let has_waited = flags.manner.wait_unless_detached().is_some();
+        text::report_line(if has_waited {
+            "The deployment has succeeded despite these failures"
+        } else {
+            "The deployment goes on: `swarmctl ps` shows whether the tasks recover"
+        });
+    }
     outcome.and(printed)
 }
 

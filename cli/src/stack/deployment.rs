@@ -356,8 +356,10 @@ fn rollout_view(stack: &Stack, flags: &DeployOptions) -> RolloutView {
 
     // Compose waits for dependencies and hooks even with --detach.
     let is_detached = flags.manner.wait_unless_detached().is_none();
-    if is_detached && !has_hooks && on_failure == OnFailure::Stop {
+    let awaits_hooks = has_hooks && !flags.is_attached;
+    if is_detached && !awaits_hooks && on_failure == OnFailure::Stop {
         view.wait = Wait::Dependencies;
+        view.awaits_first_starts = flags.awaits_first_starts;
     }
     view
 }

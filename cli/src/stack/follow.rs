@@ -22,7 +22,7 @@ use swarm_client::{
 use tokio::time::sleep;
 use tonic::Code;
 
-use super::{local, objects};
+use super::{first_starts, local, objects, unhealthy_notes::UnhealthyNotes};
 use crate::{output::Format, service::ApplyOptions, text, wait::ServiceBars};
 
 /// The first pause between two polls of the leader. It doubles up to `POLL_INTERVAL_MAX`.
@@ -79,11 +79,15 @@ pub(super) struct RolloutView {
     format: Format,
     /// Whether the lines go to standard error, because another output follows.
     pub(super) is_preliminary: bool,
+    /// Whether the command also waits for the first containers of each service, as `up --detach` does.
+    pub(super) awaits_first_starts: bool,
     steps: Vec<RolloutStep>,
     /// The services whose line is printed.
     shown: BTreeSet<String>,
     waits: ServiceWaits,
     bars: ServiceBars,
+    /// `None` with `--quiet`.
+    unhealthy_notes: Option<UnhealthyNotes>,
     /// Whether the user has yet to be told that the new version serves.
     announces_serving: bool,
     /// Whether this process writes the services, so that the rollout ends with it.
@@ -116,10 +120,12 @@ impl RolloutView {
             on_failure,
             format: manner.format,
             is_preliminary: false,
+            awaits_first_starts: false,
             steps: Vec::new(),
             shown: BTreeSet::new(),
             waits: ServiceWaits::default(),
             bars: ServiceBars::new(manner.quiet),
+            unhealthy_notes: (!manner.quiet).then(UnhealthyNotes::default),
             announces_serving: !manner.quiet && manner.format != Format::Json,
             is_local: false,
             failure: None,
@@ -184,11 +190,19 @@ impl RolloutView {
         plan: Option<&LocalPlan<'_>>,
     ) -> Result<(), Error> {
         let timeout = self.total_timeout();
+        let rollout = async {
+            Box::pin(self.run(client, revision, plan)).await?;
+            if self.awaits_first_starts {
+                first_starts::await_all(client, &self.steps, &mut self.bars, &mut self.findings)
+                    .await?;
+            }
+            Ok(())
+        };
         let end = tokio::select! {
             biased;
             _ = tokio::signal::ctrl_c() => WaitEnd::Interrupted,
             () = sleep(timeout) => WaitEnd::TimedOut,
-            outcome = self.run(client, revision, plan) => WaitEnd::Finished(outcome),
+            outcome = rollout => WaitEnd::Finished(outcome),
         };
 
         let has_succeeded = matches!(end, WaitEnd::Finished(Ok(()))) && self.failure.is_none();
@@ -323,11 +337,26 @@ impl RolloutView {
                 if newest.is_written {
                     self.announce_serving();
                 }
-                self.bars.draw(&self.waits);
+                self.draw();
             }
             stack =
                 client.until_answered(async |client| read_stack(client, &self.stack).await).await?;
         }
+    }
+
+    /// Draws the bars, below a line for each service that has begun to fail its health checks.
+    fn draw(&mut self) {
+        let limit = self.limit.filter(|limit| *limit < Duration::MAX);
+        let time_left = limit.map(|limit| limit.saturating_sub(self.waits.elapsed()));
+
+        if let Some(notes) = &mut self.unhealthy_notes {
+            for (name, _, slot) in self.waits.progress() {
+                let Some(line) = notes.line_for(name, &slot.error, time_left) else { continue };
+                self.bars.erase();
+                text::report_line(line);
+            }
+        }
+        self.bars.draw(&self.waits);
     }
 
     /// Says once that an update has arrived, because its monitor period would look like an outage.
@@ -413,7 +442,7 @@ impl RolloutView {
                 // The bars are drawn before an error is returned, so that they show the state of the failed
                 // service.
                 let polled = self.waits.poll(client).await;
-                self.bars.draw(&self.waits);
+                self.draw();
                 polled?;
             }
 

@@ -9,6 +9,7 @@ mod containers;
 mod deploy;
 mod deployment;
 mod files;
+mod first_starts;
 mod folder_calls;
 mod follow;
 mod images;
@@ -28,6 +29,7 @@ mod submitter;
 
 #[cfg(test)]
 mod tests;
+mod unhealthy_notes;
 
 use std::collections::BTreeMap;
 

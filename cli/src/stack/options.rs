@@ -59,6 +59,12 @@ pub(super) struct DeployOptions {
     /// Whether the deployment prepares a run. It then leaves standard output and the folders of running tasks alone.
     #[arg(skip)]
     pub(super) is_for_run: bool,
+    /// Whether a detached deployment waits for the first containers of each service, as that of `up` does.
+    #[arg(skip)]
+    pub(super) awaits_first_starts: bool,
+    /// Whether `up` stays attached to the containers, and so judges their exits itself.
+    #[arg(skip)]
+    pub(super) is_attached: bool,
     /// Set for `create` and `up --no-start`.
     #[arg(skip)]
     pub(super) create: Option<CreateVerb>,

@@ -1,6 +1,6 @@
 //! What a deployment or a rollback tells its user at the end.
 
-use protocol::finding::{Finding, Severity};
+use protocol::finding::{Finding, FindingCode, Severity};
 use swarm_client::Error;
 
 use super::changes::{self, ObjectChange};
@@ -16,6 +16,12 @@ pub(super) struct Report {
 }
 
 impl Report {
+    pub(super) fn has_failed_tasks(&self) -> bool {
+        let codes = [FindingCode::TaskFailed, FindingCode::HalfInitialised].map(FindingCode::name);
+
+        self.findings.iter().any(|finding| codes.contains(&finding.code.as_str()))
+    }
+
     /// Prints the findings, also after a failure, which they may explain. A dry run and JSON also have the changes.
     pub(super) fn print(mut self, manner: ApplyOptions, has_succeeded: bool) -> Result<(), Error> {
         if manner.dry_run

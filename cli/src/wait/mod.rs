@@ -86,6 +86,11 @@ impl ServiceBars {
         self.0.finish(has_succeeded);
     }
 
+    /// Shows a status without bars. `waited` is the time since the start of its wait.
+    pub(crate) fn draw_status(&mut self, status: &str, waited: Duration) {
+        self.0.show(&[], status, waited);
+    }
+
     pub(crate) fn draw(&mut self, waits: &ServiceWaits) {
         let width = waits.progress().map(|(name, ..)| name.len()).max().unwrap_or_default();
         let rows = waits.progress().map(|(name, count, slot)| BarRow {

@@ -1,6 +1,7 @@
 //! The commands of Docker Compose. They work on the project of the current folder, and know its services by their
 //! keys in the files.
 
+mod attached;
 mod config;
 mod copy;
 mod data_notes;

@@ -8,7 +8,11 @@ use protocol::swarm::{CreateVerb, StartVerb, command_request::Verb};
 use swarm_client::Error;
 
 use super::{
-    ServiceKeys, lifecycle::start::START_TIMEOUT, request, stop_timeout::StopTimeout,
+    ServiceKeys,
+    attached::{AttachFlags, Attachment},
+    lifecycle::start::START_TIMEOUT,
+    request,
+    stop_timeout::StopTimeout,
     target::DeployedProject,
 };
 use crate::{
@@ -69,6 +73,8 @@ pub(crate) struct UpProject {
     /// Let the key that first deploys this project, such as a preview, delete its volumes with `down -v`
     #[arg(long)]
     disposable: bool,
+    #[command(flatten)]
+    attach: AttachFlags,
     #[command(flatten)]
     options: DeployOptions,
 }
@@ -146,6 +152,10 @@ pub(super) async fn create(
     files: ProjectFiles,
     connection: &Connection,
 ) -> Result<(), Error> {
+    if flags.attach.is_set() {
+        return Err(Error::usage("`create` starts no container to attach to: use `swarmctl up`"));
+    }
+
     Box::pin(run(UpProject { no_start: true, ..flags }, files, connection)).await
 }
 
@@ -166,6 +176,13 @@ pub(super) async fn run(
     }
 
     let is_real = !flags.options.manner.dry_run;
+    let mut attachment = None;
+    if is_real && flags.attach.is_set() {
+        let mut project = DeployedProject::open(&files, connection).await?;
+        let named = &flags.services.keys;
+        attachment = Some(Attachment::prepare(&flags.attach, &stack, named, &mut project).await?);
+    }
+
     let removes_runs = is_real && flags.options.prune == Some(true);
     let deployment = Box::pin(deploy_stack(stack, flags.options, connection));
     if is_real && flags.timeout.is_set() {
@@ -180,13 +197,19 @@ pub(super) async fn run(
         let mut project = DeployedProject::open(&files, connection).await?;
         project.remove_ended_runs(&project.services.clone()).await?;
     }
-    Ok(())
+
+    match attachment {
+        Some(attachment) => Box::pin(attachment.follow(&files, connection, flags.timeout)).await,
+        None => Ok(()),
+    }
 }
 
 impl UpProject {
     fn selected_stack(&self, files: &ProjectFiles) -> Result<Stack, Error> {
         let keys = &self.services.keys;
         let stack = files.stack_for(keys, |project| {
+            self.attach.check_services(project)?;
+            self.attach.prevent_restarts(project, keys);
             self.scale.iter().try_for_each(|scale| project.set_replicas(&scale.key, scale.replicas))
         })?;
 
@@ -205,6 +228,7 @@ impl UpProject {
         options.is_disposable = self.disposable;
         options.has_quiet_builds = self.quiet_build;
         options.pull = self.pull.map(Into::into);
+        options.awaits_first_starts = !self.no_start;
 
         if self.no_build {
             options.builds = BuildPolicy::Nothing;
@@ -214,6 +238,9 @@ impl UpProject {
         }
         if self.no_start {
             options.create = Some(CreateVerb { keeps_deployed: self.no_recreate });
+            options.manner = options.manner.detached();
+        } else if self.attach.is_set() {
+            options.is_attached = true;
             options.manner = options.manner.detached();
         } else if self.timeout.is_set() {
             // The timeout lasts only as long as the command.

@@ -26,6 +26,7 @@ mod project_paths;
 mod project_places;
 mod project_restarts;
 mod project_routes;
+mod project_starts;
 mod project_stops;
 mod project_viewers;
 mod proxy;

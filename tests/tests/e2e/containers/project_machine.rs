@@ -65,7 +65,17 @@ impl Machine {
         self.outputs(command)
     }
 
-    fn outputs(&self, mut command: Command) -> Result<String, String> {
+    /// Runs `swarmctl` in the folder, and returns its exit code with both its outputs.
+    pub(crate) fn exit_code_and_output(&self, line: &str) -> (Option<i32>, String) {
+        self.execute(swarmctl(&self.manager.socket(), &Vec::from_iter(line.split(' '))))
+    }
+
+    fn outputs(&self, command: Command) -> Result<String, String> {
+        let (code, text) = self.execute(command);
+        if code == Some(0) { Ok(text) } else { Err(text) }
+    }
+
+    fn execute(&self, mut command: Command) -> (Option<i32>, String) {
         command.current_dir(self.folder.path()).stdin(Stdio::null());
         command.env("DOCKER_HOST", self.engine.host()).env_remove("CI");
         for variable in ["DOCKER_CONFIG", "XDG_STATE_HOME"] {
@@ -74,7 +84,7 @@ impl Machine {
 
         let output = command.output().expect("swarmctl starts");
         let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-        if output.status.success() { Ok(text) } else { Err(text) }
+        (output.status.code(), text)
     }
 
     /// Writes a compose file with these services. `*quick` has the keys of one that runs on and stops at once.

@@ -98,7 +98,7 @@ async fn send_signal(client: &mut Client, services: &[Service], signal: &str) ->
     Error::combined(errors)
 }
 
-async fn stop_services(
+pub(in crate::stack::commands) async fn stop_services(
     project: &mut DeployedProject,
     files: &ProjectFiles,
     services: &[Service],

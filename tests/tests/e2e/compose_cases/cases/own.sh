@@ -116,7 +116,7 @@ END
 }
 
 # The old container ignores SIGTERM, so the new one cannot start within the grace period. That shows
-# without a race whether `up -d` waits, which the rows of the kind `late` take for granted.
+# without a race whether `up -d` waits.
 case_own_detached_up_waits_for_the_start() {
     write compose.yaml <<'END'
 services:

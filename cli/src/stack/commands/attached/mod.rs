@@ -1,0 +1,267 @@
+//! `up` with the flags that keep it attached: it shows the output of the containers until they end, and can then stop the
+//! services and return an exit code, as a test job needs.
+
+mod exits;
+mod flags;
+mod output;
+
+use std::{collections::BTreeSet, process, time::Duration};
+
+use compose::{Condition, Stack, StackService};
+use protocol::wire::Service;
+use rollout::{
+    convergence::ServiceSnapshot,
+    health::{ObstacleKind, TaskCondition},
+};
+use swarm_client::{
+    Client, Error,
+    object::{service::name, task::is_wanted},
+};
+use tokio::{
+    signal::ctrl_c,
+    time::{Instant, sleep},
+};
+
+pub(super) use self::flags::AttachFlags;
+use self::{
+    exits::{ContainerExit, ExitFinder},
+    flags::AbortRule,
+    output::AttachedOutput,
+};
+use super::{lifecycle::stop::stop_services, stop_timeout::StopTimeout, target::DeployedProject};
+use crate::{
+    connection::Connection,
+    stack::{files::ProjectFiles, objects::spec_of},
+    text,
+};
+
+/// The exit code after Ctrl-C, as under Compose.
+const INTERRUPTED: i32 = 130;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long a task may be without a node that is up. Its exit would otherwise be awaited for good.
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why the command stops watching the containers.
+enum WatchEnd {
+    AllEnded,
+    /// Contains the exit code of the container that has aborted the command.
+    Aborted(i32),
+    Interrupted,
+}
+
+/// An attached `up`. All names are full names of services.
+pub(super) struct Attachment {
+    abort_rule: AbortRule,
+    deployed: BTreeSet<String>,
+    /// The jobs whose completion the deployment awaits. Their exits abort nothing.
+    awaited_jobs: BTreeSet<String>,
+    shown: BTreeSet<String>,
+    exit_code_from: Option<String>,
+    finder: ExitFinder,
+    /// The exits so far of the service `exit_code_from`: its first failure, or else 0.
+    chosen_code: Option<i32>,
+    output: AttachedOutput,
+}
+
+impl Attachment {
+    /// Prepares to attach to a stack that is about to be deployed. `named` are the services of the command line.
+    pub(super) async fn prepare(
+        flags: &AttachFlags,
+        stack: &Stack,
+        named: &[String],
+        project: &mut DeployedProject,
+    ) -> Result<Self, Error> {
+        let name_of = |key: &String| {
+            let service = stack.services.iter().find(|service| service.key == *key);
+            service.map(|service| service.spec.name().to_owned()).ok_or_else(|| {
+                Error::usage(format!("this command does not start {key}: add it to the services"))
+            })
+        };
+        let names_where = |is_included: &dyn Fn(&StackService) -> bool| {
+            let included = stack.services.iter().filter(|service| is_included(service));
+            BTreeSet::from_iter(included.map(|service| service.spec.name().to_owned()))
+        };
+
+        let deployed = names_where(&|service| !service.spec.has_schedule());
+        let shown = if !flags.attach.is_empty() {
+            flags.attach.iter().map(name_of).collect::<Result<_, _>>()?
+        } else if flags.attach_dependencies || named.is_empty() {
+            deployed.clone()
+        } else {
+            names_where(&|service| named.contains(&service.key))
+        };
+
+        let earlier_tasks = project.tasks().await?;
+        Ok(Self {
+            abort_rule: flags.abort_rule(),
+            deployed,
+            awaited_jobs: names_where(&|service| is_awaited_job(stack, service)),
+            shown,
+            exit_code_from: flags.exit_code_from.as_ref().map(name_of).transpose()?,
+            finder: ExitFinder::new(&earlier_tasks),
+            chosen_code: None,
+            output: AttachedOutput::new(&earlier_tasks),
+        })
+    }
+
+    /// Follows the deployed services, and stops them if that is due. Ends the process if its exit code is not 0.
+    pub(super) async fn follow(
+        mut self,
+        files: &ProjectFiles,
+        connection: &Connection,
+        stop_timeout: StopTimeout,
+    ) -> Result<(), Error> {
+        let mut project = DeployedProject::open(files, connection).await?;
+        let mut services = project.services.clone();
+        services.retain(|service| self.deployed.contains(name(service)));
+
+        let end = tokio::select! {
+            biased;
+            _ = ctrl_c() => Ok(WatchEnd::Interrupted),
+            end = Box::pin(self.watch(&mut project.client, &services)) => end,
+        };
+
+        let leaves_services = match end {
+            Ok(WatchEnd::AllEnded) => true,
+            Ok(WatchEnd::Aborted(_) | WatchEnd::Interrupted) => false,
+            Err(_) => self.abort_rule == AbortRule::Never,
+        };
+        if !leaves_services {
+            // A job cannot be stopped, and ends by itself.
+            let mut servers = services.clone();
+            servers.retain(|service| !spec_of(service).is_job());
+
+            let stop =
+                Box::pin(stop_services(&mut project, files, &servers, stop_timeout.manner()));
+            self.output.during(stop).await?;
+        }
+
+        let code = self.exit_code(&mut project.client, &services, end?).await;
+        self.output.finish().await;
+        match code? {
+            0 => Ok(()),
+            failure => process::exit(failure),
+        }
+    }
+
+    /// Prints the output and names each exit, until one of them aborts the command or all containers have ended.
+    async fn watch(
+        &mut self,
+        client: &mut Client,
+        services: &[Service],
+    ) -> Result<WatchEnd, Error> {
+        let mut all_had_nodes_at = Instant::now();
+
+        loop {
+            let snapshots = self.output.during(Box::pin(observe_all(client, services))).await?;
+
+            let mut exits = Vec::new();
+            for seen in &snapshots {
+                if self.shown.contains(name(&seen.service)) {
+                    self.output.show(client, &self.finder.open_tasks(seen));
+                }
+                exits.extend(self.finder.take_new_exits(seen));
+            }
+
+            if let Some(code) = self.record_exits(&exits) {
+                return Ok(WatchEnd::Aborted(code));
+            }
+            if !snapshots.iter().any(exits::is_active) {
+                return Ok(WatchEnd::AllEnded);
+            }
+
+            match snapshots.iter().find(|seen| lacks_node(seen)) {
+                None => all_had_nodes_at = Instant::now(),
+                Some(_) if all_had_nodes_at.elapsed() < NODE_TIMEOUT => {}
+                Some(seen) => {
+                    let name = name(&seen.service);
+                    return Err(Error::Failed(format!(
+                        "service {name} has no node that is up: `swarmctl service explain {name}` tells more"
+                    )));
+                }
+            }
+            self.output.during(sleep(POLL_INTERVAL)).await;
+        }
+    }
+
+    /// Names some exits. Returns the code of the one that aborts the command, which is a failure if any is.
+    fn record_exits(&mut self, exits: &[ContainerExit]) -> Option<i32> {
+        let mut aborting_codes = Vec::new();
+
+        for ContainerExit { service, code } in exits {
+            text::report_line(format!("A container of {service} has exited with {code}"));
+
+            let is_chosen = self.exit_code_from.as_ref() == Some(service);
+            if is_chosen && self.chosen_code.is_none_or(|earlier| earlier == 0) {
+                self.chosen_code = Some(*code);
+            }
+
+            let may_abort = is_chosen || !self.awaited_jobs.contains(service);
+            if may_abort && self.abort_rule.applies_to(*code) {
+                aborting_codes.push(*code);
+            }
+        }
+        aborting_codes.into_iter().max()
+    }
+
+    /// Returns the exit code of the chosen service, or else of the container that has aborted the command.
+    async fn exit_code(
+        &self,
+        client: &mut Client,
+        services: &[Service],
+        end: WatchEnd,
+    ) -> Result<i32, Error> {
+        let aborting_code = match end {
+            WatchEnd::Interrupted => return Ok(INTERRUPTED),
+            WatchEnd::AllEnded => None,
+            WatchEnd::Aborted(code) => Some(code),
+        };
+        let Some(chosen) = &self.exit_code_from else { return Ok(aborting_code.unwrap_or(0)) };
+        if let Some(code) = self.chosen_code {
+            return Ok(code);
+        }
+
+        let service = services.iter().find(|service| name(service) == chosen);
+        let (Some(service), Some(aborting_code)) = (service, aborting_code) else {
+            return Err(Error::Failed(format!("{chosen} has not run, and so has no exit code")));
+        };
+
+        // This command has stopped the service. A test that then exits with 0 must not hide the failure that has stopped it.
+        let seen = client.observe_service(&service.id).await?;
+        let stopped = seen.tasks.iter().filter(|task| self.finder.is_open(task));
+        let failure = stopped.map(exits::reported_code).find(|code| *code > 0);
+        Ok(failure.unwrap_or(aborting_code))
+    }
+}
+
+async fn observe_all(
+    client: &mut Client,
+    services: &[Service],
+) -> Result<Vec<ServiceSnapshot>, Error> {
+    let mut snapshots = Vec::new();
+
+    for service in services {
+        let observe = async |client: &mut Client| client.observe_service(&service.id).await;
+        snapshots.push(client.until_answered(observe).await?);
+    }
+    Ok(snapshots)
+}
+
+/// Whether a task that should run has no node, or one that is down.
+fn lacks_node(seen: &ServiceSnapshot) -> bool {
+    let mut conditions =
+        seen.tasks.iter().filter(|task| is_wanted(task)).map(|task| seen.condition(task));
+
+    conditions.any(|condition| {
+        condition == TaskCondition::Lost || condition.is_held_by(ObstacleKind::Placement)
+    })
+}
+
+/// Whether another service of a stack waits for the completion of this one, as for a migration or a hook.
+fn is_awaited_job(stack: &Stack, job: &StackService) -> bool {
+    let condition_of = |other: &StackService| other.depends_on.get(job.spec.name()).copied();
+
+    stack.services.iter().any(|other| condition_of(other) == Some(Condition::Completed))
+}

@@ -1,0 +1,91 @@
+//! The last wait of `up --detach`: for the first containers of each service.
+
+use protocol::{
+    finding::{Finding, FindingCode},
+    swarm::{RolloutStep, rollout_step::Action},
+};
+use rollout::{
+    convergence::{FirstStart, StartProgress},
+    planner::awaited_version,
+};
+use swarm_client::{Client, Error, pace::poll_pause};
+use tokio::time::{Instant, sleep};
+
+use crate::wait::ServiceBars;
+
+struct StartingService<'s> {
+    step: &'s RolloutStep,
+    wait: FirstStart,
+}
+
+/// Waits until the services of some written steps have started. Adds a warning for each that will start later, and fails if
+/// one cannot start.
+pub(super) async fn await_all(
+    client: &mut Client,
+    steps: &[RolloutStep],
+    bars: &mut ServiceBars,
+    findings: &mut Vec<Finding>,
+) -> Result<(), Error> {
+    let mut starting = Vec::new();
+    for step in steps.iter().filter(|step| may_start_tasks(step)) {
+        starting.push(StartingService { step, wait: FirstStart::new(awaited_version(step)) });
+    }
+
+    let began = Instant::now();
+    while !starting.is_empty() {
+        let round_began = Instant::now();
+        let mut pending = Vec::new();
+
+        for mut service in starting {
+            let Some(status) = service.poll(client, began, findings).await? else { continue };
+            if pending.is_empty() {
+                bars.draw_status(&format!("{}: {status}", service.step.name), began.elapsed());
+            }
+            pending.push(service);
+        }
+
+        starting = pending;
+        if !starting.is_empty() {
+            sleep(poll_pause(began.elapsed(), round_began.elapsed())).await;
+        }
+    }
+
+    bars.erase();
+    Ok(())
+}
+
+fn may_start_tasks(step: &RolloutStep) -> bool {
+    match step.action() {
+        Action::Create | Action::Update => true,
+        // An earlier `up` may have left its tasks starting. An unchanged job does not run again.
+        Action::Keep => !step.is_job,
+        Action::Remove | Action::Leave => false,
+    }
+}
+
+impl StartingService<'_> {
+    /// Looks at the service once. Returns its status if the wait goes on.
+    async fn poll(
+        &mut self,
+        client: &mut Client,
+        began: Instant,
+        findings: &mut Vec<Finding>,
+    ) -> Result<Option<String>, Error> {
+        let RolloutStep { name, service_id, .. } = self.step;
+        let observe = async |client: &mut Client| client.observe_service(service_id).await;
+        let seen = client.until_answered(observe).await?;
+
+        match self.wait.update(&seen, began.elapsed()) {
+            StartProgress::Pending(status) => Ok(Some(status)),
+            StartProgress::Deferred(reason) => {
+                let statement = format!("has not started yet: {reason}");
+                findings.push(FindingCode::TaskWaiting.of_service(name, statement));
+                Ok(None)
+            }
+            StartProgress::Failed(why) => Err(Error::Failed(format!(
+                "service {name}: {why}; `swarmctl service explain {name}` tells more"
+            ))),
+            StartProgress::Started | _ => Ok(None),
+        }
+    }
+}
