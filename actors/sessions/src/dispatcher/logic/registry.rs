@@ -29,11 +29,12 @@ const ORPHAN_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The largest random change of a heartbeat period, in either direction.
 const JITTER: Duration = Duration::from_millis(500);
 
-/// Returns the period, changed by up to half a second in either direction, so that nodes that registered
+/// Returns the period, changed by up to a tenth or half a second in either direction, so that nodes that registered
 /// together do not keep sending their heartbeats together. `draw` is uniform in [0, 1).
 pub(crate) fn add_jitter(period: Duration, draw: f64) -> Duration {
-    // A very short period never becomes zero.
-    let width = JITTER.min(period / 2);
+    // Of nodes that fall silent together, the first must not expire before the last is late. Otherwise it would be
+    // declared lost before the leader suspects a partition. That holds for a change of less than a seventh.
+    let width = JITTER.min(period / 10);
     period - width + (2 * width).mul_f64(draw)
 }
 

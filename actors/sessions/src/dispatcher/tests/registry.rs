@@ -64,16 +64,30 @@ fn watch(
 }
 
 #[test]
-fn period_varies_by_half_a_second_and_never_becomes_zero() {
+fn period_varies_by_a_tenth_and_at_most_half_a_second() {
     for (period, draw, expected) in [
         (5_000, 0.0, 4_500),
         (5_000, 0.5, 5_000),
         (5_000, 1.0, 5_500),
-        (400, 0.0, 200),
-        (400, 1.0, 600),
+        (400, 0.0, 360),
+        (400, 1.0, 440),
     ] {
         let found = add_jitter(Duration::from_millis(period), draw);
         assert_eq!(found.as_millis(), expected, "{period} {draw}");
+    }
+}
+
+#[test]
+fn nodes_that_fall_silent_together_are_all_late_before_the_first_expires() {
+    for millis in [100, 2_000, 5_000, 60_000] {
+        let shortest = add_jitter(Duration::from_millis(millis), 0.0);
+        let longest = add_jitter(Duration::from_millis(millis), 1.0);
+
+        // One node was about to send its next heartbeat, and another has just sent one.
+        let first_expiry = 3 * shortest - shortest;
+        let last_lateness = 3 * longest / 2;
+
+        assert!(last_lateness < first_expiry, "{millis} ms");
     }
 }
 
