@@ -31,6 +31,8 @@ pub(super) enum IncompleteMove {
     DataLost,
     /// The path has files, but is another folder, as after a restore by hand. The node records it only when a task starts.
     OtherFolder,
+    /// No task has written to either path. A service that still has the earlier one can therefore start there, and write.
+    NotUsedYet,
 }
 
 impl IncompleteMove {
@@ -53,8 +55,11 @@ impl IncompleteMove {
         let is_recorded = states.get(moved.present) != Some(&FolderState::Unrecorded);
         let had_no_data =
             matches!(earlier_state, FolderState::Unrecorded | FolderState::DeletedEmpty);
-        if is_recorded || had_no_data {
+        if is_recorded {
             return None;
+        }
+        if had_no_data {
+            return Some(Self::NotUsedYet);
         }
 
         if !disk.lacks_files(present) {
@@ -79,7 +84,9 @@ impl IncompleteMove {
                 "{present} is not the folder that its service last used: start its service with \
                  `swarmctl up`, with at least one replica"
             ),
-            Self::WrittenAtEarlierPath | Self::OtherFolder | Self::DataLost => return None,
+            Self::WrittenAtEarlierPath | Self::OtherFolder | Self::DataLost | Self::NotUsedYet => {
+                return None;
+            }
         };
         Some(format!("nothing was deployed, because this project folder has moved, and {problem}"))
     }

@@ -152,7 +152,7 @@ impl PathChanges {
         match incomplete {
             IncompleteMove::DataLost => self.replaced_paths.push(path.to_owned()),
             IncompleteMove::OtherFolder => self.findings.push(replaced_folder(path)),
-            IncompleteMove::WrittenAtEarlierPath => {}
+            IncompleteMove::WrittenAtEarlierPath | IncompleteMove::NotUsedYet => {}
         }
         self.incomplete_moves.insert(path.to_owned(), incomplete);
     }

@@ -15,7 +15,8 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 use self::{
     oracle::ProjectModel,
-    steps::{any_file, any_step},
+    project::{ComposeFile, DATABASE, Selection, Storage},
+    steps::{Deployment, Disturbance, Machine, ModelStep, any_file, any_step},
 };
 
 /// A part of the mechanism that a test turns off.
@@ -48,6 +49,30 @@ fn no_sequence_starts_a_path_without_its_data() {
     let cases = env::var("SWARM_MODEL_SEQUENCES").map_or(1_000, |text| text.parse().unwrap());
 
     assert_eq!(search(None, Config::with_cases(cases)), Ok(()));
+}
+
+#[test]
+fn service_that_was_left_out_of_a_move_keeps_what_it_writes_at_its_earlier_path() {
+    let file = ComposeFile {
+        rows: Storage::Volume { name: "shop_one", subpath: "" },
+        archive: Some(Storage::Folder("archive")),
+        has_application: false,
+        has_reader: false,
+        is_protected: false,
+    };
+    let up =
+        Deployment { machine: Machine::Manager, selection: Selection::All, only_creates: false };
+
+    let mut model = ProjectModel::new(file, None);
+    for step in [
+        ModelStep::Deploy(Deployment { only_creates: true, ..up }),
+        ModelStep::Disturb(Disturbance::MoveProjectFolder),
+        ModelStep::Deploy(Deployment { selection: Selection::InactiveProfile(DATABASE), ..up }),
+        ModelStep::Start,
+        ModelStep::Deploy(up),
+    ] {
+        model.run(step).expect("no data is lost");
+    }
 }
 
 #[test]
