@@ -36,17 +36,21 @@ pub const FOLDER_PLACES: &str = "folder-places";
 /// The feature of nodes that can copy volumes while their writers are paused.
 pub const PAUSED_BACKUPS: &str = "paused-backups";
 
+/// The feature of nodes that say which images, networks and containers they have, and that join the networks of their engines.
+pub const NODE_OBJECTS: &str = "node-objects";
+
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 15] = [
+const OTHERS: [&str; 16] = [
     cluster_image::FEATURE,
     COMPOSE_COMMANDS,
     exec::SETTINGS_FEATURE,
     FOLDER_PLACES,
     LASTING_CONTAINERS,
     NETWORK_OF,
+    NODE_OBJECTS,
     PAUSED_BACKUPS,
     PLANS_FEATURE,
     PROJECT_COMMANDS,

@@ -183,6 +183,12 @@ finding_codes! {
     MissingOnNode = "missing-on-node", Warning;
     /// A member of a group stops while another member is not ready.
     GroupOutage = "group-outage", Danger;
+    /// A command does something that Compose would not do, or leaves something out.
+    UnlikeCompose = "unlike-compose", Change;
+    /// A service waits for the health of one that has no health check.
+    HealthUnchecked = "health-unchecked", Warning;
+    /// A node has not removed a container in time.
+    ContainerKept = "container-kept", Warning;
 }
 
 impl FindingCode {

@@ -33,6 +33,9 @@ pub const NARROW_PREFIX: u8 = 16;
 /// The label of a network that gives it to `engines` or to `swarmd` nodes.
 pub const SIDE_LABEL: &str = "swarm.overlay.side";
 
+/// The label of a network that only stands for one in the engine of a node. Its value is the name of that network.
+const ENGINE_NETWORK_LABEL: &str = "swarm.network.of-engine";
+
 /// The driver option with the MTU of the links under a network.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
@@ -122,6 +125,28 @@ impl wire::NodeDescription {
 }
 
 impl wire::NetworkSpec {
+    /// Returns the spec with which services can name a network that a user has created in the engine of a node. Nodes join
+    /// that network, and never create or remove it. The two names differ if that of the engine has dots.
+    pub fn of_engine(name: &str, name_in_engine: &str) -> Self {
+        let labels = [(ENGINE_NETWORK_LABEL.to_owned(), name_in_engine.to_owned())].into();
+
+        Self {
+            annotations: Some(wire::Annotations {
+                name: name.to_owned(),
+                labels,
+                ..Default::default()
+            }),
+            // Managers allocate nothing for this driver. The real network can have any driver.
+            driver_config: Some(wire::Driver { name: "bridge".to_owned(), ..Default::default() }),
+            ..Default::default()
+        }
+    }
+
+    /// Returns the name of the engine's network, if the spec is from [`Self::of_engine`].
+    pub fn name_in_engine(&self) -> Option<&String> {
+        self.annotations.as_ref()?.labels.get(ENGINE_NETWORK_LABEL)
+    }
+
     /// Whether the network asks for encryption. Docker ignores the value of the option.
     pub fn is_encrypted(&self) -> bool {
         self.driver_config.as_ref().is_some_and(|driver| driver.options.contains_key("encrypted"))
@@ -129,6 +154,12 @@ impl wire::NetworkSpec {
 }
 
 impl wire::Network {
+    /// Whether the network stands for one that a user has created in the engine of a node.
+    pub fn is_of_engine(&self) -> bool {
+        !self.is_overlay()
+            && self.spec.as_ref().and_then(wire::NetworkSpec::name_in_engine).is_some()
+    }
+
     /// Whether the network spans nodes.
     pub fn is_overlay(&self) -> bool {
         let requested = self.spec.as_ref().and_then(|spec| spec.driver_config.as_ref());

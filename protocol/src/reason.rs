@@ -24,6 +24,9 @@ pub const TURN_AWAITED: &str = "waiting for";
 /// Part of the error of a task that has no node because other tasks have its port there.
 pub const PORT_IN_USE: &str = "host-mode port already in use";
 
+/// Part of the error of a task that has no node because other tasks have reserved the resources there.
+pub const LACK_OF_RESOURCES: &str = "insufficient resources";
+
 /// How the message of a task begins that was assigned to a node without its data.
 pub const DATA_LEFT: &str = "data stayed behind";
 

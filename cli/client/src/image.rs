@@ -63,6 +63,12 @@ impl Client {
     }
 }
 
+/// Whether an error of [`Client::resolve_image`] means that the registry lacks the image.
+pub fn is_absence(error: &Error) -> bool {
+    // Managers before 0.6.0 send only the words of the registry.
+    error.has_code(Code::NotFound) || error.to_string().contains("manifest unknown")
+}
+
 /// Converts the platforms of an image to those that the scheduler compares with nodes.
 fn node_platforms(of_image: impl IntoIterator<Item = Platform>) -> Vec<Platform> {
     let mut platforms = Vec::new();

@@ -33,6 +33,7 @@ impl Stack {
             checkout,
             services: self.services.iter().map(message).collect(),
             unselected_services: self.unselected.iter().map(message).collect(),
+            external_networks: self.external_networks.iter().map(|one| one.value.clone()).collect(),
             ..Default::default()
         }
     }
@@ -46,6 +47,8 @@ impl Stack {
                 None => refusal.reason.clone(),
             });
         }
+
+        self.engine_networks.clone_from(&preparation.engine_networks);
 
         let kept = BTreeSet::from_iter(preparation.kept_services.iter().map(String::as_str));
         if !kept.is_empty() {

@@ -8,6 +8,7 @@ pub(crate) mod page;
 pub(crate) mod pinning;
 mod rebalance;
 mod run_output;
+mod run_waits;
 pub(crate) mod runs;
 mod spec_change;
 #[cfg(test)]

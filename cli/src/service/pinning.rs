@@ -11,22 +11,25 @@ use super::flags::ServiceChanges;
 use crate::{text, value};
 
 /// Looks up the tag of a container's spec. A failure becomes a finding.
-pub(crate) async fn resolve(
+async fn resolve(
     client: &Client,
     spec: &ServiceSpec,
     findings: &mut Vec<Finding>,
 ) -> Option<PinnedImage> {
-    let container = spec.container().filter(|container| !is_host(&container.image))?;
-    let image = ImageReference::of(&container.image).without_digest;
+    spec.container().filter(|container| !is_host(&container.image))?;
 
-    let warn = |error: &Error| {
-        let message = format!(
-            "image {image} is not resolved to a digest, so nodes may run different versions of \
-             it: {error}"
-        );
-        findings.push(FindingCode::ImageUnresolved.about(spec.name(), message));
-    };
-    look_up(client, spec).await.inspect_err(warn).ok()
+    look_up(client, spec).await.inspect_err(|error| findings.push(unresolved(spec, error))).ok()
+}
+
+/// Returns the warning for a spec whose look-up has failed.
+pub(crate) fn unresolved(spec: &ServiceSpec, error: &Error) -> Finding {
+    let image = ImageReference::of(image(spec.task.as_ref())).without_digest;
+    let message = format!(
+        "image {image} is not resolved to a digest, so nodes may run different versions of it: \
+         {error}"
+    );
+
+    FindingCode::ImageUnresolved.about(spec.name(), message)
 }
 
 /// Asks for the digest that the tag of a spec has now.

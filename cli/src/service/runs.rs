@@ -11,7 +11,6 @@ use std::{
 
 use clap::Args;
 use protocol::{
-    finding::{Finding, FindingCode},
     id::Id,
     swarm::{JobRun, RunOptions, RunStreams, StartRunRequest, StopRunRequest, job_run::Outcome},
     wire::{
@@ -30,10 +29,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::run_output::{self, ShownOutput};
+use super::{
+    run_output::{self, ShownOutput},
+    run_waits::RunWaits,
+};
 use crate::{
     logs::{self, LogFlags},
     signals::Signals,
+    stack::remnants::EarlierTasks,
     task::exec::{StreamFlags, terminal},
     text,
 };
@@ -78,6 +81,9 @@ pub(crate) struct RunFlags {
     /// Whether this process removes the one-off job once it has read the result.
     #[arg(skip)]
     pub(crate) removes_job: bool,
+    /// Whether `--volume` ties the run to this node.
+    #[arg(skip)]
+    pub(crate) mounts_local_paths: bool,
 }
 
 impl RunFlags {
@@ -134,7 +140,7 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
 
         return tokio::select! {
             biased;
-            started = await_start(client, &run) => started,
+            started = await_start(client, &run, flags) => started,
             _ = signals.next_ending() => Err(Error::Failed(interrupted.to_owned())),
         };
     }
@@ -150,12 +156,11 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
         exit_code = follow(client, &run, flags) => exit_code,
     };
     if outcome.is_ok() && flags.removes_job && flags.is_one_off() {
-        // After a failure, the leader removes the job later.
-        client
-            .control
-            .remove_service(RemoveServiceRequest { service_id: run.job_id.clone() })
-            .await
-            .ok();
+        tokio::select! {
+            biased;
+            _ = signals.next_ending() => {}
+            () = remove_job(client, &run.job_id) => {}
+        }
     }
 
     let exit_code = outcome.unwrap_or_else(|error| {
@@ -163,6 +168,34 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
         UNKNOWN_EXIT_CODE
     });
     process::exit(exit_code)
+}
+
+/// Removes a one-off job, and waits for the removal of its container. After a failure, the leader removes the job later.
+async fn remove_job(client: &mut Client, job_id: &str) {
+    let filters = Filters { service_ids: vec![job_id.to_owned()], ..Default::default() };
+    let tasks = client.tasks(filters).await.unwrap_or_default();
+
+    let request = RemoveServiceRequest { service_id: job_id.to_owned() };
+    if client.control.remove_service(request).await.is_ok() {
+        // After Ctrl-C, the exit code is still that of the run.
+        EarlierTasks::new(&tasks).await_removal(client).await.ok();
+    }
+}
+
+/// Shows why the tasks of a run wait. If they wait in vain, removes the run and ends this process.
+async fn show_waits_or_exit(
+    client: &mut Client,
+    run: &StartedRun,
+    tasks: &[Task],
+    waits: &mut RunWaits,
+) {
+    waits.show_new(tasks);
+
+    if let Err(error) = waits.check_placement(tasks) {
+        remove_job(client, &run.job_id).await;
+        text::report_line(format!("Error: {error}"));
+        process::exit(UNKNOWN_EXIT_CODE)
+    }
 }
 
 /// Starts one run. All attempts have the same request ID, so a repetition after a lost answer starts no other.
@@ -233,7 +266,7 @@ async fn handle_signals(mut client: Client, signals: &mut Signals, run: &Started
 async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> Result<i32, Error> {
     let mut followed_tasks = BTreeSet::new();
     let mut output_defect = None;
-    let mut shown_reasons = BTreeSet::new();
+    let mut waits = RunWaits::new(flags.streams, flags.mounts_local_paths);
     let mut began = Instant::now();
     loop {
         let poll_began = Instant::now();
@@ -241,7 +274,7 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
         let tasks = client
             .until_answered(async |client| tasks_of(client, &started.job_id, run.number).await)
             .await?;
-        text::findings::print(&new_waits(&tasks, flags.streams, &mut shown_reasons));
+        show_waits_or_exit(client, started, &tasks, &mut waits).await;
 
         let new_tasks = newly_started(&tasks, &mut followed_tasks);
         if let Some(task) = new_tasks.first() {
@@ -271,8 +304,12 @@ async fn follow(client: &mut Client, started: &StartedRun, flags: &RunFlags) -> 
 }
 
 /// Waits until the command of a run has started, so that the next command of a script finds it.
-async fn await_start(client: &mut Client, started: &StartedRun) -> Result<(), Error> {
-    let mut shown_reasons = BTreeSet::new();
+async fn await_start(
+    client: &mut Client,
+    started: &StartedRun,
+    flags: &RunFlags,
+) -> Result<(), Error> {
+    let mut waits = RunWaits::new(flags.streams, flags.mounts_local_paths);
     let began = Instant::now();
     loop {
         let poll_began = Instant::now();
@@ -290,7 +327,7 @@ async fn await_start(client: &mut Client, started: &StartedRun) -> Result<(), Er
             };
         }
 
-        text::findings::print(&new_waits(&tasks, StreamFlags::default(), &mut shown_reasons));
+        show_waits_or_exit(client, started, &tasks, &mut waits).await;
         sleep(poll_pause(began.elapsed(), poll_began.elapsed())).await;
     }
 }
@@ -302,35 +339,6 @@ async fn read_run(client: &mut Client, started: &StartedRun) -> Result<JobRun, E
     let run =
         job.runs().and_then(|runs| runs.all().find(|run| run.request_id == started.request_id));
     run.cloned().ok_or_else(|| Error::Failed("later runs have displaced its result".to_owned()))
-}
-
-/// Says why tasks do not start, so that the command does not hang in silence. Each reason is shown once.
-fn new_waits(
-    tasks: &[Task],
-    streams: StreamFlags,
-    shown_reasons: &mut BTreeSet<String>,
-) -> Vec<Finding> {
-    let mut findings = Vec::new();
-
-    let waiting = tasks.iter().filter(|task| state(task) < TaskState::Running);
-    for status in waiting.filter_map(|task| task.status.as_ref()) {
-        if !status.err.is_empty() && shown_reasons.insert(status.err.clone()) {
-            findings.push(FindingCode::TaskWaiting.general(describe_wait(&status.err, streams)));
-        }
-    }
-    findings
-}
-
-/// Says why a task waits. The scheduler reports a node that is too old for `-i` and `-t` as one without a plugin.
-fn describe_wait(reason: &str, streams: StreamFlags) -> String {
-    let needs_new_node = streams.interactive || streams.tty;
-    if needs_new_node && reason.contains("missing plugin") {
-        return format!(
-            "-i and -t need a swarmd newer than 0.3 on the node of the task: if it is older, upgrade \
-             it, or press Ctrl-C and use `swarmctl task exec`; the task waits: {reason}"
-        );
-    }
-    format!("the task waits: {reason}")
 }
 
 /// Returns the tasks that can have output and are not in `followed` yet, and adds their IDs there.
@@ -424,20 +432,4 @@ pub(super) async fn stop(client: &mut Client, name: &str) -> Result<(), Error> {
     let request = StopRunRequest { service_id: service_id.clone(), ..Default::default() };
     client.updates.stop_run(request).await.map_err(|status| Error::of_call("runs", status))?;
     text::print_line(service_id)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn missing_plugin_suggests_an_upgrade_only_for_a_run_that_needs_one() {
-        for interactive in [true, false] {
-            let streams = StreamFlags { interactive, tty: false };
-
-            let said = describe_wait("no suitable node (missing plugin on 1 node)", streams);
-
-            assert_eq!(said.contains("upgrade"), interactive, "{said}");
-        }
-    }
 }

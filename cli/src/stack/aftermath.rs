@@ -12,12 +12,12 @@ use protocol::{
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, within},
-    object::service::name,
+    object::{service::name, task::created},
 };
 
 use super::{
     objects,
-    project::{self, PreparedProject},
+    project::{self, PreparedProject, differences},
 };
 use crate::{output::workload, routes};
 
@@ -61,10 +61,29 @@ impl EndedDeployment<'_> {
         findings.extend(self.incomplete("the volumes that the images declare", checked));
 
         if let Some(began) = self.began {
-            let tasks = project::examine_tasks(client, stack, self.before, began, findings);
-            let checked = within(POLL_TIMEOUT, tasks).await;
+            let checked = within(POLL_TIMEOUT, self.examine_tasks(client, began, findings)).await;
             findings.extend(self.incomplete("the tasks", checked));
         }
+    }
+
+    async fn examine_tasks(
+        &self,
+        client: &mut Client,
+        began: i64,
+        findings: &mut Vec<Finding>,
+    ) -> Result<(), Error> {
+        let services = objects::services(client, &self.stack.name).await?;
+        let mut tasks = objects::tasks(client, &services).await?;
+        // `created` sorts the newest task first.
+        tasks.sort_by_key(created);
+
+        project::examine_failures(client, &services, &tasks, self.before, began, findings).await;
+
+        if self.has_succeeded && self.has_waited {
+            findings.extend(differences::hidden_outputs(self.stack, &tasks));
+        }
+        findings.extend(differences::unchecked_dependencies(client, self.stack, &tasks).await?);
+        Ok(())
     }
 
     /// Says that a check has failed, so that silence is not taken for its result. A failed command has its own error.

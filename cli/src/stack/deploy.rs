@@ -17,6 +17,7 @@ use super::{
     objects,
     options::DeployOptions,
     project::{self},
+    remnants::EarlierTasks,
     report::Report,
 };
 use crate::{connection::Connection, text, value};
@@ -63,6 +64,8 @@ pub(super) async fn deploy_stack(
         let has_waited = flags.manner.wait_unless_detached().is_some();
         text::report_line(if has_waited {
             "The deployment has succeeded despite these failures"
+        } else if flags.awaits_first_starts {
+            "The containers have started, but some have failed since: see `swarmctl ps --all`"
         } else {
             "The deployment goes on: `swarmctl ps` shows whether the tasks recover"
         });
@@ -111,6 +114,12 @@ async fn attempt(
         findings.push(FindingCode::Spec.general(warning));
     }
 
+    let has_waited = flags.manner.wait_unless_detached().is_some();
+    let mut earlier_tasks = EarlierTasks::default();
+    if is_compose && (has_waited || flags.awaits_first_starts) {
+        earlier_tasks = EarlierTasks::new(&objects::tasks(client, &running).await?);
+    }
+
     let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
     let request = DeployStackRequest {
         ticket: stored.ticket,
@@ -130,12 +139,13 @@ async fn attempt(
         before: &running,
         began,
         has_succeeded: outcome.is_ok(),
-        has_waited: flags.manner.wait_unless_detached().is_some(),
+        has_waited,
     };
     ended.examine(client, &mut prepared, &mut report.findings).await;
     outcome?;
 
-    if ended.has_waited {
+    earlier_tasks.await_removal_with(client, &mut report.findings).await?;
+    if has_waited {
         prepared.sent_folders.confirm(client, &mut report.findings).await?;
     }
 

@@ -285,7 +285,11 @@ impl<'d> Deployment<'d> {
     ) -> Result<(), Error> {
         for network in mem::take(&mut plan.networks) {
             let name = annotations::name(network.value.annotations.as_ref()).to_owned();
-            self.view.report(&format!("Creating network {name}"))?;
+            self.view.report(&if network.value.name_in_engine().is_some() {
+                format!("Joining network {name} of Docker")
+            } else {
+                format!("Creating network {name}")
+            })?;
 
             let request = CreateNetworkRequest { spec: Some(network.value) };
             let answer = client.control.create_network(request).await;

@@ -20,6 +20,7 @@ mod options;
 mod plan;
 mod project;
 mod prune;
+pub(crate) mod remnants;
 mod remove;
 mod report;
 mod revisions;

@@ -62,6 +62,9 @@ pub(super) struct DeployOptions {
     /// Whether a detached deployment waits for the first containers of each service, as that of `up` does.
     #[arg(skip)]
     pub(super) awaits_first_starts: bool,
+    /// Whether `up` builds without `--build`, which Compose does not do for an image that exists.
+    #[arg(skip)]
+    pub(super) is_build_implied: bool,
     /// Whether `up` stays attached to the containers, and so judges their exits itself.
     #[arg(skip)]
     pub(super) is_attached: bool,

@@ -47,14 +47,7 @@ pub(super) async fn plan(
             .map(|service| (name(&service).to_owned(), service))
             .collect(),
     };
-    let pinning = images::pin(
-        client,
-        resolution,
-        &mut stack.services,
-        &stack.pulled_always,
-        &cluster.services,
-    );
-    findings.extend(pinning.await);
+    findings.extend(images::pin(client, resolution, &mut stack, &cluster.services).await?);
 
     let pruning_flag = if stack.project_folder.is_some() { "--remove-orphans" } else { "--prune" };
     let plan = StackPlan::new(stack, cluster, orphans)?;

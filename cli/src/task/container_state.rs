@@ -2,7 +2,11 @@
 
 use clap::ValueEnum;
 use prost_types::Timestamp;
-use protocol::wire::{Task, TaskState, TaskStatus};
+use protocol::{
+    reason::TURN_AWAITED,
+    swarm::StopReason,
+    wire::{Task, TaskState, TaskStatus},
+};
 use rollout::health::{ObstacleKind, TaskCondition};
 use swarm_client::object::task::state;
 
@@ -24,12 +28,18 @@ impl ContainerState {
             Self::Exited
         } else if condition.is_held_by(ObstacleKind::BetweenStarts) {
             Self::Restarting
-        } else if state(task) < TaskState::Starting {
+        } else if state(task) < TaskState::Starting || awaits_its_turn(task) {
             Self::Created
         } else {
             Self::Running
         }
     }
+}
+
+fn awaits_its_turn(task: &Task) -> bool {
+    let message = task.status.as_ref().map_or("", |status| &status.message);
+
+    state(task) == TaskState::Starting && message.starts_with(TURN_AWAITED) && !task.has_process()
 }
 
 /// The fields that `docker compose ps --format` has for a container.
@@ -77,8 +87,12 @@ impl ContainerFields {
 
 fn health(task: &Task) -> &'static str {
     let condition = TaskCondition::of(task);
+    let container = task.status.as_ref().and_then(TaskStatus::container);
+    let is_stopped_for_health = condition.is_held_by(ObstacleKind::Stopping)
+        && container.is_some_and(|own| own.stop_reason() == StopReason::Unhealthy);
     let has_failed = condition.is_held_by(ObstacleKind::Unhealthy)
-        || condition.is_held_by(ObstacleKind::HealthCheck);
+        || condition.is_held_by(ObstacleKind::HealthCheck)
+        || is_stopped_for_health;
     let is_starting =
         state(task) < TaskState::Running || condition.is_held_by(ObstacleKind::Restarted);
 
@@ -146,7 +160,23 @@ mod tests {
         ] {
             assert_eq!(fields(state, error, checked.clone()), expected);
         }
+
+        let stopping =
+            wire::ContainerStatus { stop_reason: StopReason::Unhealthy.into(), ..checked };
+        assert!(fields(TaskState::Running, "", stopping).starts_with("running|unhealthy"));
         assert_eq!(fields(TaskState::Running, "", Default::default()), "running||Up 5 seconds");
+    }
+
+    #[test]
+    fn container_that_awaits_its_turn_does_not_run() {
+        let status = TaskStatus {
+            state: TaskState::Starting.into(),
+            message: TURN_AWAITED.to_owned(),
+            ..Default::default()
+        };
+        let task = Task { status: Some(status), ..Default::default() };
+
+        assert_eq!(ContainerFields::of(&task, &Timestamp::default()).state, "created");
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod container;
 mod controller;
 mod description;
 mod engine;
+mod engine_objects;
 mod images;
 mod kind;
 mod mounts;

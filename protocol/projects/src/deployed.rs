@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     features::COMPOSE_COMMANDS,
     swarm::{
-        DependencyCondition, ListLocalVolumesResponse, MissingPaths, MountPlace, ProjectData,
-        ProjectPath, StackService, command_step::RemovedKind,
+        DependencyCondition, ListLocalVolumesResponse, MissingPaths, MountPlace, NetworkNodes,
+        ProjectData, ProjectPath, StackService, command_step::RemovedKind,
     },
     wire::{Node, Service, ServiceSpec, Task, TaskState},
 };
@@ -47,6 +47,10 @@ pub struct DeployedProject {
     pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
     /// The folders of other projects that a move has turned into volumes.
     pub moved_paths: Vec<ProjectPath>,
+    /// The external networks that users have created in the engines of nodes, by their names.
+    pub engine_networks: BTreeMap<String, NetworkNodes>,
+    /// The IDs of the nodes that have each named volume of the services in those networks.
+    pub volume_holders: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A secret, a config or a network.

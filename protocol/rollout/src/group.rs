@@ -16,3 +16,8 @@ pub struct Group<'s> {
 pub fn group_of(spec: &ServiceSpec) -> Option<Group<'_>> {
     Some(Group { name: spec.group()?, stack: spec.label(NAMESPACE_LABEL).unwrap_or_default() })
 }
+
+/// Splits a text into the words that could be the DNS names of services.
+pub fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter))
+}

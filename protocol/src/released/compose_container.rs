@@ -45,6 +45,17 @@ impl ContainerSpec {
         self.labels.contains_key(ONE_OFF_LABEL)
     }
 
+    /// Returns how the names of a service's containers begin under Compose, such as `shop-web`. A run has no such name.
+    pub fn compose_name_prefix(&self) -> Option<String> {
+        if self.labels.get(ONE_OFF_LABEL)? != "False" {
+            return None;
+        }
+
+        let project = self.labels.get(PROJECT_LABEL)?;
+        let service = self.labels.get(SERVICE_KEY_LABEL)?;
+        Some(format!("{project}-{service}"))
+    }
+
     /// Whether the container has a name, exposed ports or options of mounts in its labels.
     pub fn has_labelled_settings(&self) -> bool {
         self.labels.keys().any(|key| key.starts_with(OWN_PREFIX))

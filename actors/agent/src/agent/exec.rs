@@ -24,7 +24,7 @@ use tokio::{
 
 use super::{
     logs::TaskControllers,
-    questions::serve_question,
+    questions::{QuestionedNode, serve_question},
     traits::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream, NodeFacilities},
     usage::SharedUsage,
 };
@@ -89,7 +89,8 @@ async fn serve(
     if let Input::Start(start) = first {
         serve_command(start, inputs, &output, tasks).await;
     } else {
-        serve_question(first, inputs, &output, node, usage).await;
+        serve_question(first, inputs, &output, QuestionedNode { facilities: node, tasks, usage })
+            .await;
     }
 }
 
@@ -178,6 +179,7 @@ async fn pass_inputs(
                 | Input::GetProxy(_)
                 | Input::MarkCopy(_)
                 | Input::CompareFolder(_)
+                | Input::FindObjects(_)
                 | Input::Transfer(_)
                 | Input::Archive(_),
             )

@@ -1,20 +1,29 @@
-//! Answers the questions of the leader about this node's local volumes, usage and proxy. A "question" can also ask
+//! Answers the questions of the leader about this node's local volumes, containers, usage and proxy. A "question" can also ask
 //! the node to remove, send or receive a volume. A question travels like a command for a task, in an *exec session*
 //! of its own. "Session" here means that one call, and not the agent's registration with the dispatcher.
 
 use std::pin::pin;
 
 use futures_util::StreamExt;
-use protocol::swarm::{ArchivePart, ExecInput, ExecOutput, exec_input::Input, exec_output::Output};
+use protocol::swarm::{
+    ArchivePart, ExecInput, ExecOutput, NodeObjects, exec_input::Input, exec_output::Output,
+};
 use tokio::sync::mpsc;
 
 use super::{
     exec::MESSAGES_MAX,
-    traits::{
-        ManagerStream, NodeFacilities, NodeStorage, ProxyChannels, StorageError, TransferOutput,
-    },
+    logs::TaskControllers,
+    traits::{ManagerStream, NodeFacilities, NodeStorage, StorageError, TransferOutput},
     usage::SharedUsage,
 };
+
+/// The parts of a node that know the answers.
+#[derive(Clone, Copy)]
+pub(super) struct QuestionedNode<'n> {
+    pub(super) facilities: &'n NodeFacilities,
+    pub(super) tasks: &'n TaskControllers,
+    pub(super) usage: &'n SharedUsage,
+}
 
 /// Answers a question, and then waits until the manager ends the session, so that the whole answer
 /// arrives. If the session ends earlier, the work on the answer is cancelled.
@@ -22,18 +31,17 @@ pub(super) async fn serve_question(
     question: Input,
     inputs: ManagerStream<ExecInput>,
     output: &mpsc::Sender<ExecOutput>,
-    node: &NodeFacilities,
-    usage: &SharedUsage,
+    node: QuestionedNode<'_>,
 ) {
     // Only the nodes of tests have no storage. They answer no questions.
-    let Some(storage) = node.storage.as_deref() else { return };
+    let Some(storage) = node.facilities.storage.as_deref() else { return };
 
     let (archive_sender, archive) = mpsc::channel(MESSAGES_MAX);
     let mut session_end = pin!(pass_archive(inputs, archive_sender));
     tokio::select! {
         biased;
         () = &mut session_end => {}
-        () = answer(question, archive, storage, usage, &node.proxy, output) => session_end.await,
+        () = answer(question, archive, storage, node, output) => session_end.await,
     }
 }
 
@@ -53,8 +61,7 @@ async fn answer(
     question: Input,
     archive: mpsc::Receiver<ArchivePart>,
     storage: &dyn NodeStorage,
-    usage: &SharedUsage,
-    proxy: &ProxyChannels,
+    node: QuestionedNode<'_>,
     output: &mpsc::Sender<ExecOutput>,
 ) {
     let result = match question {
@@ -72,20 +79,21 @@ async fn answer(
             }
             Err(error) => Err(error),
         },
+        Input::FindObjects(wanted) => send_objects(wanted, storage, node.tasks, output).await,
         Input::MarkCopy(request) => storage.mark_copy(request).await,
         Input::RemoveVolume(request) => storage.remove_local(request).await,
         Input::Transfer(request) => {
             storage.transfer(request, archive, TransferOutput::new(output.clone())).await
         }
         Input::GetUsage(request) => {
-            let parts = usage.borrow().report(&request.service_id);
+            let parts = node.usage.borrow().report(&request.service_id);
             for part in parts {
                 output.send(Output::Usage(part).into()).await.ok();
             }
             Ok(())
         }
         Input::GetProxy(_) => {
-            let mut status = proxy.status.borrow().clone();
+            let mut status = node.facilities.proxy.status.borrow().clone();
             // The counters of routes are only for the metrics of this node.
             status.routes.clear();
             output.send(Output::Proxy(status).into()).await.ok();
@@ -105,4 +113,21 @@ async fn answer(
         Err(StorageError(reason)) => Output::Failure(reason),
     };
     output.send(last.into()).await.ok();
+}
+
+/// Sends those of the wanted objects that this node has. A task counts while the agent has it, and after a failed removal
+/// while the engine has its container.
+async fn send_objects(
+    wanted: NodeObjects,
+    storage: &dyn NodeStorage,
+    tasks: &TaskControllers,
+    output: &mpsc::Sender<ExecOutput>,
+) -> Result<(), StorageError> {
+    let mut task_ids = wanted.task_ids.clone();
+    task_ids.retain(|id| tasks.controller(&id.as_str().into()).is_some());
+
+    let mut found = storage.find_in_engine(wanted).await?;
+    found.task_ids.extend(task_ids);
+    output.send(Output::Objects(found).into()).await.ok();
+    Ok(())
 }

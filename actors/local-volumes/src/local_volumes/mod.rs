@@ -7,6 +7,7 @@ mod calls;
 mod export;
 mod folder_surveyor;
 mod group_members;
+mod holders;
 mod import;
 mod logic;
 mod missing_paths;

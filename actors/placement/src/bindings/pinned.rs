@@ -101,6 +101,14 @@ impl PinnedService {
             return Some(format!("{name} listens on {address}"));
         }
 
+        let attachments = &self.service.task_spec()?.networks;
+        let mut networks =
+            attachments.iter().filter_map(|one| view.network(&one.target.as_str().into()));
+        if let Some(network) = networks.find(|network| network.body.is_of_engine()) {
+            let network = network.body.spec.as_ref()?.name_in_engine()?;
+            return Some(format!("{name} is in the network {network} of this node's Docker"));
+        }
+
         (!self.allows_other_node(view))
             .then(|| format!("the constraints of {name} allow no other node"))
     }

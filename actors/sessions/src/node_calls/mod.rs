@@ -1,4 +1,4 @@
-//! The leader's calls to nodes: about their local volumes, the usage of their tasks, and their proxies.
+//! The leader's calls to nodes: about their local volumes and other objects, the usage of their tasks, and their proxies.
 //!
 //! Each [`NodeRequest`] has its type of response. A node answers with any number of responses, and then with success
 //! or a failure. A call travels in an exec session of its own, which no caller needs to know.
@@ -6,6 +6,7 @@
 mod error;
 mod fan_out;
 mod local_volumes;
+mod objects;
 mod proxies;
 mod requests;
 mod usage;

@@ -6,9 +6,9 @@ use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
         ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, GetUsageRequest,
-        ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeUsage,
-        PauseReport, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input,
-        exec_output::Output, volume_transfer::Action,
+        ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeObjects,
+        NodeUsage, PauseReport, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer,
+        exec_input::Input, exec_output::Output, volume_transfer::Action,
     },
 };
 
@@ -118,6 +118,14 @@ impl NodeRequest for CompareFolderRequest {
 
     fn encode(self) -> Input {
         Input::CompareFolder(self)
+    }
+}
+
+impl NodeRequest for NodeObjects {
+    response!(Objects(NodeObjects));
+
+    fn encode(self) -> Input {
+        Input::FindObjects(self)
     }
 }
 

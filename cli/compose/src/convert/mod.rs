@@ -55,6 +55,8 @@ pub struct Stack {
     pub networks: Vec<Declared<NetworkSpec>>,
     /// The names of the networks that must exist.
     pub external_networks: Vec<Declared<String>>,
+    /// Those of the external networks that the leader has found in the engine of a node, with their names there.
+    pub engine_networks: BTreeMap<String, String>,
     /// The external local volumes that services mount, with the places of their definitions.
     pub external_volumes: BTreeMap<String, Place>,
     pub secrets: PayloadSet,
@@ -165,6 +167,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         name: name.to_owned(),
         networks,
         external_networks,
+        engine_networks: BTreeMap::new(),
         secrets,
         configs,
         services,

@@ -20,12 +20,8 @@ impl StackPlan {
         stack: &Stack,
         present: BTreeMap<String, Network>,
     ) -> Result<(), Diagnostic> {
-        for Declared { place, value: name } in &stack.external_networks {
-            if !present.contains_key(name) {
-                return Err(place.diagnostic(format!(
-                    "the external network does not exist: create it with `swarmctl network create --name {name}`"
-                )));
-            }
+        for network in &stack.external_networks {
+            self.add_external_network(stack, network, present.get(&network.value))?;
         }
 
         // Managers compare names without regard to case.
@@ -41,6 +37,12 @@ impl StackPlan {
                 continue;
             };
 
+            if spec.name_in_engine().is_some() {
+                return Err(network.place.diagnostic(format!(
+                    "{name} is a network in the Docker of a node, which other projects join: \
+                     declare it with `external: true`"
+                )));
+            }
             if !present.contains_key(name) || !is_of_stack(spec.annotations.as_ref(), &stack.name) {
                 return Err(network.place.diagnostic(describe_name_conflict("network", name)));
             }
@@ -54,6 +56,44 @@ impl StackPlan {
             present.into_iter().map(|(name, network)| (name, network.id)).collect();
         Ok(())
     }
+
+    /// Checks that an external network exists, and records one of an engine that the cluster does not know yet.
+    fn add_external_network(
+        &mut self,
+        stack: &Stack,
+        Declared { place, value: name }: &Declared<String>,
+        present: Option<&Network>,
+    ) -> Result<(), Diagnostic> {
+        let is_project = stack.project_folder.is_some();
+
+        match (present, stack.engine_networks.get(name)) {
+            (None, None) => Err(place.diagnostic(describe_missing_network(stack, name))),
+            (None, Some(name_in_engine)) => {
+                let value = NetworkSpec::of_engine(name, name_in_engine);
+                self.networks.push(Declared { place: place.clone(), value });
+                Ok(())
+            }
+            (Some(network), None) if is_project && network.is_of_engine() => Err(place.diagnostic(
+                "this is a network in the Docker of a node, and the leader cannot find that node: \
+                 upgrade the managers to swarmd 0.6.0",
+            )),
+            (Some(_), _) => Ok(()),
+        }
+    }
+}
+
+fn describe_missing_network(stack: &Stack, name: &str) -> String {
+    let error = format!(
+        "the external network does not exist: create it with `swarmctl network create --name {name}`"
+    );
+    if stack.project_folder.is_none() {
+        return error;
+    }
+
+    format!(
+        "{error}; to join a network in the Docker of a node instead, deploy as an admin while \
+         that node is up, with swarmd 0.6.0 on it and on the managers"
+    )
 }
 
 /// Checks that the subnets of a new network are free. Managers would accept it, but never allocate it.

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, transport::Channel};
 
 pub(super) use self::{cluster::with_manner, progress::CommandProgress};
-use super::objects;
+use super::{objects, remnants::EarlierTasks};
 use crate::text;
 
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -63,8 +63,14 @@ pub(super) async fn run(
     request: &CommandRequest,
     progress: &CommandProgress,
 ) -> Result<ProjectCommand, Error> {
-    let submit = async |client: &mut Client| Ok(leader(client).submit(request.clone()).await?);
+    let mut earlier_tasks = EarlierTasks::default();
+    if matches!(request.verb, Some(Verb::Remove(_))) {
+        let read =
+            async |client: &mut Client| EarlierTasks::of_project(client, &request.project).await;
+        earlier_tasks = client.until_answered(read).await?;
+    }
 
+    let submit = async |client: &mut Client| Ok(leader(client).submit(request.clone()).await?);
     let ended = match client.until_answered(submit).await {
         Ok(stored) => follow(client, stored.into_inner(), progress).await?,
         Err(error) if error.has_code(Code::Unimplemented) => {
@@ -75,6 +81,8 @@ pub(super) async fn run(
     progress.show(&ended)?;
 
     Error::combined(ended.errors.iter().cloned().map(Error::Failed).collect())?;
+
+    earlier_tasks.await_removal(client).await?;
     Ok(ended)
 }
 

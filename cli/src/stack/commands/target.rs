@@ -16,6 +16,7 @@ use crate::{
         files::ProjectFiles,
         objects::{self, spec_of},
         project::is_compose,
+        remnants::EarlierTasks,
     },
     text,
 };
@@ -111,24 +112,21 @@ impl DeployedProject {
 
     /// Removes the one-off jobs of some services that have ended.
     pub(super) async fn remove_ended_runs(&mut self, services: &[Service]) -> Result<(), Error> {
-        for job in objects::runs_of(&mut self.client, services)
-            .await?
-            .into_iter()
-            .filter(|job| job.runs().is_some_and(|runs| !runs.results.is_empty()))
-        {
-            match self
-                .client
-                .control
-                .remove_service(RemoveServiceRequest { service_id: job.id })
-                .await
-            {
+        let mut ended = objects::runs_of(&mut self.client, services).await?;
+        ended.retain(|job| job.runs().is_some_and(|runs| !runs.results.is_empty()));
+        let earlier_tasks = EarlierTasks::new(&objects::tasks(&mut self.client, &ended).await?);
+
+        for job in ended {
+            let request = RemoveServiceRequest { service_id: job.id };
+            match self.client.control.remove_service(request).await {
                 // The leader removes the run of an admin later, and may just have removed this one.
                 Err(status) if matches!(status.code(), Code::NotFound | Code::PermissionDenied) => {
                 }
                 answer => drop(answer?),
             }
         }
-        Ok(())
+
+        earlier_tasks.await_removal(&mut self.client).await
     }
 
     /// Whether every manager knows runs from files, and stops of services that have no fixed number of replicas.

@@ -4,7 +4,10 @@ use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
 use compose::{Dependencies, Stack};
-use protocol::swarm::{CreateVerb, StartVerb, command_request::Verb};
+use protocol::{
+    finding::FindingCode,
+    swarm::{CreateVerb, StartVerb, command_request::Verb},
+};
 use swarm_client::Error;
 
 use super::{
@@ -25,6 +28,7 @@ use crate::{
         objects::spec_of,
         options::{BuildPolicy, DeployOptions},
     },
+    text,
     value::Invalid,
 };
 
@@ -193,6 +197,10 @@ pub(super) async fn run(
         deployment.await?;
     }
 
+    if is_real && flags.no_start {
+        let message = "the containers of stopped services are created when those start";
+        text::findings::print(&[FindingCode::UnlikeCompose.general(message)]);
+    }
     if removes_runs {
         let mut project = DeployedProject::open(&files, connection).await?;
         project.remove_ended_runs(&project.services.clone()).await?;
@@ -229,6 +237,7 @@ impl UpProject {
         options.has_quiet_builds = self.quiet_build;
         options.pull = self.pull.map(Into::into);
         options.awaits_first_starts = !self.no_start;
+        options.is_build_implied = !self.build;
 
         if self.no_build {
             options.builds = BuildPolicy::Nothing;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use compose::{Build, Declared, Stack};
 use protocol::{
-    finding::Finding,
+    finding::{Finding, FindingCode},
     swarm::StoredImage,
     wire::{Platform, Service, ServiceSpec},
 };
@@ -31,6 +31,8 @@ pub(crate) struct ProjectImages<'p> {
     pub(super) pusher: &'p Pusher,
     /// A dry run builds, and sends nothing.
     is_dry: bool,
+    /// Whether the command builds without a flag for that, and so names each image that a build replaces.
+    is_build_implied: bool,
     /// The last build under each name.
     pub(super) built: BTreeMap<StoredName, BuiltImage>,
     /// For which platform this command has last built each local image, including those that are only contexts.
@@ -56,6 +58,7 @@ impl<'p> ProjectImages<'p> {
             client,
             pusher,
             is_dry,
+            is_build_implied: false,
             built: BTreeMap::new(),
             local_platforms: BTreeMap::new(),
             pushed: BTreeMap::new(),
@@ -82,6 +85,8 @@ impl<'p> ProjectImages<'p> {
             BuildPolicy::Nothing => true,
         };
 
+        self.is_build_implied = options.is_build_implied;
+
         // Later steps must still know which services have a build.
         let skipped = Vec::from_iter(stack.builds.extract_if(.., is_skipped));
         self.build(stack, output).await?;
@@ -107,8 +112,14 @@ impl<'p> ProjectImages<'p> {
             let name = stored_name(&build.image);
             let platform = self.platform(spec);
 
+            let earlier_id = self.is_build_implied.then(|| builder.image_id(&build.image).ok());
             let built = self.build_or_reuse(builder, build, &platform, output).await;
             let local_id = built.map_err(|error| place.diagnostic(error))?;
+            if earlier_id.flatten().is_some_and(|earlier| earlier != local_id) {
+                let statement = "has a new image, because `up` builds unless it has --no-build";
+                self.findings.push(FindingCode::UnlikeCompose.of_service(spec.name(), statement));
+            }
+
             let pushed =
                 self.push_local(builder, name.name.clone(), local_id.clone(), platform.clone());
             let stored = pushed.await.map_err(|error| place.diagnostic(error))?;

@@ -44,6 +44,8 @@ pub(super) struct FactSources<'s> {
     pub(super) mounts: &'s MountPlan,
     pub(super) sent_folders: &'s SentFolders,
     pub(super) image_volumes: &'s ImageVolumes,
+    /// The DNS names in the files of each service.
+    pub(super) names_in_files: &'s BTreeMap<String, Vec<String>>,
 }
 
 impl FactSources<'_> {
@@ -64,7 +66,8 @@ impl FactSources<'_> {
             let name = wanted.spec.name();
             let deployed = self.running.iter().find(|deployed| service::name(deployed) == name);
             let deferred_order = self.image_volumes.deferred_orders.get(name).cloned();
-            let mut facts = ServiceFacts { deferred_order, ..Default::default() };
+            let names_in_files = self.names_in_files.get(name).cloned().unwrap_or_default();
+            let mut facts = ServiceFacts { deferred_order, names_in_files, ..Default::default() };
 
             if let Some(deployed) = deployed {
                 facts.set_requested(self.requested_cause(&wanted.spec, deployed, &tasks, findings));

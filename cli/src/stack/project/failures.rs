@@ -12,34 +12,31 @@ use rollout::{
     second_writer::continuously_written,
 };
 use swarm_client::{
-    Client, Error,
-    object::task::{created, failure, is_wanted, service_name, state},
+    Client,
+    object::task::{failure, is_wanted, service_name, state},
 };
 
-use crate::{logs, stack::objects};
+use crate::logs;
 
 /// How many lines of a task are shown, and of how many services.
 const LINES_MAX: u32 = 15;
 const SERVICES_WITH_LINES_MAX: usize = 3;
 
-/// Adds the findings about the tasks of a stack. Its deployment has changed the services `before`, and began at `since`,
-/// in nanoseconds of the leader's clock.
-pub(crate) async fn examine_tasks(
+/// Adds the findings about the `tasks` of a stack, which are sorted with the newest first. Its deployment has changed the
+/// services `before`, and began at `since`, in nanoseconds of the leader's clock.
+pub(crate) async fn examine_failures(
     client: &mut Client,
-    stack: &str,
+    services: &[Service],
+    tasks: &[Task],
     before: &[Service],
     since: i64,
     findings: &mut Vec<Finding>,
-) -> Result<(), Error> {
-    let services = objects::services(client, stack).await?;
-    let mut tasks = objects::tasks(client, &services).await?;
-    // `created` sorts the newest task first.
-    tasks.sort_by_key(created);
+) {
     findings.extend(tasks.iter().filter_map(taken_name));
 
     let mut failures = Vec::new();
-    for service in &services {
-        let own = tasks_of_deployment(&tasks, service, since);
+    for service in services {
+        let own = tasks_of_deployment(tasks, service, since);
         let earlier = before.iter().find(|earlier| earlier.id == service.id);
         failures.extend(failure_of(service, earlier, &own));
     }
@@ -72,7 +69,6 @@ pub(crate) async fn examine_tasks(
                 if has_lines { "; its last lines:" } else { "; it has printed nothing" };
         }
     }
-    Ok(())
 }
 
 /// Returns the tasks that a deployment has given to a service. If it has given none, it returns those that have crashed

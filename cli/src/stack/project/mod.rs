@@ -5,6 +5,7 @@ mod builds;
 mod certificates;
 mod copied_folder;
 mod data_facts;
+pub(super) mod differences;
 mod external_volumes;
 mod facts;
 mod failures;
@@ -14,6 +15,7 @@ mod mounted_files;
 mod named_images;
 mod origin;
 mod pack;
+mod peer_names;
 mod preparation;
 mod pulled;
 mod sent;
@@ -32,7 +34,7 @@ use swarm_client::{Client, Error, object::service::name};
 pub(super) use self::{
     builds::ProjectImages,
     certificates::check_served,
-    failures::examine_tasks,
+    failures::examine_failures,
     image_volumes::{ImageVolumes, left_by_removal},
     origin::{file_key, is_last_checkout},
     pulled::PulledServices,
@@ -104,6 +106,7 @@ pub(super) async fn prepare(
         local.check_not_copied(&places, &tasks)?;
     }
 
+    let names_in_files = peer_names::find(stack);
     let PlannedMounts { mut plan, folder_states } =
         preparation::apply(client, stack, places, options, findings).await?;
     record_checked_places(&mut plan.places, &stored_places, &folder_states);
@@ -143,6 +146,7 @@ pub(super) async fn prepare(
         mounts: &plan,
         sent_folders: &sent_folders,
         image_volumes: &image_volumes,
+        names_in_files: &names_in_files,
     };
     let mut facts = sources.collect(client, findings).await?;
     let data = local.into_facts(stack, stored.data.as_deref(), options);

@@ -216,6 +216,7 @@ impl ExecSession {
                     | Output::Usage(_)
                     | Output::Proxy(_)
                     | Output::Folder(_)
+                    | Output::Objects(_)
                     | Output::Pause(_)
                     | Output::Archive(_)
                     | Output::ByteCount(_),

@@ -6,7 +6,7 @@ use actors_manager::{
     control::{Error, logic::node},
     local_volumes::VolumeCalls,
 };
-use actors_sessions::node_calls::NodeCallError;
+use actors_sessions::node_calls::{NodeCallError, NodeCalls};
 use futures_util::{StreamExt, TryFutureExt, stream};
 use protocol::{
     local_volume::REMOVAL_WARNING_KEY,
@@ -53,6 +53,10 @@ impl LocalVolumeService {
             now: self.control.now(),
             random: StdRng::from_entropy(),
         })
+    }
+
+    pub(super) fn node_calls(&self) -> NodeCalls {
+        self.exec.handle.node_calls()
     }
 
     /// Responds with the messages that `work` sends, and then with its error if it fails. The

@@ -1,4 +1,4 @@
-//! `Projects/Prepare`: receives a project, asks the nodes about its paths, and plans its mounts.
+//! `Projects/Prepare`: receives a project, asks the nodes about its paths and networks, and plans its mounts.
 
 use std::{iter, mem};
 
@@ -35,11 +35,13 @@ pub(super) async fn answer(
     checked(preparation::check(&request))?;
 
     let mut questions = NodeQuestions::of(&request);
-    // A deployer must not learn which paths the nodes have.
     let view = volumes.control.read().await?;
+    let mut networks = preparation::possible_engine_networks(&view, &request);
+    // A deployer must not learn which paths the nodes have, nor any network that no admin has recorded.
     if checked(author(&view, &caller))?.is_deployer {
         questions.paths.clear();
         questions.folders.clear();
+        networks.retain(|name| preparation::is_of_engine(&view, name));
     }
 
     // The request has other paths than the record if the project folder has moved.
@@ -47,6 +49,13 @@ pub(super) async fn answer(
     let folders = mem::take(&mut questions.folders);
     let mut answers = ask_nodes(volumes, questions).await?;
 
+    if !networks.is_empty() {
+        answers.networks = volumes.node_calls().find_networks(&view, networks).await;
+
+        let names = preparation::volumes_beside_networks(&request, &answers.networks);
+        let holders = volumes.calls().await?.find_holders(names).await;
+        answers.volume_holders = holders.map_err(|error| Status::unavailable(error.to_string()))?;
+    }
     if request.checkout.is_some() {
         let calls = volumes.calls().await?;
         answers.folder_states = calls.find_folder_states(&request.project, folders).await;

@@ -7,8 +7,9 @@ use actors_manager::{
 };
 use actors_state::api::Caller;
 use protocol::swarm::{
-    CommandRequest, FindProtectedVolumesRequest, FindProtectedVolumesResponse, GetCommandRequest,
-    ListLocalVolumesRequest, ListLocalVolumesResponse, Preparation, PrepareRequest, ProjectCommand,
+    CommandRequest, FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
+    FindProtectedVolumesResponse, GetCommandRequest, ListLocalVolumesRequest,
+    ListLocalVolumesResponse, PlacedTasks, Preparation, PrepareRequest, ProjectCommand,
     projects_server::Projects,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -17,6 +18,12 @@ use super::{
     access::caller, advisor::run_blocking, control::checked, local_volumes::LocalVolumeService,
     preparation, stack_turns::StackTurns, streams::ResponseStream,
 };
+
+/// How many images and tasks one request can ask the nodes about.
+const IMAGES_MAX: usize = 256;
+const TASKS_MAX: usize = 10_000;
+
+const IMAGE_NAME_BYTES_MAX: usize = 1024;
 
 /// Serves the calls about the commands of projects on one listener.
 pub(super) struct ProjectCalls {
@@ -57,6 +64,13 @@ impl ProjectCalls {
         let listed = self.volumes.calls().await?.list(ListLocalVolumesRequest::default()).await;
         listed.map_err(|error| Status::unavailable(error.to_string()))
     }
+}
+
+fn check_count(count: usize, limit: usize, noun: &str) -> Result<(), Status> {
+    if count > limit {
+        return Err(Status::invalid_argument(format!("ask for at most {limit} {noun} at once")));
+    }
+    Ok(())
 }
 
 fn unknown_command(project: &str) -> Error {
@@ -121,6 +135,33 @@ impl Projects for ProjectCalls {
         let answers =
             preparation::answer(&self.volumes, caller, request.into_inner(), turn).await?;
         Ok(Response::new(answers))
+    }
+
+    async fn find_images(
+        &self,
+        request: Request<FindImagesRequest>,
+    ) -> Result<Response<FindImagesResponse>, Status> {
+        let FindImagesRequest { names } = request.into_inner();
+        check_count(names.len(), IMAGES_MAX, "images")?;
+        for name in &names {
+            check_count(name.len(), IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
+        }
+
+        let view = self.volumes.control.read().await?;
+        let absent_names = self.volumes.node_calls().find_absent_images(&view, names).await;
+        Ok(Response::new(FindImagesResponse { absent_names }))
+    }
+
+    async fn find_remnants(
+        &self,
+        request: Request<PlacedTasks>,
+    ) -> Result<Response<PlacedTasks>, Status> {
+        let PlacedTasks { tasks } = request.into_inner();
+        check_count(tasks.len(), TASKS_MAX, "tasks")?;
+
+        let view = self.volumes.control.read().await?;
+        let tasks = self.volumes.node_calls().find_remnants(&view, tasks).await;
+        Ok(Response::new(PlacedTasks { tasks }))
     }
 
     async fn find_protected_volumes(

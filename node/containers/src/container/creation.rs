@@ -44,12 +44,31 @@ impl TaskContainer {
         id: &str,
         plan: &ContainerPlan,
     ) -> Result<(), ExecutorError> {
-        let configs = plan.body.networking_config.iter();
-        let initial = configs.flat_map(|config| config.endpoints_config.iter().flatten());
         let is_created = |name: &str| plan.networks.iter().any(|network| network.name == name);
 
+        self.connect_again(id, plan, is_created).await
+    }
+
+    /// Connects a container again to the networks of the engine's users, who may have created them again at any time.
+    pub(super) async fn rejoin_external_networks(
+        &self,
+        id: &str,
+        plan: &ContainerPlan,
+    ) -> Result<(), ExecutorError> {
+        self.connect_again(id, plan, |name| plan.external_networks.contains(name)).await
+    }
+
+    async fn connect_again(
+        &self,
+        id: &str,
+        plan: &ContainerPlan,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Result<(), ExecutorError> {
+        let configs = plan.body.networking_config.iter();
+        let initial = configs.flat_map(|config| config.endpoints_config.iter().flatten());
+
         for (network, endpoint) in
-            initial.chain(&plan.further_endpoints).filter(|(name, _)| is_created(name))
+            initial.chain(&plan.further_endpoints).filter(|(name, _)| is_selected(name))
         {
             // This fails if an interrupted call has disconnected the container already.
             let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };

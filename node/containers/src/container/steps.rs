@@ -5,7 +5,7 @@ use actors_agent::agent::traits::ExecutorError;
 use self::Occasion::{Crash, Creation, FirstStart, Interruption, Standby, Takeover};
 use super::{TaskContainer, stray_writers};
 use crate::{
-    networks::NetworkGuard,
+    networks::{NetworkGuard, await_external},
     observed_container::ObservedContainer,
     plan::{ContainerPlan, Routers},
 };
@@ -41,6 +41,7 @@ enum Step {
     RestoreNameFiles,
     HandOverPrivateFiles,
     UpdateSentFolders,
+    AwaitExternalNetworks,
     EnsureNetworks,
     MountOwnFiles,
     NameImageVolumes,
@@ -57,6 +58,7 @@ enum Step {
     PlanEarlyChecks,
     JoinNetworks,
     RejoinNetworks,
+    RejoinExternalNetworks,
     ExpectJournals,
     Start,
     ForgetJournals,
@@ -81,6 +83,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::RestoreNameFiles, &[Takeover, Interruption, Standby]),
     (Step::HandOverPrivateFiles, &[FirstStart, Takeover, Interruption, Standby]),
     (Step::UpdateSentFolders, &[FirstStart, Takeover]),
+    (Step::AwaitExternalNetworks, &[Creation, FirstStart, Takeover, Crash, Interruption, Standby]),
     // A missing ingress network replaces the plan, so this step precedes the steps that add to the plan.
     (Step::EnsureNetworks, &[Creation, FirstStart, Takeover, Crash, Interruption, Standby]),
     (Step::MountOwnFiles, &[Creation]),
@@ -100,6 +103,7 @@ const STEPS: &[(Step, &[Occasion])] = &[
     (Step::PlanEarlyChecks, EVERY_START),
     (Step::JoinNetworks, &[FirstStart]),
     (Step::RejoinNetworks, &[Takeover, Interruption, Standby]),
+    (Step::RejoinExternalNetworks, &[FirstStart, Takeover, Crash, Interruption, Standby]),
     (Step::ExpectJournals, EVERY_START),
     (Step::Start, EVERY_START),
     // If the start fails, the next container needs the saved journals.
@@ -193,6 +197,9 @@ impl TaskContainer {
                 self.hand_over_private_files(state.container(), &state.plan).await?;
             }
             Step::UpdateSentFolders => self.update_sent_folders().await?,
+            Step::AwaitExternalNetworks => {
+                await_external(&self.node.engine, &state.plan.external_networks).await?;
+            }
             Step::EnsureNetworks => {
                 state.networks =
                     self.ensure_networks(&mut state.plan, state.may_lose_ingress).await?;
@@ -218,6 +225,9 @@ impl TaskContainer {
             Step::PlanEarlyChecks => self.plan_early_checks(state.container()).await,
             Step::JoinNetworks => self.join_networks(state.container_id(), &state.plan).await?,
             Step::RejoinNetworks => self.rejoin_networks(state.container_id(), &state.plan).await?,
+            Step::RejoinExternalNetworks => {
+                self.rejoin_external_networks(state.container_id(), &state.plan).await?;
+            }
             Step::Start => {
                 self.overlays().set_name_sources(None).await;
                 self.send_start(state.container_id().to_owned(), state.networks.take()).await?;

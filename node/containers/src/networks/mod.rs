@@ -38,6 +38,9 @@ use crate::{
 /// How many containers the status of a task names at once.
 const NAMED_CONTAINERS_MAX: usize = 5;
 
+/// The networks that every engine has.
+const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];
+
 /// How many steps may lead to one network before its task reports that it waits.
 const STEPS_MAX: usize = 5;
 
@@ -251,7 +254,9 @@ async fn create_if_missing(
             NetworkStep::Refuse => {
                 return Err(ExecutorError::Failed(format!(
                     "the engine has another network named {name}: remove it with \
-                     `docker network rm`, or give the network of the cluster another name"
+                     `docker network rm`, or give the network of the cluster another name; to \
+                     join the engine's network instead, remove that of the cluster, and declare \
+                     it as external"
                 )));
             }
         }
@@ -337,6 +342,36 @@ async fn containers_in(
     let filters = Some([("network".to_owned(), vec![network.to_owned()])].into());
     let options = ListContainersOptions { all: true, limit, filters, ..Default::default() };
     read(engine, |docker| answers::list_containers(docker, options)).await
+}
+
+/// Returns the names of the networks that the engine's own users have created, and that any container can join.
+pub(crate) async fn external_names(engine: &Engine) -> Result<BTreeSet<String>, EngineError> {
+    let is_of_user = |network: &Network| {
+        id_in_cluster(network).is_none()
+            && !PREDEFINED.contains(&network.name.as_deref().unwrap_or_default())
+    };
+
+    let networks = list(engine).await?.into_iter().filter(is_of_user);
+    Ok(networks.filter_map(|network| network.name).collect())
+}
+
+/// Fails for now if the engine lacks one of some networks that only its users create.
+pub(crate) async fn await_external(
+    engine: &Engine,
+    wanted: &BTreeSet<String>,
+) -> Result<(), ExecutorError> {
+    if wanted.is_empty() {
+        return Ok(());
+    }
+
+    let present = external_names(engine).await?;
+    match wanted.difference(&present).next() {
+        None => Ok(()),
+        Some(name) => Err(ExecutorError::Temporary(format!(
+            "the engine lacks the external network {name}: run `docker network create {name}` on \
+             the node of this task"
+        ))),
+    }
 }
 
 async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {

@@ -7,6 +7,10 @@ use protocol::{
     wire,
 };
 
+use super::network_name;
+
+const TRAEFIK_NETWORK_LABEL: &str = "traefik.docker.network";
+
 /// Numbers a container as Compose does, and exposes its ports. Proxies such as Traefik read both.
 pub(super) fn describe(
     task: &wire::Task,
@@ -18,9 +22,7 @@ pub(super) fn describe(
     }
 
     let labels = body.labels.get_or_insert_default();
-    // The slots of jobs begin at 0, and the tasks of global services have none.
-    let number = if task.job_iteration.is_some() { task.slot + 1 } else { task.slot.max(1) };
-    labels.entry(NUMBER_LABEL.to_owned()).or_insert(number.to_string());
+    labels.entry(NUMBER_LABEL.to_owned()).or_insert(number(task).to_string());
     labels.remove(CONFIG_HASH_LABEL);
 
     // The engine refuses exposed ports in the network of another container.
@@ -35,6 +37,32 @@ pub(super) fn describe(
         if !exposed.contains(&port) {
             exposed.push(port);
         }
+    }
+}
+
+/// Returns the number of a container among its replicas. The slots of jobs begin at 0, and the tasks of global services
+/// have none.
+fn number(task: &wire::Task) -> u64 {
+    if task.job_iteration.is_some() { task.slot + 1 } else { task.slot.max(1) }
+}
+
+/// Returns the name that Compose would give the container of a replica, such as `shop-web-1`.
+pub(super) fn container_name(task: &wire::Task) -> Option<String> {
+    let prefix = task.container()?.compose_name_prefix()?;
+
+    Some(format!("{prefix}-{}", number(task)))
+}
+
+/// Tells Traefik to use the only network that the files give a container. It would otherwise pick any, also one that this
+/// node has added for published ports.
+pub(super) fn name_traefik_network(task: &wire::Task, body: &mut ContainerCreateBody) {
+    let attached = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+    let own = Vec::from_iter(attached.filter(|network| !network.is_ingress()));
+    let [network] = own[..] else { return };
+
+    let labels = body.labels.get_or_insert_default();
+    if network.is_of_engine() && labels.keys().any(|key| key.starts_with("traefik.")) {
+        labels.entry(TRAEFIK_NETWORK_LABEL.to_owned()).or_insert(network_name(network).clone());
     }
 }
 

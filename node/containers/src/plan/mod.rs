@@ -15,7 +15,10 @@ mod security;
 mod tests;
 mod unsupported_container;
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
 use bollard::{
     ClientVersion,
@@ -88,6 +91,8 @@ pub(super) struct ContainerPlan {
     pub(super) body: ContainerCreateBody,
     /// The networks that must exist before the container.
     pub(super) networks: Vec<NetworkCreateRequest>,
+    /// The names of the networks that a user has created in the engine. The node only joins them.
+    pub(super) external_networks: BTreeSet<String>,
     /// The settings in the networks that the container joins before it starts, by their names.
     /// Engines before version 25 create a container in one network at most.
     pub(super) further_endpoints: BTreeMap<String, EndpointSettings>,
@@ -161,6 +166,7 @@ pub(super) fn container_plan(
     compose::pass_tmpfs_options(&container, host);
     check_mounts(task, host.mounts.as_deref().unwrap_or_default(), version)?;
     compose::describe(task, &container, &mut body);
+    compose::name_traefik_network(task, &mut body);
     options::apply(&container, &mut body).map_err(UnsupportedContainer::Option)?;
 
     let labels = body.labels.get_or_insert_default();
@@ -174,6 +180,7 @@ pub(super) fn container_plan(
         registry_auth: pull.registry_auth,
         body,
         networks: networks.created,
+        external_networks: networks.external,
         further_endpoints: networks.endpoints,
         resolver: networks
             .name_server

@@ -12,7 +12,7 @@ use network::{GATEWAY, RouterLink, TaskAddress};
 use protocol::wire::{self, network_spec::ConfigFrom};
 
 use super::{
-    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map,
+    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, compose, flag, list, map,
     overlays::{gateway_request, router_request},
     ports::port_bindings,
     text,
@@ -29,6 +29,8 @@ pub(crate) type Routers = BTreeMap<String, RouterLink>;
 pub(crate) struct ContainerNetworks {
     /// The networks that must exist on the engine.
     pub(crate) created: Vec<NetworkCreateRequest>,
+    /// The names of the networks that a user has created in the engine.
+    pub(super) external: BTreeSet<String>,
     /// The first network; `None` leaves the container in the engine's default one.
     pub(super) mode: Option<String>,
     /// The settings in each network, by its name.
@@ -70,8 +72,13 @@ pub(crate) fn network_names(task: &wire::Task, has_ingress: bool) -> BTreeSet<St
     names
 }
 
-/// Returns the name of a network, or its ID if it has no spec.
+/// Returns the name of a network in the engine, or its ID if it has no spec.
 pub(crate) fn network_name(network: &wire::Network) -> &String {
+    let external_name = network.spec.as_ref().and_then(wire::NetworkSpec::name_in_engine);
+    if let Some(name) = external_name.filter(|_| network.is_of_engine()) {
+        return name;
+    }
+
     let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     annotations.map_or(&network.id, |annotations| &annotations.name)
 }
@@ -104,6 +111,12 @@ pub(crate) fn container_networks(
         };
         let name = if let Some(name) = predefined(name, driver) {
             name.to_owned()
+        } else if network.is_of_engine() {
+            let mut names = aliases(task, attachment);
+            names.extend(compose::container_name(task));
+            endpoint.aliases = list(names);
+            networks.external.insert(name.clone());
+            name.clone()
         } else {
             // Engines refuse aliases in their predefined networks.
             endpoint.aliases = list(aliases(task, attachment));
@@ -183,8 +196,10 @@ impl ContainerNetworks {
 /// Whether a container with routers and these other networks than ingress needs the gateway bridge: for a
 /// way out that no network of the node gives it, or for its ports in host mode.
 fn needs_gateway(task: &wire::Task, networks: &[&wire::Network]) -> bool {
-    let is_open =
-        |network: &&&wire::Network| network.spec.as_ref().is_none_or(|spec| !spec.internal);
+    // A user's network may be internal, so it never replaces the gateway bridge.
+    let is_open = |network: &&&wire::Network| {
+        !network.is_of_engine() && network.spec.as_ref().is_none_or(|spec| !spec.internal)
+    };
     let mut open = networks.iter().filter(is_open).peekable();
     let needs_way_out =
         networks.is_empty() || open.peek().is_some() || !port_bindings(task).is_empty();

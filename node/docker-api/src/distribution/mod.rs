@@ -14,7 +14,7 @@ mod trust;
 
 use std::{sync::Arc, time::Duration};
 
-use http::{HeaderValue, Method};
+use http::{HeaderValue, Method, StatusCode};
 use node_containers::EngineAddress;
 use protocol::{
     cluster_image::MANIFEST_TYPE,
@@ -37,6 +37,9 @@ use crate::{
 
 /// How long a look-up may take, with all its requests.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The words with which registries say that they lack a tag or a repository.
+const ABSENCE_REASONS: [&str; 2] = ["manifest unknown", "name unknown"];
 
 /// Limits how many look-ups the node itself makes at once.
 static LOOKUPS: Semaphore = Semaphore::const_new(16);
@@ -79,6 +82,18 @@ pub(crate) async fn inspect_stored(calls: &GrpcCalls, image: &str) -> Result<Val
     }))
 }
 
+/// Returns `NotFound` if the registry has said that it lacks the image. A refusal does not say that.
+fn lookup_status(error: Error) -> Status {
+    // Some engines pass on only the words of the registry.
+    let has_reason = ABSENCE_REASONS.iter().any(|reason| error.message.contains(reason));
+
+    if error.status == StatusCode::NOT_FOUND || has_reason {
+        Status::not_found(error.message)
+    } else {
+        Status::unknown(error.message)
+    }
+}
+
 /// `swarm.v1.Images`.
 #[derive(Clone)]
 pub struct ImageService(Arc<EngineProxy>);
@@ -98,7 +113,7 @@ impl Images for ImageService {
     ) -> Result<Response<GetDistributionResponse>, Status> {
         let GetDistributionRequest { image, registry_auth } = request.into_inner();
         let found = inspect(&self.0, &image, &registry_auth).await;
-        let found = found.map_err(|error| Status::unknown(error.message))?;
+        let found = found.map_err(lookup_status)?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let platforms = found["Platforms"].as_array().into_iter().flatten();
         let platforms = platforms

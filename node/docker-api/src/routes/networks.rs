@@ -91,7 +91,11 @@ pub(super) async fn of_engine(call: &Call, target: &str) -> Result<Vec<Value>> {
 pub(super) async fn of_cluster(
     control: &ControlApi,
 ) -> Result<impl Iterator<Item = Network> + use<>> {
-    Ok(control.list(ListNetworksRequest::default()).await?.filter(|it| !is_predefined(it)))
+    // The engine lists these itself.
+    let is_in_engine = |network: &Network| is_predefined(network) || network.is_of_engine();
+
+    let networks = control.list(ListNetworksRequest::default()).await?;
+    Ok(networks.filter(move |network| !is_in_engine(network)))
 }
 
 /// Returns the networks of the cluster that this node knows.

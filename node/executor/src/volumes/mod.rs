@@ -25,7 +25,7 @@ use protocol::{
     local_volume::{DOCKER, PROCESS, is_name},
     swarm::{
         ArchivePart, CompareFolderRequest, CopyReport, FolderComparison, ListLocalVolumesRequest,
-        LocalVolume, MarkCopyRequest, RemoveLocalVolumeRequest, VolumeTransfer,
+        LocalVolume, MarkCopyRequest, NodeObjects, RemoveLocalVolumeRequest, VolumeTransfer,
     },
     wire::VolumeAssignment,
 };
@@ -265,6 +265,14 @@ impl NodeStorage for NodeVolumes {
             let missing =
                 || StorageError(format!("it has no volume {} of containers", request.volume));
             containers.ok_or_else(missing)?.compare_folder(request, listing).await
+        })
+    }
+
+    fn find_in_engine(&self, wanted: NodeObjects) -> StorageFuture<NodeObjects> {
+        let containers = self.containers.clone();
+        Box::pin(async move {
+            let Some(containers) = containers else { return Ok(NodeObjects::default()) };
+            containers.find_objects(wanted).await
         })
     }
 

@@ -54,6 +54,10 @@ fn run_steps(
         }
     }
 
+    for (name, found) in &project.engine_networks {
+        preparation.engine_networks.insert(name.clone(), found.name_in_engine.clone());
+    }
+
     preparation.services = request.services;
     Ok(preparation)
 }

@@ -110,6 +110,8 @@ fn add_cluster_facts(facts: &mut PathFacts, project: &DeployedProject) {
     facts.missing_paths.clone_from(&project.missing_paths);
     facts.unused_volumes.clone_from(&project.unused_volumes);
     facts.moved_paths.clone_from(&project.moved_paths);
+    facts.volume_holders.clone_from(&project.volume_holders);
+    facts.engine_networks.clone_from(&project.engine_networks);
 
     for spec in project.services.iter().filter_map(|service| service.spec.as_ref()) {
         let secrets = spec.container().into_iter().flat_map(|container| &container.secrets);

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// How long a task may lack a node, or a service its new tasks, before the wait leaves them to the cluster.
+/// How long a task may lack a node before the wait leaves it to the cluster.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How SwarmKit's error for the exit of a program begins. The exit code does not tell, because a container that cannot start has one too.
@@ -68,6 +68,9 @@ impl FirstStart {
     /// Evaluates one poll. `now` is the time since the start of the wait.
     pub fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> StartProgress {
         let step = self.tracker.update(seen, now);
+        if has_surplus_replicas(seen) && now < WAIT_TIMEOUT {
+            return StartProgress::Pending("removing replicas".to_owned());
+        }
         if needs_no_start(seen) {
             return StartProgress::Started;
         }
@@ -219,6 +222,17 @@ fn needs_no_start(seen: &ServiceSnapshot) -> bool {
     let has_no_replicas = seen.desired == 0 && !is_global(service) && !is_job(service);
 
     has_no_replicas || service.runs().is_some() || service.trial().is_some()
+}
+
+/// Whether the orchestrator has yet to choose the replicas that a lower number removes.
+fn has_surplus_replicas(seen: &ServiceSnapshot) -> bool {
+    let service = &seen.service;
+    if is_global(service) || is_job(service) || service.trial().is_some() {
+        return false;
+    }
+
+    let wanted = seen.tasks.iter().filter(|task| is_wanted(task));
+    BTreeSet::from_iter(wanted.map(|task| task.slot)).len() as u64 > seen.desired
 }
 
 /// Whether the orchestrator has given a task to each instance. A job may run only some of its tasks at once.

@@ -80,6 +80,7 @@ impl MountPlanner<'_> {
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
             || self.network_group(spec).is_some()
+            || self.joins_engine_network(spec)
             || self.runs_beside_traefik(spec)
     }
 
@@ -87,6 +88,8 @@ impl MountPlanner<'_> {
     pub(super) fn reason_for_home(&self, spec: &ServiceSpec) -> &'static str {
         if self.network_group(spec).is_some() {
             "with the services that share its network"
+        } else if self.joins_engine_network(spec) {
+            "because the Docker engine of that node has its external network"
         } else if self.runs_beside_traefik(spec) {
             "because Traefik sees only the containers of its own node"
         } else if self.follows_folder_volume(spec) {
@@ -106,6 +109,9 @@ impl MountPlanner<'_> {
         }
         if is_spread(spec) {
             return Ok(None);
+        }
+        if self.joins_engine_network(spec) {
+            return self.home_for_engine_networks(spec).map(Some);
         }
 
         let needs_node = self.has_new_data_on_node(spec)
@@ -186,11 +192,12 @@ impl MountPlanner<'_> {
     fn keeps_home(&self, spec: &ServiceSpec, node_id: &str) -> bool {
         let lacks_address =
             self.node(node_id).is_some_and(|node| self.lacks_port_address(spec, node));
+        let lacks_network = self.network_missing_on(spec, node_id).is_some();
         let has_volumes_there = self.node_of_volumes(spec) == Some(node_id);
-        let must_follow_address = lacks_address && !has_volumes_there;
+        let must_leave = (lacks_address || lacks_network) && !has_volumes_there;
 
         self.is_allowed_on(spec, node_id)
-            && !must_follow_address
+            && !must_leave
             && !self.can_leave_other_members(spec, node_id)
     }
 
@@ -207,6 +214,7 @@ impl MountPlanner<'_> {
         let has_other_reason = has_port_address(spec)
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
+            || self.joins_engine_network(spec)
             || self.runs_beside_traefik(spec);
         let has_other_node =
             self.cluster.nodes.iter().any(|node| node.id != home && can_run(node, spec));

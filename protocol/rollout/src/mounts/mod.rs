@@ -7,6 +7,7 @@
 
 mod adoption;
 mod deployed;
+mod engine_networks;
 mod home;
 mod incomplete_move;
 pub mod moves;
@@ -27,7 +28,7 @@ use std::{
 
 use protocol::{
     finding::Finding,
-    swarm::{MissingPaths, MountPlace, ProjectPath, StackPlaces},
+    swarm::{MissingPaths, MountPlace, NetworkNodes, ProjectPath, StackPlaces},
     wire::{Mount, Node, ServiceSpec},
 };
 
@@ -111,6 +112,10 @@ pub struct PathFacts {
     pub deployed_secrets: BTreeMap<String, Vec<String>>,
     /// The folders of other projects that a move has turned into volumes.
     pub moved_paths: Vec<ProjectPath>,
+    /// The external networks that users have created in the engines of nodes, by their names.
+    pub engine_networks: BTreeMap<String, NetworkNodes>,
+    /// The IDs of the nodes that have each named volume of the services in those networks.
+    pub volume_holders: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// What a deployment has to do beside writing the rewritten specs.

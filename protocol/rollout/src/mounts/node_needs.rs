@@ -74,17 +74,20 @@ impl MountPlanner<'_> {
         port_addresses(spec).into_iter().any(|address| self.lacks(node, NodeNeed::Address(address)))
     }
 
+    pub(super) fn meets_needs(&self, spec: &ServiceSpec, node: &Node) -> bool {
+        self.needs(spec).into_iter().all(|need| !self.lacks(node, need))
+    }
+
     fn candidates(&self, spec: &ServiceSpec) -> Vec<&Node> {
         self.cluster.nodes.iter().filter(|node| can_run(node, spec)).collect()
     }
 
     /// Chooses a node for a service if only some of its nodes have what it needs.
     pub(super) fn judge_needs(&self, spec: &ServiceSpec) -> NeedsVerdict<'_> {
-        let needs = self.needs(spec);
         let candidates = self.candidates(spec);
 
         let mut suited = candidates.clone();
-        suited.retain(|node| needs.iter().all(|need| !self.lacks(node, *need)));
+        suited.retain(|node| self.meets_needs(spec, node));
         let can_spread = spec.replicas() > Some(1) && suited.len() > 1;
         if suited.len() == candidates.len() || can_spread {
             return NeedsVerdict::NoChoice;
@@ -114,7 +117,7 @@ impl MountPlanner<'_> {
     }
 
     /// Returns how many other members of a service's group are pinned to a node, or run there.
-    fn other_members_on(&self, spec: &ServiceSpec, node: &Node) -> usize {
+    pub(super) fn other_members_on(&self, spec: &ServiceSpec, node: &Node) -> usize {
         let Some(members) = spec.group().and_then(|group| self.group_members.get(group)) else {
             return 0;
         };
@@ -127,7 +130,7 @@ impl MountPlanner<'_> {
     }
 
     /// Returns the node on which all tasks of a deployed service run.
-    fn present_node(&self, spec: &ServiceSpec) -> Option<&str> {
+    pub(super) fn present_node(&self, spec: &ServiceSpec) -> Option<&str> {
         self.cluster.deployed.get(spec.name())?.node_id.as_deref()
     }
 

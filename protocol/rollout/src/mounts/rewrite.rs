@@ -84,6 +84,7 @@ impl MountPlanner<'_> {
         };
 
         self.check_home(spec, &home)?;
+        self.check_engine_networks(spec, &home)?;
         let node = self.node_name(&home);
         let statement = format!("runs on {node}, {reason}");
         self.findings.push(FindingCode::HomeNode.of_service(&name, statement));

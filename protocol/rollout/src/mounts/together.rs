@@ -114,6 +114,9 @@ impl MountPlanner<'_> {
         if let Some(home) = homes.pop_first() {
             return Ok(home);
         }
+        if let Some(member) = group.iter().find(|member| self.joins_engine_network(member)) {
+            return self.home_for_engine_networks(member);
+        }
 
         let nodes = self.cluster.nodes.iter();
         let suitable = nodes

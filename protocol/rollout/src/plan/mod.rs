@@ -5,6 +5,7 @@ mod chores;
 mod claims;
 pub mod consequences;
 pub mod data;
+mod group_suggestions;
 mod groups;
 mod hooks;
 mod mounted_files;
@@ -96,7 +97,7 @@ impl Plan {
 
         let wanted = Vec::from_iter(snapshot::wanted_specs(&request));
         findings.extend(hooks::stop_writers(&wanted, cluster, &mut chores, &mut causes));
-        findings.extend(groups::suggestions(&wanted));
+        findings.extend(group_suggestions::find(&wanted, &facts));
         findings.extend(groups::shared_nodes(&wanted, |name| cluster.tasks_of(name)));
         let data_facts = facts.data.unwrap_or_default();
         let mut staying = request.inactive_services.clone();

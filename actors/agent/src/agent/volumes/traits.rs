@@ -7,7 +7,7 @@ use futures_util::future::LocalBoxFuture;
 use protocol::{
     swarm::{
         ArchivePart, CompareFolderRequest, CopyReport, ExecOutput, FolderComparison,
-        ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, PauseReport,
+        ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeObjects, PauseReport,
         RemoveLocalVolumeRequest, VolumeTransfer, exec_output::Output,
     },
     wire::VolumeAssignment,
@@ -56,6 +56,11 @@ pub trait NodeStorage: 'static {
         _listing: mpsc::Receiver<ArchivePart>,
     ) -> StorageFuture<FolderComparison> {
         Box::pin(async { Ok(FolderComparison::default()) })
+    }
+
+    /// Returns those of some images, networks and containers that the engine has. By default, the node has no engine.
+    fn find_in_engine(&self, _: NodeObjects) -> StorageFuture<NodeObjects> {
+        Box::pin(async { Ok(NodeObjects::default()) })
     }
 
     /// Deletes a local volume with its data, unless a task uses it.

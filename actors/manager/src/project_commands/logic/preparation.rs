@@ -9,7 +9,9 @@ use actors_state::store::View;
 pub use projects::deployment::NodeQuestions;
 use protocol::{
     finding::Finding,
-    swarm::{FolderState, MissingPaths, MountPlace, Preparation, PrepareRequest},
+    local_volume::is_name,
+    objects::Kind,
+    swarm::{FolderState, MissingPaths, MountPlace, NetworkNodes, Preparation, PrepareRequest},
     wire::Mount,
 };
 use rollout::mounts::bind_mounts;
@@ -24,6 +26,10 @@ use crate::{
 /// The client plans a larger project itself.
 const SERVICES_MAX: usize = 1000;
 const BIND_MOUNTS_MAX: usize = 2000;
+const EXTERNAL_NETWORKS_MAX: usize = 1000;
+
+/// The longest name that a network of the cluster can have.
+const NETWORK_NAME_BYTES_MAX: usize = 63;
 
 /// What the nodes have answered to [`NodeQuestions`].
 #[derive(Default)]
@@ -32,6 +38,10 @@ pub struct NodeAnswers {
     pub absent_volumes: BTreeSet<String>,
     pub unused_volumes: BTreeMap<String, Option<MountPlace>>,
     pub folder_states: BTreeMap<String, FolderState>,
+    /// The answer to [`possible_engine_networks`].
+    pub networks: BTreeMap<String, NetworkNodes>,
+    /// The IDs of the nodes that have each of [`volumes_beside_networks`].
+    pub volume_holders: BTreeMap<String, BTreeSet<String>>,
     /// The warning if the paths could not be checked. Every node then counts as having them.
     pub warning: Option<Finding>,
 }
@@ -47,6 +57,12 @@ pub fn check(request: &PrepareRequest) -> Result<(), Error> {
     let services = request.services.iter().chain(&request.unselected_services);
     let specs = Vec::from_iter(services.filter_map(|service| service.spec.as_ref()));
     unsupported_beyond(specs.len(), SERVICES_MAX, "services in a plan")?;
+
+    unsupported_beyond(
+        request.external_networks.len(),
+        EXTERNAL_NETWORKS_MAX,
+        "external networks in a plan",
+    )?;
 
     let names = BTreeSet::from_iter(specs.iter().map(|spec| spec.name()));
     if names.len() != specs.len() {
@@ -70,12 +86,54 @@ fn nested_mounts(mounts: &[&Mount]) -> usize {
     count
 }
 
+/// Returns the external networks of a project that the cluster lacks, or knows to be those of an engine.
+pub fn possible_engine_networks(view: &View, request: &PrepareRequest) -> Vec<String> {
+    if request.checkout.is_none() {
+        return Vec::new();
+    }
+
+    let mut names = request.external_networks.clone();
+    names.retain(|name| name.len() <= NETWORK_NAME_BYTES_MAX);
+    names.retain(|name| view.named(Kind::Network, name).is_none() || is_of_engine(view, name));
+    names
+}
+
+/// Whether an earlier deployment has recorded that a network is that of an engine.
+pub fn is_of_engine(view: &View, name: &str) -> bool {
+    let id = view.named(Kind::Network, name);
+    let network = id.and_then(|id| view.network(&id.as_str().into()));
+
+    network.is_some_and(|network| network.body.is_of_engine())
+}
+
+/// Returns the named volumes of the services that join one of some networks. Such a service gets a node, which must be the
+/// one with its data.
+pub fn volumes_beside_networks(
+    request: &PrepareRequest,
+    networks: &BTreeMap<String, NetworkNodes>,
+) -> Vec<String> {
+    let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
+    let mut names = BTreeSet::new();
+
+    for task in specs.filter_map(|spec| spec.task.as_ref()) {
+        if task.networks.iter().any(|attachment| networks.contains_key(&attachment.target)) {
+            names.extend(task.binding_mounts().map(|mount| mount.source.clone()));
+        }
+    }
+    names.into_iter().filter(|name| is_name(name)).collect()
+}
+
 /// Plans a request that has passed [`check`].
 pub fn prepare(view: &View, request: PrepareRequest, answers: NodeAnswers) -> Preparation {
     let mut project = snapshot::take_for_deployment(view, &request);
     project.missing_paths = answers.missing_paths;
     project.absent_volumes = answers.absent_volumes;
     project.unused_volumes = answers.unused_volumes;
+    project.volume_holders = answers.volume_holders;
+
+    // For any other name, the client reports that the network does not exist.
+    project.engine_networks = answers.networks;
+    project.engine_networks.retain(|name, nodes| !nodes.ids.is_empty() || is_of_engine(view, name));
 
     let mut preparation = projects::deployment::prepare(request, &project);
     preparation.findings.extend(answers.warning);

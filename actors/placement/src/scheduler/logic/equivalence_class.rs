@@ -91,6 +91,8 @@ pub(crate) struct EquivalenceClass {
     pub(crate) ports: Vec<HostPort>,
     /// Whether its node must enforce the role `viewer`.
     pub(crate) is_viewer: bool,
+    /// Whether its node must know how to join a network that a user has created in the engine.
+    pub(crate) joins_engine_network: bool,
     /// The drivers of the networks. Networks without a driver are left out.
     pub(crate) network_drivers: Vec<String>,
     /// The overlay networks of a container.
@@ -240,6 +242,12 @@ fn network_drivers(task: &Task) -> impl Iterator<Item = &str> {
     drivers.map(|driver| driver.name.as_str()).filter(|name| !name.is_empty())
 }
 
+fn joins_engine_network(task: &Task) -> bool {
+    let mut networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+
+    networks.any(|network| network.is_of_engine())
+}
+
 impl EquivalenceClass {
     /// Creates the class of a task without the cache.
     pub(crate) fn of(task: &Task) -> Self {
@@ -250,6 +258,7 @@ impl EquivalenceClass {
             requirements: Arc::new(Requirements::of(&task.spec)),
             ports: host_ports(task),
             is_viewer: is_viewer(task),
+            joins_engine_network: joins_engine_network(task),
             network_drivers: network_drivers(task).map(str::to_owned).collect(),
             overlays: class_networks(task),
             uses_ingress: uses_ingress(task),

@@ -94,7 +94,7 @@ impl Filter {
             Self::Ready => "not available for new tasks",
             Self::Disk => "disk full or not writable",
             Self::Engine => "engine stopped or not answering",
-            Self::Resources => "insufficient resources",
+            Self::Resources => protocol::reason::LACK_OF_RESOURCES,
             Self::Runtime => "no node can run image",
             Self::Plugin => "missing plugin",
             Self::Device => "missing device",
@@ -265,7 +265,9 @@ fn missing_feature(kind: &EquivalenceClass, node: &Node) -> Option<&'static str>
         let description = node.description.as_ref();
         description.is_some_and(|description| features::contains(description.features(), name))
     };
-    kind.requirements.features.iter().copied().find(|name| !is_reported(name))
+    let for_networks = kind.joins_engine_network.then_some(features::NODE_OBJECTS);
+
+    kind.requirements.features.iter().copied().chain(for_networks).find(|name| !is_reported(name))
 }
 
 /// Returns the first device that a class needs and that a node does not report.

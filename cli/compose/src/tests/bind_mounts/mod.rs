@@ -1,15 +1,21 @@
 //! What becomes of the bind mounts of a project, in a cluster of the nodes `n1` at 192.0.2.1 and `n2` at 192.0.2.2.
 
+mod engine_networks;
 mod nodes;
 
-use std::{fs, os::unix::fs::symlink, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    os::unix::fs::symlink,
+    path::Path,
+};
 
 use projects::{
     DeployedProject,
     deployment::{mount_plan, prepare},
 };
 use protocol::{
-    swarm::{MissingPaths, MountPlace, StackPlaces},
+    swarm::{MissingPaths, MountPlace, NetworkNodes, StackPlaces},
     wire::{
         ContainerSpec, Mount, Node, NodeDescription, PluginDescription, Service, ServiceSpec, Task,
         TaskState, mount::Type, node_status::State, task_spec::Runtime,
@@ -63,6 +69,8 @@ struct Cluster {
     engine_version: &'static str,
     missing_paths: MissingPaths,
     further_nodes: Vec<&'static str>,
+    engine_networks: BTreeMap<String, NetworkNodes>,
+    volume_holders: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The result of a plan.
@@ -120,6 +128,8 @@ impl Cluster {
             tasks: vec![task],
             nodes: node_ids.map(|id| node(id, self.engine_version)).collect(),
             missing_paths: self.missing_paths.clone(),
+            engine_networks: self.engine_networks.clone(),
+            volume_holders: self.volume_holders.clone(),
             absent_volumes: ["p_new".into()].into(),
             ..Default::default()
         }

@@ -135,7 +135,12 @@ impl Attachment {
 
             let stop =
                 Box::pin(stop_services(&mut project, files, &servers, stop_timeout.manner()));
-            self.output.during(stop).await?;
+            tokio::select! {
+                biased;
+                // The leader finishes the stop.
+                _ = ctrl_c() => process::exit(INTERRUPTED),
+                stopped = self.output.during(stop) => stopped?,
+            }
         }
 
         let code = self.exit_code(&mut project.client, &services, end?).await;
@@ -169,7 +174,7 @@ impl Attachment {
                 return Ok(WatchEnd::Aborted(code));
             }
             if !snapshots.iter().any(exits::is_active) {
-                return Ok(WatchEnd::AllEnded);
+                return self.check_not_stopped(&snapshots).map(|()| WatchEnd::AllEnded);
             }
 
             match snapshots.iter().find(|seen| lacks_node(seen)) {
@@ -183,6 +188,19 @@ impl Attachment {
                 }
             }
             self.output.during(sleep(POLL_INTERVAL)).await;
+        }
+    }
+
+    /// Fails if the command owes a verdict, and another command has stopped a service before it could give one.
+    fn check_not_stopped(&self, snapshots: &[ServiceSnapshot]) -> Result<(), Error> {
+        let mut services = snapshots.iter().map(|seen| &seen.service);
+
+        match services.find(|service| spec_of(service).is_stopped()) {
+            Some(stopped) if self.abort_rule != AbortRule::Never => Err(Error::Failed(format!(
+                "another command has stopped {}, so its result is unknown",
+                name(stopped)
+            ))),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -232,7 +250,12 @@ impl Attachment {
         let seen = client.observe_service(&service.id).await?;
         let stopped = seen.tasks.iter().filter(|task| self.finder.is_open(task));
         let failure = stopped.map(exits::reported_code).find(|code| *code > 0);
-        Ok(failure.unwrap_or(aborting_code))
+        match failure.unwrap_or(aborting_code) {
+            0 => Err(Error::Failed(format!(
+                "another container has exited before {chosen}, so its result is unknown"
+            ))),
+            code => Ok(code),
+        }
     }
 }
 

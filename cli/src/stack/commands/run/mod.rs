@@ -102,7 +102,11 @@ pub(super) async fn run(
     if is_plain && project.service(&key).is_ok_and(|service| spec_of(service).has_schedule()) {
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
     } else if project.has_recent_managers().await? {
-        run.options = Some(Box::new(flags.options(&mut project, &key, &files, connection).await?));
+        let additions = flags.overrides.read(&project.client, files.outline()?.as_ref())?;
+        run.mounts_local_paths = additions.pins().next().is_some();
+
+        let options = flags.options(&mut project, &key, additions, &files, connection).await?;
+        run.options = Some(Box::new(options));
     } else {
         let service = project.service(&key)?.clone();
         flags.use_deployed_spec(&mut run, &mut project, &service, &files).await?;
@@ -148,17 +152,15 @@ impl RunInProject {
             || !self.overrides.is_empty()
     }
 
-    /// Prepares all that the run needs, and returns what the leader must know of it.
+    /// Prepares all that the run needs, and returns what the leader must know of it. `additions` are from the flags.
     async fn options(
         &self,
         project: &mut DeployedProject,
         key: &str,
+        mut additions: ServiceSpec,
         files: &ProjectFiles,
         connection: &Connection,
     ) -> Result<RunOptions, Error> {
-        let outline = files.outline()?;
-        let mut additions = self.overrides.read(&project.client, outline.as_ref())?;
-
         let mut spec: Option<ServiceSpec> = None;
         let mut labels = labels_of_run(&project.name, key);
         let sent =

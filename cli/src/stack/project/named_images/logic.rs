@@ -27,6 +27,8 @@ pub(super) struct LocalImage {
     pub(super) origin: Origin,
     /// When it got its name, in seconds since 1970.
     pub(super) named_at: i64,
+    /// The digests of its uncompressed layers.
+    pub(super) layers: Vec<String>,
 }
 
 /// Where a local image comes from.
@@ -56,6 +58,7 @@ impl LocalImage {
             Some(_) => Origin::Registry,
         };
 
+        let layers = inspection["RootFS"]["Layers"].as_array().into_iter().flatten();
         let tagged_at = seconds(&inspection["Metadata"]["LastTagTime"]);
         Self {
             id: text(&inspection["Id"]),
@@ -65,11 +68,21 @@ impl LocalImage {
             },
             origin,
             named_at: tagged_at.max(seconds(&inspection["Created"])),
+            layers: layers.map(text).collect(),
         }
     }
 
     pub(super) fn is_newer_than(&self, pushed: &StoredImage) -> bool {
         self.named_at > pushed.pushed_at.unwrap_or_default().seconds
+    }
+
+    /// Whether this image has the layers of a stored one, and has not been built since that was pushed. Only an export
+    /// could show more, because the containerd store does not name the configuration of an image.
+    pub(super) fn was_pushed_as(&self, stored: &StoredImage) -> bool {
+        // The first blob is the configuration.
+        let stored_layers = stored.blobs.iter().skip(1).map(|blob| &blob.digest);
+
+        stored_layers.eq(&self.layers) && !self.is_newer_than(stored)
     }
 }
 

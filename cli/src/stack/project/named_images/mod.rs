@@ -20,7 +20,7 @@ use protocol::{
 };
 use swarm_client::{
     Error,
-    image::PinnedImage,
+    image::{PinnedImage, is_absence},
     object::{service::name, task::image},
 };
 
@@ -74,7 +74,16 @@ impl ProjectImages<'_> {
                 resolution = ImageResolution::Never;
             }
 
-            let found = self.find_one(spec, local_images.get(&named), &running, resolution);
+            let local = local_images.get(&named);
+            if options.is_for_run
+                && resolution != ImageResolution::Always
+                && let Some(stored) = self.deployed_copy(local, &running)
+            {
+                self.assign(&stored, spec);
+                continue;
+            }
+
+            let found = self.find_one(spec, local, &running, resolution);
             found.await.map_err(|error| service.place.diagnostic(error))?;
 
             // The name differs from the deployed one, so it would be resolved again, perhaps to another digest.
@@ -85,6 +94,18 @@ impl ProjectImages<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the image with which a service is deployed, if that was pushed from the local one.
+    fn deployed_copy(
+        &self,
+        local: Option<&LocalImage>,
+        deployed: &DeployedImage,
+    ) -> Option<StoredImage> {
+        let DeployedImage::Cluster(pinned) = deployed else { return None };
+        let stored = self.pusher.stored.iter().find(|stored| stored.pinned() == pinned.image)?;
+
+        local?.was_pushed_as(stored).then(|| stored.clone())
     }
 
     async fn find_one(
@@ -162,9 +183,7 @@ impl ProjectImages<'_> {
         let is_build = match &local.origin {
             Origin::Built => true,
             Origin::Registry => false,
-            Origin::Unknown { pinned } => {
-                self.is_absent_from_registry(pinned, spec, deployed).await
-            }
+            Origin::Unknown { pinned } => self.must_be_sent(pinned, spec, deployed).await,
         };
         if !is_build {
             return None;
@@ -185,9 +204,8 @@ impl ProjectImages<'_> {
         Some(local)
     }
 
-    /// Whether the registry lacks an image with a digest. If it does not confirm the image, it may merely be down, so the
-    /// records of the local engine decide.
-    async fn is_absent_from_registry(
+    /// Whether a local image with a digest must be sent, because the nodes may be unable to pull it.
+    async fn must_be_sent(
         &self,
         pinned: &str,
         spec: &ServiceSpec,
@@ -196,24 +214,27 @@ impl ProjectImages<'_> {
         if deployed.has_digest_of(pinned) {
             return false;
         }
-
-        match self.client.resolve_image(pinned, pinning::credentials(spec)).await {
-            Ok(_) => return false,
-            // The registry answers, so it has deleted the image if it ever had it.
-            Err(error) if error.to_string().contains("manifest unknown") => return true,
-            Err(_) => {}
-        }
-
-        // The service runs a build of this name, and an export would slow down each of its deployments.
+        // An image that was sent while its registry was down must not be replaced when that registry returns.
         if matches!(deployed, DeployedImage::Cluster(_)) {
             return true;
         }
 
-        let named = image(spec.task.as_ref());
-        match local_engine::exported_index(named).await {
-            Some(index) => !logic::is_from_registry(named, &index),
-            None => !matches!(deployed, DeployedImage::Registry { .. }),
+        match self.client.resolve_image(pinned, pinning::credentials(spec)).await {
+            Ok(_) => return false,
+            // The registry answers, so it has deleted the image if it ever had it.
+            Err(error) if is_absence(&error) => return true,
+            Err(_) => {}
         }
+
+        // The engine records a source for each pulled image, but also for a build that was used in a `FROM`. So that record
+        // counts only for a service that runs an image from this registry.
+        if !matches!(deployed, DeployedImage::Registry { .. }) {
+            return true;
+        }
+
+        let named = image(spec.task.as_ref());
+        let index = local_engine::exported_index(named).await;
+        index.is_some_and(|index| !logic::is_from_registry(named, &index))
     }
 
     /// Lets a service keep its build. An admin learns if a deployer has made it.

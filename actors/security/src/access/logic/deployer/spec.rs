@@ -161,9 +161,9 @@ pub(super) fn is_overlay(network: &wire::Network) -> bool {
     ["", "overlay"].contains(&driver_of(network))
 }
 
-/// Whether a task on the network has no link of its machine.
+/// Whether a task on the network has no link of its machine, and reaches no container from outside the cluster.
 pub(super) fn is_isolated(network: &wire::Network) -> bool {
-    is_overlay(network) || driver_of(network) == "bridge"
+    is_overlay(network) || (driver_of(network) == "bridge" && !network.is_of_engine())
 }
 
 fn check_networks(

@@ -1,0 +1,95 @@
+//! Says why the task of a run does not start, and gives up on one that never will.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use protocol::{
+    finding::FindingCode,
+    reason::{LACK_OF_RESOURCES, NO_ADDRESS, PORT_IN_USE},
+    wire::{Task, TaskState},
+};
+use rollout::health::{ObstacleKind, TaskCondition};
+use swarm_client::{Error, object::task::state};
+use tokio::time::Instant;
+
+use crate::{task::exec::StreamFlags, text};
+
+/// How long a run that must use this node may be without a place on it.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a command knows about the waits of its run.
+pub(super) struct RunWaits {
+    streams: StreamFlags,
+    /// Whether `--volume` ties the run to this node.
+    mounts_local_paths: bool,
+    began: Instant,
+    shown_reasons: BTreeSet<String>,
+}
+
+impl RunWaits {
+    pub(super) fn new(streams: StreamFlags, mounts_local_paths: bool) -> Self {
+        Self { streams, mounts_local_paths, began: Instant::now(), shown_reasons: BTreeSet::new() }
+    }
+
+    /// Prints each reason for a wait once, so that the command does not hang in silence.
+    pub(super) fn show_new(&mut self, tasks: &[Task]) {
+        let waiting = tasks.iter().filter(|task| state(task) < TaskState::Running);
+
+        for status in waiting.filter_map(|task| task.status.as_ref()) {
+            if !status.err.is_empty() && self.shown_reasons.insert(status.err.clone()) {
+                let message = describe_wait(&status.err, self.streams);
+                text::findings::print(&[FindingCode::TaskWaiting.general(message)]);
+            }
+        }
+    }
+
+    /// Fails if the run needs this node, and its constraints or its data keep it from here.
+    pub(super) fn check_placement(&self, tasks: &[Task]) -> Result<(), Error> {
+        let is_overdue = self.began.elapsed() > PLACEMENT_TIMEOUT;
+        if !self.mounts_local_paths || !is_overdue || !tasks.iter().any(is_unplaced_for_good) {
+            return Ok(());
+        }
+
+        Err(Error::Failed(
+            "the path of --volume is on this node, where the service cannot run: leave the flag \
+             out, and redirect the input or output of the command, or use `swarmctl cp`"
+                .to_owned(),
+        ))
+    }
+}
+
+/// Whether a task has no node for another reason than resources, ports or addresses, which other tasks may release.
+fn is_unplaced_for_good(task: &Task) -> bool {
+    let TaskCondition::Waiting(obstacle) = TaskCondition::of(task) else { return false };
+    let may_pass = [LACK_OF_RESOURCES, PORT_IN_USE, NO_ADDRESS];
+
+    obstacle.kind == ObstacleKind::Placement
+        && !may_pass.iter().any(|reason| obstacle.message.contains(reason))
+}
+
+/// Says why a task waits. The scheduler reports a node that is too old for `-i` and `-t` as one without a plugin.
+fn describe_wait(reason: &str, streams: StreamFlags) -> String {
+    let needs_new_node = streams.interactive || streams.tty;
+    if needs_new_node && reason.contains("missing plugin") {
+        return format!(
+            "-i and -t need a swarmd newer than 0.3 on the node of the task: if it is older, upgrade \
+             it, or press Ctrl-C and use `swarmctl task exec`; the task waits: {reason}"
+        );
+    }
+    format!("the task waits: {reason}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_plugin_suggests_an_upgrade_only_for_a_run_that_needs_one() {
+        for interactive in [true, false] {
+            let streams = StreamFlags { interactive, tty: false };
+
+            let said = describe_wait("no suitable node (missing plugin on 1 node)", streams);
+
+            assert_eq!(said.contains("upgrade"), interactive, "{said}");
+        }
+    }
+}

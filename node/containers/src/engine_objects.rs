@@ -1,0 +1,54 @@
+//! Tells the leader which of some images, networks and containers the engine of this node has.
+
+use actors_agent::agent::traits::StorageError;
+use protocol::swarm::NodeObjects;
+
+use crate::{EngineVolumes, engine::EngineError, images::is_present, networks::external_names};
+
+impl EngineVolumes {
+    /// Returns those of the wanted objects that the engine has. A node without an engine has none.
+    pub async fn find_objects(&self, wanted: NodeObjects) -> Result<NodeObjects, StorageError> {
+        let mut task_ids = wanted.task_ids.clone();
+        task_ids.retain(|id| self.has_container(id));
+
+        let needs_engine = !wanted.images.is_empty() || !wanted.networks.is_empty();
+        if !needs_engine || !self.is_available().await? {
+            return Ok(NodeObjects { task_ids, ..Default::default() });
+        }
+
+        let found =
+            self.ask_engine(wanted).await.map_err(|error| StorageError(error.to_string()))?;
+        Ok(NodeObjects { task_ids, ..found })
+    }
+
+    /// Whether a task owns a container that has not been removed. Its record lasts until the engine has confirmed the removal.
+    fn has_container(&self, task_id: &str) -> bool {
+        let creator = self.node.takeovers.creator(task_id);
+
+        self.node.records.contains(&creator) && self.node.takeovers.owner(&creator) == task_id
+    }
+
+    async fn ask_engine(&self, wanted: NodeObjects) -> Result<NodeObjects, EngineError> {
+        let engine = &self.node.engine;
+        let mut found = NodeObjects::default();
+
+        for image in wanted.images {
+            if is_image_name(&image) && is_present(engine, &image).await? {
+                found.images.push(image);
+            }
+        }
+
+        if !wanted.networks.is_empty() {
+            found.networks.extend(external_names(engine).await?);
+            found.networks.retain(|name| wanted.networks.contains(&name.replace('.', "-")));
+        }
+        Ok(found)
+    }
+}
+
+/// Whether a text from a client can be part of the path of a request to the engine.
+fn is_image_name(text: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/@".contains(letter);
+
+    text.chars().all(is_allowed) && text.split('/').all(|part| !["", ".", ".."].contains(&part))
+}
