@@ -22,6 +22,7 @@ mod project_folders;
 mod project_health;
 mod project_journals;
 pub(crate) mod project_machine;
+mod project_networks;
 mod project_paths;
 mod project_places;
 mod project_restarts;

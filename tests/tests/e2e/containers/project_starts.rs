@@ -1,9 +1,17 @@
 //! `up` and `start` wait for what Compose waits for, and the attached flags of `up` return the verdict of a test.
 
-use std::thread;
+use std::{fs, thread};
 
-use super::project_machine::Machine;
-use crate::{docker_engine::IMAGE, volume_data::assert_has};
+use super::{
+    project_machine::Machine,
+    registry::{LOGIN, Registry},
+};
+use crate::{
+    daemon::{eventually, swarmctl},
+    docker_engine::IMAGE,
+    operators::Context,
+    volume_data::assert_has,
+};
 
 const SERVER: &str = "<<: *quick, command: sleep 1000";
 
@@ -138,4 +146,125 @@ fn cp_gives_files_to_the_user_and_rm_deletes_only_anonymous_volumes() {
 
     machine.run("rm -fsv");
     assert_eq!(machine.engine.docker("volume ls --quiet").trim(), "shop_data");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn image_that_neither_registry_nor_node_has_stops_up_before_its_first_change() {
+    let machine = Machine::start();
+    let registry = Registry::start(&machine.engine);
+    let image = format!("{}/never-pushed:1", registry.address);
+    machine.write_services(&format!("db: {{{SERVER}}}, web: {{{SERVER}, image: '{image}'}}"));
+
+    // A registry that refuses the login may have the image.
+    assert_has(&machine.run("up --dry-run"), "is not resolved to a digest");
+
+    let logins = format!(r#"{{"auths": {{"{}": {{"auth": "{LOGIN}"}}}}}}"#, registry.address);
+    machine.write("config.json", &logins);
+    assert_has(&machine.try_run("up").expect_err("it is nowhere"), "neither in its registry nor");
+    assert_eq!(machine.run("service ls --quiet"), "");
+
+    // Only the node has the image, because this client has no engine.
+    machine.engine.docker(&format!("tag {IMAGE} {image}"));
+    let mut without_engine = swarmctl(&machine.manager.socket(), &["up", "--detach"]);
+    without_engine.current_dir(machine.folder.path()).env("DOCKER_CONFIG", machine.folder.path());
+    without_engine.env("DOCKER_HOST", "unix:///nonexistent");
+    assert!(without_engine.output().expect("swarmctl starts").status.success());
+    assert_eq!(running_count(&machine, "web"), 1);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn commands_return_when_their_surplus_containers_are_gone() {
+    let machine = Machine::start();
+    let container_count = || machine.engine.docker("ps --all --quiet").lines().count();
+    // The program ignores the signal, so each stop takes the grace period.
+    machine.write_services(&format!(
+        "web: {{image: '{IMAGE}', command: sleep 1000, stop_grace_period: 1s}}"
+    ));
+    machine.run("up --detach --scale web=3");
+
+    machine.run("up --detach");
+    assert_eq!(container_count(), 1);
+
+    machine.run("run --rm web true");
+    assert_eq!(container_count(), 1);
+
+    machine.run("stop");
+    machine.run("down");
+    assert_eq!(container_count(), 0);
+    assert!(!machine.engine.docker("network ls").contains("shop_default"));
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn run_with_a_local_path_fails_if_its_service_cannot_run_on_this_node() {
+    let machine = Machine::start();
+    let elsewhere = "deploy: {placement: {constraints: [node.hostname==other]}}";
+    machine.write_services(&format!("db: {{image: '{IMAGE}', {elsewhere}}}"));
+
+    let error = machine.try_run("run -v ./out:/out db true").expect_err("it has no node");
+
+    assert_has(&error, "the path of --volume is on this node");
+    assert_eq!(machine.run("service ls --quiet").lines().count(), 1, "the run is left");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn stopped_test_service_has_not_passed() {
+    let machine = Machine::start();
+    let graceful =
+        format!("image: '{IMAGE}', command: [sh, -c, 'trap \"exit 0\" TERM; sleep 1000 & wait']");
+    machine.write_services(&format!(
+        "tests: {{{graceful}}}, seed: {{<<: *quick, command: sleep 2, depends_on: [tests]}}"
+    ));
+
+    let error = machine.try_run("up --exit-code-from tests").expect_err("it has not ended");
+    assert_has(&error, "another container has exited before shop_tests");
+
+    thread::scope(|scope| {
+        let attached = scope.spawn(|| machine.try_run("up --abort-on-container-exit tests"));
+        machine.container("tests");
+        eventually("the end of the command", || {
+            machine.try_run("stop").ok();
+            if attached.is_finished() { Ok(()) } else { Err(String::new()) }
+        });
+
+        attached.join().expect("no panic").expect_err("another command has stopped it");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn up_says_where_it_differs_from_compose() {
+    let machine = Machine::start();
+    let healthy_db = "depends_on: {db: {condition: service_healthy}}";
+    machine.write_services(&format!(
+        "db: {{{SERVER}}}, report: {{<<: *quick, command: sh -c 'echo totals', {healthy_db}}}"
+    ));
+
+    let said = machine.run("up");
+    assert_has(&said, "shop_db: has no health check");
+    assert_has(&said, "see `swarmctl logs report`");
+
+    assert_has(&machine.run("up --attach report --no-deps report"), "totals");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn run_pushes_only_an_image_that_is_not_deployed() {
+    let machine = Machine::start();
+    Context::create(&machine.manager, machine.folder.path(), "deployer", "");
+    machine.write_services(&format!("web: {{{SERVER}}}"));
+    assert_has(&machine.run_as("deployer", "up --detach").expect("it starts"), "Pushed");
+
+    // A new runner of a pipeline has no record of earlier pushes.
+    fs::remove_dir_all(machine.folder.path().join("swarmctl")).expect("the record of the push");
+    let said = machine.run_as("deployer", "run --rm web true").expect("it runs");
+    assert!(!said.contains("Pushed"), "{said}");
+
+    let container = machine.engine.docker(&format!("run --detach {IMAGE} sh -c :>/new"));
+    machine.engine.docker(&format!("wait {container}"));
+    machine.engine.docker(&format!("commit {container} {IMAGE}"));
+    assert_has(&machine.run_as("deployer", "run --rm web cat /new").expect("it runs"), "Pushed");
 }
