@@ -191,8 +191,8 @@ drill minutes seed='':
 drill-folders minutes seed='':
     SWARM_DRILL_MINUTES={{quote(minutes)}} SWARM_DRILL_SEED={{quote(seed)}} {{engine_tests}} drill::folders -- --include-ignored --nocapture
 
-# Real applications under Compose and on three nodes: `just apps patroni`. Needs root, mmdebstrap and SWARM_TEST_COMPOSE.
-apps names='patroni redis rabbitmq wordpress':
+# Real applications under Compose and on three nodes: `just apps patroni`. Needs root, mmdebstrap, micromamba and SWARM_TEST_COMPOSE.
+apps names='patroni redis rabbitmq wordpress galera mongo nats':
     test -x "$SWARM_TEST_COMPOSE"
     SWARM_APPS={{quote(names)}} {{engine_tests}} apps:: -- --include-ignored --nocapture
 

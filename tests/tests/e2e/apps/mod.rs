@@ -3,6 +3,7 @@
 #![expect(clippy::print_stderr, reason = "a run reports its times, and the evidence for a failure")]
 
 mod client;
+mod clustered;
 mod monitoring;
 mod site;
 
@@ -64,10 +65,21 @@ const WORDPRESS: Application = Application {
 fn applications_survive_their_servers() {
     let Ok(names) = env::var("SWARM_APPS") else { return fail_redis_over() };
 
-    let applications = Vec::from_iter(names.split(' ').map(|name| {
+    let (clustered, others): (Vec<_>, Vec<_>) =
+        names.split(' ').partition(|name| clustered::NAMES.contains(name));
+    if !others.is_empty() {
+        run_all(&others);
+    }
+    if !clustered.is_empty() {
+        clustered::run_all(&clustered);
+    }
+}
+
+fn run_all(names: &[&str]) {
+    let applications = Vec::from_iter(names.iter().map(|name| {
         let known = [PATRONI, REDIS, RABBITMQ, WORDPRESS]
             .into_iter()
-            .find(|application| application.name == name);
+            .find(|application| application.name == *name);
         known.expect("the name of an application")
     }));
 

@@ -1,4 +1,4 @@
-//! Three servers with the image of all applications, and the folder of the project `app`.
+//! Up to three servers with the image of all applications, and the folder of the project `app`.
 
 use std::{
     env, fs,
@@ -19,13 +19,15 @@ use crate::{
 };
 
 const IMAGE: &str = "apps:1";
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/apps/files");
+pub(super) const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/apps/files");
 
 /// How much longer than usual the containers get to be healthy after a boot.
 const BOOT_TIME: Duration = Duration::from_secs(180);
 
 pub(super) struct Site {
     hosts: Hosts,
+    /// How many of the hosts are used.
+    server_count: usize,
     folder: TempDir,
     /// The hosts without power.
     dark: Vec<usize>,
@@ -46,13 +48,26 @@ pub(super) fn archive(script: &str) -> PathBuf {
 
 impl Site {
     pub(super) fn new(image_script: &str) -> Self {
+        Self::with_servers(image_script, CLIENT)
+    }
+
+    pub(super) fn with_servers(image_script: &str, server_count: usize) -> Self {
         let hosts = Hosts::without_nodes(Engine::on);
-        for engine in &hosts.engines {
+        for engine in &hosts.engines[..server_count] {
             engine.docker(&format!("import {} {IMAGE}", archive(image_script).display()));
         }
 
         let folder = tempfile::tempdir().expect("a folder");
-        Self { hosts, folder, dark: Vec::new() }
+        Self { hosts, server_count, folder, dark: Vec::new() }
+    }
+
+    /// Returns the folder of the project.
+    pub(super) fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    pub(super) fn clear_folder(&mut self) {
+        self.folder = tempfile::tempdir().expect("a folder");
     }
 
     pub(super) fn write_project(&self, files: &[(&str, &str)]) {
@@ -69,7 +84,7 @@ impl Site {
             address: format!("{}:4242", self.hosts.network.host(host)),
             ..self.hosts.place(host)
         };
-        self.hosts.nodes = Swarm::on((0..CLIENT).map(place).collect()).managers;
+        self.hosts.nodes = Swarm::on((0..self.server_count).map(place).collect()).managers;
     }
 
     /// Changes a setting that all services share.
@@ -85,11 +100,23 @@ impl Site {
         );
     }
 
-    pub(super) fn swarmctl(&self, line: &str) {
-        self.run(binary("swarmctl"), line);
+    /// Returns the standard error.
+    pub(super) fn swarmctl(&self, line: &str) -> String {
+        self.run(binary("swarmctl"), line)
     }
 
-    fn run(&self, program: &Path, line: &str) {
+    /// Waits until the leader has carried out the last deployment.
+    pub(super) fn await_end_of_rollout(&self) {
+        eventually_after(BOOT_TIME, "the end of the rollout", || {
+            let stack = self.hosts.manager().try_swarmctl("stack inspect --format json app")?;
+            let services = self.hosts.manager().try_swarmctl("service ls --format json")?;
+
+            let is_over = !stack.contains("ROLLING_OUT") && !services.contains("UPDATING");
+            if is_over { Ok(()) } else { Err(stack) }
+        });
+    }
+
+    fn run(&self, program: &Path, line: &str) -> String {
         let mut command = Command::new("timeout");
         command.arg("8m").arg(program).args(line.split(' ')).current_dir(self.folder.path());
         command.env_remove("TZ").env_remove("SWARM_CONTEXT").env_remove("DOCKER_CONTEXT");
@@ -103,11 +130,16 @@ impl Site {
 
         let output =
             within(&self.hosts.network.file(CLIENT), || command.output()).expect("it starts");
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{line}: {said}");
+        said
     }
 
-    fn engines(&self) -> impl Iterator<Item = &Engine> {
-        (0..CLIENT).filter(|host| !self.dark.contains(host)).map(|host| &self.hosts.engines[host])
+    /// Returns the engines of the servers that have power.
+    pub(super) fn engines(&self) -> impl Iterator<Item = &Engine> {
+        (0..self.server_count)
+            .filter(|host| !self.dark.contains(host))
+            .map(|host| &self.hosts.engines[host])
     }
 
     pub(super) fn host_of(&self, service: &str) -> usize {
@@ -127,6 +159,26 @@ impl Site {
         Err("no container runs".to_owned())
     }
 
+    /// Runs a command in any container of a service.
+    pub(super) fn execute_in(&self, service: &str, command: &[&str]) -> Result<String, String> {
+        let listing = format!("ps --quiet --filter label=com.docker.compose.service={service}");
+
+        for engine in self.engines() {
+            if let Some(container) = engine.docker(&listing).lines().next() {
+                return engine.try_words(&[&["exec", container], command].concat());
+            }
+        }
+        Err(format!("no container of {service} runs"))
+    }
+
+    /// Returns the status of each running container. The engines are asked, because the managers may not have noticed a
+    /// power cut yet.
+    pub(super) fn container_states(&self) -> String {
+        let states = self.engines().map(|engine| engine.docker("ps --format {{.Status}}"));
+
+        Vec::from_iter(states).join("\n")
+    }
+
     pub(super) fn cut_power(&mut self, hosts: &[usize]) {
         for &host in hosts {
             self.hosts.network.unplug(host);
@@ -138,21 +190,22 @@ impl Site {
         self.dark.extend(hosts);
     }
 
-    /// Boots the servers that are off, and waits until all services are healthy.
-    pub(super) fn restore_power(&mut self) {
+    /// Boots the servers that are off.
+    pub(super) fn boot(&mut self) {
         for host in self.dark.drain(..) {
             self.hosts.network.plug(host);
             self.hosts.engines[host].launch();
             self.hosts.nodes[host].spawn();
         }
+    }
 
-        // The engines are asked, because the managers may not have noticed the power cut yet.
+    /// Boots the servers that are off, and waits until all services are healthy.
+    pub(super) fn restore_power(&mut self) {
+        self.boot();
+
         eventually_after(BOOT_TIME, "a healthy container of each service", || {
             let services = self.hosts.manager().try_swarmctl("service ls --quiet")?.lines().count();
-            let states = Vec::from_iter(
-                self.engines().map(|engine| engine.docker("ps --format {{.Status}}")),
-            )
-            .join("\n");
+            let states = self.container_states();
 
             let is_well = states.matches("Up ").count() == services
                 && !states.contains("starting")

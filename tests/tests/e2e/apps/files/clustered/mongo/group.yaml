@@ -1,0 +1,4 @@
+services:
+  mongo1: {x-swarm: {group: mongo}}
+  mongo2: {x-swarm: {group: mongo}}
+  mongo3: {x-swarm: {group: mongo}}
