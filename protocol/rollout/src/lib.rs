@@ -8,6 +8,7 @@ pub mod convergence;
 pub mod group;
 pub mod health;
 pub mod mounts;
+mod moved_paths;
 pub mod object;
 pub mod payload;
 pub mod plan;

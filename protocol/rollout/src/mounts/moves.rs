@@ -18,7 +18,7 @@ use super::{
     incomplete_move::{IncompleteMove, MovedPath},
     sources::{starts_writer, writes_to},
 };
-use crate::plan::data::follow_moves;
+use crate::moved_paths::follow_moves;
 
 /// What has happened to the recorded paths of a node.
 #[derive(Debug, Default)]

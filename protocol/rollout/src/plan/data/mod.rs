@@ -14,8 +14,9 @@ use protocol::{
     wire::ServiceSpec,
 };
 
-pub use self::uses::{follow_moves, location_of};
+pub use self::uses::location_of;
 use self::{left::LeftData, uses::ServiceMounts};
+pub use crate::moved_paths::follow_moves;
 use crate::planner::Running;
 
 /// How many places with data that was left behind a record lists.

@@ -13,7 +13,10 @@ use protocol::{
 };
 
 use super::DataSnapshot;
-use crate::planner::Running;
+use crate::{
+    moved_paths::{follow_moves, normalized},
+    planner::Running,
+};
 
 /// All that one service mounts.
 pub(super) struct ServiceMounts<'s> {
@@ -156,24 +159,6 @@ pub(super) fn is_part_of(inner: &DataUse, outer: &DataUse) -> bool {
 /// Returns the path on the node, or the name of the volume followed by its mounted part.
 pub(super) fn mounted_path(data_use: &DataUse) -> PathBuf {
     Path::new(&data_use.location).join(data_use.subpath())
-}
-
-/// Drops a trailing slash.
-fn normalized(path: &Path) -> String {
-    PathBuf::from_iter(path).display().to_string()
-}
-
-/// Changes a path inside a folder that has moved. `moves` has the new path of each folder by its old one.
-pub fn follow_moves(path: &mut String, moves: &BTreeMap<String, String>) {
-    // In reverse order, an inner folder comes first.
-    for (old, new) in moves.iter().rev() {
-        let has_arrived = new.len() > old.len() && Path::new(path).starts_with(new);
-
-        if !has_arrived && let Ok(rest) = Path::new(path).strip_prefix(old) {
-            *path = normalized(&Path::new(new).join(rest));
-            return;
-        }
-    }
 }
 
 /// Lets the places of a record follow their folders, and remembers the moves for rollbacks.
