@@ -2,6 +2,7 @@
 
 mod engine_networks;
 mod nodes;
+mod traefik;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -388,17 +389,6 @@ fn services_that_share_a_network_run_on_the_node_to_which_one_is_tied() {
 }
 
 #[test]
-fn traefik_runs_beside_the_containers_with_its_labels_or_gets_a_warning() {
-    let services = "proxy: {image: traefik, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}, \
-                    web: {image: w, labels: [traefik.enable=true]}";
-
-    assert_eq!(placement(services, with_homes(&[])).unwrap(), "node.id==n1 node.id==n1");
-
-    let apart = placement(services, with_homes(&[("p_web", "n2")])).unwrap();
-    assert!(apart.contains("p_web: Traefik sees only the containers of its own node"), "{apart}");
-}
-
-#[test]
 fn service_with_a_new_volume_for_a_folder_runs_where_it_is_deployed() {
     for (volume, expected) in [("new", &["node.id==n1"][..]), ("used", &[])] {
         let folder = checkout("");
@@ -415,41 +405,12 @@ fn service_with_a_new_volume_for_a_folder_runs_where_it_is_deployed() {
 }
 
 #[test]
-fn service_in_several_networks_must_name_that_of_traefik() {
-    for (label, expected) in [("enable=true", true), ("docker.network=p_front", false)] {
-        let folder = checkout("");
-        let file = format!(
-            "{{services: {{a: {{image: a, labels: [traefik.{label}], networks: [front, back]}}}}, \
-             networks: {{front: {{}}, back: {{}}}}}}"
-        );
-        fs::write(folder.path().join("compose.yml"), file).unwrap();
-
-        let planned = Cluster::default().plan(folder.path(), N1).unwrap();
-
-        assert_eq!(planned.plan.warnings.concat().contains("several networks"), expected);
-    }
-}
-
-#[test]
 fn host_gateway_on_any_node_gets_a_warning() {
     let hosts = "extra_hosts: ['host.docker.internal:host-gateway']";
     let placed = format!("{hosts}, deploy: {{placement: {{constraints: [node.id==n1]}}}}");
 
     assert_eq!(Cluster::default().deploy(hosts, N1), "warning");
     assert_eq!(Cluster::default().deploy(&placed, N1), "node.id==n1");
-}
-
-#[test]
-fn route_beside_a_middleware_of_traefik_gets_a_warning() {
-    let folder =
-        checkout("labels: [traefik.http.routers.a.middlewares=sso], x-swarm: {http: a.test}");
-
-    let warnings = Cluster::default().plan(folder.path(), N1).unwrap().plan.warnings;
-
-    assert!(
-        matches!(&warnings[..], [only] if only.contains("no middleware protects")),
-        "{warnings:?}"
-    );
 }
 
 #[test]
