@@ -226,10 +226,11 @@ impl Drop for Site {
             eprintln!("{}", manager.try_swarmctl("stack ps --no-trunc app").unwrap_or_default());
         }
         for engine in self.engines() {
-            for name in engine.try_docker("ps --format {{.Names}}").unwrap_or_default().lines() {
+            let names = engine.try_docker("ps --all --format {{.Names}}").unwrap_or_default();
+            for name in names.lines() {
                 eprintln!("-- {name}");
                 Command::new("docker")
-                    .args(["--host", &engine.host(), "logs", "--tail=20", name])
+                    .args(["--host", &engine.host(), "logs", "--tail=60", name])
                     .status()
                     .ok();
             }

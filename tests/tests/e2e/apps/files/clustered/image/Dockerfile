@@ -5,6 +5,8 @@ COPY client.py /usr/local/bin/client
 
 FROM client AS galera
 RUN echo '!includedir /etc/mysql/conf.d/' >/etc/mysql/mariadb.cnf
+# The script for state transfers looks in /usr/bin first.
+RUN mkdir -p /opt/real && mv /usr/bin/rsync /opt/real/ && mv /usr/local/bin/rsync /usr/bin/
 ENTRYPOINT ["galera-entrypoint"]
 
 FROM client AS mongo
