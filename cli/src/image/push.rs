@@ -186,7 +186,7 @@ impl ImagePush<'_> {
     async fn attempt(&self, client: &Client) -> Result<StoredImage, Error> {
         let uploads = self.begin(client).await?;
         let remaining_bytes: u64 = uploads.iter().map(BlobUpload::remaining_bytes_min).sum();
-        let total = size(self.sent_bytes.get() + remaining_bytes);
+        let total_min = self.sent_bytes.get() + remaining_bytes;
 
         let name = &self.image.name;
         let reported_at = Cell::new(Instant::now());
@@ -194,8 +194,8 @@ impl ImagePush<'_> {
             self.sent_bytes.update(|sent| sent + bytes);
             if reported_at.get().elapsed() >= PROGRESS_INTERVAL {
                 reported_at.set(Instant::now());
-                let sent = size(self.sent_bytes.get());
-                self.pusher.report(format!("Pushing {name}: {sent} of at least {total}"));
+                let progress = describe_progress(self.sent_bytes.get(), total_min);
+                self.pusher.report(format!("Pushing {name}: {progress}"));
             }
         };
 
@@ -222,4 +222,26 @@ impl ImagePush<'_> {
 /// Formats a number of bytes for people.
 pub(super) fn size(bytes: u64) -> String {
     human::bytes(bytes as i64)
+}
+
+/// Says how much is sent. The total is left out once it has turned out too low.
+fn describe_progress(sent_bytes: u64, total_min: u64) -> String {
+    let sent = size(sent_bytes);
+
+    if sent_bytes < total_min {
+        format!("{sent} of at least {}", size(total_min))
+    } else {
+        format!("{sent} so far")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_never_exceeds_its_total() {
+        assert_eq!(describe_progress(10 << 20, 31 << 20), "10 MiB of at least 31 MiB");
+        assert_eq!(describe_progress(66 << 20, 31 << 20), "66 MiB so far");
+    }
 }

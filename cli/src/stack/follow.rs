@@ -367,7 +367,7 @@ impl RolloutView {
         if self.announces_serving && is_update && self.waits.is_only_monitoring() {
             self.announces_serving = false;
             self.bars.erase();
-            text::report_line("The new version is serving; checking that it stays up");
+            text::report_line("The change is live; checking that the services stay up");
         }
     }
 

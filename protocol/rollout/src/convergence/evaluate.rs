@@ -213,7 +213,7 @@ fn progress(
             let _ = write!(text, " ({})", error(task));
         }
         if is_running(task) && !seen.up_to_date.contains(&task.id) {
-            text.push_str(" with an outdated spec");
+            text.push_str(" in its old version");
         }
         let is_replacement = task.desired_state < TaskState::Running as i32;
         let stopping = instances[instance].iter().find(|other| is_stopping(other));

@@ -20,7 +20,7 @@ fn service_is_checked_early_only_with_the_data_that_it_was_healthy_with() {
     machine.run("up");
 
     write_service(&machine, "1h");
-    assert_has(&machine.run("up --wait-timeout 60"), "The new version is serving");
+    assert_has(&machine.run("up --wait-timeout 60"), "The change is live");
     let container = machine.engine.inspect(&machine.container("db"));
     assert_eq!(container["State"]["Health"]["Status"], "starting");
 

@@ -84,7 +84,7 @@ fn all_run_when_every_slot_runs_the_newest_task() {
     let text = "1 of 2 tasks run, task b in slot 2 is STARTING";
     assert_eq!(judge(&seen(vec![running("a", 1), starting])), progressing(text));
     assert_eq!(judge(&seen(vec![running("a", 1)])), progressing("1 of 2 tasks run"));
-    let text = "2 of 2 tasks run, 1 updated, task old in slot 2 is RUNNING with an outdated spec";
+    let text = "2 of 2 tasks run, 1 updated, task old in slot 2 is RUNNING in its old version";
     assert_eq!(judge(&seen(vec![running("a", 1), running("old", 2)])), progressing(text));
     let three = vec![running("a", 1), running("b", 2), running("c", 3)];
     assert_eq!(judge(&seen(three)), progressing("3 of 2 tasks run"), "one is still to be stopped");
