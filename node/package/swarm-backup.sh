@@ -25,7 +25,8 @@ usage() {
     cat <<END
 Usage: swarm-backup COMMAND
 
-  init              Create the passphrase and the repository, unless they exist
+  init REPOSITORY   Set up nightly backups in a repository of restic, and make the first one
+  init              Only create the passphrase and the repository of the settings, unless they exist
   run               Make a backup, and delete old ones
   fetch FILE [ID]   Download cluster.backup or a dump, by default from the last complete backup
   restic ARGS       Run restic on the repository
@@ -47,6 +48,17 @@ fail() {
     exit 1
 }
 
+# Runs the settings. An editor on Windows may have added carriage returns and a byte order mark.
+source_settings() {
+    if LC_ALL=C grep --quiet $'\r$\|^\xef\xbb\xbf' "$settings"; then
+        eval "$(LC_ALL=C sed $'s/\r$//; 1s/^\xef\xbb\xbf//' "$settings")"
+    else
+        # shellcheck source=/dev/null
+        source "$settings"
+    fi
+}
+
+# The argument is the repository to use if the settings name none.
 read_settings() {
     FOLDER=/var/backups/swarm
     BACKUP_FLAGS=(--stop)
@@ -62,12 +74,16 @@ read_settings() {
 
     [[ -r $settings ]] || fail "cannot read $settings: check that it exists, and run this as root"
     set -o allexport
-    # shellcheck source=/dev/null
-    source "$settings"
+    source_settings
     set +o allexport
+
+    # A default context of root may name another cluster.
+    export SWARM_IGNORE_DEFAULT_CONTEXT=true
     settings_variables=$(export -p)
 
-    [[ -n ${RESTIC_REPOSITORY:-} ]] || fail "set RESTIC_REPOSITORY in $settings"
+    saved_repository=${RESTIC_REPOSITORY:-}
+    export RESTIC_REPOSITORY=${saved_repository:-${1:-}}
+    [[ -n $RESTIC_REPOSITORY ]] || fail "set RESTIC_REPOSITORY in $settings, or run \`swarm-backup init REPOSITORY\`"
     [[ $READ_BACK =~ ^(true|false)$ ]] || fail "set READ_BACK to true or false in $settings"
     for pause in "${RETRY_AFTER[@]}"; do
         [[ $pause =~ ^[0-9]+[smh]?$ ]] || fail "set RETRY_AFTER to pauses such as (5s 2m) in $settings"
@@ -91,13 +107,20 @@ choose_pause() {
         warn "cannot write to $settings, so each backup stops the services: add BACKUP_FLAGS=(--pause)"
 }
 
+has_repository() {
+    restic cat config --no-lock &>/dev/null
+}
+
 initialize() {
-    if restic cat config --no-lock &>/dev/null; then
+    if has_repository; then
         echo "The repository exists already."
         echo "If this cluster has no complete backup yet, it cannot report an overdue one: run \`swarm-backup run\`."
-        return
+    else
+        create_repository
     fi
+}
 
+create_repository() {
     # A new passphrase gets its name only with its repository, so that it is not taken for that of an existing one.
     local passphrase=$RESTIC_PASSWORD_FILE
     if [[ ! -e $passphrase ]]; then
@@ -113,6 +136,42 @@ initialize() {
     echo "Keep a copy of $RESTIC_PASSWORD_FILE outside the cluster. Nothing can be restored without it."
     choose_pause
     expect_next_backup
+}
+
+# After a total loss, a backup of the new and empty cluster would become the one that `fetch` takes. A cluster that has
+# created the repository, made a backup or been restored from one expects its next backup.
+refuse_foreign_backups() {
+    local snapshots cluster
+    snapshots=$(list_snapshots)
+    cluster=$(swarmctl cluster inspect default --format json)
+
+    [[ -z $snapshots || $cluster == *swarmctl.backup-due* ]] ||
+        fail "the repository has backups of another cluster: restore from them, or run \`swarm-backup run\` to add to" \
+            "them, and then repeat this command"
+}
+
+# Creates a repository, names it in the settings, enables the timer and makes the first backup. It can be repeated.
+set_up() {
+    local repository=$1
+
+    [[ $repository == /* || $repository == *:* ]] || fail "name a repository such as sftp:backup.example.com:swarm"
+    [[ -e $settings ]] || touch "$settings"
+    read_settings "$repository"
+    [[ $RESTIC_REPOSITORY == "$repository" ]] || fail "$settings names another repository: remove that line first"
+    [[ ! $(restic version) =~ ^restic\ 0\.([0-9]|1[0-3])\. ]] || fail "this restic is too old: install 0.14 or later"
+    swarmctl node ls --quiet >/dev/null || fail "run this on a manager of a working cluster"
+    [[ $repository != /* ]] || warn "$repository is lost with this server, unless it is mounted from elsewhere"
+
+    has_repository || create_repository
+    [[ -n $saved_repository ]] || printf '\nRESTIC_REPOSITORY=%q\n' "$repository" >>"$settings"
+    refuse_foreign_backups
+
+    systemctl enable --quiet --now swarm-backup.timer || fail "cannot enable swarm-backup.timer: see the error above"
+    read_settings
+    run_backup
+
+    echo "The first backup is complete, and swarm-backup.timer repeats it every night."
+    echo "Keep copies of $RESTIC_PASSWORD_FILE, $settings and the credentials for the repository outside the cluster."
 }
 
 # Runs a command until it succeeds, with the pauses of RETRY_AFTER.
@@ -511,6 +570,10 @@ case "$*" in
 init)
     read_settings
     initialize
+    ;;
+"init "*)
+    (($# == 2)) || fail "name one repository"
+    set_up "$2"
     ;;
 run)
     read_settings

@@ -137,3 +137,29 @@ fn new_repository_gets_backups_with_a_pause() {
     assert_has(&fetched, "--require-complete --pause");
     assert_has(&fetched, "This backup is from 20");
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn set_up_neither_keeps_a_wrong_repository_nor_buries_earlier_backups() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let top = folder.path().display();
+    let program = backup_program(folder.path());
+    let daemon = Daemon::start();
+    copy_empty_repository(folder.path());
+
+    let from_windows = format!(
+        "\u{feff}systemctl() {{ echo systemctl $*; }}\r\nRESTIC_CACHE_DIR={top}/cache\r\n\r\n\
+         RESTIC_PASSWORD_FILE={top}/etc/passphrase\r\nFOLDER={top}/backups\r\n"
+    );
+    fs::write(folder.path().join("settings"), from_windows).expect("a file");
+    let set_up = format!("{program} init {top}/offsite");
+    let misspelt = format!("! {program} init {top}/settings/offsite");
+    assert_has(&shell(&daemon, &misspelt), "cannot create the repository");
+    assert_has(&shell(&daemon, &set_up), "The first backup is complete");
+    assert_has(&shell(&daemon, &misspelt), "names another repository");
+
+    let new_cluster = Daemon::start();
+    let refusal = shell(&new_cluster, &format!("! {set_up}"));
+    assert_has(&refusal, "has backups of another cluster");
+    assert!(!refusal.contains("systemctl"), "{refusal}");
+}
