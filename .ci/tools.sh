@@ -33,6 +33,8 @@ missing_packages() {
     command -v redis-cli >/dev/null || echo redis-tools
     command -v restic >/dev/null || echo restic
     command -v shellcheck >/dev/null || echo shellcheck
+    [[ -x /usr/sbin/sshd ]] || echo openssh-server
+    command -v sudo >/dev/null || echo sudo
     command -v sqlite3 >/dev/null || echo sqlite3
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
     command -v sysctl >/dev/null || echo procps
@@ -60,6 +62,11 @@ install_packages() {
         # The drill needs only its files. With this setting, the package creates and starts no server.
         mkdir -p /etc/postgresql-common/createcluster.d
         echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.d/no-server.conf
+    fi
+    if [[ " ${missing[*]} " == *" openssh-server "* ]]; then
+        # The tests start their own sshd. With this file, the package starts none.
+        mkdir -p /etc/ssh
+        touch /etc/ssh/sshd_not_to_be_run
     fi
     apt-get install -y -qq --no-install-recommends "${missing[@]}"
 }

@@ -6,8 +6,9 @@ use clap::{Arg, ArgAction, ArgMatches, CommandFactory, Parser, Subcommand, Value
 use swarm_client::Error;
 
 use crate::{
-    cluster, compose_flags, connection::Connection, events, extension, image, network, node,
-    payload, resource, routes, service, stack, task, top, ui, value::List, volume,
+    cluster, compose_flags, connection::Connection, contexts, events, extension, help, image,
+    network, node, payload, resource, routes, servers, service, stack, task, top, ui, value::List,
+    volume,
 };
 
 const NAME: &str = "swarmctl";
@@ -47,6 +48,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         of_project: stack::ShowConfig,
     },
+    /// List the saved contexts, which lead to clusters, and choose the default
+    #[command(subcommand, arg_required_else_help = true)]
+    Context(contexts::Command),
     /// Show the events of services, tasks and nodes
     Events(events::Command),
     /// Manage extensions, which register kinds of resources
@@ -66,9 +70,12 @@ pub(crate) enum Command {
     /// Manage networks
     #[command(subcommand, arg_required_else_help = true)]
     Network(network::Command),
-    /// Manage nodes
+    /// Add servers, and manage nodes
     #[command(subcommand, arg_required_else_help = true)]
     Node(node::Command),
+    /// Serve another swarmctl, which has logged in over SSH
+    #[command(subcommand, hide = true)]
+    OnServer(servers::on_server::Command),
     /// Manage resources, which programs store in the cluster
     #[command(subcommand, arg_required_else_help = true)]
     Resource(resource::Command),
@@ -119,7 +126,7 @@ pub(crate) fn command() -> clap::Command {
         "inspect" => verb.arg(pretty.clone()),
         _ => verb,
     };
-    compose_flags::declare(Arguments::command())
+    compose_flags::declare(help::arrange(Arguments::command()))
         .version(env!("SWARM_VERSION"))
         .disable_version_flag(true)
         .arg(version.action(ArgAction::Version).help("Print the version"))

@@ -10,9 +10,11 @@ mod arguments;
 mod cluster;
 mod compose_flags;
 mod connection;
+mod contexts;
 mod events;
 mod explain;
 mod extension;
+mod help;
 mod image;
 mod input;
 
@@ -27,10 +29,12 @@ mod permissions;
 mod pipeline;
 mod resource;
 mod routes;
+mod servers;
 mod service;
 mod several;
 mod signals;
 mod stack;
+mod status;
 mod task;
 mod text;
 mod top;
@@ -62,6 +66,7 @@ fn main() -> ExitCode {
     });
     let (outcome, parser_error) = match arguments {
         Ok((arguments, matches)) => {
+            arguments.connection.record_command(&matches);
             (compose_flags::check(&matches).and_then(|()| run(arguments)), None)
         }
         Err(error) => (usage_error::print_usage_error(&error, &mut command), Some(error)),
@@ -105,6 +110,8 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Config { command: Some(command), .. } => {
             payload::run_config(command, connection).await
         }
+        Command::Context(command) => contexts::run(command),
+        Command::OnServer(command) => servers::on_server::run(command).await,
         Command::Http(command) => routes::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,
         Command::Events(command) => events::run(command, connection).await,

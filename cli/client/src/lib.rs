@@ -32,4 +32,7 @@ pub mod writers;
 
 pub use rollout::{health, object};
 
-pub use self::{connect::Client, error::Error};
+pub use self::{
+    connect::{Client, ssh},
+    error::Error,
+};

@@ -18,6 +18,7 @@ use crate::value::{self, Authority, List};
 #[derive(Args)]
 pub(crate) struct UpdateCluster {
     /// Cluster ID or name
+    #[arg(default_value = "default")]
     cluster: String,
     /// Require an unlock key when a manager starts
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]

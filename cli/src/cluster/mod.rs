@@ -10,7 +10,6 @@ mod lock;
 mod membership;
 mod operator;
 mod page;
-mod status;
 #[cfg(test)]
 mod tests;
 
@@ -23,14 +22,18 @@ use protocol::{
     swarm::{EndDoubtRequest, GetDoubtRequest, GetDoubtResponse},
     wire::{Cluster, ClusterSpec, ListClustersRequest, list_clusters_request::Filters},
 };
-use serde_json::json;
-use swarm_client::{Client, Error, retry::retry_on_conflict};
+use serde_json::{Value, json};
+use swarm_client::{
+    Client, Error,
+    diff::{FieldDiff, diff},
+    retry::retry_on_conflict,
+};
 
 use self::flags::{ClusterChanges, UpdateCluster};
 use crate::{
     connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
-    text,
+    status, text,
 };
 
 /// The cluster commands.
@@ -121,13 +124,15 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Backup(arguments) => backup::run(arguments, connection).await,
         Command::Ca(arguments) => ca::run(arguments, connection).await,
         Command::Operator(command) => operator::run(command, connection).await,
-        Command::Init(flags) => membership::init(client.await?, flags).await,
-        Command::Join(flags) => membership::join(client.await?, flags).await,
-        Command::Leave { force } => membership::leave(client.await?, force).await,
+        Command::Init(flags) => membership::init(connection.open_node().await?, flags).await,
+        Command::Join(flags) => membership::join(connection.open_node().await?, flags).await,
+        Command::Leave { force } => membership::leave(connection.open_node().await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
-        Command::Reconnect { manager } => membership::reconnect(client.await?, manager).await,
-        Command::Status(arguments) => status::run(client.await?, arguments).await,
-        Command::Unlock => lock::unlock(client.await?).await,
+        Command::Reconnect { manager } => {
+            membership::reconnect(connection.open_node().await?, manager).await
+        }
+        Command::Status(arguments) => status::run(client.await?, arguments, None).await,
+        Command::Unlock => lock::unlock(connection.open_node().await?).await,
         Command::UnlockKey(arguments) => lock::print_key(&mut client.await?, arguments).await,
         Command::Update(flags) => {
             let (cluster, changes) = flags.changes()?;
@@ -202,6 +207,7 @@ async fn write_spec(
         let updated = client.control.update_cluster(request).await?.into_inner().cluster;
         let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
         check_all_stored(&wanted, &stored)?;
+        report_changes(&before, &stored);
         // A request for a new data key is a number above 0, so 0 means that the leader has dropped the field.
         check_stored("--rotate-data-key", changes.rotate_data_key && stored.data_key_request == 0)?;
 
@@ -213,6 +219,19 @@ async fn write_spec(
 
     text::findings::print_all(&FindingCode::ClusterSetting.for_each_of(&warnings));
     Ok(cluster.id)
+}
+
+/// Names the changed settings on standard error. It leaves out texts, because a URL or an option can be a secret.
+fn report_changes(before: &ClusterSpec, after: &ClusterSpec) {
+    let changes = diff(&json::of("ClusterSpec", before), &json::of("ClusterSpec", after));
+
+    for FieldDiff { field, after, .. } in changes {
+        text::report_line(match after {
+            Value::Bool(_) | Value::Number(_) => format!("Changed {field} to {after}"),
+            Value::Null => format!("Reset {field}"),
+            Value::String(_) | Value::Array(_) | Value::Object(_) => format!("Changed {field}"),
+        });
+    }
 }
 
 /// Names the port that firewalls must allow for encrypted networks: the one after the port of VXLAN.

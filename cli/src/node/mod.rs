@@ -29,6 +29,10 @@ use self::{
 use crate::{
     connection::Connection,
     output::{self, Format, Listing, Output, docker, json},
+    servers::{
+        add::{self, AddNodes},
+        upgrade::{self, UpgradeNodes},
+    },
     several::{for_each, show_each},
     task::{self, ps::PsOptions},
     text::{
@@ -45,6 +49,8 @@ pub(crate) enum Command {
         /// Node ID or name
         node: String,
     },
+    /// Install swarmd on servers over SSH, and create or join a cluster with them
+    Add(AddNodes),
     /// Demote managers to workers
     Demote {
         /// Node IDs or names
@@ -109,6 +115,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         flags: UpdateNode,
     },
+    /// Install a newer swarmd on all nodes over SSH, one at a time; tasks keep running
+    Upgrade(UpgradeNodes),
 }
 
 /// Runs a command. Invalid flags are rejected before the client connects.
@@ -116,6 +124,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     let client = connection.open();
     let (nodes, change) = match command {
         Command::Activate { node } => (vec![node], Change::Activate),
+        Command::Add(flags) => return Box::pin(add::run(flags, connection)).await,
+        Command::Upgrade(flags) => return Box::pin(upgrade::run(flags, connection)).await,
         Command::Demote { nodes } => (nodes, Change::Demote),
         Command::Drain { node, options } => {
             return drain::run(&mut client.await?, &node, options).await;

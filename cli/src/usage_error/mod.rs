@@ -21,7 +21,7 @@ const MISSING: &[(&str, &[&str], &str)] = &[
     ("service", &["logs", "ps"], "missing service IDs"),
     ("service", &["scale"], "missing services (SERVICE=REPLICAS)"),
     ("task", &["exec", "explain", "inspect", "logs", "remove"], "task ID missing"),
-    ("cluster", &["inspect", "update"], "cluster name missing"),
+    ("cluster", &["inspect"], "cluster name missing"),
     ("cluster", &["join-token"], "role missing: use worker or manager"),
     ("network", &["inspect", "remove"], "network ID missing"),
 ];

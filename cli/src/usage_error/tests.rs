@@ -26,7 +26,7 @@ fn each_mistake_has_its_message() {
     check("task inspect", "task ID missing");
     check("node inspect", "node ID missing");
     check("node drain", "missing node ID");
-    check("cluster update", "cluster name missing");
+    check("cluster inspect", "cluster name missing");
     check("network rm", "network ID missing");
     check("config inspect", "inspect command takes a single config ID or name");
     check(
@@ -75,7 +75,7 @@ fn mistake_gets_the_nearest_command_or_our_form() {
         ("service create --replica 2", "--replicas"),
         ("pause", "swarmctl stop SERVICE"),
         ("-p shop unpause web", "swarmctl start SERVICE"),
-        ("swarm update --task-history-limit 2", "swarmctl cluster update default"),
+        ("swarm inspect", "swarmctl cluster inspect default"),
         ("service logs -n 10 web", "--tail 10"),
         ("service inspect -f {{.ID}} web", "--format '{{.ID}}'"),
         ("secret inspect -f {{.ID}} key", "--format '{{.ID}}'"),
@@ -89,7 +89,8 @@ fn mistake_gets_the_nearest_command_or_our_form() {
 #[test]
 fn every_group_refuses_an_unknown_command() {
     let command = arguments::command();
-    let groups = command.get_subcommands().filter(|one| one.has_subcommands());
+    let groups =
+        command.get_subcommands().filter(|one| one.has_subcommands() && !one.is_hide_set());
 
     // After `config`, another word is the name of a service.
     for name in groups.map(|group| group.get_name()).filter(|name| *name != "config") {

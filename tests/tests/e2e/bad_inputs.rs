@@ -41,7 +41,6 @@ const FLAGS: &[Row] = &[
     ("node promote", "missing node ID"),
     ("node drain a b", "drain command takes exactly 1 argument"),
     ("cluster inspect", "cluster name missing"),
-    ("cluster update", "cluster name missing"),
     ("completion", "completion command takes exactly 1 argument"),
     ("completion tcsh", "invalid argument \"tcsh\": must be one of bash, fish, zsh"),
     ("man", "man command takes exactly 1 argument"),

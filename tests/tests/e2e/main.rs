@@ -68,6 +68,7 @@ mod root_rotation;
 mod routers;
 mod run_streams;
 mod seed;
+mod servers;
 mod slow_disks;
 mod snapshots;
 mod stacks;

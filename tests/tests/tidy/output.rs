@@ -4,7 +4,7 @@
 use crate::{assert_none, sources::sources};
 
 /// The files that may write output that is not escaped.
-const RAW_WRITERS: [(&str, &str); 10] = [
+const RAW_WRITERS: [(&str, &str); 11] = [
     ("cli/src/cluster/backup/mod.rs", "a backup for a pipe"),
     ("cli/src/image/builder.rs", "the progress of a build"),
     ("cli/src/image/build_output.rs", "the output of a build"),
@@ -12,6 +12,7 @@ const RAW_WRITERS: [(&str, &str); 10] = [
     ("cli/src/logs/printer.rs", "the output of tasks"),
     ("cli/src/output/json.rs", "JSON"),
     ("cli/src/resource.rs", "a payload for a pipe or a file"),
+    ("cli/src/servers/on_server.rs", "the bytes of a control socket"),
     ("cli/src/stack/commands/copy/mod.rs", "an archive for a pipe"),
     ("cli/src/task/exec/mod.rs", "the output of a command"),
     ("cli/src/volume/archive.rs", "an archive for a pipe or a file"),

@@ -5,6 +5,7 @@ mod attached;
 mod config;
 mod copy;
 mod data_notes;
+mod deployments;
 mod down;
 mod exec;
 mod images;
@@ -27,9 +28,12 @@ use swarm_client::Error;
 use self::lifecycle::{start, stop};
 pub(crate) use self::{config::ShowConfig, processes::list_processes};
 use super::files::ProjectFiles;
-use crate::connection::{Connection, socket_without_letter};
+use crate::{
+    connection::{Connection, socket_without_letter},
+    status::StatusArguments,
+};
 
-/// The commands for a project, in the order of the help.
+/// The commands for a project.
 #[derive(Subcommand)]
 pub(crate) enum ProjectCommand {
     /// Build and deploy the Compose project of this folder, and wait until it runs
@@ -38,6 +42,14 @@ pub(crate) enum ProjectCommand {
     Down(down::DownProject),
     /// List the tasks (containers) of the project
     Ps(ps::ListTasks),
+    /// Show what needs attention in the project and on the servers, and exit with an error if anything does
+    Status(StatusArguments),
+    /// Explain why the tasks of a service are not running
+    Explain(deployments::ExplainService),
+    /// List the revisions (stored deployments) of the project
+    History(deployments::ShowHistory),
+    /// Return the project to an earlier revision; no job runs again
+    Rollback(deployments::RollBackProject),
     /// Show the logs of the project
     Logs(logs::ProjectLogs),
     /// Run a command in a running task of the project
@@ -109,6 +121,12 @@ pub(crate) async fn run_in_project(
         ProjectCommand::Up(flags) => Box::pin(up::run(flags, files, connection)).await,
         ProjectCommand::Down(flags) => down::run(flags, files, connection).await,
         ProjectCommand::Ps(flags) => ps::run(flags, files, connection).await,
+        ProjectCommand::Status(flags) => deployments::status(flags, files, connection).await,
+        ProjectCommand::Explain(flags) => deployments::explain(flags, files, connection).await,
+        ProjectCommand::History(flags) => deployments::history(flags, files, connection).await,
+        ProjectCommand::Rollback(flags) => {
+            Box::pin(deployments::roll_back(flags, files, connection)).await
+        }
         ProjectCommand::Logs(flags) => Box::pin(logs::run(flags, files, connection)).await,
         ProjectCommand::Exec(flags) => exec::exec(flags, files, connection).await,
         ProjectCommand::Run(flags) => Box::pin(run::run(flags, files, connection)).await,

@@ -42,9 +42,22 @@ struct StatusRow<'s> {
     reason: String,
 }
 
-/// Prints the problems of the cluster, and fails if there are any.
-pub(super) async fn run(mut client: Client, arguments: StatusArguments) -> Result<(), Error> {
-    let summary = within(POLL_TIMEOUT, client.cluster_summary(&[])).await?;
+/// Prints the problems of the cluster, and fails if there are any. With a `project`, other services are left out.
+pub(crate) async fn run(
+    mut client: Client,
+    arguments: StatusArguments,
+    project: Option<&str>,
+) -> Result<(), Error> {
+    let mut summary = within(POLL_TIMEOUT, client.cluster_summary(&[])).await?;
+
+    if let Some(project) = project {
+        summary.services.retain(|service| service.stack == project);
+        if summary.services.is_empty() {
+            return Err(Error::Failed(format!(
+                "the project {project} is not deployed: run `swarmctl up`, or see `swarmctl cluster status`"
+            )));
+        }
+    }
 
     let mut rows = Vec::from_iter(missing_leader(&summary));
     rows.extend(attention::problems(&summary).into_iter().map(|problem| row(problem, &summary)));

@@ -3,6 +3,8 @@
 //! Access to the control socket is full access to the cluster, so the client verifies nothing there and accepts
 //! any manager certificate.
 
+pub mod ssh;
+
 use std::{
     io,
     path::{Path, PathBuf},
@@ -41,6 +43,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use self::ssh::SshContext;
 use crate::{
     context::OperatorContext,
     error::{self, Error},
@@ -92,6 +95,8 @@ pub(crate) enum Target {
     Socket(PathBuf),
     /// The file is not read again: it may be a pipe.
     Context(PathBuf, Box<OperatorContext>),
+    /// The control socket of the first of these servers that is a manager.
+    Ssh(SshContext),
 }
 
 impl Client {
@@ -148,6 +153,7 @@ impl Client {
     pub async fn reopen(&mut self) -> Result<(), Error> {
         *self = match self.target.clone() {
             Target::Socket(path) => Self::open(&path, self.resolve).await?,
+            Target::Ssh(context) => Box::pin(Self::open_ssh(&context, self.resolve)).await?,
             Target::Context(path, context) => {
                 Self::open_remote(&path, *context, self.resolve).await?
             }
@@ -182,16 +188,28 @@ impl Client {
 
 /// Returns the common name of the subject, which follows that of the issuer. For the certificate of
 /// a node, it is the ID.
-fn common_name(certificate: &[u8]) -> Option<String> {
-    let size = COMMON_NAME.len();
-    let found = certificate.windows(size).rposition(|part| part == COMMON_NAME)?;
+pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
+    subject_attribute(certificate, &COMMON_NAME)
+}
+
+/// Returns the organization of the subject. For the certificate of a node, it is the ID of the cluster.
+pub(crate) fn organization(certificate: &[u8]) -> Option<String> {
+    /// The object identifier 2.5.4.10, with its type and length.
+    const ORGANIZATION: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x0a];
+
+    subject_attribute(certificate, ORGANIZATION)
+}
+
+fn subject_attribute(certificate: &[u8], identifier: &[u8]) -> Option<String> {
+    let size = identifier.len();
+    let found = certificate.windows(size).rposition(|part| part == identifier)?;
     // The type of the text, its length, and the text.
     let (_, rest) = certificate.get(found + size..)?.split_first()?;
     let (length, rest) = rest.split_first()?;
     String::from_utf8(rest.get(..usize::from(*length))?.to_vec()).ok()
 }
 
-fn unverified() -> io::Result<ClientConfig> {
+pub(crate) fn unverified() -> io::Result<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     Ok(ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
@@ -228,7 +246,7 @@ async fn channel(
         .user_agent(protocol::settings::user_agent())?;
     let endpoint = match target {
         Target::Socket(_) => endpoint,
-        Target::Context(..) => endpoint
+        Target::Context(..) | Target::Ssh(_) => endpoint
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT),
     };

@@ -1,0 +1,10 @@
+//! `node add` and `node upgrade`, which install `swarmd` on servers over SSH. See `docs/internals/design/servers.md`.
+
+pub(crate) mod add;
+mod addresses;
+mod formation;
+pub(crate) mod on_server;
+mod package;
+mod saved_context;
+mod server;
+pub(crate) mod upgrade;

@@ -1,0 +1,230 @@
+//! One server, and the steps of `server.sh` on it.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    process::{Output, Stdio},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use swarm_client::{
+    Error,
+    error::reason,
+    ssh::{SshDestination, SshTraffic, describe_failure, node_id_in},
+};
+use tokio::{process::Command, time::timeout};
+
+use super::package::{Package, PackageKind};
+use crate::text;
+
+const SCRIPT: &str = include_str!("server.sh");
+
+/// How long one step may take. An upload or an installation can be slow.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// How many servers one command takes. Each opens several connections at once.
+const SERVERS_MAX: usize = 50;
+
+/// A server as it was at the beginning of the command.
+pub(super) struct Server {
+    pub(super) destination: SshDestination,
+    /// The ID of its node, if it is in a cluster.
+    pub(super) node_id: Option<String>,
+    /// The lines of the step `describe`.
+    facts: BTreeMap<String, String>,
+}
+
+impl Server {
+    /// Logs in to some servers one after the other, so that the questions of `ssh` do not overlap.
+    pub(super) async fn describe_all(destinations: &[SshDestination]) -> Result<Vec<Self>, Error> {
+        if destinations.len() > SERVERS_MAX {
+            return Err(Error::usage(format!("name at most {SERVERS_MAX} servers at once")));
+        }
+
+        let mut servers = Vec::<Self>::new();
+        for destination in destinations {
+            let server = Self::describe(destination).await?;
+
+            if let Some(same) = servers.iter().find(|other| other.is_same_machine(&server)) {
+                let other = &same.destination;
+                return Err(server.error(format!("it is the same server as {other}: name it once")));
+            }
+            servers.push(server);
+        }
+        Ok(servers)
+    }
+
+    async fn describe(destination: &SshDestination) -> Result<Self, Error> {
+        let mut server =
+            Self { destination: destination.clone(), node_id: None, facts: BTreeMap::new() };
+
+        let lines = server.run(&["describe"]).await?;
+        for (key, value) in lines.lines().filter_map(|line| line.split_once('=')) {
+            server.facts.insert(key.to_owned(), value.to_owned());
+        }
+
+        let certificate = server.fact("certificate").replace('|', "\n");
+        if !certificate.is_empty() {
+            let damaged = || server.error("the certificate in its state directory is damaged");
+            server.node_id = Some(node_id_in(&certificate).ok_or_else(damaged)?);
+        }
+        Ok(server)
+    }
+
+    fn fact(&self, key: &str) -> &str {
+        self.facts.get(key).map_or("", String::as_str)
+    }
+
+    fn has(&self, what: &str) -> bool {
+        !self.fact(&format!("has_{what}")).is_empty()
+    }
+
+    fn is_same_machine(&self, other: &Self) -> bool {
+        self.fact("machine") == other.fact("machine")
+    }
+
+    /// Returns what its `swarmd --version` prints; empty if it has no such program.
+    pub(super) fn installed_version(&self) -> &str {
+        self.fact("version")
+    }
+
+    /// Whether an installation was interrupted before the restart of the daemon.
+    pub(super) fn needs_restart(&self) -> bool {
+        self.has("restart_mark")
+    }
+
+    /// Fails if the package cannot be installed here.
+    pub(super) fn check_fits(&self, package: &Package) -> Result<(), Error> {
+        if !self.has("systemd") {
+            return Err(self.error("it has no systemd: install swarmd by hand"));
+        }
+        if self.has("own_unit") {
+            return Err(self.error(
+                "its swarmd.service has a command of its own: move those flags to /etc/default/swarmd first",
+            ));
+        }
+        if let Some(system) = package.system().filter(|own| own != self.fact("system")) {
+            return Err(self.error(format!(
+                "it is {}, and the swarmd beside this swarmctl is for {system}: name a package \
+                 for the server with --package",
+                self.fact("system")
+            )));
+        }
+
+        // The two kinds use different folders, and the files in /usr/local would hide the others.
+        let is_debian = package.kind == PackageKind::Debian;
+        let has_files = !self.installed_version().is_empty() && !self.has("debian_package");
+        if self.has("debian_package") && !is_debian {
+            return Err(self.error("it has the Debian package: name a .deb file with --package"));
+        }
+        if is_debian && (has_files || !self.has("apt")) {
+            return Err(self.error("it does not use the Debian package: name the tarball instead"));
+        }
+        Ok(())
+    }
+
+    /// Fails if the server cannot become a node, whatever is installed.
+    pub(super) fn check_is_free(&self) -> Result<(), Error> {
+        if !["", "inactive"].contains(&self.fact("docker_swarm")) {
+            return Err(self.error(
+                "its Docker is in a swarm: run `docker swarm leave` there, or migrate that swarm \
+                 as the manual describes",
+            ));
+        }
+
+        if self.has("settings_without_idle") {
+            return Err(self.error(
+                "its swarmd would create a cluster of its own: set SWARMD_IDLE=true in /etc/default/swarmd",
+            ));
+        }
+
+        let missing = self.fact("missing_packages");
+        if !missing.is_empty() && !self.has("apt") {
+            return Err(self.error(format!("install these programs there first: {missing}")));
+        }
+        Ok(())
+    }
+
+    /// Installs what a node and its backups need, unless the server has it.
+    pub(super) async fn install_requirements(&self) -> Result<(), Error> {
+        let mut packages = Vec::from_iter(self.fact("missing_packages").split_whitespace());
+        if self.has("apt") && !self.has("restic") {
+            packages.push("restic");
+        }
+        if packages.is_empty() {
+            return Ok(());
+        }
+
+        self.report(format!("installing {}", packages.join(", ")));
+        self.run(&[&["install_packages"], &packages[..]].concat()).await.map(drop)
+    }
+
+    /// Uploads a package without installing it. Returns what its `swarmd --version` prints.
+    pub(super) async fn stage(&self, package: &Package) -> Result<String, Error> {
+        self.report("uploading swarmd");
+
+        let file = package.open()?;
+        let arguments = ["stage", package.kind.name()];
+        let mut command = self.destination.command(SCRIPT, &arguments, SshTraffic::Upload);
+        command.stdin(file);
+
+        let output = self.execute(command).await?;
+        Ok(self.checked(&output)?.trim().to_owned())
+    }
+
+    /// Runs a step, and returns its standard output.
+    pub(super) async fn run(&self, arguments: &[&str]) -> Result<String, Error> {
+        self.checked(&self.output_of(arguments).await?)
+    }
+
+    /// Runs a step whose output counts even if it fails.
+    pub(super) async fn output_of(&self, arguments: &[&str]) -> Result<Output, Error> {
+        let mut command = self.command(arguments);
+        command.stdin(Stdio::null());
+
+        self.execute(command).await
+    }
+
+    pub(super) fn command(&self, arguments: &[&str]) -> Command {
+        self.destination.command(SCRIPT, arguments, SshTraffic::Commands)
+    }
+
+    async fn execute(&self, mut command: Command) -> Result<Output, Error> {
+        match timeout(STEP_TIMEOUT, command.output()).await {
+            Ok(output) => output.map_err(|error| self.error(reason(&error))),
+            Err(_) => Err(self.error("a step has not ended within 30 minutes")),
+        }
+    }
+
+    pub(super) fn checked(&self, output: &Output) -> Result<String, Error> {
+        if !output.status.success() {
+            return Err(self.error(describe_failure(&output.stderr)));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    pub(super) fn report(&self, progress: impl Display) {
+        text::report_line(format!("{}: {progress}", self.destination));
+    }
+
+    pub(super) fn error(&self, problem: impl Display) -> Error {
+        Error::Failed(format!("{}: {problem}", self.destination))
+    }
+}
+
+/// Lets the work on all servers end, so that one failure interrupts no other installation. Fails with all errors.
+pub(super) async fn on_all<T>(
+    work: impl IntoIterator<Item = impl Future<Output = Result<T, Error>>>,
+) -> Result<Vec<T>, Error> {
+    let mut results = Vec::new();
+    let mut errors = Vec::new();
+
+    for outcome in join_all(work).await {
+        match outcome {
+            Ok(result) => results.push(result),
+            Err(error) => errors.push(error),
+        }
+    }
+    Error::combined(errors).map(|()| results)
+}

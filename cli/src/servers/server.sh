@@ -1,0 +1,143 @@
+# shellcheck shell=sh
+# What `swarmctl node add` and `node upgrade` do on a server, as root: the first argument names the step. Each step can be
+# repeated. ssh_preamble.sh has set `certificate` and the variables of /etc/default/swarmd.
+set -eu
+
+staged=/usr/local/lib/swarmd-staged
+# Exists while the running daemon may be older than the installed one.
+restart_mark=/run/swarmd-needs-restart
+export DOCKER_HOST="${SWARMD_ENGINE_ADDR:-unix:///var/run/docker.sock}"
+# needrestart would restart other services, such as Docker.
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+has() {
+    command -v "$1" >/dev/null
+}
+
+# A new server may still be running its own updates.
+run_apt() {
+    apt-get -qq -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold "$@" </dev/null >&2
+}
+
+list_missing_packages() {
+    has dockerd || has docker || echo docker.io
+    has nft || echo nftables
+    has ip || echo iproute2
+}
+
+# Prints the commands of a unit that someone has written or changed.
+list_own_commands() {
+    cat /etc/systemd/system/swarmd.service /etc/systemd/system/swarmd.service.d/*.conf 2>/dev/null |
+        grep '^ExecStart=.' | grep -Evx 'ExecStart=/usr(/local)?/bin/swarmd'
+}
+
+describe() {
+    echo "machine=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
+    echo "system=$(uname -s) $(uname -m)"
+    echo "has_systemd=$(has systemctl && echo yes)"
+    echo "has_apt=$(has apt-get && echo yes)"
+    echo "has_debian_package=$(dpkg-query -W -f '${db:Status-Status}' swarmd 2>/dev/null | grep -x installed)"
+    echo "has_own_unit=$(list_own_commands >/dev/null && echo yes)"
+    echo "has_restart_mark=$([ ! -e $restart_mark ] || echo yes)"
+    echo "has_restic=$(has restic && echo yes)"
+    echo "has_settings_without_idle=$([ ! -f /etc/default/swarmd ] || [ "${SWARMD_IDLE:-}" = true ] || echo yes)"
+    echo "missing_packages=$(list_missing_packages | xargs)"
+    echo "version=$(swarmd --version 2>/dev/null)"
+    echo "docker_swarm=$(timeout 20 docker info --format '{{.Swarm.LocalNodeState}}' 2>/dev/null | xargs)"
+    echo "certificate=$([ ! -f "${certificate:?}" ] || tr '\n' '|' <"$certificate")"
+}
+
+install_packages() {
+    # The timeout of the lock does not apply to `update`.
+    attempts=0
+    until run_apt update; do
+        attempts=$((attempts + 1))
+        [ $attempts -lt 6 ] || fail "apt-get update keeps failing"
+        sleep 20
+    done
+
+    # docker.io would replace the containerd.io of a running program.
+    run_apt install -y --no-remove "$@"
+}
+
+# Unpacks the package on standard input, and prints the version of its swarmd. That fails for another processor or C library.
+stage() {
+    rm -rf $staged
+    mkdir -p $staged
+
+    case $1 in
+    debian)
+        cat >$staged/swarmd.deb
+        dpkg-deb --extract $staged/swarmd.deb $staged
+        ln -s usr/bin $staged/bin
+        ;;
+    tarball) tar -xz --no-same-owner --strip-components=1 -C $staged ;;
+    programs) tar -x --no-same-owner -C $staged ;;
+    esac
+
+    if ! $staged/bin/swarmd --version; then
+        rm -rf $staged
+        fail "this swarmd does not run on $(uname -m) with $(getconf GNU_LIBC_VERSION 2>/dev/null || echo 'its C library'):" \
+            "name a package for this server with --package"
+    fi
+}
+
+unstage() {
+    rm -rf $staged
+}
+
+# A program is renamed into its place, so that an interruption leaves the old or the new one.
+install_files() {
+    mkdir -p /usr/local/bin /etc/default /etc/systemd/system
+    [ ! -d $staged/share ] || cp -r $staged/share /usr/local/
+
+    for settings in swarmd swarm-backup; do
+        [ -e /etc/default/$settings ] || cp -p $staged/systemd/$settings.default /etc/default/$settings
+    done
+    cp $staged/systemd/*.service /etc/systemd/system/
+    # It may have another time.
+    [ -e /etc/systemd/system/swarm-backup.timer ] || cp $staged/systemd/swarm-backup.timer /etc/systemd/system/
+
+    sync
+    mv -f $staged/bin/* /usr/local/bin/
+    systemctl daemon-reload
+}
+
+# Installs the staged package, and restarts the daemon. Tasks keep running.
+activate() {
+    touch $restart_mark
+    if [ -f $staged/swarmd.deb ]; then
+        run_apt install -y --reinstall $staged/swarmd.deb
+    else
+        install_files
+        systemctl enable --quiet swarmd
+        systemctl restart swarmd
+    fi
+
+    rm $restart_mark
+    unstage
+}
+
+check() {
+    swarmd check --executor docker
+}
+
+list_addresses() {
+    ip -o -4 address show scope global
+}
+
+# Prints the route to an address, which names the address of this server.
+show_route() {
+    ip -o -4 route get "$1"
+}
+
+on_server() {
+    exec swarmctl on-server "$@"
+}
+
+"$@"

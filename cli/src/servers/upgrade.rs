@@ -1,0 +1,256 @@
+//! `node upgrade`: installs a newer `swarmd` on all nodes over SSH, one at a time.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use protocol::{
+    swarm::{
+        ListLocalVolumesRequest, UnlockManagerRequest, local_node_client::LocalNodeClient,
+        local_volumes_client::LocalVolumesClient,
+    },
+    unlock_key::UnlockKey,
+    wire::{GetUnlockKeyRequest, Node, NodeDescription},
+};
+use swarm_client::{
+    Client, Error,
+    object::{listed, node::name},
+    ssh::SshDestination,
+};
+
+use super::{
+    formation::{self, is_meant_to_manage, is_reachable_manager},
+    package::Package,
+    server::{Server, on_all},
+};
+use crate::{connection::Connection, text};
+
+#[derive(Args)]
+#[command(after_help = "Example:\n  swarmctl node upgrade --package swarmd_0.6.0_amd64.deb")]
+pub(crate) struct UpgradeNodes {
+    /// Servers of all nodes, as for `node add` [default: those of the context]
+    #[arg(value_name = "SERVER")]
+    servers: Vec<SshDestination>,
+    /// The .deb or .tar.gz file to install [default: the swarmd beside this swarmctl]
+    #[arg(long, value_name = "FILE")]
+    package: Option<PathBuf>,
+}
+
+/// A node with its server.
+struct Member<'s> {
+    server: &'s Server,
+    node: Node,
+}
+
+/// The numbers of a release, which compare as releases do.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Release(Vec<u64>);
+
+impl Release {
+    /// Reads a text such as `swarmd 0.6.0 (6b90c7a)`. Any other text counts as older than all releases.
+    fn of(version: &str) -> Self {
+        let number = version.split_whitespace().nth(1).unwrap_or_default();
+
+        Self(number.split('.').map_while(|part| part.parse().ok()).collect())
+    }
+
+    fn of_node(node: &Node) -> Self {
+        Self::of(&node.description.as_ref().map(NodeDescription::version).unwrap_or_default())
+    }
+}
+
+pub(crate) async fn run(flags: UpgradeNodes, connection: &Connection) -> Result<(), Error> {
+    let package = Package::find(flags.package.as_deref())?;
+    let client = &mut connection.open().await?;
+
+    let mut destinations = flags.servers;
+    if destinations.is_empty() {
+        destinations = connection.selection()?.ssh_servers()?;
+    }
+    let servers = Server::describe_all(&destinations).await.map_err(|error| {
+        Error::Failed(format!("{error}; to leave out a retired server, name all the others"))
+    })?;
+    let members = members_in_order(formation::read_nodes(client).await?, &servers)?;
+    for member in &members {
+        member.server.check_fits(&package)?;
+    }
+
+    let outcome = Box::pin(upgrade_all(client, &members, &package)).await;
+    on_all(members.iter().map(|member| member.server.run(&["unstage"]))).await.ok();
+    outcome
+}
+
+/// Returns the nodes that run `swarmd`: first the followers, then the leader, and then the workers.
+fn members_in_order(mut nodes: Vec<Node>, servers: &[Server]) -> Result<Vec<Member<'_>>, Error> {
+    nodes.retain(|node| !node.description.as_ref().is_some_and(NodeDescription::is_engine));
+    nodes.sort_by_key(|node| {
+        let is_leader = node.manager_status.as_ref().is_some_and(|status| status.leader);
+        (!is_meant_to_manage(node), is_leader)
+    });
+
+    let mut members = Vec::new();
+    let mut unknown = Vec::new();
+    for node in nodes {
+        match servers.iter().find(|server| server.node_id.as_ref() == Some(&node.id)) {
+            Some(server) => members.push(Member { server, node }),
+            None => unknown.push(name(&node).to_owned()),
+        }
+    }
+
+    if !unknown.is_empty() {
+        return Err(Error::Failed(format!(
+            "no server is known for {}: name the servers of all nodes, as in `swarmctl node upgrade \
+             root@HOST...`",
+            listed(unknown.iter().map(String::as_str).collect())
+        )));
+    }
+    Ok(members)
+}
+
+async fn upgrade_all(
+    client: &mut Client,
+    members: &[Member<'_>],
+    package: &Package,
+) -> Result<(), Error> {
+    let versions = on_all(members.iter().map(|member| member.server.stage(package))).await?;
+    let Some(version) = versions.first() else { return Ok(()) };
+
+    let release = Release::of(version);
+    if let Some(newer) = members.iter().find(|member| Release::of_node(&member.node) > release) {
+        return Err(newer.server.error(format!(
+            "it runs a newer release than {version}, and a downgrade can make its state unreadable"
+        )));
+    }
+
+    let unlock_key = read_unlock_key(client).await?;
+    for (position, member) in members.iter().enumerate() {
+        let is_current = member.server.installed_version() == version
+            && !member.server.needs_restart()
+            && Release::of_node(&member.node) == release;
+        if is_current && formation::is_working(&member.node) {
+            member.server.report(format!("has {version}"));
+            continue;
+        }
+
+        let untouched = members.len() - position - 1;
+        Box::pin(upgrade_one(client, member, version, unlock_key.as_deref())).await.map_err(
+            |error| {
+                Error::Failed(format!(
+                    "{error}; the upgrade has stopped before {untouched} further nodes"
+                ))
+            },
+        )?;
+    }
+    text::print_line(format!("All nodes run {version}."))
+}
+
+/// Returns the key with which restarted managers must be unlocked, if they must.
+async fn read_unlock_key(client: &mut Client) -> Result<Option<String>, Error> {
+    let answer = client.authority.get_unlock_key(GetUnlockKeyRequest {}).await?.into_inner();
+    let bytes = answer.unlock_key[..].try_into().ok();
+
+    Ok(bytes.map(|bytes| UnlockKey(bytes).to_string()))
+}
+
+async fn upgrade_one(
+    client: &mut Client,
+    Member { server, node }: &Member<'_>,
+    version: &str,
+    unlock_key: Option<&str>,
+) -> Result<(), Error> {
+    if is_meant_to_manage(node) && !keeps_majority(&formation::read_nodes(client).await?, &node.id)
+    {
+        return Err(server.error(
+            "the other managers would have no majority during its restart: bring back those that \
+             are unreachable, or with two managers, promote a third or demote one",
+        ));
+    }
+
+    server.report(format!("installing {version}"));
+    server.run(&["activate"]).await?;
+    if let Some(key) = unlock_key.filter(|_| is_meant_to_manage(node)) {
+        unlock(server, key).await?;
+    }
+
+    let has_returned = async |client: &mut Client, node: &Node| {
+        let is_new = Release::of_node(node) == Release::of(version);
+        is_new && formation::is_working(node) && answers_leader(client, node).await
+    };
+    formation::await_node(client, server, &node.id, has_returned).await?;
+
+    server.report("is back");
+    Ok(())
+}
+
+/// Whether the cluster keeps its leader while one manager restarts. An only manager has no choice.
+fn keeps_majority(nodes: &[Node], restarted_id: &str) -> bool {
+    let managers = Vec::from_iter(nodes.iter().filter(|node| node.manager_status.is_some()));
+    let others =
+        managers.iter().filter(|node| node.id != restarted_id && is_reachable_manager(node));
+
+    managers.len() == 1 || 2 * others.count() > managers.len()
+}
+
+/// Unlocks a restarted manager, unless a key file of its own has done that.
+async fn unlock(server: &Server, key: &str) -> Result<(), Error> {
+    let mut own_client = formation::connect(server).await?;
+    let is_locked =
+        own_client.all_nodes().await.is_err_and(|error| error.to_string().contains("locked"));
+    if !is_locked {
+        return Ok(());
+    }
+
+    server.report("unlocking");
+    let request = UnlockManagerRequest { unlock_key: key.to_owned() };
+    let answer = LocalNodeClient::new(own_client.channel).unlock_manager(request).await;
+    answer.map(drop).map_err(|status| server.error(status.message()))
+}
+
+/// Whether the daemon of a node answers a question of the leader. Its stored status may be from before its restart.
+async fn answers_leader(client: &Client, node: &Node) -> bool {
+    let request = ListLocalVolumesRequest {
+        node_id: node.id.clone(),
+        only_names: true,
+        ..Default::default()
+    };
+    let answer = LocalVolumesClient::new(client.channel.clone()).list_local_volumes(request).await;
+
+    answer.is_ok_and(|listing| listing.get_ref().has_all_answers())
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{ManagerStatus, raft_member_status::Reachability};
+
+    use super::*;
+
+    #[test]
+    fn releases_compare_by_their_numbers() {
+        let ascending = ["", "swarmd before 0.3.0", "swarmd 0.9.1", "swarmd 0.10.0 (6b90c7a)"];
+
+        assert!(ascending.map(Release::of).is_sorted());
+        assert_eq!(Release::of("swarmd 0.6.0 (6b90c7a)"), Release::of("swarmd 0.6.0"));
+    }
+
+    #[test]
+    fn restart_needs_a_majority_of_the_other_managers() {
+        use Reachability::{Reachable, Unreachable};
+
+        let may_restart_first = |states: &[Reachability]| {
+            let mut nodes = Vec::new();
+            for (number, state) in states.iter().enumerate() {
+                let status = ManagerStatus { reachability: (*state).into(), ..Default::default() };
+                nodes.push(Node {
+                    id: number.to_string(),
+                    manager_status: Some(status),
+                    ..Default::default()
+                });
+            }
+            keeps_majority(&nodes, "0")
+        };
+
+        assert!(may_restart_first(&[Reachable]));
+        assert!(may_restart_first(&[Reachable; 3]));
+        assert!(!may_restart_first(&[Reachable; 2]));
+        assert!(!may_restart_first(&[Reachable, Reachable, Unreachable]));
+    }
+}

@@ -1,0 +1,156 @@
+//! Blank servers with `sshd` and Docker, and a laptop that can log in to them. Each server has its own network, processes and
+//! system folders, so `swarmd` is installed at its usual paths.
+
+use std::{
+    env, fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    thread,
+};
+
+use tempfile::TempDir;
+
+use crate::{daemon::eventually, network::Network, programs::binary};
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/servers/files");
+
+/// The names of the servers. Each has the users `root` and `deploy`, who may use `sudo`.
+pub(super) const SERVERS: [&str; 3] = ["a", "b", "c"];
+
+/// The number of the laptop in the network.
+const LAPTOP: usize = SERVERS.len();
+
+pub(super) struct Machines {
+    /// The end of each of these ends all processes of its server.
+    servers: Vec<Child>,
+    network: Network,
+    folder: TempDir,
+}
+
+impl Machines {
+    pub(super) fn start() -> Self {
+        let folder = TempDir::new().expect("a folder");
+        let mut machines = Self { servers: Vec::new(), network: Network::of(LAPTOP + 1), folder };
+        machines.equip_laptop();
+
+        for (number, name) in SERVERS.into_iter().enumerate() {
+            let mut boot = machines.command_on(number);
+            boot.args(["unshare", "--mount", "--uts", "--pid", "--kill-child", "--mount-proc"]);
+            boot.arg(format!("{FILES}/boot.sh")).arg(machines.folder.path()).arg(name);
+            boot.arg(machines.network.host(number)).stdin(Stdio::null());
+
+            machines.servers.push(boot.spawn().expect("nsenter starts"));
+        }
+
+        for name in SERVERS {
+            eventually("a server that answers", || {
+                machines.try_run(&format!("ssh root@{name} true"))
+            });
+        }
+        machines
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Gives the laptop its programs, its key, and a configuration of `ssh` that names the servers.
+    fn equip_laptop(&self) {
+        for name in ["bin", "laptop", "shop"] {
+            fs::create_dir(self.path(name)).expect("a folder");
+        }
+        fs::copy(format!("{FILES}/systemctl.sh"), self.path("systemctl")).expect("a copy");
+
+        let top = self.folder.path().display();
+        let mut settings = format!(
+            "IdentityFile {top}/key\nBatchMode yes\nLogLevel ERROR\nStrictHostKeyChecking \
+             accept-new\nUserKnownHostsFile {top}/known_hosts\n"
+        );
+        for (number, name) in SERVERS.into_iter().enumerate() {
+            settings += &format!("Host {name}\nHostName {}\n", self.network.host(number));
+        }
+        fs::write(self.path("ssh_config"), settings).expect("a file");
+        write_script(
+            &self.path("bin/ssh"),
+            &format!("exec /usr/bin/ssh -F {top}/ssh_config \"$@\""),
+        );
+
+        // Debug builds are too large to upload in a test.
+        self.run(&format!("strip -o {top}/bin/swarmctl {}", binary("swarmctl").display()));
+        self.offer_daemon(None);
+        self.run(&format!("ssh-keygen -q -t ed25519 -N '' -f {top}/key"));
+    }
+
+    /// Puts a `swarmd` beside the laptop's `swarmctl`. It runs the program under test, but may claim another version.
+    pub(super) fn offer_daemon(&self, version: Option<&str>) {
+        let mut script = String::new();
+        if let Some(version) = version {
+            script += &format!("[ \"$*\" != --version ] || exec echo 'swarmd {version}'\n");
+        }
+        script += &format!("exec {} \"$@\"", binary("swarmd").display());
+
+        write_script(&self.path("bin/swarmd"), &script);
+    }
+
+    fn command_on(&self, machine: usize) -> Command {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", self.network.file(machine).display()));
+        command
+    }
+
+    /// Runs a script on the laptop, in the folder `shop`. Returns all that it has printed.
+    pub(super) fn try_run(&self, script: &str) -> Result<String, String> {
+        let programs = env::var("PATH").expect("a path");
+        let mut command = self.command_on(LAPTOP);
+        command.args(["sh", "-ec", &format!("exec 2>&1; {script}")]).current_dir(self.path("shop"));
+        command.env("PATH", format!("{}:{programs}", self.path("bin").display()));
+        command.env("XDG_CONFIG_HOME", self.path("laptop"));
+        command.env_remove("SWARM_SOCKET").env_remove("SWARM_CONTEXT");
+
+        let output = command.output().expect("nsenter starts");
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.success() { Ok(printed) } else { Err(printed) }
+    }
+
+    #[track_caller]
+    pub(super) fn run(&self, script: &str) -> String {
+        match self.try_run(script) {
+            Ok(printed) => printed,
+            Err(printed) => panic!("{script}\n{printed}"),
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn refused(&self, script: &str) -> String {
+        self.try_run(script).expect_err(script)
+    }
+
+    pub(super) fn write_project(&self, text: &str) {
+        fs::write(self.path("shop/compose.yaml"), text).expect("a file");
+    }
+
+    pub(super) fn unplug(&self, server: usize) {
+        self.network.unplug(server);
+    }
+}
+
+impl Drop for Machines {
+    #[expect(clippy::print_stderr, reason = "it is what a failed test says")]
+    fn drop(&mut self) {
+        for (server, name) in self.servers.iter_mut().zip(SERVERS) {
+            server.kill().ok();
+            server.wait().ok();
+
+            if thread::panicking() {
+                let log = self.folder.path().join(name).join("lib/swarmd.log");
+                eprintln!("-- {name}\n{}", fs::read_to_string(log).unwrap_or_default());
+            }
+        }
+    }
+}
+
+fn write_script(path: &Path, body: &str) {
+    fs::write(path, format!("#!/bin/sh\n{body}\n")).expect("a file");
+    fs::set_permissions(path, PermissionsExt::from_mode(0o755)).expect("a mode");
+}

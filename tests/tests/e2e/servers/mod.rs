@@ -1,0 +1,133 @@
+//! From blank servers to a project with backups, over SSH: `node add`, contexts, `swarm-backup init` and `node upgrade`.
+
+mod machines;
+
+use self::machines::Machines;
+use crate::{
+    daemon::{Daemon, eventually},
+    volume_data::assert_has,
+};
+
+const ADD_ALL: &str = "swarmctl node add --use --name prod root@a deploy@b root@c";
+
+const PROJECT: &str = "
+services:
+  web:
+    image: busybox:1
+    command: /bin/busybox sleep 1000
+    stop_signal: SIGKILL
+";
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
+fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
+    let machines = Machines::start();
+
+    refuse_unsuitable_servers(&machines);
+    form_cluster(&machines);
+    deploy_project(&machines);
+    set_up_backups(&machines);
+    upgrade_locked_managers(&machines);
+    pass_over_reused_and_lost_servers(&machines);
+}
+
+fn refuse_unsuitable_servers(machines: &Machines) {
+    assert_has(&machines.refused("swarmctl node add root@a deploy@a"), "the same server as root@a");
+
+    let unit = "/etc/systemd/system/swarmd.service";
+    machines.run(&format!("echo ExecStart=/usr/bin/swarmd -d /data | ssh root@b tee {unit}"));
+    assert_has(&machines.refused(ADD_ALL), "deploy@b: its swarmd.service has a command of its own");
+    machines.run(&format!("ssh root@b rm {unit}"));
+
+    machines.run(
+        "ssh root@c nft -f - <<END
+table ip wall { chain input { type filter hook input priority 0; udp dport 4789 drop; }; }
+END",
+    );
+    let refusal = machines.refused(ADD_ALL);
+    assert_has(&refusal, "UDP port 4789 of 10.77.0.3 is closed for root@a, deploy@b. No server");
+    assert_has(&machines.refused("swarmctl --context ssh://root@a node ls"), "has no cluster");
+
+    machines.run("ssh root@c nft delete table ip wall");
+}
+
+fn form_cluster(machines: &Machines) {
+    let report = machines.run(ADD_ALL);
+    assert_eq!(report.matches("is a manager").count(), 3, "{report}");
+    assert_has(&machines.run("swarmctl context ls"), "root@a, deploy@b, root@c");
+
+    let nodes = machines.run("swarmctl node ls");
+    assert_eq!(nodes.matches("READY").count(), 3, "{nodes}");
+    assert!(!nodes.contains("Cluster:"), "{nodes}");
+
+    let change = machines.run("swarmctl cluster update --taskhistory 7");
+    assert_has(&change, "Cluster: prod");
+
+    let alias = machines.refused("swarmctl node add --name staging root@a");
+    assert_has(&alias, "would join the cluster of the context prod");
+
+    let other_cluster = Daemon::start();
+    let socket = other_cluster.socket();
+    let stolen = format!("swarmctl --socket {} node add root@a", socket.display());
+    assert_has(&machines.refused(&stolen), "root@a: it is in another cluster");
+}
+
+fn deploy_project(machines: &Machines) {
+    machines.write_project(PROJECT);
+    machines.run("swarmctl up --detach --resolve-image never");
+
+    assert_has(&machines.run("swarmctl explain web"), "shop_web");
+    assert_has(&machines.run("swarmctl history"), "1 ");
+    eventually("a project without problems", || machines.try_run("swarmctl status"));
+
+    // A repetition restarts nothing, and gives no member another role.
+    machines.run("swarmctl node demote c");
+    let report = machines.run(ADD_ALL);
+    assert_has(&report, "root@c: is a worker");
+    assert!(!report.contains("installing"), "{report}");
+}
+
+fn set_up_backups(machines: &Machines) {
+    let report = machines.run("ssh root@a swarm-backup init /var/lib/offsite");
+    assert_has(&report, "Keep copies of /etc/swarmd/passphrase");
+
+    assert_has(&machines.run("ssh root@a swarm-backup restic snapshots"), "complete");
+    assert_has(&machines.run("ssh root@a cat /var/lib/systemctl.log"), "--now swarm-backup.timer");
+}
+
+fn upgrade_locked_managers(machines: &Machines) {
+    let next = format!("{} (next)", env!("CARGO_PKG_VERSION"));
+    let list_containers = "for server in a b c; do ssh root@$server docker ps --quiet; done";
+    let containers = machines.run(list_containers);
+
+    machines.offer_daemon(Some("0.1.0"));
+    assert_has(&machines.refused("swarmctl node upgrade"), "a downgrade");
+
+    machines.offer_daemon(Some(&next));
+    assert_has(&machines.refused("swarmctl node upgrade"), "would have no majority");
+
+    machines.run("swarmctl node promote c; swarmctl cluster update --autolock=true");
+    eventually("three managers with locked keys", || {
+        machines.try_run(
+            "test $(swarmctl node ls | grep -cw REACHABLE) = 3
+            for server in a b c; do
+                ssh root@$server grep -q ENCRYPTED /var/lib/swarmd/certificates/swarm-node.key
+            done",
+        )
+    });
+
+    let report = machines.run("swarmctl node upgrade");
+    assert_eq!(report.matches(": unlocking").count(), 3, "{report}");
+    assert_has(&machines.run("ssh root@b swarmd --version"), &next);
+    assert_eq!(machines.run(list_containers), containers);
+}
+
+fn pass_over_reused_and_lost_servers(machines: &Machines) {
+    let file = "$XDG_CONFIG_HOME/swarmctl/prod.json";
+    machines.run(&format!(r#"sed 's/"cluster_id": "/&other/' {file} >other.json"#));
+    let refusal = machines.refused("swarmctl --context ./other.json node ls");
+    assert_has(&refusal, "root@a: it is no longer in the cluster of this context");
+
+    machines.unplug(0);
+    eventually("an answer of another manager", || machines.try_run("swarmctl node ls"));
+}
