@@ -53,8 +53,11 @@ impl IncompleteMove {
 
         // The node protects a path that it has recorded.
         let is_recorded = states.get(moved.present) != Some(&FolderState::Unrecorded);
-        let had_no_data =
-            matches!(earlier_state, FolderState::Unrecorded | FolderState::DeletedEmpty);
+        let had_no_data = match earlier_state {
+            FolderState::Unrecorded | FolderState::DeletedEmpty => true,
+            FolderState::Intact => disk.lacks_files(earlier),
+            FolderState::Replaced | FolderState::Emptied | FolderState::Deleted => false,
+        };
         if is_recorded {
             return None;
         }
@@ -62,11 +65,7 @@ impl IncompleteMove {
             return Some(Self::NotUsedYet);
         }
 
-        if !disk.lacks_files(present) {
-            return Some(Self::OtherFolder);
-        }
-        let has_lost_files = earlier_state != FolderState::Intact;
-        has_lost_files.then_some(Self::DataLost)
+        if disk.lacks_files(present) { Some(Self::DataLost) } else { Some(Self::OtherFolder) }
     }
 
     /// Returns why the `planned` services could start on the wrong data, now or later.

@@ -76,6 +76,31 @@ fn service_that_was_left_out_of_a_move_keeps_what_it_writes_at_its_earlier_path(
 }
 
 #[test]
+fn empty_folder_at_the_earlier_path_does_not_hold_back_a_moved_project() {
+    let file = ComposeFile {
+        rows: Storage::Volume { name: "shop_one", subpath: "" },
+        archive: None,
+        has_application: true,
+        has_reader: false,
+        is_protected: false,
+    };
+    let create =
+        Deployment { machine: Machine::Manager, selection: Selection::All, only_creates: true };
+    let remote_up = Deployment { machine: Machine::Laptop(0), only_creates: false, ..create };
+
+    let mut model = ProjectModel::new(file, None);
+    for step in [
+        ModelStep::Deploy(create),
+        ModelStep::Disturb(Disturbance::MoveProjectFolder),
+        ModelStep::Deploy(remote_up),
+        ModelStep::Down,
+        ModelStep::Deploy(create),
+    ] {
+        model.run(step).expect("nothing is refused");
+    }
+}
+
+#[test]
 fn model_of_places_fails_without_any_one_rule() {
     for disabled in [
         DisabledRule::CheckBeforeStart,
