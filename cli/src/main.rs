@@ -27,6 +27,7 @@ mod output;
 mod payload;
 mod permissions;
 mod pipeline;
+mod remnants;
 mod resource;
 mod routes;
 mod servers;

@@ -35,8 +35,8 @@ use super::{
 };
 use crate::{
     logs::{self, LogFlags},
+    remnants::EarlierTasks,
     signals::Signals,
-    stack::remnants::EarlierTasks,
     task::exec::{StreamFlags, terminal},
     text,
 };

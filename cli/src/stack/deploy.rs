@@ -17,10 +17,9 @@ use super::{
     objects,
     options::DeployOptions,
     project::{self},
-    remnants::EarlierTasks,
     report::Report,
 };
-use crate::{connection::Connection, text, value};
+use crate::{connection::Connection, remnants::EarlierTasks, text, value};
 
 /// `stack deploy`.
 #[derive(Args)]

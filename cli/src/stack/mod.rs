@@ -20,7 +20,6 @@ mod options;
 mod plan;
 mod project;
 mod prune;
-pub(crate) mod remnants;
 mod remove;
 mod report;
 mod revisions;

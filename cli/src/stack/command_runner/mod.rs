@@ -25,7 +25,8 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, transport::Channel};
 
 pub(super) use self::{cluster::with_manner, progress::CommandProgress};
-use super::{objects, remnants::EarlierTasks};
+use super::objects;
+use crate::remnants::EarlierTasks;
 use crate::text;
 
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -65,8 +66,7 @@ pub(super) async fn run(
 ) -> Result<ProjectCommand, Error> {
     let mut earlier_tasks = EarlierTasks::default();
     if matches!(request.verb, Some(Verb::Remove(_))) {
-        let read =
-            async |client: &mut Client| EarlierTasks::of_project(client, &request.project).await;
+        let read = async |client: &mut Client| tasks_of_project(client, &request.project).await;
         earlier_tasks = client.until_answered(read).await?;
     }
 
@@ -135,4 +135,12 @@ pub(super) async fn await_removal(
         stored = objects::stored_stack(client, stack).await?;
     }
     Ok(stored)
+}
+
+/// Reads the tasks of a project and of its runs.
+async fn tasks_of_project(client: &mut Client, project: &str) -> Result<EarlierTasks, Error> {
+    let mut services = objects::services(client, project).await?;
+    services.extend(objects::runs_of(client, &services).await?);
+
+    Ok(EarlierTasks::new(&objects::tasks(client, &services).await?))
 }

@@ -12,11 +12,11 @@ use tonic::Code;
 
 use crate::{
     connection::Connection,
+    remnants::EarlierTasks,
     stack::{
         files::ProjectFiles,
         objects::{self, spec_of},
         project::is_compose,
-        remnants::EarlierTasks,
     },
     text,
 };

@@ -19,7 +19,6 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::objects;
 use crate::text;
 
 /// How many tasks the leader accepts in one request.
@@ -49,14 +48,6 @@ impl EarlierTasks {
         earlier
     }
 
-    /// Reads the tasks of a project and of its runs.
-    pub(super) async fn of_project(client: &mut Client, project: &str) -> Result<Self, Error> {
-        let mut services = objects::services(client, project).await?;
-        services.extend(objects::runs_of(client, &services).await?);
-
-        Ok(Self::new(&objects::tasks(client, &services).await?))
-    }
-
     /// Waits until no ready node has the container of a deleted task, and prints a warning if that takes too long. Fails only
     /// for Ctrl-C.
     pub(crate) async fn await_removal(self, client: &mut Client) -> Result<(), Error> {
@@ -68,7 +59,7 @@ impl EarlierTasks {
     }
 
     /// The same, but the warning is added to `findings`.
-    pub(super) async fn await_removal_with(
+    pub(crate) async fn await_removal_with(
         mut self,
         client: &mut Client,
         findings: &mut Vec<Finding>,
