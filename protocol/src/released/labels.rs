@@ -96,6 +96,17 @@ impl Annotations {
         self.set_label(FRESH_START_LABEL, permission);
     }
 
+    /// Permits a fresh start on only these folders. The label has the time, and then a line for each folder. Nodes of 0.5
+    /// only compare it with the last one.
+    pub fn permit_fresh_start_on(&mut self, folders: &[&str], time: u128) {
+        self.permit_fresh_start(&format!("{time}\n{}", folders.join("\n")));
+    }
+
+    /// Returns the time of the deployment that has let the service start without the data of a folder; 0 if none has.
+    pub fn fresh_start_time(&self, folder: &str) -> u64 {
+        self.fresh_start_permission().map_or(0, |permission| permitted_at(permission, folder))
+    }
+
     /// Returns the number of the last rollback that has asked the service to restore its sent folders.
     pub fn folder_restoration(&self) -> Option<u64> {
         self.label(RESTORATION_LABEL)?.parse().ok()
@@ -145,14 +156,22 @@ impl Annotations {
     }
 }
 
+/// Reads the permission for a fresh start. One from `swarmctl` 0.5 names no folder, and covers all.
+fn permitted_at(permission: &str, folder: &str) -> u64 {
+    let (time, named) = permission.split_once('\n').unwrap_or((permission, "/"));
+    let is_covered = named.lines().any(|outer| std::path::Path::new(folder).starts_with(outer));
+
+    if is_covered { time.parse().unwrap_or_default() } else { 0 }
+}
+
 impl Task {
     /// Returns the time of the deployment that has let this task start without the data of a lost folder; 0 if none has.
-    pub fn fresh_start_time(&self) -> u64 {
+    pub fn fresh_start_time(&self, folder: &str) -> u64 {
         let of_service =
             self.service_annotations.as_ref().and_then(Annotations::fresh_start_permission);
         let of_run = || self.container()?.labels.get(FRESH_START_LABEL).map(String::as_str);
 
-        of_service.or_else(of_run).and_then(|time| time.parse().ok()).unwrap_or_default()
+        of_service.or_else(of_run).map_or(0, |permission| permitted_at(permission, folder))
     }
 }
 

@@ -87,7 +87,7 @@ impl TaskContainer {
         let start = FolderStart {
             path: Path::new(source),
             found,
-            permission: self.task.fresh_start_time(),
+            permission: self.task.fresh_start_time(source),
             records_new_folder,
         };
 
@@ -167,7 +167,7 @@ impl TaskContainer {
 
         for source in sources {
             let found = look_at(&source).await.unwrap_or_default();
-            let permission = self.task.fresh_start_time();
+            let permission = self.task.fresh_start_time(&source);
 
             let observe =
                 |places: &mut FolderPlaces| places.observe(Path::new(&source), found, permission);

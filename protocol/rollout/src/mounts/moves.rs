@@ -236,10 +236,14 @@ impl PathChanges {
                 continue;
             }
 
+            // A running task keeps its folder, so the permission may lie unused until another folder is lost too.
+            let lost = held.iter().map(|(path, _)| *path).chain(deleted.iter().copied());
+            let folders = Vec::from_iter(lost.map(String::as_str));
+            spec.annotations.get_or_insert_default().permit_fresh_start_on(&folders, time);
+
             let with_data =
                 held.into_iter().filter(|(_, state)| **state != FolderState::DeletedEmpty);
             named.extend(with_data.map(|(path, _)| path).chain(deleted));
-            spec.annotations.get_or_insert_default().permit_fresh_start(&time.to_string());
         }
         named.into_iter().cloned().collect()
     }

@@ -128,14 +128,14 @@ impl ModelCluster {
     }
 
     fn check_folders(&mut self, spec: &ServiceSpec) -> bool {
-        let permission = spec.annotations.as_ref().and_then(|own| own.fresh_start_permission());
+        let annotations = spec.annotations.clone().unwrap_or_default();
 
         bind_mounts(spec).filter(|mount| !mount.readonly).all(|mount| {
             let path = Path::new(&mount.source);
             let start = FolderStart {
                 path,
                 found: self.disk.facts(path),
-                permission: permission.map_or(0, |time| time.parse().expect("a number")),
+                permission: annotations.fresh_start_time(&mount.source),
                 records_new_folder: true,
             };
             self.folder_places.begin_start(start).is_ok()

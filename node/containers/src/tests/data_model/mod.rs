@@ -101,6 +101,31 @@ fn empty_folder_at_the_earlier_path_does_not_hold_back_a_moved_project() {
 }
 
 #[test]
+fn unused_permission_for_one_folder_does_not_give_up_another() {
+    let file = ComposeFile {
+        rows: Storage::Folder("data/db"),
+        archive: Some(Storage::Folder("data/archive")),
+        has_application: false,
+        has_reader: false,
+        is_protected: false,
+    };
+    let up =
+        Deployment { machine: Machine::Manager, selection: Selection::All, only_creates: false };
+
+    let mut model = ProjectModel::new(file, None);
+    for step in [
+        ModelStep::Deploy(up),
+        ModelStep::Disturb(Disturbance::EmptyFolder("data/db")),
+        ModelStep::Deploy(up),
+        ModelStep::Stop,
+        ModelStep::Disturb(Disturbance::CloneAgain),
+        ModelStep::Start,
+    ] {
+        model.run(step).expect("no data is lost");
+    }
+}
+
+#[test]
 fn model_of_places_fails_without_any_one_rule() {
     for disabled in [
         DisabledRule::CheckBeforeStart,

@@ -1,7 +1,7 @@
 //! Takes the steps of a sequence as a user would, and judges each by what the containers then read.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -63,10 +63,13 @@ struct WrittenData {
 impl WrittenData {
     /// Whether it lies within a folder on the manager, wherever the project folder was at that time.
     fn is_within(&self, folder: &Path) -> bool {
-        let in_project = |path: &Path| PathBuf::from_iter(path.iter().skip(PROJECT_FOLDER_DEPTH));
-
         self.source.is_absolute() && in_project(&self.source).starts_with(in_project(folder))
     }
+}
+
+/// Returns a path on the manager without its project folder.
+fn in_project(path: &Path) -> PathBuf {
+    path.iter().skip(PROJECT_FOLDER_DEPTH).collect()
 }
 
 pub(super) struct ProjectModel {
@@ -79,6 +82,10 @@ pub(super) struct ProjectModel {
     written: BTreeMap<ContainerPath, WrittenData>,
     /// Whether the user has taken a folder away since the database last started.
     is_disturbed: bool,
+    /// The folders of the project on which the database has started since the last disturbance.
+    intact_folders: BTreeSet<PathBuf>,
+    /// Those on which it has started only before that.
+    disturbed_folders: BTreeSet<PathBuf>,
     has_moved: bool,
     /// Whether the user has ever put another folder in the place of one, which its node then cannot recognise.
     has_replaced_folder: bool,
@@ -101,6 +108,8 @@ impl ProjectModel {
             source: 0,
             written: BTreeMap::new(),
             is_disturbed: false,
+            intact_folders: BTreeSet::new(),
+            disturbed_folders: BTreeSet::new(),
             has_moved: false,
             has_replaced_folder: false,
             has_used_read_folder: false,
@@ -141,6 +150,7 @@ impl ProjectModel {
         let folder = self.cluster.project_folder.clone();
         let disk = &mut self.cluster.disk;
         self.is_disturbed = true;
+        self.disturbed_folders.append(&mut self.intact_folders);
         self.has_replaced_folder |= !matches!(disturbance, Disturbance::MoveProjectFolder);
 
         match disturbance {
@@ -184,7 +194,8 @@ impl ProjectModel {
         self.check_database(start_before)?;
 
         let has_new_reader = self.cluster.is_running(READER) && !had_reader;
-        if has_new_reader && starts(DATABASE) && !self.is_disturbed {
+        let has_writer = starts(DATABASE) && self.cluster.is_placed(DATABASE);
+        if has_new_reader && has_writer && !self.is_disturbed {
             self.check_new_reader(&outcome.findings)?;
         }
         if starts(APPLICATION) {
@@ -268,7 +279,8 @@ impl ProjectModel {
     fn check_database(&mut self, start_before: Option<u32>) -> TestCaseResult {
         if !self.cluster.is_running(DATABASE) {
             let is_held = self.cluster.is_placed(DATABASE);
-            prop_assert!(!is_held || self.is_disturbed, "a healthy database is held back");
+            let has_reason = self.is_disturbed || self.returns_to_disturbed_folder();
+            prop_assert!(!is_held || has_reason, "a healthy database is held back");
             return Ok(());
         }
         if self.cluster.last_start(DATABASE) == start_before {
@@ -289,7 +301,24 @@ impl ProjectModel {
         }
         self.cluster.write(LOG, self.last_token);
         self.is_disturbed = false;
+
+        for folder in self.folders_of_database() {
+            self.disturbed_folders.remove(&folder);
+            self.intact_folders.insert(folder);
+        }
         Ok(())
+    }
+
+    /// Whether the database mounts a folder that was taken away before it last ran elsewhere. That folder is still lost.
+    fn returns_to_disturbed_folder(&self) -> bool {
+        self.folders_of_database().iter().any(|folder| self.disturbed_folders.contains(folder))
+    }
+
+    fn folders_of_database(&self) -> Vec<PathBuf> {
+        let mounts = [ROWS, ARCHIVE].into_iter().filter_map(|path| self.cluster.mount(path));
+        let of_folders = mounts.filter(|mount| mount.r#type() == Type::Bind);
+
+        of_folders.map(|mount| in_project(Path::new(&mount.source))).collect()
     }
 
     /// A new reader of a folder inside the data of the database sees what the database writes, or is told otherwise.
