@@ -125,6 +125,23 @@ fn tasks_of_a_lost_node_do_not_count_as_running() {
 }
 
 #[test]
+fn only_crashes_make_a_service_keep_restarting() {
+    let keeps_restarting = |node_state, end| {
+        let mut cluster = Observed::with_node(node_state);
+        for (ended, next) in [("a", "c"), ("c", "d")] {
+            cluster.task(ended, 1, end);
+            cluster.task(next, 1, TaskState::NEW);
+        }
+
+        assert_eq!(cluster.restarts.of_service("s"), 2);
+        cluster.restarts.keeps_restarting("s", Timestamp::default())
+    };
+
+    assert!(keeps_restarting(State::Ready, TaskState::FAILED));
+    assert!(!keeps_restarting(State::Down, TaskState::RUNNING));
+}
+
+#[test]
 fn lost_node_is_an_outage_although_no_task_changes() {
     assert_eq!(Observed::with_node(State::Down).outages, 1);
 }

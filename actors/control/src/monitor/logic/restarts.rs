@@ -4,7 +4,7 @@
 
 use actors_loops::orchestrator::{
     instance::Instance,
-    task::{creation_order, is_job},
+    task::{creation_order, is_job, is_wanted},
 };
 use actors_state::store::{Changes, StoreEvent, View};
 use imbl::OrdMap;
@@ -34,13 +34,16 @@ struct ServiceRestarts {
 }
 
 impl ServiceRestarts {
-    /// Counts restarts of an instance: a slot, or a node of a global service. `at` is their time in seconds since 1970.
-    fn count(&mut self, instance: Instance, restarts: u64, at: i64) {
+    /// Notes that an instance has ended by itself. `at` is in seconds since 1970.
+    fn note_crash(&mut self, instance: Instance, at: i64) {
         // The time of the restart before this one is kept: while that time is recent, the instance has had two recent
         // restarts.
-        let previous_at = self.last_at.insert(instance.clone(), at);
+        let previous_at = self.last_at.insert(instance, at);
         self.repeated_after = self.repeated_after.max(previous_at);
+    }
 
+    /// Counts restarts of an instance: a slot, or a node of a global service.
+    fn count(&mut self, instance: Instance, restarts: u64) {
         self.total = self.total.saturating_add(restarts);
         let of_instance = self.instances.entry(instance).or_default();
         *of_instance = of_instance.saturating_add(restarts);
@@ -88,15 +91,15 @@ impl RestartCounts {
             let added = task.restart_count().saturating_sub(before.restart_count());
             let stored_at = task.status.applied_at.unwrap_or(since).seconds;
 
+            // A node that returns also reports the end of a container that was replaced meanwhile.
             if added > 0
+                && is_wanted(task)
                 && stored_at >= since.seconds
                 && let Some(service) = view.service(&task.service_id)
             {
-                self.0.entry(service.id.clone()).or_default().count(
-                    Instance::of(service, task),
-                    added,
-                    stored_at,
-                );
+                let restarts = self.0.entry(service.id.clone()).or_default();
+                restarts.count(Instance::of(service, task), added);
+                restarts.note_crash(Instance::of(service, task), stored_at);
             }
         }
     }
@@ -138,8 +141,17 @@ impl RestartCounts {
                 .into_iter()
                 .filter(|other| creation_order(other) < creation_order(task))
                 .max_by_key(|other| creation_order(other));
-            if is_new && previous.is_some_and(|previous| needs_restart(view, service, previous)) {
-                self.0.entry(service.id.clone()).or_default().count(instance, 1, created_at);
+            let Some(previous) =
+                previous.filter(|previous| is_new && needs_restart(view, service, previous))
+            else {
+                continue;
+            };
+
+            let restarts = self.0.entry(service.id.clone()).or_default();
+            restarts.count(instance.clone(), 1);
+            // The loss of a node says nothing about the program.
+            if !is_lost(view, previous) {
+                restarts.note_crash(instance, created_at);
             }
         }
     }
