@@ -86,11 +86,22 @@ pub(super) async fn history(client: &mut Client, name: &str, format: Format) -> 
         return json::print(&objects.collect::<Vec<_>>());
     }
 
-    let mut table = Table::new(&COLUMNS);
-    for revision in &revisions {
-        table.row(&cells(revision).each_ref().map(String::as_str));
+    let mut table = Table::new(&[&COLUMNS[..], &["Commit", "New Images"]].concat());
+    for (position, revision) in revisions.iter().enumerate() {
+        let mut row = Vec::from(cells(revision));
+        row.push(revision.commit.clone());
+        row.push(new_images(revision, revisions.get(position + 1)));
+
+        table.row(&Vec::from_iter(row.iter().map(String::as_str)));
     }
     text::print(&table.align(Layout::LIST))
+}
+
+/// Lists the images of a revision that the one before it lacks. `stack inspect` has all of them.
+fn new_images(revision: &StackRevision, previous: Option<&StackRevision>) -> String {
+    let is_new = |image: &&String| previous.is_none_or(|previous| !previous.images.contains(image));
+
+    objects::listed(revision.images.iter().filter(is_new).map(String::as_str).collect())
 }
 
 /// Describes how a service has changed from its spec in a revision (`deployed`) to its spec now (`running`).
@@ -148,6 +159,8 @@ fn revision_page(
 ) -> Page {
     let specs = services.iter().filter_map(|service| service.spec.as_ref());
     let mut fields: Vec<_> = COLUMNS.into_iter().zip(cells(revision)).collect();
+    fields.push(("Commit", revision.commit.clone()));
+    fields.push(("Images", revision.images.join(", ")));
     fields.push(("Services", objects::listed(specs.map(|spec| spec.name()).collect())));
     fields.push(("Not deployed yet", objects::listed(pending)));
 

@@ -17,7 +17,7 @@ use swarm_client::{
 use super::{
     anonymous_volumes,
     image_volumes::ImageVolumes,
-    mounted_files,
+    mounted_files, origin,
     sent_folders::SentFolders,
     stale_mounts::{follows_replaced_folders, mounts_earlier_release},
 };
@@ -31,6 +31,7 @@ pub(super) fn of_command(stack: &Stack) -> ProjectFacts {
             .iter()
             .map(|one| one.spec.name().to_owned())
             .collect(),
+        commit: stack.project_folder.as_deref().and_then(origin::commit).unwrap_or_default(),
         pruning_command: command_with_pruning(env::args().skip(1)),
         ..Default::default()
     }

@@ -41,11 +41,26 @@ pub(super) fn repository(path: &Path) -> Option<&Path> {
 }
 
 fn remote(folder: &Path) -> Option<String> {
-    let mut git = Command::new("git");
-    git.args(["config", "--get", "remote.origin.url"]).current_dir(repository(folder)?);
+    let url = git_output(repository(folder)?, &["config", "--get", "remote.origin.url"])?;
+    repository_name(&url)
+}
 
-    let output = git.output().ok().filter(|output| output.status.success())?;
-    repository_name(String::from_utf8_lossy(&output.stdout).trim())
+/// Returns the abbreviated commit that a folder has checked out, followed by `-dirty` if a tracked file in it differs.
+pub(super) fn commit(folder: &Path) -> Option<String> {
+    repository(folder)?;
+    let hash = git_output(folder, &["rev-parse", "--short=12", "HEAD"])?;
+
+    // Without optional locks, Git leaves the index alone, which root would otherwise take from its owner.
+    let status = ["--no-optional-locks", "status", "--porcelain", "--untracked-files=no", "."];
+    let is_clean = git_output(folder, &status)?.is_empty();
+
+    Some(if is_clean { hash } else { format!("{hash}-dirty") })
+}
+
+fn git_output(folder: &Path, arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).current_dir(folder).output().ok()?;
+
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// Returns the owner and the name of a repository, which are the same over SSH and HTTPS, and through any alias of its
@@ -85,6 +100,26 @@ pub(crate) fn file_key(file: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn commit_is_dirty_only_while_a_tracked_file_differs() {
+        let folder = tempfile::tempdir().unwrap();
+        let git = |line: &str| git_output(folder.path(), &Vec::from_iter(line.split(' '))).unwrap();
+        let write =
+            |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+        git("init");
+        assert_eq!(commit(folder.path()), None);
+
+        write("compose.yaml", "first");
+        git("add .");
+        git("-c user.name=a -c user.email=a@example.com commit -m first");
+        write("untracked", "data");
+        let hash = git("rev-parse --short=12 HEAD");
+        assert_eq!(commit(folder.path()), Some(hash.clone()));
+
+        write("compose.yaml", "edited");
+        assert_eq!(commit(folder.path()), Some(format!("{hash}-dirty")));
+    }
 
     #[test]
     fn repository_has_one_name_under_all_its_urls() {

@@ -59,7 +59,7 @@ fn revisions(visit: &Visit, stack: &Stack) -> Markup {
             }
         }
     };
-    table(&["Revision", "State", "Created", "Author", "Detail", "Action"], rows)
+    table(&["Revision", "State", "Created", "Author", "Source", "Detail", "Action"], rows)
 }
 
 /// Renders the cells that say who has made a revision, and what became of it.
@@ -78,6 +78,7 @@ fn revision_cells(revision: &StackRevision) -> Markup {
         td { (health) }
         td { (age(revision.created_at)) }
         td { @if let Some(author) = &revision.author { (short(&author.name)) } }
+        td.text { (short(&revision.commit)) div.muted { (short(&revision.images.join(", "))) } }
         td.text {
             @if is_rollback { "Restores revision " (revision.restores) ". " }
             (short(&revision.message))

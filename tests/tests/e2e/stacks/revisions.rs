@@ -216,3 +216,35 @@ fn stacks_that_share_a_network_are_removed_together() {
     assert_has(&project.run("stack rm a b"), "Removing network a_default");
     assert_has(&project.error_of("stack history a"), "has no revision");
 }
+
+#[test]
+fn revision_shows_its_commit_and_images_also_after_a_rollback() {
+    let manager = Daemon::start();
+    let project = Project::new(&manager);
+    let git = |line: &str| {
+        let mut command = std::process::Command::new("git");
+        command.args(["-c", "user.name=a", "-c", "user.email=a@example.com"]).args(line.split(' '));
+
+        let output = command.current_dir(project.folder.path()).output().expect("Git starts");
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    };
+    git("init");
+
+    let mut commits = Vec::new();
+    for image in ["x:1", "x:2"] {
+        project.write("a.yml", &format!("services: {{web: {{image: '{image}', scale: 0}}}}"));
+        git("add a.yml");
+        git("commit -m next");
+        commits.push(git("rev-parse --short=12 HEAD"));
+        project.run("stack deploy --compose -c a.yml a");
+    }
+    project.run("stack rollback a");
+
+    let history = project.run("stack history a");
+    let rows = Vec::from_iter(history.lines().skip(2));
+    for (row, commit, image) in [(0, 0, "x:1"), (1, 1, "x:2"), (2, 0, "x:1")] {
+        assert_has(rows[row], &commits[commit]);
+        assert_has(rows[row], image);
+    }
+    assert_has(&project.run("stack inspect a"), &commits[0]);
+}

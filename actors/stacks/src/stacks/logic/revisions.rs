@@ -221,4 +221,6 @@ pub(super) fn is_repetition(stack: &Stack, new: &StackRevision) -> bool {
 pub(super) fn share_content(stored: &StackRevision, new: &mut StackRevision) {
     new.content_id.clone_from(&stored.content_id);
     new.content_bytes = stored.content_bytes;
+    new.commit.clone_from(&stored.commit);
+    new.images.clone_from(&stored.images);
 }

@@ -26,7 +26,7 @@ use rollout::{
     planner::Running,
 };
 
-use super::{Submission, stored_or_empty};
+use super::{Submission, provenance, stored_or_empty};
 use crate::{
     control::Error,
     stacks::logic::{
@@ -75,6 +75,7 @@ impl Submission {
         resolve_settings(&mut request.services, &cluster.running, level)?;
         admit_facts(view, &submission.author(), &mut request, &mut cluster)?;
         let is_for_run = request.facts.as_ref().is_some_and(|facts| facts.is_for_run);
+        let commit = request.facts.as_ref().map(provenance::commit).unwrap_or_default();
         submission.plan =
             Plan::of_deployment(request, &cluster).map_err(Error::FailedPrecondition)?;
         check_stored_facts(&submission.plan)?;
@@ -99,6 +100,7 @@ impl Submission {
             content.payload_ids = earlier.payload_ids;
         }
         submission.prepare_contents(view, &stack, &running, &content, random)?;
+        submission.revision.commit = commit;
 
         unsupported_beyond(steps.len(), SERVICES_MAX, "services in a revision")?;
         check_stack_count(view, &stack)?;
@@ -179,6 +181,7 @@ impl Submission {
         unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision")?;
         revision.content_id = content_id;
         revision.content_bytes = bytes as u64;
+        revision.images = provenance::images(content);
 
         let mut parts = content::split(&self.name, &revision, content).into_iter();
         // Part 0 is stored together with the revision, and the other parts before it.

@@ -8,6 +8,7 @@
 
 mod deployment;
 mod dry_run;
+mod provenance;
 mod rollback;
 
 use actors_state::{
