@@ -1,22 +1,21 @@
 //! `cluster status`: what needs attention, with an exit code for cron.
 
 use clap::Args;
-use prost_types::Timestamp;
-use protocol::swarm::ClusterSummary;
+use protocol::swarm::{ClusterSummary, Problem, ProblemList, problem_subject::Kind};
 use serde::Serialize;
 use serde_json::json;
 use swarm_client::{
     Client, Error,
-    attention::{self, Problem, Subject},
+    attention::{self, needs_attention},
     convergence::{POLL_TIMEOUT, within},
-    health::Severity,
-    human, time,
 };
+use tokio::time::timeout;
+use tonic::Code;
 
 use crate::{
     output::{Format, json},
     text::{
-        self,
+        self, Page,
         table::{Layout, Table},
     },
 };
@@ -34,113 +33,143 @@ pub(crate) struct StatusArguments {
 
 /// One problem, as the table and the JSON have it.
 #[derive(Serialize)]
-struct StatusRow<'s> {
-    kind: &'static str,
-    name: &'s str,
-    severity: &'static str,
-    condition: &'static str,
+struct StatusRow {
+    kind: String,
+    name: String,
+    severity: String,
+    condition: String,
     reason: String,
+    cause: String,
+    remedy: String,
+    /// The names of the objects that suffer from it.
+    affected: Vec<String>,
 }
 
-/// Prints the problems of the cluster, and fails if there are any. With a `project`, other services are left out.
+impl StatusRow {
+    fn of(problem: &Problem) -> Self {
+        let subject = problem.subject.clone().unwrap_or_default();
+        let affected = problem.effects.iter().filter_map(|effect| effect.subject.as_ref());
+
+        let mut reason = attention::detailed_reason(problem).to_owned();
+        if !problem.effects.is_empty() {
+            let separator = if reason.is_empty() { "" } else { "; " };
+            reason += &format!("{separator}affects {}", attention::effects_text(problem));
+        }
+
+        Self {
+            kind: subject.kind().as_str_name().to_lowercase(),
+            name: subject.name,
+            severity: problem.severity().as_str_name().to_lowercase(),
+            condition: problem.condition.clone(),
+            reason,
+            cause: problem.cause().as_str_name().to_lowercase(),
+            remedy: problem.remedy.clone(),
+            affected: affected.map(|other| other.name.clone()).collect(),
+        }
+    }
+}
+
+/// Prints the problems of the cluster, and fails if there are any. With a `project`, those of other services are left out.
 pub(crate) async fn run(
     mut client: Client,
     arguments: StatusArguments,
     project: Option<&str>,
 ) -> Result<(), Error> {
-    let mut summary = within(POLL_TIMEOUT, client.cluster_summary(&[])).await?;
+    let summary = within(POLL_TIMEOUT, client.cluster_summary(&[])).await?;
+    if let Some(project) = project
+        && !summary.services.iter().any(|service| service.stack == project)
+    {
+        return Err(Error::Failed(format!(
+            "the project {project} is not deployed: run `swarmctl up`, or see `swarmctl cluster status`"
+        )));
+    }
 
+    let ProblemList { mut problems, omitted } = read_problems(&client, &summary).await?;
     if let Some(project) = project {
-        summary.services.retain(|service| service.stack == project);
-        if summary.services.is_empty() {
-            return Err(Error::Failed(format!(
-                "the project {project} is not deployed: run `swarmctl up`, or see `swarmctl cluster status`"
-            )));
-        }
+        problems.retain(|problem| concerns(problem, project));
+    }
+    let (problems, advice): (Vec<_>, Vec<_>) = problems.into_iter().partition(needs_attention);
+
+    if !problems.is_empty() || !arguments.quiet {
+        print(&problems, &advice, arguments.format)?;
+    }
+    if omitted > 0 {
+        text::report_line(format!("The list is cut short by {omitted} entries."));
     }
 
-    let mut rows = Vec::from_iter(missing_leader(&summary));
-    rows.extend(attention::problems(&summary).into_iter().map(|problem| row(problem, &summary)));
-    rows.extend(overdue_backup(&summary));
-
-    if !rows.is_empty() || !arguments.quiet {
-        print(&rows, arguments.format)?;
-    }
-    match rows.len() {
+    match problems.len() {
         0 => Ok(()),
         1 => Err(Error::Failed("1 problem needs attention".to_owned())),
         count => Err(Error::Failed(format!("{count} problems need attention"))),
     }
 }
 
-fn missing_leader(summary: &ClusterSummary) -> Option<StatusRow<'_>> {
+/// Asks the leader. Without an answer, the summary of the connected manager stands in.
+async fn read_problems(client: &Client, summary: &ClusterSummary) -> Result<ProblemList, Error> {
     let mut members = summary.raft.iter().flat_map(|raft| &raft.members);
 
-    members.all(|member| !member.is_leader).then(|| StatusRow {
-        kind: "cluster",
-        name: "default",
-        severity: Severity::Bad.name(),
-        condition: "no leader",
-        reason: "start the managers that are down; this list may be outdated".to_owned(),
-    })
-}
-
-fn overdue_backup(summary: &ClusterSummary) -> Option<StatusRow<'_>> {
-    let now = time::now();
-    let due = Timestamp { seconds: summary.backup_due_at, nanos: 0 };
-
-    (due.seconds != 0 && due.seconds < now.seconds).then(|| StatusRow {
-        kind: "cluster",
-        name: "default",
-        severity: Severity::Bad.name(),
-        condition: "backup overdue",
-        reason: format!(
-            "a complete backup was due {}; read `journalctl -u swarm-backup` where it runs",
-            human::relative(&due, &now)
-        ),
-    })
-}
-
-fn row<'s>(problem: Problem<'s>, summary: &'s ClusterSummary) -> StatusRow<'s> {
-    let mut clauses = Vec::new();
-
-    let (kind, name) = match problem.subject {
-        Subject::Manager(member) => {
-            let node = summary.nodes.iter().find(|node| node.id == member.node_id);
-            ("manager", node.map_or(&member.node_id, |node| &node.name))
+    if members.any(|member| member.is_leader) {
+        match timeout(POLL_TIMEOUT, client.leader_problems()).await {
+            Ok(Ok(Some(list))) => return Ok(list),
+            Ok(Ok(None)) => return Ok(attention::problems_of_summary(summary)),
+            Ok(Err(error)) if error.has_code(Code::PermissionDenied) => return Err(error),
+            Ok(Err(_)) | Err(_) => {}
         }
-        Subject::Service(service) if service.is_job => ("service", &service.name),
-        Subject::Service(service) => {
-            clauses.push(format!("{} of {} tasks run", service.running, service.desired));
-            ("service", &service.name)
-        }
-        Subject::Node(node) => ("node", &node.name),
-        Subject::Network(network) => ("network", &network.name),
-    };
-    if !problem.reason.is_empty() {
-        clauses.push(problem.reason);
     }
 
-    StatusRow {
-        kind,
-        name,
-        severity: problem.severity.name(),
-        condition: problem.label,
-        reason: clauses.join("; "),
+    let mut list = attention::problems_of_summary(summary);
+    list.problems.insert(0, attention::no_leader());
+    Ok(list)
+}
+
+/// Whether a problem is one of a project, or of what all projects share.
+fn concerns(problem: &Problem, project: &str) -> bool {
+    let subject = problem.subject.clone().unwrap_or_default();
+    match subject.kind() {
+        Kind::Cluster | Kind::Manager | Kind::Node | Kind::Network => true,
+        Kind::Service | Kind::Project | Kind::Host => subject.project == project,
     }
 }
 
-fn print(rows: &[StatusRow<'_>], format: Format) -> Result<(), Error> {
+fn print(problems: &[Problem], advice: &[Problem], format: Format) -> Result<(), Error> {
+    let problems = Vec::from_iter(problems.iter().map(StatusRow::of));
+    let advice = Vec::from_iter(advice.iter().map(StatusRow::of));
     if format == Format::Json {
-        return json::print(&json!({ "problems": rows }));
-    }
-    if rows.is_empty() {
-        return text::print_line("Nothing needs attention.");
+        return json::print(&json!({ "problems": problems, "advice": advice }));
     }
 
+    let mut page = if problems.is_empty() {
+        Page::of_lines(["Nothing needs attention."])
+    } else {
+        table_with_remedies(&problems)
+    };
+
+    if !advice.is_empty() {
+        page.line("");
+        page.line("Advice:");
+    }
+    for row in &advice {
+        page.line(format!("  {}: {}; {}", object(row), row.reason, row.remedy));
+    }
+    text::print(&page)
+}
+
+fn table_with_remedies(rows: &[StatusRow]) -> Page {
     let mut table = Table::new(&["Kind", "Name", "Condition", "Reason"]);
     for row in rows {
-        table.row(&[row.kind, row.name, row.condition, &row.reason]);
+        table.row(&[&row.kind, &row.name, &row.condition, &row.reason]);
     }
-    text::print(&table.align(Layout::LIST))
+
+    let mut page = table.align(Layout::LIST);
+    page.line("");
+    page.line("What to do:");
+    for row in rows {
+        page.line(format!("  {}: {}", object(row), row.remedy));
+    }
+    page
+}
+
+/// Names the object of a row. All clusters have the name `default`, which would say nothing.
+fn object(row: &StatusRow) -> &str {
+    if row.kind == "cluster" { &row.kind } else { &row.name }
 }

@@ -43,6 +43,7 @@ const FILES: &[&str] = &[
     "swarm/v1/placement.proto",
     "swarm/v1/plans.proto",
     "swarm/v1/preparation.proto",
+    "swarm/v1/problems.proto",
     "swarm/v1/project_data.proto",
     "swarm/v1/project_facts.proto",
     "swarm/v1/projects.proto",
@@ -54,6 +55,7 @@ const FILES: &[&str] = &[
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
+    "swarm/v1/vitals.proto",
     "swarm/v1/volume_backup.proto",
     "swarm/v1/volume_copies.proto",
     "swarm/v1/volume_data.proto",
@@ -87,6 +89,7 @@ const OWN: &[&str] = &[
     "swarm/v1/placement.proto",
     "swarm/v1/plans.proto",
     "swarm/v1/preparation.proto",
+    "swarm/v1/problems.proto",
     "swarm/v1/project_data.proto",
     "swarm/v1/project_facts.proto",
     "swarm/v1/projects.proto",
@@ -97,6 +100,7 @@ const OWN: &[&str] = &[
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
+    "swarm/v1/vitals.proto",
     "swarm/v1/volume_backup.proto",
     "swarm/v1/volume_copies.proto",
     "swarm/v1/volume_data.proto",
@@ -194,6 +198,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.Task.restart_permit")
         .boxed(".swarm.v1.StartRunRequest.options")
         .boxed(".swarm.v1.CompareFolderRequest.rules")
+        .boxed(".swarm.v1.ExecOutput.output.vitals")
         .boxed(".swarm.v1.FolderComparison.merge")
         .boxed(".swarm.v1.GetStackResponse.data")
         .boxed(".swarm.v1.LocalVolume.project_path")

@@ -39,11 +39,14 @@ pub const PAUSED_BACKUPS: &str = "paused-backups";
 /// The feature of nodes that say which images, networks and containers they have, and that join the networks of their engines.
 pub const NODE_OBJECTS: &str = "node-objects";
 
+/// The feature of nodes that report their vitals, and as leaders list problems and send notifications.
+pub const PROBLEMS: &str = "problems";
+
 pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 16] = [
+const OTHERS: [&str; 17] = [
     cluster_image::FEATURE,
     COMPOSE_COMMANDS,
     exec::SETTINGS_FEATURE,
@@ -53,6 +56,7 @@ const OTHERS: [&str; 16] = [
     NODE_OBJECTS,
     PAUSED_BACKUPS,
     PLANS_FEATURE,
+    PROBLEMS,
     PROJECT_COMMANDS,
     PROJECT_PATHS,
     RERUNS_FEATURE,

@@ -5,13 +5,16 @@
 use prost::Message;
 
 use crate::swarm::{
-    CopyRecord, HostCertificate, HttpIssuer, MountedFiles, ProjectCommand, ProjectData,
-    ServiceImages, Stack, StackPart, StackPlaces, StoredImage, VolumeBinding, VolumeMove,
-    VolumeRecord,
+    CopyRecord, HostCertificate, HttpIssuer, MountedFiles, NotificationLedger,
+    NotificationSettings, ProjectCommand, ProjectData, ServiceImages, Stack, StackPart,
+    StackPlaces, StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
 pub const PREFIX: &str = "swarm.state.";
+
+/// The key of the only [`NotificationSettings`], and of the only [`NotificationLedger`].
+pub const NOTIFICATIONS_KEY: &str = "default";
 
 /// A message that is stored under a key.
 pub trait State: Message + Default {
@@ -33,6 +36,14 @@ impl State for HttpIssuer {
 
 impl State for MountedFiles {
     const KIND: &'static str = "swarm.state.mounted-files";
+}
+
+impl State for NotificationLedger {
+    const KIND: &'static str = "swarm.state.notification-ledger";
+}
+
+impl State for NotificationSettings {
+    const KIND: &'static str = "swarm.state.notification-settings";
 }
 
 impl State for ProjectCommand {

@@ -59,7 +59,7 @@ def deploy(page: Page) -> None:
     shows(page, "#needs-attention", "shop_db")
     shows(page, "#stacks", "shop")
     shows(page, "#totals", "quorum is 2")
-    page.locator("#needs-attention").get_by_text("shop_db").click()
+    page.locator("#needs-attention").get_by_role("link", name="shop_db").click()
     shows(page, "#what-does-not-run", "node.labels.disk")
 
 
@@ -131,7 +131,7 @@ def lose_leader(page: Page) -> None:
     swarmctl("service rm shop_db")
     shows(page, "main", "removed")
     page.goto(BASE)
-    shows(page, "#needs-attention", "unreachable")
+    shows(page, "#needs-attention", "it is a manager")
 
 
 def main() -> None:

@@ -1,4 +1,5 @@
-//! The trees that start the actors of a manager, its images and certificates, and the commands of projects.
+//! The trees that start the actors of a manager, its images and certificates, the commands of projects, and the list of
+//! problems with its notifications.
 //!
 //! The interface of this crate is internal, and may change in any release.
 
@@ -8,6 +9,8 @@ extern crate actors_runtime;
 pub mod http;
 pub mod images;
 pub mod leadership;
+pub mod notifications;
+pub mod problem_list;
 pub mod project_commands;
 pub mod tree;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::swarm::{
-    HttpOverview, HttpRoute, HttpRouteStatus, HttpTraffic, ListHttpRoutesRequest,
+    HttpOverview, HttpRoute, HttpRouteStatus, ListHttpRoutesRequest,
     http_routes_client::HttpRoutesClient,
 };
 use tokio::time::timeout;
@@ -13,9 +13,6 @@ use crate::{Client, connect::ANSWER_BYTES_MAX};
 
 /// How long a command waits for routes that only add to its output.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// From this share of failed requests, a service has a problem. The alert `SwarmHttpErrors` has the same threshold.
-const FAILED_PERCENT_MIN: u64 = 5;
 
 impl Client {
     /// Returns a client for the HTTP routes and their certificates.
@@ -48,28 +45,4 @@ pub fn problems(overview: &HttpOverview) -> Vec<String> {
         lines.extend(route.problems.iter().map(|problem| format!("{}: {problem}", route.url)));
     }
     lines
-}
-
-/// Returns a warning if many recent requests of a service have failed, whatever the cause.
-pub fn failed_requests(traffic: &HttpTraffic) -> Option<String> {
-    let requests = traffic.requests();
-    let errors = traffic.errors;
-    let percent = errors.saturating_mul(100).checked_div(requests)?;
-
-    (percent >= FAILED_PERCENT_MIN)
-        .then(|| format!("{errors} of {requests} HTTP requests have failed in the last 30s"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_frequent_failures_of_requests_cause_a_warning() {
-        let traffic = |errors| HttpTraffic { errors, buckets: vec![100], ..HttpTraffic::default() };
-
-        assert_eq!(failed_requests(&HttpTraffic::default()), None);
-        assert_eq!(failed_requests(&traffic(4)), None);
-        assert!(failed_requests(&traffic(5)).unwrap().starts_with("5 of 100 "));
-    }
 }

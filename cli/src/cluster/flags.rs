@@ -6,12 +6,12 @@ use clap::{Args, value_parser};
 use prost_types::Duration;
 use protocol::{
     backup_due,
-    swarm::PlacementStrategy,
+    swarm::{PlacementStrategy, SetNotificationsRequest},
     wire::{ClusterSpec, Driver, ExternalCa, KeyRotation, UpdateClusterRequest, Version},
 };
 use swarm_client::{Error, time};
 
-use super::http_flags::HttpFlags;
+use super::{http_flags::HttpFlags, notifications::NotificationFlags};
 use crate::value::{self, Authority, List};
 
 /// `cluster update`.
@@ -88,6 +88,8 @@ pub(crate) struct UpdateCluster {
     taskhistory: Option<i64>,
     #[command(flatten)]
     http: Box<HttpFlags>,
+    #[command(flatten)]
+    notifications: NotificationFlags,
 }
 
 /// The changes of an update.
@@ -113,6 +115,7 @@ pub(crate) struct ClusterChanges {
     task_history: Option<i64>,
     http: Box<HttpFlags>,
     pub(super) replace_silent: bool,
+    pub(super) notifications: Option<SetNotificationsRequest>,
 }
 
 impl UpdateCluster {
@@ -155,23 +158,24 @@ impl UpdateCluster {
             require_volumes: self.sticky.map(|policy| policy == "require"),
             task_history: self.taskhistory,
             replace_silent: self.replace_silent,
+            notifications: self.notifications.request()?,
         };
         Ok((self.cluster, changes))
     }
 }
 
 impl ClusterChanges {
-    /// Returns the update request. There is none if `--replace-silent` is the only flag, because that flag
-    /// changes no spec.
+    /// Returns the update request. There is none if all flags are of those that change no spec.
     pub(super) fn request(
         &self,
         id: &str,
         version: Option<Version>,
         mut spec: ClusterSpec,
     ) -> Option<UpdateClusterRequest> {
-        if *self == (Self { replace_silent: true, ..Self::default() }) {
+        if self.is_only_outside_spec() {
             return None;
         }
+
         self.apply(&mut spec);
         if self.rotate_data_key {
             spec.data_key_request = version.map_or(0, |version| version.index);
@@ -182,6 +186,14 @@ impl ClusterChanges {
             spec: Some(spec),
             rotation: Some(self.rotation),
         })
+    }
+
+    /// Whether there are flags, and none of them changes the spec.
+    fn is_only_outside_spec(&self) -> bool {
+        let has_outside_flag = self.replace_silent || self.notifications.is_some();
+        let others = Self { replace_silent: false, notifications: None, ..self.clone() };
+
+        has_outside_flag && others == Self::default()
     }
 
     /// Returns a warning for each list of a spec from which the changes drop items.

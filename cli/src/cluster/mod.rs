@@ -8,6 +8,7 @@ mod http_flags;
 mod join_token;
 mod lock;
 mod membership;
+mod notifications;
 mod operator;
 mod page;
 #[cfg(test)]
@@ -15,12 +16,13 @@ mod tests;
 
 use clap::Subcommand;
 use protocol::{
-    defaults,
+    backup_due, defaults,
     finding::FindingCode,
     overlay::RELAY_WARNING,
     settings::CLUSTER,
     swarm::{EndDoubtRequest, GetDoubtRequest, GetDoubtResponse},
     wire::{Cluster, ClusterSpec, ListClustersRequest, list_clusters_request::Filters},
+    workload::utc,
 };
 use serde_json::{Value, json};
 use swarm_client::{
@@ -105,22 +107,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 }
             }
         }
-        Command::Inspect { cluster, format } => {
-            let mut client = client.await?;
-            let cluster = client.cluster(&cluster).await?;
-            let partition = suspected_partition(&mut client).await;
-            match format {
-                Format::Template(template) => template.print([docker::object("Cluster", &cluster)]),
-                Format::Json => {
-                    let mut shown = json!({ "cluster": json::of("Cluster", &cluster) });
-                    if let Some(partition) = partition {
-                        shown["doubt"] = json::ours("GetDoubtResponse", &partition);
-                    }
-                    json::print(&shown)
-                }
-                Format::Table => text::print(&page::page(&cluster, partition)),
-            }
-        }
+        Command::Inspect { cluster, format } => inspect(&mut client.await?, &cluster, format).await,
         Command::Backup(arguments) => backup::run(arguments, connection).await,
         Command::Ca(arguments) => ca::run(arguments, connection).await,
         Command::Operator(command) => operator::run(command, connection).await,
@@ -137,6 +124,33 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Update(flags) => {
             let (cluster, changes) = flags.changes()?;
             update(&mut client.await?, &cluster, &changes).await
+        }
+    }
+}
+
+async fn inspect(client: &mut Client, name: &str, format: Format) -> Result<(), Error> {
+    let cluster = client.cluster(name).await?;
+    let partition = suspected_partition(client).await;
+    let urls = notifications::read(client, &cluster).await;
+
+    match format {
+        Format::Template(template) => template.print([docker::object("Cluster", &cluster)]),
+        Format::Json => {
+            let mut shown = json!({ "cluster": json::of("Cluster", &cluster) });
+            if let Some(partition) = partition {
+                shown["doubt"] = json::ours("GetDoubtResponse", &partition);
+            }
+            if let Some(urls) = urls {
+                shown["notifications"] = json::ours("NotificationSettings", &urls);
+            }
+            json::print(&shown)
+        }
+        Format::Table => {
+            let mut shown = page::page(&cluster, partition);
+            if let Some(urls) = urls {
+                page::add_notifications(&mut shown, &urls);
+            }
+            text::print(&shown)
         }
     }
 }
@@ -171,6 +185,12 @@ fn check_all_stored(wanted: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Er
 /// Applies the flags of `cluster update`, and prints the ID of the cluster. A change of autolock or of the unlock
 /// key is complete only when the managers have applied it on disk, so the command waits for that.
 async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Result<(), Error> {
+    // The URLs come first, because their test is the step that is most likely to fail.
+    if let Some(request) = &changes.notifications {
+        client.cluster(name).await?;
+        notifications::set(client, request).await?;
+    }
+
     let id = retry_on_conflict(async || write_spec(client, name, changes).await).await?;
     // `--replace-silent` is no part of the spec. It ends a suspected partition, which the API calls a doubt, so
     // that the tasks of unresponsive nodes are replaced.
@@ -223,7 +243,20 @@ async fn write_spec(
 
 /// Names the changed settings on standard error. It leaves out texts, because a URL or an option can be a secret.
 fn report_changes(before: &ClusterSpec, after: &ClusterSpec) {
-    let changes = diff(&json::of("ClusterSpec", before), &json::of("ClusterSpec", after));
+    let due_at = backup_due::get(after);
+    if due_at != backup_due::get(before) {
+        text::report_line(match due_at {
+            Some(time) => format!("The next backup is overdue from {}", utc(time)),
+            None => "No backup is expected".to_owned(),
+        });
+    }
+
+    let without_due_time = |spec: &ClusterSpec| {
+        let mut spec = spec.clone();
+        backup_due::set(&mut spec, None);
+        json::of("ClusterSpec", &spec)
+    };
+    let changes = diff(&without_due_time(before), &without_due_time(after));
 
     for FieldDiff { field, after, .. } in changes {
         text::report_line(match after {

@@ -1,7 +1,7 @@
 //! The output of `cluster ls` and `cluster inspect`.
 
 use protocol::{
-    swarm::{GetDoubtResponse, PlacementStrategy},
+    swarm::{GetDoubtResponse, NotificationSettings, PlacementStrategy},
     wire::{Cluster, ClusterSpec},
 };
 use serde_json::Value;
@@ -105,6 +105,14 @@ pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> Pa
         }
     }
     Layout::PAGE.align(&page)
+}
+
+pub(super) fn add_notifications(page: &mut Page, urls: &NotificationSettings) {
+    page.line("Notifications:");
+
+    for (name, url) in [("Messages", &urls.url), ("Heartbeat", &urls.heartbeat_url)] {
+        page.line(format!("  {name}: {}", if url.is_empty() { "off" } else { url }));
+    }
 }
 
 /// Adds a line for each HTTP setting that is set. A value of several lines, such as a certificate, is not shown.

@@ -31,6 +31,17 @@ fn updated(before: &ClusterSpec, flags: &str) -> ClusterSpec {
 }
 
 #[test]
+fn notifications_are_turned_off_only_by_the_word_off() {
+    let request = typed("--notify off").unwrap().notifications.unwrap();
+    assert_eq!((request.url.as_deref(), request.heartbeat_url), (Some(""), None));
+
+    for flags in ["--notify=", "--notify-heartbeat chat.example/planted"] {
+        let error = typed(flags).unwrap_err().to_string();
+        assert!(error.contains("needs a URL") && !error.contains("planted"), "{error}");
+    }
+}
+
+#[test]
 fn each_flag_changes_its_setting_and_no_other() {
     let spec = updated(
         &ClusterSpec::default(),

@@ -30,7 +30,7 @@ pub(crate) async fn explain_service(
     let mut warnings = client.service_warnings(&service.id).await;
     let http = client.http_overview(&service.id).await;
     warnings.extend(swarm_client::routes::problems(&http));
-    warnings.extend(http.traffic.iter().filter_map(swarm_client::routes::failed_requests));
+    warnings.extend(http.traffic.iter().filter_map(swarm_client::attention::failed_requests));
     warnings.extend_from_slice(&answer.absent_nodes);
 
     if format == Format::Json {

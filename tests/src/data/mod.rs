@@ -164,6 +164,7 @@ impl DataWorld {
             proxy: node.proxy.clone(),
             ingress: Some(Default::default()),
             networks: node.networks.clone(),
+            vitals: None,
         };
         node.agent = Some(Worker::with_parts(
             &self.cluster,

@@ -52,6 +52,7 @@ mod name_lookups;
 mod network;
 mod nightly_backup;
 mod nodes;
+mod notifications;
 mod open_files;
 mod operators;
 mod overlay;

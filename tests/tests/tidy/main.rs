@@ -8,6 +8,7 @@ mod imports;
 mod interfaces;
 mod operating;
 mod output;
+mod problems;
 mod references;
 mod released;
 mod sources;

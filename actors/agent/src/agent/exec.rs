@@ -177,6 +177,7 @@ async fn pass_inputs(
                 | Input::RemoveVolume(_)
                 | Input::GetUsage(_)
                 | Input::GetProxy(_)
+                | Input::GetVitals(_)
                 | Input::MarkCopy(_)
                 | Input::CompareFolder(_)
                 | Input::FindObjects(_)

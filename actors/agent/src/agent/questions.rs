@@ -1,4 +1,4 @@
-//! Answers the questions of the leader about this node's local volumes, containers, usage and proxy. A "question" can also ask
+//! Answers the questions of the leader about this node's local volumes, containers, usage, proxy and health. A "question" can also ask
 //! the node to remove, send or receive a volume. A question travels like a command for a task, in an *exec session*
 //! of its own. "Session" here means that one call, and not the agent's registration with the dispatcher.
 
@@ -6,7 +6,8 @@ use std::pin::pin;
 
 use futures_util::StreamExt;
 use protocol::swarm::{
-    ArchivePart, ExecInput, ExecOutput, NodeObjects, exec_input::Input, exec_output::Output,
+    ArchivePart, ExecInput, ExecOutput, NodeObjects, NodeVitals, ProxyStatus, exec_input::Input,
+    exec_output::Output,
 };
 use tokio::sync::mpsc;
 
@@ -93,10 +94,11 @@ async fn answer(
             Ok(())
         }
         Input::GetProxy(_) => {
-            let mut status = node.facilities.proxy.status.borrow().clone();
-            // The counters of routes are only for the metrics of this node.
-            status.routes.clear();
-            output.send(Output::Proxy(status).into()).await.ok();
+            output.send(Output::Proxy(proxy_status(node.facilities)).into()).await.ok();
+            Ok(())
+        }
+        Input::GetVitals(_) => {
+            output.send(Output::Vitals(vitals(node.facilities).await).into()).await.ok();
             Ok(())
         }
         Input::Start(_)
@@ -113,6 +115,22 @@ async fn answer(
         Err(StorageError(reason)) => Output::Failure(reason),
     };
     output.send(last.into()).await.ok();
+}
+
+fn proxy_status(facilities: &NodeFacilities) -> ProxyStatus {
+    let mut status = facilities.proxy.status.borrow().clone();
+
+    // The counters of routes are only for the metrics of this node.
+    status.routes.clear();
+    status
+}
+
+async fn vitals(facilities: &NodeFacilities) -> Box<NodeVitals> {
+    let measured = match &facilities.vitals {
+        Some(signs) => signs.read().await,
+        None => NodeVitals::default(),
+    };
+    Box::new(NodeVitals { proxy: Some(proxy_status(facilities)), ..measured })
 }
 
 /// Sends those of the wanted objects that this node has. A task counts while the agent has it, and after a failed removal

@@ -14,7 +14,7 @@ use protocol::{
     id::TaskId,
     swarm::{
         ExecInput, ExecOffer, ExecOutput, ExecStart, HttpTable, NetworkReport, NetworkUpdate,
-        ProxyStatus, RouteUpdate, TerminalSize, container_exit::Cause,
+        NodeVitals, ProxyStatus, RouteUpdate, TerminalSize, container_exit::Cause,
     },
     wire::{self, LogStream},
 };
@@ -247,6 +247,13 @@ pub struct NodeFacilities {
     pub networks: Option<NetworkChannels>,
     /// The volumes that its tasks can mount.
     pub storage: Option<Rc<dyn NodeStorage>>,
+    /// What it knows about its own health.
+    pub vitals: Option<Rc<dyn VitalSigns>>,
+}
+
+/// Measures what a node knows about its own health, apart from its proxy.
+pub trait VitalSigns {
+    fn read(&self) -> LocalBoxFuture<'_, NodeVitals>;
 }
 
 /// Runs one task. Every method can be called again after it succeeded, failed or was cancelled. The

@@ -1,4 +1,4 @@
-//! The leader's calls to nodes: about their local volumes and other objects, the usage of their tasks, and their proxies.
+//! The leader's calls to nodes: about their local volumes and other objects, the usage of their tasks, their proxies and their health.
 //!
 //! Each [`NodeRequest`] has its type of response. A node answers with any number of responses, and then with success
 //! or a failure. A call travels in an exec session of its own, which no caller needs to know.
@@ -10,6 +10,7 @@ mod objects;
 mod proxies;
 mod requests;
 mod usage;
+mod vitals;
 
 use actors_state::store::View;
 use futures_util::{

@@ -6,9 +6,10 @@ use protocol::{
     exec::QUESTIONS_MAX,
     swarm::{
         ArchivePart, CompareFolderRequest, ExecStart, FolderComparison, GetUsageRequest,
-        ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume, MarkCopyRequest, NodeObjects,
-        NodeUsage, PauseReport, ProxyStatus, RemoveLocalVolumeRequest, VolumeTransfer,
-        exec_input::Input, exec_output::Output, volume_transfer::Action,
+        GetVitalsRequest, ListHttpRoutesRequest, ListLocalVolumesRequest, LocalVolume,
+        MarkCopyRequest, NodeObjects, NodeUsage, NodeVitals, PauseReport, ProxyStatus,
+        RemoveLocalVolumeRequest, VolumeTransfer, exec_input::Input, exec_output::Output,
+        volume_transfer::Action,
     },
 };
 
@@ -60,6 +61,14 @@ impl NodeRequest for GetProxyStatus {
 
     fn encode(self) -> Input {
         Input::GetProxy(ListHttpRoutesRequest::default())
+    }
+}
+
+impl NodeRequest for GetVitalsRequest {
+    response!(Vitals(Box<NodeVitals>));
+
+    fn encode(self) -> Input {
+        Input::GetVitals(self)
     }
 }
 

@@ -215,6 +215,7 @@ impl ExecSession {
                     | Output::Volume(_)
                     | Output::Usage(_)
                     | Output::Proxy(_)
+                    | Output::Vitals(_)
                     | Output::Folder(_)
                     | Output::Objects(_)
                     | Output::Pause(_)

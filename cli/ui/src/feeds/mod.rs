@@ -16,7 +16,7 @@ use protocol::{
     swarm::{
         EarlierSpec, ExplainRequest, ExplainResponse, GetStackRequest, GetUsageRequest,
         GetUsageResponse, HistoryRequest, HttpOverview, ListHttpRoutesRequest,
-        ListLocalVolumesResponse, Stack,
+        ListLocalVolumesResponse, ProblemList, Stack,
     },
     usage::SAMPLE_INTERVAL,
     wire::{ListVolumesRequest, Service, Volume},
@@ -83,6 +83,7 @@ pub(crate) struct Feeds {
     volumes: FeedSet<Result<ListLocalVolumesResponse, Error>>,
     cluster_volumes: FeedSet<Result<Vec<Volume>, Error>>,
     routes: FeedSet<Result<HttpOverview, Error>>,
+    problems: FeedSet<Result<Option<ProblemList>, Error>>,
     payloads: FeedSet<Result<PayloadList, Error>>,
     stacks: FeedSet<Result<Stack, Error>>,
     pub(crate) timeline: watch::Receiver<Timeline>,
@@ -109,6 +110,7 @@ impl Feeds {
             volumes: FeedSet::default(),
             cluster_volumes: FeedSet::default(),
             routes: FeedSet::default(),
+            problems: FeedSet::default(),
             payloads: FeedSet::default(),
             stacks: FeedSet::default(),
             timeline,
@@ -170,6 +172,12 @@ impl Feeds {
             Ok(client.http_routes().list_http_routes(request).await?.into_inner())
         };
         self.polled(&self.routes, WHOLE_CLUSTER, SAMPLE_INTERVAL, ask).await
+    }
+
+    /// Returns the leader's last list of problems. An older leader has none.
+    pub(crate) async fn problems(&self) -> Polled<Option<ProblemList>> {
+        let ask = |client: Client| async move { client.leader_problems().await };
+        self.polled(&self.problems, WHOLE_CLUSTER, REFRESH_INTERVAL, ask).await
     }
 
     /// Returns the last list of secrets and configs.

@@ -18,7 +18,7 @@ pub(crate) use self::{
     },
     topology::topology,
 };
-use crate::health::Health;
+use crate::health::{Health, Severity};
 
 /// The rows of a table on one page.
 pub(crate) const ROWS_MAX: usize = 50;
@@ -27,8 +27,13 @@ const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 impl Render for Health {
     fn render(&self) -> Markup {
-        html! { span.state.(self.0.name()) { (self.1.to_lowercase()) } }
+        badge(self.0, self.1)
     }
+}
+
+/// Renders a condition in the colour of its severity.
+pub(crate) fn badge(severity: Severity, label: &str) -> Markup {
+    html! { span.state.(severity.name()) { (label.to_lowercase()) } }
 }
 
 /// The address of an object, such as `/services/web`.

@@ -3,7 +3,9 @@
 use std::sync::LazyLock;
 
 use prometheus::{
-    Histogram, HistogramOpts, HistogramTimer, HistogramVec, core::Collector, proto::MetricFamily,
+    Histogram, HistogramOpts, HistogramTimer, HistogramVec,
+    core::{Collector, Metric},
+    proto::MetricFamily,
 };
 use protocol::rpc::Rpc;
 
@@ -41,6 +43,17 @@ pub(crate) fn time_call(rpc: &Rpc) -> Option<HistogramTimer> {
     let method =
         rpc.path.rsplit('.').next().filter(|_| !rpc.client_streaming && !rpc.server_streaming)?;
     Some(CALLS.with_label_values(&[method]).start_timer())
+}
+
+/// Returns how many syncs of the raft log have taken more than a quarter of a second.
+pub(super) fn slow_raft_syncs() -> u64 {
+    const SLOW_SECONDS: f64 = 0.25;
+
+    let metric = RAFT_SYNCS.metric();
+    let histogram = metric.get_histogram();
+    let quick = histogram.get_bucket().iter().rfind(|bucket| bucket.upper_bound() <= SLOW_SECONDS);
+
+    histogram.get_sample_count() - quick.map_or(0, |bucket| bucket.cumulative_count())
 }
 
 pub(super) fn families() -> impl Iterator<Item = MetricFamily> {

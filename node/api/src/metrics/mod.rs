@@ -1,7 +1,7 @@
 //! The metrics of this node for Prometheus: a page of text that is created for every request.
 //!
 //! Names and labels are SwarmKit's where it has them. Metrics never delay an actor: the store is
-//! read from its committed view and actors from their registry. Raft and the dispatcher get one
+//! read from its committed view and actors from their registry. Raft, the dispatcher and the list of problems get one
 //! request each, which they may leave unanswered.
 
 mod counts;
@@ -11,16 +11,18 @@ mod http_routes;
 pub mod latency;
 mod memory;
 mod objects;
+mod problems;
 mod process;
 mod server;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod traffic_problems;
+mod vitals;
 
 use std::{sync::Arc, time::Duration};
 
-use actors_manager::monitor::SharedRestarts;
+use actors_manager::{monitor::SharedRestarts, problem_list::ListProblems};
 use actors_runtime::{
     environment::Clock,
     supervision::{ActorRegistry, Recipient},
@@ -31,11 +33,12 @@ use actors_state::{
     store::Store,
 };
 use arc_swap::ArcSwapOption;
+use futures_util::FutureExt;
 use node_os::{blocking::spawn_blocking, clock::SystemClock};
 use node_transport::{identity::Credentials, socket::ControlClients};
 use protocol::{
     id::{ClusterId, NodeId},
-    swarm::NetworkReport,
+    swarm::{NetworkReport, ProblemList},
 };
 use tokio::{
     sync::watch,
@@ -48,6 +51,7 @@ pub use self::{
     memory::memory_page,
     server::{Error, NodeHealth, Observable, Server},
     storage::storage_page,
+    vitals::{VITALS_SAMPLE_INTERVAL, VitalsMeter},
 };
 use self::{
     exposition::{ManagerMetrics, NodeMetrics},
@@ -57,6 +61,8 @@ use self::{
 /// How long raft and the dispatcher may take to answer. After that, the page omits their metrics;
 /// the others show the cause.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for the list of problems, which also waits for the nodes.
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long raft may read its log before that counts as a hang.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
@@ -87,6 +93,7 @@ pub struct Manager {
     clients: ControlClients,
     counter: Counter,
     restarts: SharedRestarts,
+    problems: Option<Recipient<ListProblems>>,
     started: Instant,
 }
 
@@ -106,7 +113,20 @@ impl Manager {
             clients,
             restarts,
             counter: Counter::default(),
+            problems: None,
             started: Instant::now(),
+        }
+    }
+
+    /// Adds the list of problems, which only the leader has.
+    pub fn with_problems(self, finder: Recipient<ListProblems>) -> Self {
+        Self { problems: Some(finder), ..self }
+    }
+
+    async fn problems(&self) -> Option<ProblemList> {
+        match timeout(PROBLEMS_TIMEOUT, self.problems.as_ref()?.send(ListProblems)).await {
+            Ok(Ok(list)) => list,
+            Ok(Err(_)) | Err(_) => None,
         }
     }
 
@@ -154,9 +174,9 @@ impl Observable for MetricSources {
     }
 
     async fn page(&self) -> String {
-        let manager = match self.manager.load_full() {
-            Some(manager) => Some(manager.moment().await),
-            None => None,
+        let (manager, problem_list) = match self.manager.load_full() {
+            Some(manager) => tokio::join!(manager.moment().map(Some), manager.problems()),
+            None => (None, None),
         };
         let process = spawn_blocking(ProcessMetrics::read).await.unwrap_or_default();
         let (node_id, cluster_id) = (self.node_id.clone(), self.cluster_id.clone());
@@ -173,7 +193,8 @@ impl Observable for MetricSources {
 
         let network = self.network.load_full();
         let network_problems = network.map_or(0, |report| report.borrow().problems.len());
-        let problems_part = traffic_problems::text(&self.proxy.status.borrow(), network_problems);
-        node_part + &proxy_part + &problems_part
+        let traffic_part = traffic_problems::text(&self.proxy.status.borrow(), network_problems);
+        let problems_part = problem_list.as_ref().map(problems::text).unwrap_or_default();
+        node_part + &proxy_part + &traffic_part + &problems_part
     }
 }

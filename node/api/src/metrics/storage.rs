@@ -15,15 +15,15 @@ use super::{
 static DISK_READS: Semaphore = Semaphore::const_new(1);
 
 /// The space on the file system of the state directory.
-struct DiskSpace {
-    available: u64,
-    size: u64,
+pub(super) struct DiskSpace {
+    pub(super) available: u64,
+    pub(super) size: u64,
     is_full: bool,
 }
 
 /// Reads the space on the disk of `state` on a blocking thread. The thread keeps the only permit
 /// even if the caller gives up, so a disk that hangs blocks no further threads.
-async fn read_disk_space(state: PathBuf) -> Option<DiskSpace> {
+pub(super) async fn read_disk_space(state: PathBuf) -> Option<DiskSpace> {
     let turn = DISK_READS.acquire().await;
     let read = spawn_blocking(move || {
         let _turn = turn;

@@ -11,7 +11,7 @@ use protocol::{
     objects::Kind,
     operator::{Operator, OperatorRole},
     rpc::{self, Rpc},
-    swarm::{ExecInput, RemoveLocalVolumeRequest, exec_input::Input},
+    swarm::{ExecInput, RemoveLocalVolumeRequest, SetNotificationsRequest, exec_input::Input},
     wire::{
         Annotations, ClusterSpec, CreateResourceRequest, RemoveNetworkRequest, Resource,
         UpdateClusterRequest,
@@ -43,12 +43,15 @@ enum TargetField {
     Network,
     LocalVolume,
     Exec,
+    /// The request has URLs, which are secrets.
+    Notifications,
 }
 
 /// Returns `None` for reads, and for the calls with which nodes do their work.
 fn target_field(rpc: &Rpc) -> Option<TargetField> {
     use TargetField::{
-        Annotations, Cluster, Exec, Id, LocalVolume, Name, Network, Nowhere, Resource, Spec,
+        Annotations, Cluster, Exec, Id, LocalVolume, Name, Network, Notifications, Nowhere,
+        Resource, Spec,
     };
     Some(match call_name(rpc) {
         "Control/CreateConfig"
@@ -85,6 +88,7 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "VolumeData/ExportVolume"
         | "VolumeData/ImportVolume" => LocalVolume,
         "Exec/Run" => Exec,
+        "Problems/SetNotifications" => Notifications,
         "Plans/Deploy"
         | "Projects/Submit"
         | "Stacks/Deploy"
@@ -214,12 +218,23 @@ fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget
             let request = RemoveLocalVolumeRequest::decode(message).ok()?;
             AuditTarget { id: request.node_id, ..named(request.name) }
         }
+        TargetField::Notifications => {
+            named(changed_urls(&SetNotificationsRequest::decode(message).ok()?))
+        }
         TargetField::Exec => {
             let Input::Start(start) = ExecInput::decode(message).ok()?.input? else { return None };
             let program = start.program().to_owned();
             AuditTarget { program, ..stored(Kind::Task, start.task_id) }
         }
     })
+}
+
+/// Names the flags whose URLs a request sets or removes.
+fn changed_urls(request: &SetNotificationsRequest) -> String {
+    let urls = [("notify", &request.url), ("notify-heartbeat", &request.heartbeat_url)];
+    let named = urls.into_iter().filter(|(_, url)| url.is_some());
+
+    Vec::from_iter(named.map(|(flag, _)| flag)).join(",")
 }
 
 /// Names what an update asks of the root, the tokens and the unlock key.

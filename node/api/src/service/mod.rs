@@ -34,6 +34,7 @@ mod operators;
 mod partition;
 mod permissions;
 mod preparation;
+mod problems;
 mod projects;
 mod proxy;
 mod raft;
@@ -120,6 +121,7 @@ pub use self::{
     membership::Membership,
     monitor::MonitorService,
     networks::NetworkService,
+    problems::ProblemCalls,
     proxy::Proxy,
     raft::Raft,
     raft_reader::RaftReader,

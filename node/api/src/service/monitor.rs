@@ -19,7 +19,6 @@ use protocol::{
     },
     usage::TASKS_MAX,
 };
-use rollout::health::service_condition;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
@@ -91,16 +90,10 @@ impl Summaries for MonitorService {
         let status = self.raft.status().await.map_err(not_leader)?;
         let counts = self.counter.count(&self.raft.store).await.ok_or_else(stopping)?;
 
-        let (mut cluster, restarts) = (counts.summary.clone(), self.restarts.load());
+        let mut cluster = counts.summary.clone();
         cluster.raft = Some(summary::of_raft(&status));
         cluster.operator_role = role.map_or("", OperatorRole::name).to_owned();
-
-        let now = SystemClock.now();
-        for service in &mut cluster.services {
-            service.restarts = restarts.of_service(&service.id);
-            service.keeps_restarting = restarts.keeps_restarting(&service.id, now);
-            service.set_condition(service_condition(service));
-        }
+        summary::add_restarts(&mut cluster, &self.restarts.load(), SystemClock.now());
 
         Ok(Response::new(cluster))
     }

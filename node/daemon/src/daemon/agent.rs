@@ -22,7 +22,10 @@ use nix::{
     sys::statfs::{TMPFS_MAGIC, statfs},
     unistd::geteuid,
 };
-use node_api::service::dial_for_images;
+use node_api::{
+    metrics::{VITALS_SAMPLE_INTERVAL, VitalsMeter},
+    service::dial_for_images,
+};
 use node_containers::DockerExecutor;
 use node_docker_api::NodeState;
 use node_executor::{ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
@@ -89,6 +92,7 @@ pub(super) async fn start_agent(
     let (environment, registry) = (context.environment.clone(), context.registry.clone());
     let (agent_lost, is_registered) = (on_lost(context), node.links.is_registered.clone());
     let needs_new_private_key = node.needs_new_private_key.clone();
+    let meter = vitals_meter(node);
 
     let started = ActorThread::start("agent", async move || {
         let tree = Tree::root("agent", tree::AGENT, registry.clone(), agent_lost);
@@ -125,7 +129,7 @@ pub(super) async fn start_agent(
         let dependencies = agent::AgentDependencies {
             managers: Rc::new(WeightedSelector::new(config)),
             executor: Rc::new(executor),
-            facilities,
+            facilities: NodeFacilities { vitals: Some(keep_sampling(&tree, meter)), ..facilities },
             database: Rc::new(database),
             tls_info,
         };
@@ -134,6 +138,30 @@ pub(super) async fn start_agent(
     });
     let (thread, handles) = started.await.context("cannot start agent thread")?;
     Ok((vec![proxy_thread, thread], handles))
+}
+
+fn vitals_meter(node: &NodeContext) -> VitalsMeter {
+    let group = node.dispatcher_handle.raft_group().clone();
+    let state_directory = node.state.path().to_owned();
+
+    VitalsMeter::new(node.sources.clone(), group, node.links.audit.clone(), state_directory)
+}
+
+/// Lets a meter record its counters, so that it can tell recent events from old ones.
+fn keep_sampling(tree: &Tree, meter: VitalsMeter) -> Rc<VitalsMeter> {
+    let meter = Rc::new(meter);
+
+    let sampled = meter.clone();
+    supervise(tree, "vitals-sampler", move || {
+        let meter = sampled.clone();
+        async move {
+            loop {
+                meter.sample();
+                tokio::time::sleep(VITALS_SAMPLE_INTERVAL).await;
+            }
+        }
+    });
+    meter
 }
 
 /// Has the certificate renewed, and with it the private key, whenever that is wanted.
@@ -340,6 +368,7 @@ fn node_executor(
         proxy,
         networks: Some(network.channels()),
         storage: Some(volumes.clone()),
+        vitals: None,
     };
 
     let executor = NodeExecutor::new(kind, processes, containers)

@@ -1,10 +1,19 @@
 //! The background tasks of a manager that concern other nodes or watch the cluster, and their threads.
 
-use std::{net::IpAddr, rc::Rc};
+use std::{net::IpAddr, rc::Rc, sync::Arc};
 
-use actors_manager::{images::ImageKeeper, monitor::ServiceMonitor, tree};
+use actors_manager::{
+    images::ImageKeeper,
+    monitor::ServiceMonitor,
+    notifications::{Notifier, NotifierDependencies},
+    problem_list::{ListProblems, ProblemFinder, ProblemSources},
+    tree,
+};
 use actors_runtime::supervision::{Recipient, Tree};
-use actors_state::{raft::DeliveryReport, store::Store};
+use actors_state::{
+    raft::{DeliveryReport, GetStatus},
+    store::Store,
+};
 use anyhow::{Context, Result};
 use node_api::service::ImageCopies;
 use node_os::{background::supervise, thread::ActorThread};
@@ -12,6 +21,7 @@ use node_transport::{
     managers::known_managers::record_managers,
     remote::{PeerConnections, TransportWorker, relay_gossip},
 };
+use node_webhooks::WebhookClient;
 use tokio::sync::Mutex;
 
 use super::{NodeContext, address_announcer::AddressAnnouncer, key_keeper::KeyKeeper, on_lost};
@@ -20,6 +30,7 @@ use super::{NodeContext, address_announcer::AddressAnnouncer, key_keeper::KeyKee
 pub(super) struct PeerTasks {
     pub(super) transport: TransportWorker,
     pub(super) raft: Recipient<DeliveryReport>,
+    pub(super) raft_status: Recipient<GetStatus>,
     pub(super) announcer: AddressAnnouncer,
     pub(super) keys: KeyKeeper,
     pub(super) images: ImageCopies,
@@ -29,11 +40,18 @@ pub(super) struct PeerTasks {
     pub(super) ip: IpAddr,
 }
 
+/// The running tasks.
+pub(super) struct PeerThreads {
+    pub(super) threads: Vec<ActorThread>,
+    pub(super) problems: Recipient<ListProblems>,
+}
+
 impl PeerTasks {
     /// Starts the threads `transport` and `peers`. The tasks of the second one read all nodes or
     /// connections, which must not delay raft messages.
-    pub(super) async fn start(self, node: &NodeContext) -> Result<Vec<ActorThread>> {
-        let Self { transport, raft, announcer, keys, images, connections, store, ip } = self;
+    pub(super) async fn start(self, node: &NodeContext) -> Result<PeerThreads> {
+        let Self { transport, raft, raft_status, announcer, keys, images, connections, store, ip } =
+            self;
         let context = &node.context;
         let (registry, lost) = (context.registry.clone(), on_lost(context));
         let transport = ActorThread::start_detaching("transport", async move || {
@@ -50,6 +68,13 @@ impl PeerTasks {
         let (registry, lost) = (context.registry.clone(), on_lost(context));
         let (clock, remotes) = (context.environment.clock.clone(), node.remotes.clone());
         let restarts = node.restarts.clone();
+        let problem_sources = ProblemSources {
+            store: store.clone(),
+            raft: raft_status,
+            dispatcher: node.dispatcher_handle.clone(),
+            restarts: restarts.clone(),
+            clock: clock.clone(),
+        };
         let peers = ActorThread::start_detaching("peers", async move || {
             let tree = Tree::root("peers", tree::CORE, registry, lost);
             let directory = announcer.directory.clone();
@@ -73,9 +98,27 @@ impl PeerTasks {
             supervise(&tree, "manager-recorder", move || {
                 record_managers(remotes.clone(), directory.clone())
             });
-            (tree, ())
+            let problems = start_problem_actors(&tree, problem_sources);
+            (tree, problems)
         });
-        let (peers, ()) = peers.await.context("cannot start peers thread")?;
-        Ok(vec![transport, peers])
+        let (peers, problems) = peers.await.context("cannot start peers thread")?;
+        Ok(PeerThreads { threads: vec![transport, peers], problems })
     }
+}
+
+/// Starts the list of problems, and the notifier that reads it.
+fn start_problem_actors(tree: &Tree, sources: ProblemSources) -> Recipient<ListProblems> {
+    let for_finder = sources.clone();
+    let finder = tree.child("problem-finder", move |_| ProblemFinder::new(for_finder.clone()));
+
+    let dependencies = NotifierDependencies {
+        group: sources.dispatcher.raft_group().clone(),
+        store: sources.store,
+        problems: finder.recipient(),
+        webhooks: Arc::new(WebhookClient),
+        clock: sources.clock,
+    };
+    tree.child("notifier", move |_| Notifier::new(dependencies.clone()));
+
+    finder.recipient()
 }

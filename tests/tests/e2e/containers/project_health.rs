@@ -54,7 +54,12 @@ fn unhealthy_database_and_member_run_on_with_their_names_and_ports() {
     for service in ["db", "donor"] {
         machine.shell(service, "busybox rm /ill");
     }
-    eventually("no problem", || machine.try_run("cluster status"));
+    // The status also has the problems of this machine, which other tests can drive out of memory.
+    eventually("no problem of a service", || {
+        let status = machine.try_run("cluster status").unwrap_or_else(|text| text);
+        let has_answered = status.contains("attention") && !status.contains("no leader");
+        if has_answered && !status.contains("shop_") { Ok(()) } else { Err(status) }
+    });
     assert_eq!(["db", "donor"].map(|service| started_at(&machine, service)), first_starts);
 }
 

@@ -8,6 +8,7 @@ mod deployments;
 mod messages;
 mod nginx;
 mod options;
+mod problems;
 mod workloads;
 
 use std::{

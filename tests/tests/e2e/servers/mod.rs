@@ -78,7 +78,12 @@ fn deploy_project(machines: &Machines) {
 
     assert_has(&machines.run("swarmctl explain web"), "shop_web");
     assert_has(&machines.run("swarmctl history"), "1 ");
-    eventually("a project without problems", || machines.try_run("swarmctl status"));
+    // The status also has the problems of this machine, which other tests can drive out of memory.
+    eventually("a project without problems", || {
+        let status = machines.try_run("swarmctl status").unwrap_or_else(|text| text);
+        let has_answered = status.contains("attention") && !status.contains("no leader");
+        if has_answered && !status.contains("shop") { Ok(()) } else { Err(status) }
+    });
 
     // A repetition restarts nothing, and gives no member another role.
     machines.run("swarmctl node demote c");

@@ -58,7 +58,7 @@ pub(super) fn check_settings<S>(
 }
 
 /// Refuses a new value of a known setting while a manager that could become the leader would not understand it.
-pub(crate) fn check_understood(view: &View, feature: &str, what: &str) -> Result<(), Error> {
+pub fn check_understood(view: &View, feature: &str, what: &str) -> Result<(), Error> {
     let Some(node) = manager_without(view, feature) else { return Ok(()) };
 
     Err(Error::FailedPrecondition(format!(

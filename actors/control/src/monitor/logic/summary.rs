@@ -8,6 +8,7 @@ use actors_loops::orchestrator::{
     updater::outdated,
 };
 use actors_state::{raft::Status, store::View};
+use prost_types::Timestamp;
 use protocol::{
     backup_due,
     cluster_image::name_in_files,
@@ -16,9 +17,9 @@ use protocol::{
     wire::{service_spec::Mode, task_spec::Runtime},
     workload::RolloutPhase,
 };
-use rollout::health::{ObstacleKind, TaskCondition, runs_once};
+use rollout::health::{ObstacleKind, TaskCondition, runs_once, service_condition};
 
-use super::{condition, is_active, is_lost, networks, shortened};
+use super::{condition, is_active, is_lost, networks, restarts::RestartCounts, shortened};
 use crate::control::logic::{
     network, service_status,
     volume_warnings::{first_awaited, first_left_behind},
@@ -115,6 +116,15 @@ pub fn summarize(view: &View) -> ClusterSummary {
         networks: networks::summarize(view),
         backup_due_at: backup_due_at.unwrap_or_default(),
         ..Default::default()
+    }
+}
+
+/// Adds the restarts to the services of a summary, and judges their conditions.
+pub fn add_restarts(summary: &mut ClusterSummary, restarts: &RestartCounts, now: Timestamp) {
+    for service in &mut summary.services {
+        service.restarts = restarts.of_service(&service.id);
+        service.keeps_restarting = restarts.keeps_restarting(&service.id, now);
+        service.set_condition(service_condition(service));
     }
 }
 

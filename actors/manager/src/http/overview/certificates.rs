@@ -141,7 +141,7 @@ impl OverviewSources<'_> {
         } else if is_from_acme(stored) {
             return Some("its certificate will not be renewed, because --acme is off".to_owned());
         } else {
-            "for a public name, run `swarmctl cluster update default --acme letsencrypt`"
+            "for a public name, run `swarmctl cluster update --acme letsencrypt`"
         };
 
         if stored.issuer == LOCAL {

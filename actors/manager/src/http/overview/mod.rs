@@ -1,6 +1,7 @@
 //! What `swarmctl http` shows and changes.
 
 mod certificates;
+mod flaws;
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,10 @@ use protocol::{
     workload::RolloutPhase,
 };
 
-pub use self::certificates::renew;
+pub use self::{
+    certificates::renew,
+    flaws::{CertificateFlaw, CertificateInspector, FlawKind},
+};
 use super::logic::{LOCAL_ISSUER_KEY, has_proxy};
 
 /// How many nodes with problems are named.
@@ -43,13 +47,7 @@ pub fn overview(
     proxies: &[(String, ProxyStatus)],
     now: i64,
 ) -> HttpOverview {
-    let sources = OverviewSources {
-        view,
-        settings: settings(view),
-        secrets: newest_secrets(view),
-        proxies,
-        now,
-    };
+    let sources = OverviewSources::new(view, proxies, now);
     let local_authority: HttpIssuer = view.state(LOCAL_ISSUER_KEY).unwrap_or_default();
     let mut overview = HttpOverview { local_root: local_authority.root, ..Default::default() };
 
@@ -89,7 +87,11 @@ struct OverviewSources<'a> {
     now: i64,
 }
 
-impl OverviewSources<'_> {
+impl<'a> OverviewSources<'a> {
+    fn new(view: &'a View, proxies: &'a [(String, ProxyStatus)], now: i64) -> Self {
+        Self { view, settings: settings(view), secrets: newest_secrets(view), proxies, now }
+    }
+
     fn proxy_statuses(&self) -> impl Iterator<Item = &ProxyStatus> {
         self.proxies.iter().map(|(_node, status)| status)
     }
@@ -122,12 +124,16 @@ impl OverviewSources<'_> {
             status.problems.push(problem);
         }
 
-        if let Some(secret) = route.secret() {
-            self.add_secret_certificate(&mut status, route, secret);
-        } else if route.has_tls() {
-            self.add_automatic_certificate(&mut status, route);
-        }
+        self.add_certificate(&mut status, route);
         status
+    }
+
+    fn add_certificate(&self, status: &mut HttpRouteStatus, route: &HttpRoute) {
+        if let Some(secret) = route.secret() {
+            self.add_secret_certificate(status, route, secret);
+        } else if route.has_tls() {
+            self.add_automatic_certificate(status, route);
+        }
     }
 
     /// Returns the error of the first proxy that could not connect to a task of the route.

@@ -48,7 +48,7 @@ use super::{
     former_log::has_log,
     key_keeper::KeyKeeper,
     on_lost,
-    peer_tasks::PeerTasks,
+    peer_tasks::{PeerTasks, PeerThreads},
 };
 use crate::{cipher::RotatingCipher, disk::FileDisk, state_directory::RAFT};
 
@@ -77,7 +77,7 @@ pub(super) struct ManagerRuntime {
     /// The threads `log`, `core` and `loops`.
     threads: Vec<ActorThread>,
     /// The threads `transport` and `peers`.
-    background: Vec<ActorThread>,
+    peers: PeerThreads,
 }
 
 /// The listeners of a manager.
@@ -159,14 +159,16 @@ impl ManagerRuntime {
             images: images.clone(),
             transport: transport_worker,
             raft: raft.recipient(),
+            raft_status: raft.recipient(),
             announcer,
             keys: KeyKeeper::new(node, store.clone(), writer, data_keys),
             connections: listeners.connections.clone(),
             store: store.clone(),
             ip: listeners.port.address().ip(),
         };
-        let (background, threads) = (tasks.start(node).await?, vec![log, core, loops]);
-        Ok(Self { listeners, store, raft, tls, directory, images, removed, threads, background })
+        let peers = tasks.start(node).await?;
+        let threads = vec![log, core, loops];
+        Ok(Self { listeners, store, raft, tls, directory, images, removed, threads, peers })
     }
 
     /// Runs the manager until `until` resolves or the raft group removes this manager. Then stops its parts.
@@ -191,7 +193,7 @@ impl ManagerRuntime {
             clients.clone(),
             node.restarts.clone(),
         );
-        sources.manager.store(Some(Arc::new(source)));
+        sources.manager.store(Some(Arc::new(source.with_problems(self.peers.problems.clone()))));
 
         let on_listeners = self.routes(node, &services, stopped.clone());
         let Self {
@@ -199,7 +201,7 @@ impl ManagerRuntime {
             directory,
             mut removed,
             threads,
-            background,
+            peers,
             ..
         } = self;
         let calls = at_socket.around(on_listeners.socket);
@@ -223,7 +225,7 @@ impl ManagerRuntime {
         };
         let (end, on_socket, on_port) = tokio::join!(until, on_socket, on_port);
 
-        let is_background_stopped = stop_all(background, STOP_TIMEOUT).await;
+        let is_background_stopped = stop_all(peers.threads, STOP_TIMEOUT).await;
         record_other_managers(&node.remotes, &directory, &own.node_id);
         issuers.clear_local();
         sources.manager.store(None);

@@ -22,7 +22,7 @@ use protocol::{
     swarm::{
         backups_server::BackupsServer, cluster_images_server::ClusterImagesServer,
         http_routes_server::HttpRoutesServer, images_server::ImagesServer,
-        local_manager_server::LocalManagerServer,
+        local_manager_server::LocalManagerServer, problems_server::ProblemsServer,
     },
 };
 use tonic::service::Routes;
@@ -110,6 +110,12 @@ impl ManagerRuntime {
             services.control.clone(),
             node.dispatcher_handle.exec_broker().node_calls(),
         ));
+        let problems = ProblemsServer::new(service::ProblemCalls::new(
+            services.control.clone(),
+            self.peers.problems.clone(),
+            node.dispatcher_handle.raft_group().clone(),
+            Arc::new(node_webhooks::WebhookClient),
+        ));
         let backups = BackupsServer::new(backups);
         let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
 
@@ -120,6 +126,7 @@ impl ManagerRuntime {
                 .add_service(cluster_images.clone())
                 .add_service(http.clone())
                 .add_service(local.clone())
+                .add_service(problems.clone())
         };
         ListenerRoutes {
             socket: complete(services.socket_routes()),

@@ -1,30 +1,29 @@
-//! The first page: what is wrong, then stacks and services.
+//! The first page: what is wrong, then sites, stacks and services.
+
+mod problems;
+mod sites;
 
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use prost_types::Timestamp;
 use protocol::swarm::ServiceSummary;
-use swarm_client::{
-    Error,
-    attention::{self, Problem, Subject},
-};
+use swarm_client::{Error, human, time};
 
 use crate::{
-    feeds::ClusterState,
+    feeds::{ClusterState, last_answer},
     health::{Health, Severity},
     visit::{Content, Visit},
-    widgets::{
-        ROWS_MAX, card, counted, empty, link, more, node_link, path, search_form, service_table,
-        short, task_counts,
-    },
+    widgets::{ROWS_MAX, card, counted, empty, more, path, search_form, service_table},
 };
 
-const PROBLEMS_MAX: usize = 20;
 const STACKS_MAX: usize = 24;
 
 const PARTLY_DOWN: Health = Health(Severity::Bad, "partly down");
 
-pub(crate) async fn render(Visit { cluster, query, .. }: Visit) -> Result<Content, Error> {
+pub(crate) async fn render(Visit { cluster, query, feeds, .. }: Visit) -> Result<Content, Error> {
+    let (leader_problems, routes) = tokio::join!(feeds.problems(), feeds.routes());
+
     let all = &cluster.summary.services;
     let mut services =
         Vec::from_iter(all.iter().filter(|it| query.matches(&[&it.name, &it.stack, &it.image])));
@@ -40,50 +39,13 @@ pub(crate) async fn render(Visit { cluster, query, .. }: Visit) -> Result<Conten
     };
     let body = html! {
         h1 { "Overview" }
-        (problems(&cluster))
+        (problems::render(&cluster, &leader_problems))
         (totals(&cluster))
+        @if let Some(http) = last_answer(&routes) { (sites::render(http)) }
         (stacks(&services))
         (card("Services", table))
     };
     Ok(Content { title: "Overview".to_owned(), body })
-}
-
-/// Renders the object that has a problem.
-fn subject_of(problem: &Problem<'_>, cluster: &ClusterState) -> Markup {
-    match problem.subject {
-        Subject::Manager(member) => {
-            html! { "Manager " (node_link(&member.node_id, cluster.node_name(&member.node_id))) }
-        }
-        Subject::Service(service) => {
-            html! { "Service " (link("services", &service.name)) ", " (task_counts(service)) }
-        }
-        Subject::Node(node) => html! { "Node " (node_link(&node.id, &node.name)) },
-        Subject::Network(network) => html! { "Network " a href="/networks" { (network.name) } },
-    }
-}
-
-/// Renders the list of problems. An empty list is shown as good news only while the cluster has a leader, because
-/// the state may otherwise be outdated.
-fn problems(cluster: &ClusterState) -> Markup {
-    let found = attention::problems(&cluster.summary);
-    let list = html! {
-        ul.problems {
-            @for problem in found.iter().take(PROBLEMS_MAX) {
-                li {
-                    div { (Health(problem.severity, problem.label)) }
-                    div { (subject_of(problem, cluster)) div.muted { (short(&problem.reason)) } }
-                }
-            }
-        }
-        (more(found.len(), PROBLEMS_MAX))
-    };
-    html! {
-        @if !found.is_empty() {
-            (card("Needs attention", list))
-        } @else if cluster.leader().is_some() {
-            p.card #fine { (Health(Severity::Good, "healthy")) " Nothing needs attention." }
-        }
-    }
 }
 
 fn totals(cluster: &ClusterState) -> Markup {
@@ -122,8 +84,24 @@ fn totals(cluster: &ClusterState) -> Markup {
             @for (name, address, good, all, detail) in totals {
                 a.card href=(address) { (name) strong { (good) small { " / " (all) } } span.muted { (detail) } }
             }
+            (backups(cluster.summary.backup_due_at))
         }
     }
+}
+
+/// Renders the state of backups. The program that stores one sets the time from which the next is overdue.
+fn backups(due_at: i64) -> Markup {
+    let now = time::now();
+    let due = human::relative(&Timestamp { seconds: due_at, nanos: 0 }, &now);
+
+    let (state, detail) = if due_at == 0 {
+        ("none", "run swarm-backup init on a manager".to_owned())
+    } else if due_at < now.seconds {
+        ("overdue", format!("one was due {due}"))
+    } else {
+        ("on time", format!("overdue {due} without a new one"))
+    };
+    html! { div.card #backups { "Backups" strong { (state) } span.muted { (detail) } } }
 }
 
 fn stacks(services: &[&ServiceSummary]) -> Markup {

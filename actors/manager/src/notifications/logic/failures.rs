@@ -1,0 +1,85 @@
+//! Finds failed deployments. They are events, and no problems: after a rollback, nothing needs attention.
+
+use actors_state::store::View;
+use problems::{Draft, subject};
+use protocol::{
+    reason::without_cause,
+    swarm::{
+        Problem, RevisionKind, Stack, StackRevision,
+        problem::{Cause, Severity},
+        stack_revision::State,
+    },
+};
+
+/// A deployment that began longer ago than this gets no notice, so the ledger can forget it.
+const RECENT_SECONDS: i64 = 30 * 24 * 60 * 60;
+
+/// The most failures that the ledger remembers.
+const FAILURES_MAX: usize = 1_000;
+
+pub(in crate::notifications) struct FailedRevision {
+    /// It also tells the revision from one with the same number in an earlier stack of this name.
+    pub(super) key: String,
+    pub(super) problem: Problem,
+}
+
+/// Returns the newest failures, the oldest of them first.
+pub(in crate::notifications) fn recent(view: &View, now: i64) -> Vec<FailedRevision> {
+    let mut dated = Vec::new();
+
+    for stack in view.all_states::<Stack>() {
+        for revision in stack.revisions.iter().filter(|one| one.state() == State::Failed) {
+            let began_at = revision.created_at.unwrap_or_default().seconds;
+            if now - began_at < RECENT_SECONDS {
+                dated.push((began_at, describe(&stack, revision)));
+            }
+        }
+    }
+
+    dated.sort_by_key(|(began_at, _)| *began_at);
+    let surplus = dated.len().saturating_sub(FAILURES_MAX);
+    dated.into_iter().skip(surplus).map(|(_, failure)| failure).collect()
+}
+
+fn describe(stack: &Stack, revision: &StackRevision) -> FailedRevision {
+    let name = &stack.name;
+    let StackRevision { number, id, .. } = revision;
+
+    let mut reason = format!("revision {number}: {}", visible_part(&revision.message));
+    let mut remedy = format!("see why with `swarmctl stack ps {name}`, and deploy a correction");
+
+    let successor = stack.revisions.iter().find(|other| other.number == number + 1);
+    if let Some(rollback) = successor.filter(|one| one.kind() == RevisionKind::AutomaticRollback) {
+        reason += &format!("; rolling back to revision {}", rollback.restores);
+    } else {
+        remedy += &format!("; `swarmctl stack rollback {name}` returns to the last good revision");
+    }
+
+    let draft = Draft {
+        cause: Cause::FailedDeployment,
+        severity: Severity::Bad,
+        condition: "deployment failed",
+        reason,
+        remedy,
+    };
+    FailedRevision {
+        key: format!("{name}/{number}/{id}"),
+        problem: draft.about(subject::project(name)),
+    }
+}
+
+/// Cuts the message of a revision where viewers see it end in the error of a task. Most messages begin with a service, as in
+/// `service web: task: non-zero exit (1); …`, and that colon introduces no details yet.
+fn visible_part(message: &str) -> String {
+    let of_service = message.strip_prefix("service ").and_then(|rest| rest.split_once(": "));
+
+    let visible = match of_service {
+        Some((name, error)) if !name.contains(' ') => {
+            format!("service {name}: {}", without_cause(error))
+        }
+        Some(_) | None => without_cause(message).to_owned(),
+    };
+
+    // The message can end with a remedy, which the notice has too.
+    visible.split("; `").next().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,48 @@
+//! Asks nodes what they know about their own health.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use actors_state::store::View;
+use futures_util::StreamExt;
+use protocol::{
+    features::{self, PROBLEMS},
+    id::NodeId,
+    objects::Node,
+    swarm::{GetVitalsRequest, NodeVitals},
+    wire::node_status::State,
+};
+
+use super::NodeCalls;
+
+/// How long all nodes may take, and how much each node adds to that.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
+const TIMEOUT_PER_NODE: Duration = Duration::from_millis(3);
+
+impl NodeCalls {
+    /// Returns the vitals of the ready nodes that know the question, and answer in time.
+    pub async fn vitals(&self, view: &View) -> BTreeMap<NodeId, NodeVitals> {
+        let nodes = view.nodes().filter(|node| can_answer(node));
+        let node_ids = Vec::from_iter(nodes.map(|node| node.id.clone()));
+        let limit = ANSWER_TIMEOUT + TIMEOUT_PER_NODE * node_ids.len() as u32;
+
+        let keep = |_: &NodeId, kept: &mut Option<NodeVitals>, vitals: Box<NodeVitals>| {
+            *kept = Some(*vitals);
+            Ok(())
+        };
+        let mut answers = self.fan_out(view, node_ids, GetVitalsRequest {}, limit, keep);
+
+        let mut by_node = BTreeMap::new();
+        while let Some(answer) = answers.next().await {
+            if let Some(vitals) = answer.value {
+                by_node.insert(answer.node, vitals);
+            }
+        }
+        by_node
+    }
+}
+
+fn can_answer(node: &Node) -> bool {
+    let features = node.description.as_ref().map_or("", |description| description.features());
+
+    node.status.state() == State::Ready && features::contains(features, PROBLEMS)
+}

@@ -1,0 +1,72 @@
+//! The list of what needs attention.
+
+use maud::{Markup, html};
+use protocol::swarm::{Problem, ProblemList, ProblemSubject, problem_subject::Kind};
+use swarm_client::attention::{self, needs_attention};
+
+use crate::{
+    feeds::{ClusterState, Polled, last_answer},
+    health::{Health, Severity},
+    widgets::{badge, card, link, more, node_link, short},
+};
+
+const SHOWN_MAX: usize = 20;
+
+/// Renders the problems and the advice. An empty list is shown as good news only if a leader has answered, because the
+/// state may otherwise be outdated or incomplete.
+pub(super) fn render(cluster: &ClusterState, of_leader: &Polled<Option<ProblemList>>) -> Markup {
+    let answer = last_answer(of_leader).filter(|_| cluster.leader().is_some());
+    let list = match answer {
+        Some(Some(list)) => list.clone(),
+        Some(None) | None => attention::problems_of_summary(&cluster.summary),
+    };
+    let (problems, advice): (Vec<_>, Vec<_>) = list.problems.into_iter().partition(needs_attention);
+
+    html! {
+        @if !problems.is_empty() {
+            (card("Needs attention", entries(&problems)))
+        } @else if answer.is_some() {
+            p.card #fine { (Health(Severity::Good, "healthy")) " Nothing needs attention." }
+        }
+        @if !advice.is_empty() { (card("Advice", entries(&advice))) }
+    }
+}
+
+fn entries(problems: &[Problem]) -> Markup {
+    html! {
+        ul.problems { @for problem in problems.iter().take(SHOWN_MAX) { (entry(problem)) } }
+        (more(problems.len(), SHOWN_MAX))
+    }
+}
+
+fn entry(problem: &Problem) -> Markup {
+    let severity = attention::health_of(problem.severity());
+    let effects = attention::effects_text(problem);
+
+    html! {
+        li {
+            div { (badge(severity, &problem.condition)) }
+            div {
+                @if let Some(subject) = &problem.subject { (object(subject)) }
+                div.muted { (short(attention::detailed_reason(problem))) }
+                @if !effects.is_empty() { div.muted { "Affects " (short(&effects)) } }
+                div.muted { "What to do: " (problem.remedy) }
+            }
+        }
+    }
+}
+
+/// Renders the object that has a problem, with a link to its page.
+fn object(subject: &ProblemSubject) -> Markup {
+    let ProblemSubject { id, name, .. } = subject;
+
+    match subject.kind() {
+        Kind::Cluster => html! { "The cluster" },
+        Kind::Manager => html! { "Manager " (node_link(id, name)) },
+        Kind::Node => html! { "Node " (node_link(id, name)) },
+        Kind::Service => html! { "Service " (link("services", name)) },
+        Kind::Project => html! { "Stack " (link("stacks", name)) },
+        Kind::Network => html! { "Network " a href="/networks" { (name) } },
+        Kind::Host => html! { "Host " a href="/routes" { (short(name)) } },
+    }
+}

@@ -1,0 +1,146 @@
+//! The problems of nodes and managers.
+
+use protocol::{
+    condition::{ConditionKind, NodeCondition},
+    swarm::{
+        ClusterSummary, MemberSummary, NodeSummary, Problem,
+        problem::{Cause, Severity},
+        problem_subject::Kind,
+    },
+    wire::node_status::State,
+};
+use rollout::health;
+
+use crate::draft::{Draft, node_argument, subject};
+
+const DISK_ERROR: &str = "disk error";
+
+pub(crate) fn problems(summary: &ClusterSummary) -> Vec<Problem> {
+    let members = summary.raft.iter().flat_map(|raft| &raft.members);
+    let mut unreachable =
+        Vec::from_iter(members.filter(|member| member.is_voter && !member.is_reachable));
+
+    let mut found = Vec::new();
+    for node in &summary.nodes {
+        let member = unreachable.extract_if(.., |member| member.node_id == node.id).next();
+
+        if state_of(node) != State::Ready {
+            found.push(silent_node(node, member.is_some()));
+        } else if let Some(member) = member {
+            found.push(unreachable_manager(member, &node.name));
+            found.extend(conditions(node));
+        } else {
+            found.extend(conditions(node));
+        }
+    }
+
+    let without_node = unreachable.into_iter();
+    found.extend(without_node.map(|member| unreachable_manager(member, &member.node_id)));
+    found
+}
+
+fn state_of(node: &NodeSummary) -> State {
+    node.status.as_ref().map(|status| status.state()).unwrap_or_default()
+}
+
+fn silent_node(node: &NodeSummary, is_missing_voter: bool) -> Problem {
+    let subject = subject::node(node);
+    let is_down = state_of(node) == State::Down;
+
+    // The dispatcher's words for a missing heartbeat vary with its own state, which tells an operator nothing.
+    let message = node.status.as_ref().map_or("", |status| &status.message);
+    let is_silent = message.is_empty() || message.starts_with("heartbeat failure") || !is_down;
+    let mut reason = if is_silent { "it sends no heartbeats" } else { message }.to_owned();
+
+    let mut remedy = "start the server, or read `journalctl -u swarmd` on it".to_owned();
+    if is_missing_voter {
+        reason += "; it is a manager, and the cluster needs a majority of its managers";
+        remedy += "; with autolock, also run `swarmctl cluster unlock` there";
+    }
+
+    let draft = Draft {
+        cause: Cause::NodeOutage,
+        severity: if is_down || is_missing_voter { Severity::Bad } else { Severity::Warning },
+        condition: node_health(node).1,
+        reason,
+        remedy,
+    };
+    draft.about(subject)
+}
+
+/// Reports a voter that sends no raft messages, which brings the cluster closer to losing its majority. This is also the
+/// first sign of a dead manager, so it has the same cause.
+fn unreachable_manager(member: &MemberSummary, name: &str) -> Problem {
+    let draft = Draft {
+        cause: Cause::NodeOutage,
+        severity: Severity::Bad,
+        condition: "unreachable",
+        reason: format!("no raft messages from {}", member.address),
+        remedy: "check its disk and its port, and read `journalctl -u swarmd` on it".to_owned(),
+    };
+    draft.about(subject::new(Kind::Manager, &member.node_id, name))
+}
+
+fn conditions(node: &NodeSummary) -> Vec<Problem> {
+    let mut conditions = node.conditions();
+
+    // Managers before 0.4 summarize only this condition.
+    if conditions.is_empty() && !node.disk_error.is_empty() {
+        conditions.push(NodeCondition::new(ConditionKind::StateDiskFailed, &node.disk_error));
+    }
+
+    let subject = subject::node(node);
+    let to_problem = |NodeCondition { kind, message, .. }| {
+        let is_of_state_disk = kind == ConditionKind::StateDiskFailed;
+        let draft = Draft {
+            cause: cause_of(kind),
+            severity: if kind.is_warning() { Severity::Warning } else { Severity::Bad },
+            condition: if is_of_state_disk { DISK_ERROR } else { kind.phrase() },
+            reason: message,
+            remedy: format!(
+                "{}; `swarmctl node inspect {}` has the details",
+                kind.remedy(),
+                node_argument(&subject)
+            ),
+        };
+        draft.about(subject.clone())
+    };
+    conditions.into_iter().map(to_problem).collect()
+}
+
+/// A disk that is low and then full has one problem, which gets worse.
+fn cause_of(kind: ConditionKind) -> Cause {
+    match kind {
+        ConditionKind::EngineStopped | ConditionKind::EngineHung => Cause::Engine,
+        ConditionKind::StateDiskFailed => Cause::StateDisk,
+        ConditionKind::EngineDiskFull | ConditionKind::EngineDiskLow => Cause::EngineDisk,
+        ConditionKind::VolumeDiskFull | ConditionKind::VolumeDiskLow => Cause::VolumeDisk,
+        ConditionKind::MemoryLow => Cause::MemoryLow,
+        ConditionKind::Unreachable => Cause::Isolation,
+        _ => Cause::Unknown,
+    }
+}
+
+/// Returns how a node is doing, with a word for it.
+pub fn node_health(node: &NodeSummary) -> (health::Severity, &'static str) {
+    use health::Severity::{Bad, Busy, Good, Off, Warning};
+
+    match state_of(node) {
+        State::Down => return (Bad, "down"),
+        State::Unknown | State::Disconnected => return (Warning, "not responding"),
+        State::Ready if !node.disk_error.is_empty() => return (Bad, DISK_ERROR),
+        State::Ready => {}
+    }
+
+    if let Some(worst) = node.conditions().first() {
+        let severity = if worst.kind.is_warning() { Warning } else { Bad };
+        return (severity, worst.kind.phrase());
+    }
+
+    match node.availability.as_str() {
+        "drain" if node.tasks > 0 => (Busy, "draining"),
+        "drain" => (Off, "drained"),
+        "pause" => (Off, "paused"),
+        _ => (Good, "ready"),
+    }
+}
