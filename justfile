@@ -150,9 +150,14 @@ package architecture='':
     cargo build --locked --profile {{profile}} -p tests --bin sim
     node/package/build.sh "$target/{{profile}}" target/package "$architecture"
 
-# The package on an emulated server: reboots, firewalls, encryption. Needs root and QEMU (tests/servers/machine.sh).
+# The package on an emulated server: reboots, firewalls, encryption, `node add`. Needs root and QEMU (tests/servers/machine.sh).
 server-test: package
-    tests/servers/run.sh "$(ls -t target/package/*_amd64.deb | head -1)" target/server
+    #!/usr/bin/env bash
+    set -euo pipefail
+    package=$(ls -t target/package/*_amd64.deb | head -1)
+    tests/servers/run.sh "$package" target/server
+    tests/servers/over_ssh.sh "$package" target/server
+    tests/servers/over_ssh.sh "$package" target/server "$package"
 
 # The speed targets, against etcd, Docker and the last release: `just bench`, `just bench writes`, `just bench size`.
 bench *parts:

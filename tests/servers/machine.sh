@@ -7,6 +7,7 @@
 #   machine.sh up               boot it, unless it runs, and wait for systemd
 #   machine.sh run CMD          run a shell command in it, as root
 #   machine.sh copy FILE... TO  copy files into it
+#   machine.sh beside CMD...    run a program of this machine in its network, with an `ssh` that can log in
 #   machine.sh cut              cut its power
 #   machine.sh down             shut it down and remove its network
 #
@@ -35,7 +36,7 @@ mount -t proc proc /proc
 printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d
 echo '/dev/vda / ext4 defaults 0 1' >/etc/fstab
 get() { apt-get install -y --no-install-recommends -o DPkg::Options::=--force-unsafe-io "$@" </dev/null; }
-get --download-only firewalld # for `apt install` in the machine
+get --download-only firewalld restic # for `apt install` in the machine
 get linux-image-cloud-amd64 zstd e2fsprogs systemd-sysv systemd-resolved dbus openssh-server \
     docker.io '?exact-name(docker-cli)' crun apparmor nftables ufw wireguard-tools tcpdump \
     busybox-static ca-certificates curl iproute2 jq procps ${PACKAGES:-}
@@ -57,9 +58,16 @@ END
 running() { [[ -s $dir/pid ]] && grep -qsF "$dir/disk" "/proc/$(<"$dir/pid")/cmdline"; }
 
 # Runs ssh or scp.
-remote() {
-    ip netns exec "$ns" "$1" -F none -i "$dir/key" -o{User=root,IdentitiesOnly=yes,BatchMode=yes,LogLevel=error} \
-        -o{StrictHostKeyChecking=no,UserKnownHostsFile=/dev/null,ConnectTimeout=30,ServerAliveInterval=20} "${@:2}"
+remote() { ip netns exec "$ns" "$1" "${ssh_options[@]}" "${@:2}"; }
+
+beside() {
+    mkdir -p "$dir/bin"
+    # The same calls can run at once, so the script is renamed into its place.
+    printf '#!/usr/bin/env bash\nexec /usr/bin/ssh %s "$@"\n' "${ssh_options[*]@Q}" >"$dir/bin/ssh.$$"
+    chmod +x "$dir/bin/ssh.$$"
+    mv "$dir/bin/ssh.$$" "$dir/bin/ssh"
+
+    PATH=$dir/bin:$PATH exec ip netns exec "$ns" "$@"
 }
 
 run() { remote ssh 192.0.2.2 "$@"; }
@@ -95,15 +103,18 @@ down() {
     if [[ -e /run/netns/$ns ]]; then ip netns delete "$ns"; fi
 }
 
-[[ ${1:-} =~ ^(build|up|run|copy|cut|down)$ ]] || die "$(sed -n '2,/^set/s/^# \?//p' "$0")"
+[[ ${1:-} =~ ^(build|up|run|copy|beside|cut|down)$ ]] || die "$(sed -n '2,/^set/s/^# \?//p' "$0")"
 if [[ $1 == build ]]; then MACHINE=${2:?name a folder}; fi
 dir=$(realpath -m "${MACHINE:?set it to the folder of the machine}")
 ns=machine-$(sha256sum <<<"$dir" | head -c 8)
+ssh_options=(-F none -i "$dir/key" -o{User=root,IdentitiesOnly=yes,BatchMode=yes,LogLevel=error}
+    -o{StrictHostKeyChecking=no,UserKnownHostsFile=/dev/null,ConnectTimeout=30,ServerAliveInterval=20})
 case $1 in
 build) build ;;
 up) up ;;
 run) run "${@:2}" ;;
 copy) remote scp -r "${@:2:$#-2}" "192.0.2.2:${!#}" ;;
+beside) beside "${@:2}" ;;
 cut) cut_power ;;
 down) down ;;
 esac
