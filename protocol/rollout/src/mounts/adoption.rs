@@ -104,9 +104,16 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Whether any user of a source without a place gets a copy of it. In a checkout on a node, the users with a home mount it.
+    /// Whether any user of a source without a place gets a copy of it. In a checkout on a node, only the users with their
+    /// home on that node mount it.
     fn is_sent(&self, source: &SharedSource<'_>) -> bool {
-        self.cluster.local_node.is_none() || self.has_user_without_home(source)
+        let recorded_homes = &self.plan.places.services;
+        let mut homes = source.uses.iter().filter_map(|(spec, _)| recorded_homes.get(spec.name()));
+        let has_user_elsewhere = homes.any(|home| !home.is_empty() && !self.is_local(Some(home)));
+
+        self.cluster.local_node.is_none()
+            || self.has_user_without_home(source)
+            || has_user_elsewhere
     }
 
     /// Warns of the sources that are sent, although they lie within a directly mounted data folder. Call it once all folders

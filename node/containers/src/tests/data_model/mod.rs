@@ -126,6 +126,29 @@ fn unused_permission_for_one_folder_does_not_give_up_another() {
 }
 
 #[test]
+fn reader_that_has_moved_to_another_node_is_warned_of_its_copy() {
+    let file = ComposeFile {
+        rows: Storage::Folder("data"),
+        archive: None,
+        has_application: false,
+        has_reader: true,
+        is_protected: false,
+    };
+    let up =
+        Deployment { machine: Machine::Manager, selection: Selection::All, only_creates: false };
+
+    let mut model = ProjectModel::new(file, None);
+    for step in [
+        ModelStep::Deploy(Deployment { selection: Selection::InactiveProfile(DATABASE), ..up }),
+        ModelStep::MoveToWorker,
+        ModelStep::Down,
+        ModelStep::Deploy(up),
+    ] {
+        model.run(step).expect("the copy is named");
+    }
+}
+
+#[test]
 fn model_of_places_fails_without_any_one_rule() {
     for disabled in [
         DisabledRule::CheckBeforeStart,
