@@ -51,6 +51,8 @@ pub struct DeployedProject {
     pub engine_networks: BTreeMap<String, NetworkNodes>,
     /// The IDs of the nodes that have each named volume of the services in those networks.
     pub volume_holders: BTreeMap<String, BTreeSet<String>>,
+    /// The IDs of the nodes to which the leader has bound each volume, also while no task uses it.
+    pub bound_nodes: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A secret, a config or a network.

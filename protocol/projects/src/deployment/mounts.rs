@@ -111,6 +111,7 @@ fn add_cluster_facts(facts: &mut PathFacts, project: &DeployedProject) {
     facts.unused_volumes.clone_from(&project.unused_volumes);
     facts.moved_paths.clone_from(&project.moved_paths);
     facts.volume_holders.clone_from(&project.volume_holders);
+    facts.bound_nodes.clone_from(&project.bound_nodes);
     facts.engine_networks.clone_from(&project.engine_networks);
 
     for spec in project.services.iter().filter_map(|service| service.spec.as_ref()) {

@@ -269,8 +269,7 @@ impl MountPlanner<'_> {
     fn can_run_on(&self, spec: &ServiceSpec, node_id: &str) -> bool {
         let has_other_home =
             self.recorded_home(spec).is_ok_and(|home| home.is_some_and(|home| home != node_id));
-        let has_volumes_elsewhere =
-            self.node_of_volumes(spec).is_some_and(|other| other != node_id);
+        let has_volumes_elsewhere = self.has_volumes_apart_from(spec, node_id);
 
         !is_global(spec)
             && self.is_allowed_on(spec, node_id)

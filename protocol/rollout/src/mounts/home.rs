@@ -152,21 +152,6 @@ impl MountPlanner<'_> {
         if needs_node { self.oldest_node_for(spec).map(Some) } else { Ok(None) }
     }
 
-    /// Returns the node that has the volumes of a service. A new service, such as one that makes backups, follows the
-    /// deployed services whose volumes it shares.
-    pub(super) fn node_of_volumes(&self, spec: &ServiceSpec) -> Option<&str> {
-        if let Some(deployed) = self.cluster.deployed.get(spec.name()) {
-            return deployed.node_id.as_deref().filter(|_| deployed.is_bound);
-        }
-
-        let is_shared = |other: &Mount| {
-            let mut own = spec.task.iter().flat_map(|task| task.binding_mounts());
-            own.any(|mount| mount.source == other.source)
-        };
-        let users = self.cluster.deployed.values().filter(|user| user.mounts.iter().any(is_shared));
-        users.filter_map(|user| user.node_id.as_deref()).find(|node| self.is_allowed_on(spec, node))
-    }
-
     /// Returns the node that earlier deployments have recorded for a service or its mounts. Fails if there are two.
     pub(super) fn recorded_home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
         let places = bind_mounts(spec).filter_map(|mount| self.recorded_place(mount));
@@ -195,9 +180,12 @@ impl MountPlanner<'_> {
         let lacks_network = self.network_missing_on(spec, node_id).is_some();
         let has_volumes_there = self.node_of_volumes(spec) == Some(node_id);
         let must_leave = (lacks_address || lacks_network) && !has_volumes_there;
+        let has_volumes_elsewhere =
+            self.node_of_bindings(spec).is_some_and(|bound| bound != node_id);
 
         self.is_allowed_on(spec, node_id)
             && !must_leave
+            && !has_volumes_elsewhere
             && !self.can_leave_other_members(spec, node_id)
     }
 
@@ -308,7 +296,7 @@ impl MountPlanner<'_> {
         }
     }
 
-    fn node(&self, id: &str) -> Option<&Node> {
+    pub(super) fn node(&self, id: &str) -> Option<&Node> {
         self.cluster.nodes.iter().find(|node| node.id == id)
     }
 

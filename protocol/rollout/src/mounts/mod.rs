@@ -19,6 +19,7 @@ mod rewrite;
 mod sources;
 mod together;
 mod volume_mount;
+mod volume_nodes;
 mod warnings;
 
 use std::{
@@ -116,6 +117,8 @@ pub struct PathFacts {
     pub engine_networks: BTreeMap<String, NetworkNodes>,
     /// The IDs of the nodes that have each named volume of the services in those networks.
     pub volume_holders: BTreeMap<String, BTreeSet<String>>,
+    /// The IDs of the nodes to which the leader has bound each volume, also while no task uses it.
+    pub bound_nodes: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// What a deployment has to do beside writing the rewritten specs.
@@ -198,6 +201,7 @@ pub fn plan_with_path_facts(
         facts,
         group_members: together::group_members(&all),
         members_sharing_home: together::members_sharing_home(&all, &cluster.places),
+        expected_nodes: BTreeMap::new(),
         parts: BTreeSet::new(),
         sent_without_place: Vec::new(),
         sources: Sources::new(project, &all, &cluster.deployed),
@@ -208,6 +212,7 @@ pub fn plan_with_path_facts(
     };
 
     planner.adopt_places(&wanted)?;
+    planner.expect_volumes_beside_bound_ones(&wanted);
     for spec in wanted {
         planner.find_unsent_paths_behind_links(spec);
     }
@@ -247,6 +252,8 @@ struct MountPlanner<'p> {
     /// The members of groups whose recorded home is also that of another member.
     members_sharing_home: BTreeSet<String>,
     sources: Sources,
+    /// The node on which each volume of a service with bound volumes will lie.
+    expected_nodes: BTreeMap<String, String>,
     /// The sources that are mounted as parts of an outer volume.
     parts: BTreeSet<String>,
     /// A mount of each source that gets sent because no place of its data was found.

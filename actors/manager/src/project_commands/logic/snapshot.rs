@@ -1,15 +1,18 @@
 //! Reads from the store what the plan of a command needs.
 
-use std::path::Path;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
-use actors_placement::succession::is_required_by_default;
+use actors_placement::{bindings::of_volume, succession::is_required_by_default};
 use actors_state::store::View;
 use projects::{DeployedProject, NamedObject};
 use protocol::{
     objects,
     swarm::{
         CommandRequest, PrepareRequest, ProjectCheckout, ProjectData, ProjectPath, Stack,
-        StackService, command_request::Verb, command_step::RemovedKind,
+        StackService, VolumeBinding, command_request::Verb, command_step::RemovedKind,
     },
     wire::{Annotations, ManagerStatus, Node, NodeRole, Service, Task},
 };
@@ -47,6 +50,7 @@ pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> Depl
     // The tasks of a plain stack can be many, and decide nothing here.
     if request.checkout.is_some() {
         project.tasks = tasks_of(view, &project.services);
+        project.bound_nodes = bound_nodes(view, request);
     }
 
     let is_outside = |checkout: &ProjectCheckout| {
@@ -56,6 +60,23 @@ pub(super) fn take_for_deployment(view: &View, request: &PrepareRequest) -> Depl
         project.moved_paths = moved_paths_of_others(view, &request.project);
     }
     project
+}
+
+/// Returns the nodes of the volumes that a deployment may mount: those that it names, and all of its project.
+fn bound_nodes(view: &View, request: &PrepareRequest) -> BTreeMap<String, BTreeSet<String>> {
+    let services = request.services.iter().chain(&request.unselected_services);
+    let tasks = services.filter_map(|service| service.spec.as_ref()?.task.as_ref());
+    let named = tasks.flat_map(|task| task.binding_mounts()).map(|mount| mount.source.clone());
+
+    let own_bindings = view.states::<VolumeBinding>(&format!("{}_", request.project));
+    let own = own_bindings.filter_map(|(key, _)| key.split('/').next()).map(str::to_owned);
+
+    let mut nodes = BTreeMap::new();
+    for volume in BTreeSet::from_iter(named.chain(own)) {
+        let node_ids = of_volume(view, &volume).map(|(_, binding)| binding.node_id).collect();
+        nodes.insert(volume, node_ids);
+    }
+    nodes
 }
 
 /// Returns the written folders that other projects have moved into volumes.
@@ -127,4 +148,29 @@ fn objects_of(view: &View, project: &str) -> Vec<NamedObject> {
         add_if_own(RemovedKind::Network, network.id.as_str(), annotations);
     }
     objects
+}
+
+#[cfg(test)]
+mod tests {
+    use actors_placement::bindings::{MAIN, key};
+    use actors_state::store::Transaction;
+
+    use super::*;
+
+    #[test]
+    fn deployment_knows_the_nodes_of_its_volumes_without_a_task() {
+        let mut tx = Transaction::begin(&View::default());
+        for volume in ["shop_data", "blog_data"] {
+            let binding = VolumeBinding { node_id: "w1".into(), ..Default::default() };
+            tx.put_state(&key(volume, MAIN), &binding).unwrap();
+        }
+        let view = tx.seal(1, Default::default()).view;
+
+        let checkout = Some(ProjectCheckout::default());
+        let request = PrepareRequest { project: "shop".into(), checkout, ..Default::default() };
+        let project = take_for_deployment(&view, &request);
+
+        let expected = [("shop_data".to_owned(), ["w1".to_owned()].into())];
+        assert_eq!(project.bound_nodes, expected.into());
+    }
 }

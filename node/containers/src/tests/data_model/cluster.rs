@@ -79,14 +79,20 @@ impl ModelCluster {
         self.folder_places.state(path, self.disk.facts(path).as_ref())
     }
 
-    /// Places a task as the scheduler would: by its pin, or else by its volumes. Returns `None` if its volumes lie elsewhere.
-    fn new_task(&mut self, spec: ServiceSpec) -> Option<ModelTask> {
+    /// Places a task as the scheduler would: by its pin, by its volumes, or by the pin of a service that shares them.
+    /// Returns `None` if its volumes lie elsewhere.
+    fn new_task(&mut self, spec: ServiceSpec, all_specs: &[ServiceSpec]) -> Option<ModelTask> {
         let bound = volume_names(&spec).filter_map(|name| self.volumes.get(name));
         let homes = Vec::from_iter(
             bound.map(|volume| volume.node_id.as_str()).filter(|node_id| !node_id.is_empty()),
         );
 
-        let node_id = spec.pins().last().or(homes.first().copied()).unwrap_or(WORKER).to_owned();
+        let is_shared = |name: &str| volume_names(&spec).any(|own| own == name);
+        let mut sharers = all_specs.iter().filter(|other| volume_names(other).any(is_shared));
+        let pin_of_sharer = sharers.find_map(|sharer| sharer.pins().last());
+
+        let required = spec.pins().last().or(homes.first().copied()).or(pin_of_sharer);
+        let node_id = required.unwrap_or(WORKER).to_owned();
         if homes.iter().any(|home| *home != node_id) {
             return None;
         }
@@ -100,10 +106,11 @@ impl ModelCluster {
     /// Gives a task to each service that is not stopped, and lets the node try to start those that do not run.
     pub(super) fn start_waiting_tasks(&mut self) {
         let mut services = std::mem::take(&mut self.services);
+        let all_specs = Vec::from_iter(services.values().map(|service| service.spec.clone()));
 
         for service in services.values_mut().filter(|service| !service.spec.is_stopped()) {
             if service.task.is_none() {
-                service.task = self.new_task(service.spec.clone());
+                service.task = self.new_task(service.spec.clone(), &all_specs);
             }
             if let Some(task) = service.task.as_mut().filter(|task| task.start.is_none())
                 && self.try_to_start(&task.spec)
@@ -227,6 +234,24 @@ impl ModelCluster {
         self.start_waiting_tasks();
     }
 
+    /// Follows the remedy for a task that waits because its volumes lie on another node.
+    pub(super) fn move_volumes_to_task(&mut self, service: &str) {
+        let spec = &self.services[service].spec;
+        let node_id = spec.pins().last().unwrap_or(WORKER);
+
+        for name in volume_names(spec) {
+            node_id.clone_into(&mut self.volumes.entry(name.to_owned()).or_default().node_id);
+        }
+        self.start_waiting_tasks();
+    }
+
+    /// Returns the node of each volume that a task has mounted.
+    pub(super) fn volume_nodes(&self) -> BTreeMap<String, String> {
+        let bound = self.volumes.iter().filter(|(_, volume)| !volume.node_id.is_empty());
+
+        bound.map(|(name, volume)| (name.clone(), volume.node_id.clone())).collect()
+    }
+
     fn has_data(&self, path: &ProjectPath) -> bool {
         let mut mounted = path.inner_paths.iter().chain([&path.path]).map(Path::new);
         self.disk.exists(Path::new(&path.path))
@@ -313,10 +338,7 @@ impl ModelCluster {
         let mut snapshot = DataSnapshot::default();
         PROJECT.clone_into(&mut snapshot.project);
         snapshot.record = self.record.clone();
-
-        let bound = self.volumes.iter().filter(|(_, volume)| !volume.node_id.is_empty());
-        snapshot.bound_volumes =
-            bound.map(|(name, volume)| (name.clone(), volume.node_id.clone())).collect();
+        snapshot.bound_volumes = self.volume_nodes();
 
         let sent = places.paths.iter().filter(|(_, place)| place.is_volume());
         snapshot.sent_volumes = sent.map(|(key, _)| volume_of(PROJECT, key)).collect();
@@ -324,7 +346,7 @@ impl ModelCluster {
     }
 }
 
-fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+pub(super) fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     spec.task.iter().flat_map(|task| task.binding_mounts()).map(|mount| mount.source.as_str())
 }
 

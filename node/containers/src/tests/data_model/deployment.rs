@@ -202,7 +202,11 @@ impl ModelCluster {
             });
         }
 
+        let volume_nodes = self.volume_nodes().into_iter();
+        let bound_nodes = volume_nodes.map(|(volume, node_id)| (volume, [node_id].into()));
+
         DeployedProject {
+            bound_nodes: bound_nodes.collect(),
             name: PROJECT.to_owned(),
             services: self.running().into_values().collect(),
             tasks,

@@ -8,6 +8,7 @@ mod disk;
 mod oracle;
 mod project;
 mod steps;
+mod used_places;
 
 use std::env;
 
@@ -145,6 +146,31 @@ fn reader_that_has_moved_to_another_node_is_warned_of_its_copy() {
         ModelStep::Deploy(up),
     ] {
         model.run(step).expect("the copy is named");
+    }
+}
+
+#[test]
+fn new_folder_of_a_removed_service_follows_its_volume() {
+    let file = ComposeFile {
+        rows: Storage::Folder("data/db"),
+        archive: None,
+        has_application: false,
+        has_reader: false,
+        is_protected: false,
+    };
+    let up =
+        Deployment { machine: Machine::Manager, selection: Selection::All, only_creates: false };
+
+    let mut model = ProjectModel::new(file, None);
+    for step in [
+        ModelStep::Deploy(Deployment { machine: Machine::Laptop(0), ..up }),
+        ModelStep::ToggleApplication,
+        ModelStep::Deploy(up),
+        ModelStep::Down,
+        ModelStep::StoreArchive(Some(Storage::Folder("archive"))),
+        ModelStep::Deploy(up),
+    ] {
+        model.run(step).expect("the database gets a node");
     }
 }
 

@@ -180,11 +180,18 @@ impl ProjectModel {
     fn deploy_and_check(&mut self, deployment: Deployment) -> TestCaseResult {
         let had_reader = self.cluster.services.contains_key(READER);
         let start_before = self.cluster.last_start(DATABASE);
+        let earlier = self.cluster.used_places();
 
         let Some(outcome) = self.deploy(deployment)? else { return Ok(()) };
         let starts = |service| deployment.selection.includes(service) && !deployment.only_creates;
 
-        if starts(DATABASE) && self.cluster.is_placed(DATABASE) {
+        if starts(DATABASE) && !self.cluster.is_placed(DATABASE) {
+            let is_scattered = earlier.has_data_on_two_nodes(&self.cluster, DATABASE);
+            prop_assert!(is_scattered, "the plan has parted the database from its data");
+
+            self.cluster.move_volumes_to_task(DATABASE);
+        }
+        if starts(DATABASE) {
             let is_running = self.cluster.is_running(DATABASE);
             prop_assert!(is_running, "up has succeeded, but the database waits");
         }
@@ -194,8 +201,7 @@ impl ProjectModel {
         self.check_database(start_before)?;
 
         let has_new_reader = self.cluster.is_running(READER) && !had_reader;
-        let has_writer = starts(DATABASE) && self.cluster.is_placed(DATABASE);
-        if has_new_reader && has_writer && !self.is_disturbed {
+        if has_new_reader && starts(DATABASE) && !self.is_disturbed {
             self.check_new_reader(&outcome.findings)?;
         }
         if starts(APPLICATION) {

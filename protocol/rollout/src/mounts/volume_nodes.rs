@@ -1,0 +1,109 @@
+//! Finds the node that has the volumes of a service, so that the plan does not tie the service to another one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{
+    project_path::volume_of,
+    wire::{Mount, ServiceSpec},
+};
+
+use super::{MountPlanner, bind_mounts};
+
+impl MountPlanner<'_> {
+    /// Returns the node that has the volumes of a service. The bindings of the leader decide. They do not cover the volumes
+    /// that an image declares, and a client that plans for an older leader lacks them, so running tasks stand in.
+    pub(super) fn node_of_volumes(&self, spec: &ServiceSpec) -> Option<&str> {
+        self.node_of_bindings(spec).or_else(|| self.node_of_running_users(spec))
+    }
+
+    /// Returns the node to which the volumes of a service are bound, if that is one node.
+    pub(super) fn node_of_bindings(&self, spec: &ServiceSpec) -> Option<&str> {
+        let node_ids = self.nodes_of_bindings(spec);
+
+        node_ids.first().copied().filter(|_| node_ids.len() == 1)
+    }
+
+    /// Whether any volume of a service lies on another node than the given one.
+    pub(super) fn has_volumes_apart_from(&self, spec: &ServiceSpec, node_id: &str) -> bool {
+        let mut node_ids = self.nodes_of_bindings(spec);
+        node_ids.extend(self.node_of_volumes(spec));
+
+        node_ids.into_iter().any(|other| other != node_id)
+    }
+
+    /// Returns the nodes to which the volumes of a service are bound, except those on which it may not run.
+    fn nodes_of_bindings(&self, spec: &ServiceSpec) -> BTreeSet<&str> {
+        let mut node_ids = self.nodes_of(&self.volumes_of(spec));
+
+        node_ids.retain(|id| self.is_allowed_on(spec, id));
+        node_ids
+    }
+
+    /// Returns the nodes to which some volumes are bound, or else will be. A removed node does not count.
+    pub(super) fn nodes_of(&self, volumes: &[String]) -> BTreeSet<&str> {
+        let bound = volumes.iter().filter_map(|volume| self.facts.bound_nodes.get(volume));
+        let mut node_ids = BTreeSet::from_iter(bound.flatten().map(String::as_str));
+        if node_ids.is_empty() {
+            let expected = volumes.iter().filter_map(|volume| self.expected_nodes.get(volume));
+            node_ids.extend(expected.map(String::as_str));
+        }
+
+        node_ids.retain(|id| self.node(id).is_some());
+        node_ids
+    }
+
+    /// Records that the new volumes of a service will lie beside its bound ones, so that their other users go there too.
+    pub(super) fn expect_volumes_beside_bound_ones(&mut self, specs: &[&ServiceSpec]) {
+        let mut expected_nodes = BTreeMap::new();
+
+        for spec in specs {
+            let Some(node_id) = self.node_of_bindings(spec) else { continue };
+
+            for volume in self.volumes_of(spec) {
+                expected_nodes.entry(volume).or_insert_with(|| node_id.to_owned());
+            }
+        }
+        self.expected_nodes = expected_nodes;
+    }
+
+    /// Returns the names of the volumes that a service will mount.
+    fn volumes_of(&self, spec: &ServiceSpec) -> Vec<String> {
+        let named = spec.task.iter().flat_map(|task| task.binding_mounts());
+        let of_sources = bind_mounts(spec).filter_map(|mount| self.volume_of_source(mount));
+
+        named.map(|mount| mount.source.clone()).chain(of_sources).collect()
+    }
+
+    /// Returns the name of the volume that stands for the source of a bind mount, or will do so after this deployment.
+    fn volume_of_source(&self, mount: &Mount) -> Option<String> {
+        // A mount that is already rewritten to another path of a node has no key.
+        let own_key = self.sources.keys.get(&mount.source)?;
+        let gets_sent = self.cluster.local_node.is_none() && !self.sources.is_of_node(mount);
+
+        let key = match self.recorded_place(mount) {
+            Some(place) if !place.part_of.is_empty() => &place.part_of,
+            Some(place) if place.is_volume() => own_key,
+            None if gets_sent && self.sources.is_writable(mount) => {
+                let outer = self.sent_folder_around(mount);
+                self.sources.key(outer.as_ref().unwrap_or(mount))
+            }
+            Some(_) | None => return None,
+        };
+        Some(volume_of(self.project.stack, key))
+    }
+
+    /// Returns the node on which a service runs with its volumes. A new service, such as one that makes backups, follows the
+    /// deployed services whose volumes it shares.
+    fn node_of_running_users(&self, spec: &ServiceSpec) -> Option<&str> {
+        if let Some(deployed) = self.cluster.deployed.get(spec.name()) {
+            return deployed.node_id.as_deref().filter(|_| deployed.is_bound);
+        }
+
+        let is_shared = |other: &Mount| {
+            let mut own = spec.task.iter().flat_map(|task| task.binding_mounts());
+            own.any(|mount| mount.source == other.source)
+        };
+        let users = self.cluster.deployed.values().filter(|user| user.mounts.iter().any(is_shared));
+        users.filter_map(|user| user.node_id.as_deref()).find(|node| self.is_allowed_on(spec, node))
+    }
+}
