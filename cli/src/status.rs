@@ -69,6 +69,34 @@ impl StatusRow {
     }
 }
 
+/// The entries of a list that the command shows.
+struct Selection {
+    problems: Vec<Problem>,
+    advice: Vec<Problem>,
+}
+
+impl Selection {
+    /// Fails if the list was cut before any problem of the project, because the project may have some all the same.
+    fn of(list: ProblemList, project: Option<&str>) -> Result<Self, Error> {
+        // The list is sorted by severity, so only advice can follow advice.
+        let may_lack_problems =
+            list.omitted > 0 && list.problems.last().is_some_and(needs_attention);
+
+        let mut entries = list.problems;
+        if let Some(project) = project {
+            entries.retain(|problem| concerns(problem, project));
+        }
+        let (problems, advice): (Vec<_>, Vec<_>) = entries.into_iter().partition(needs_attention);
+
+        if problems.is_empty() && may_lack_problems {
+            let message = "the cluster has too many problems to tell whether this project has one: \
+                see `swarmctl ps` and `swarmctl cluster status`";
+            return Err(Error::Failed(message.to_owned()));
+        }
+        Ok(Self { problems, advice })
+    }
+}
+
 /// Prints the problems of the cluster, and fails if there are any. With a `project`, those of other services are left out.
 pub(crate) async fn run(
     mut client: Client,
@@ -84,11 +112,9 @@ pub(crate) async fn run(
         )));
     }
 
-    let ProblemList { mut problems, omitted } = read_problems(&client, &summary).await?;
-    if let Some(project) = project {
-        problems.retain(|problem| concerns(problem, project));
-    }
-    let (problems, advice): (Vec<_>, Vec<_>) = problems.into_iter().partition(needs_attention);
+    let list = read_problems(&client, &summary).await?;
+    let omitted = list.omitted;
+    let Selection { problems, advice } = Selection::of(list, project)?;
 
     if !problems.is_empty() || !arguments.quiet {
         print(&problems, &advice, arguments.format)?;
@@ -172,4 +198,29 @@ fn table_with_remedies(rows: &[StatusRow]) -> Page {
 /// Names the object of a row. All clusters have the name `default`, which would say nothing.
 fn object(row: &StatusRow) -> &str {
     if row.kind == "cluster" { &row.kind } else { &row.name }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::{ProblemSubject, problem::Severity};
+
+    use super::*;
+
+    fn cut_list_of_blog(severity: Severity) -> ProblemList {
+        let kind = Kind::Service.into();
+        let subject = Some(ProblemSubject { kind, project: "blog".into(), ..Default::default() });
+        let problem = Problem { subject, severity: severity.into(), ..Default::default() };
+
+        ProblemList { problems: vec![problem], omitted: 1 }
+    }
+
+    #[test]
+    fn project_is_not_called_healthy_if_its_problems_may_have_been_cut() {
+        assert!(Selection::of(cut_list_of_blog(Severity::Bad), Some("shop")).is_err());
+    }
+
+    #[test]
+    fn omitted_advice_hides_no_problem() {
+        assert!(Selection::of(cut_list_of_blog(Severity::Advice), Some("shop")).is_ok());
+    }
 }
