@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use actors_state::store::{Error, Transaction};
 use protocol::{
     state::NOTIFICATIONS_KEY,
-    swarm::{NotificationLedger, NotificationSettings},
+    swarm::{Notice, NotificationLedger, NotificationSettings},
 };
 
 use super::{
@@ -23,8 +23,8 @@ use crate::problem_list::ListProblems;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long a notice may be undeliverable before the heartbeats end.
-const MUTE_SECONDS: i64 = 10 * 60;
+/// How long problems may go unrecorded, or a notice undelivered, before the heartbeats end.
+const MUTE_TIME: Duration = Duration::from_secs(10 * 60);
 
 /// The notifier during one term of this leader.
 pub(super) struct TermNotifier {
@@ -35,6 +35,8 @@ pub(super) struct TermNotifier {
     pace: DeliveryPace,
     /// The last notice that was delivered. It is not sent again, even if the ledger cannot be written.
     delivered_number: u64,
+    /// When the ledger was last brought up to date with the list of problems.
+    recorded_at: Instant,
     heartbeat_due_at: Instant,
 }
 
@@ -48,6 +50,7 @@ impl TermNotifier {
             sightings: Sightings::new(now),
             pace: DeliveryPace::new(now),
             delivered_number: 0,
+            recorded_at: now,
             heartbeat_due_at: now,
         }
     }
@@ -78,13 +81,15 @@ impl TermNotifier {
         let changes = changes::find(&mut self.sightings, &list, &known.open_problems, time);
         let failed = failures::recent(&view, now);
 
-        self.change_ledger(move |stored| {
+        let record = move |stored: &mut NotificationLedger| {
             ledger::replace_failures(stored, failed, now);
             for change in changes {
                 ledger::apply(stored, change, now);
             }
-        })
-        .await;
+        };
+        if self.change_ledger(record).await {
+            self.recorded_at = instant();
+        }
     }
 
     /// Sends all waiting notices in one message, if one is due.
@@ -124,19 +129,26 @@ impl TermNotifier {
         self.change_ledger(move |stored| stored.heartbeat_error = error).await;
     }
 
-    /// Whether the chat has not taken a message for long. The missing heartbeat is then the only way to raise an alarm.
+    /// Whether problems have not been able to reach the chat for long. The missing heartbeat is then the only way to raise an alarm.
     fn is_mute(&self) -> bool {
         let view = self.dependencies.store.view();
         let stored: NotificationLedger = view.state(NOTIFICATIONS_KEY).unwrap_or_default();
         let now = self.dependencies.clock.now().seconds;
 
-        let has_old_notice =
-            stored.outbox.first().is_some_and(|oldest| now - oldest.at > MUTE_SECONDS);
-        has_old_notice && !stored.message_error.is_empty()
+        let is_old = |notice: &Notice| now - notice.at > MUTE_TIME.as_secs() as i64;
+        let is_undeliverable =
+            stored.outbox.first().is_some_and(is_old) && !stored.message_error.is_empty();
+        let is_blind = !self.settings.url.is_empty() && instant() - self.recorded_at > MUTE_TIME;
+
+        is_undeliverable || is_blind
     }
 
-    /// Commits a change, together with the removal of the delivered notices. A later round makes up for a failed write.
-    async fn change_ledger(&self, change: impl FnOnce(&mut NotificationLedger) + Send + 'static) {
+    /// Commits a change, together with the removal of the delivered notices. Returns whether it was stored. A later round
+    /// makes up for a failed write.
+    async fn change_ledger(
+        &self,
+        change: impl FnOnce(&mut NotificationLedger) + Send + 'static,
+    ) -> bool {
         let expected = self.settings.clone();
         let delivered_number = self.delivered_number;
 
@@ -154,9 +166,11 @@ impl TermNotifier {
             if after == before { Ok(()) } else { tx.put_state(NOTIFICATIONS_KEY, &after) }
         };
 
-        if let Err(error) = self.dependencies.store.transact(write).await {
+        let outcome = self.dependencies.store.transact(write).await;
+        if let Err(error) = &outcome {
             tracing::debug!(%error, "state of notifications not stored, retrying");
         }
+        outcome.is_ok()
     }
 }
 

@@ -33,20 +33,19 @@ pub(in crate::notifications) fn apply(
 ) {
     match change {
         ProblemChange::Begun(problem) => {
-            close(ledger, &problem);
-            if open(ledger, &problem, now) {
+            if replace(ledger, &problem, now) {
                 add_notice(ledger, Change::Begun, problem, now);
             }
         }
         ProblemChange::Spread(problem) => {
-            if let Some(earlier) = close(ledger, &problem) {
+            if let Some(position) = position_of(ledger, &problem) {
+                let earlier = ledger.open_problems[position].clone();
                 let severity = earlier.problem.unwrap_or_default().severity;
-                open(ledger, &Problem { severity, ..problem }, earlier.announced_at);
+                replace(ledger, &Problem { severity, ..problem }, earlier.announced_at);
             }
         }
         ProblemChange::Eased(problem) => {
-            close(ledger, &problem);
-            if open(ledger, &problem, now) {
+            if replace(ledger, &problem, now) {
                 add_notice(ledger, Change::Eased, problem, now);
             }
         }
@@ -79,6 +78,18 @@ pub(in crate::notifications) fn remove_delivered(ledger: &mut NotificationLedger
     ledger.outbox.retain(|notice| notice.number > number);
 }
 
+/// Records a problem in the place of its earlier entry. Returns false if the ledger is full. The earlier entry then stays, so
+/// that the end of the problem is still announced.
+fn replace(ledger: &mut NotificationLedger, problem: &Problem, announced_at: i64) -> bool {
+    let earlier = close(ledger, problem);
+
+    let is_recorded = open(ledger, problem, announced_at);
+    if !is_recorded {
+        ledger.open_problems.extend(earlier);
+    }
+    is_recorded
+}
+
 /// Records a problem without its texts. Returns false if the ledger is full, and the problem has to wait.
 fn open(ledger: &mut NotificationLedger, problem: &Problem, announced_at: i64) -> bool {
     let recorded = ledger.open_problems.iter().filter_map(|entry| entry.problem.as_ref());
@@ -104,11 +115,15 @@ fn open(ledger: &mut NotificationLedger, problem: &Problem, announced_at: i64) -
 
 /// Removes the entry of a problem, if it has one.
 fn close(ledger: &mut NotificationLedger, problem: &Problem) -> Option<OpenProblem> {
+    let position = position_of(ledger, problem)?;
+    Some(ledger.open_problems.remove(position))
+}
+
+fn position_of(ledger: &NotificationLedger, problem: &Problem) -> Option<usize> {
     let key = Some(ProblemKey::of(problem));
     let is_its_entry = |entry: &OpenProblem| entry.problem.as_ref().map(ProblemKey::of) == key;
 
-    let position = ledger.open_problems.iter().position(is_its_entry)?;
-    Some(ledger.open_problems.remove(position))
+    ledger.open_problems.iter().position(is_its_entry)
 }
 
 /// Adds a notice with only what viewers may read.
@@ -126,4 +141,31 @@ fn add_notice(ledger: &mut NotificationLedger, change: Change, mut problem: Prob
     let number = ledger.last_number;
     let change = change.into();
     ledger.outbox.push(Notice { number, problem: Some(problem), change, at, skipped: 0 });
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::{ProblemEffect, ProblemSubject};
+
+    use super::*;
+
+    fn problem(id: usize, effect_count: usize) -> Problem {
+        let subject = Some(ProblemSubject { id: id.to_string(), ..Default::default() });
+        let effects = vec![ProblemEffect::default(); effect_count];
+
+        Problem { subject, effects, ..Default::default() }
+    }
+
+    #[test]
+    fn full_ledger_keeps_a_problem_that_has_spread() {
+        let mut ledger = NotificationLedger::default();
+        apply(&mut ledger, ProblemChange::Begun(problem(0, 0)), 0);
+        for id in 1..=ALL_EFFECTS_MAX / EFFECTS_MAX {
+            apply(&mut ledger, ProblemChange::Begun(problem(id, EFFECTS_MAX)), 0);
+        }
+
+        apply(&mut ledger, ProblemChange::Spread(problem(0, 1)), 0);
+
+        assert!(position_of(&ledger, &problem(0, 0)).is_some());
+    }
 }

@@ -25,7 +25,8 @@ use super::{
 };
 use crate::tree::LOOPS;
 
-struct FakeFinder(watch::Receiver<Vec<Problem>>);
+/// It has no list while it holds `None`.
+struct FakeFinder(watch::Receiver<Option<Vec<Problem>>>);
 
 supervised!(FakeFinder, mailbox = 1);
 
@@ -37,7 +38,7 @@ impl Handler<ListProblems> for FakeFinder {
     type Result = Option<ProblemList>;
 
     fn handle(&mut self, _: ListProblems, _: &mut Self::Context) -> Self::Result {
-        Some(problems::listed(self.0.borrow().clone()))
+        self.0.borrow().clone().map(problems::listed)
     }
 }
 
@@ -72,7 +73,7 @@ impl Webhooks for FakeChat {
 struct Rig {
     tree: Tree,
     dependencies: NotifierDependencies,
-    problems: watch::Sender<Vec<Problem>>,
+    problems: watch::Sender<Option<Vec<Problem>>>,
     chat: Arc<FakeChat>,
     /// The tree of the present notifier.
     leader: Tree,
@@ -84,7 +85,7 @@ impl Rig {
         let store = testing::start(&tree, View::default());
         testing::wait_for_leader(&store).await;
 
-        let (problems, listed) = watch::channel(Vec::new());
+        let (problems, listed) = watch::channel(Some(Vec::new()));
         let finder = tree.child("finder", move |_| FakeFinder(listed.clone()));
         let chat = Arc::<FakeChat>::default();
         let group = RaftGroup::default();
@@ -122,7 +123,7 @@ impl Rig {
 
     /// Lets some problems be present for a while, and returns the messages of that time.
     async fn show(&self, problems: &[Problem], seconds: u64) -> Vec<String> {
-        self.problems.send_replace(problems.to_vec());
+        self.problems.send_replace(Some(problems.to_vec()));
         sleep(Duration::from_secs(seconds)).await;
         self.chat.messages.send_replace(Vec::new())
     }

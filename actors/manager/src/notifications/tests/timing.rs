@@ -245,3 +245,16 @@ fn heartbeats_end_while_the_chat_takes_no_messages() {
         assert!(*rig.chat.heartbeats.borrow() > 60);
     });
 }
+
+#[test]
+fn heartbeats_end_while_the_problems_cannot_be_listed() {
+    run(async |rig| {
+        rig.set(SetNotificationsRequest { url: None, heartbeat_url: Some("url".into()) }).await;
+        rig.problems.send_replace(None);
+        sleep(Duration::from_secs(HOUR)).await;
+        assert!(*rig.chat.heartbeats.borrow() <= 12);
+
+        rig.show(&[], HOUR).await;
+        assert!(*rig.chat.heartbeats.borrow() > 60);
+    });
+}
