@@ -1,7 +1,7 @@
 //! The list of problems, which `cluster status`, the dashboard, the metrics and the notifications all read.
 //!
-//! The actor runs on every manager, and answers only on the leader. It works only when it is asked, so a cluster that
-//! nobody watches calls no nodes.
+//! The actor runs on every manager, and answers only on the leader. It works only when it is asked, so it calls no
+//! nodes while the list has no reader.
 
 pub mod logic;
 mod survey;
@@ -91,6 +91,7 @@ impl ProblemFinder {
             view: &view,
             summary: &summary,
             vitals: survey.vitals(),
+            mute_nodes: survey.mute_nodes(),
             partition: self.sources.dispatcher.partition_status().as_deref().cloned(),
             now: now.seconds,
         });

@@ -1,6 +1,10 @@
 //! The last answers of the nodes about their own health.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::Duration,
+};
 
 use actors_state::store::View;
 use protocol::{id::NodeId, swarm::NodeVitals, wire::node_status::State};
@@ -18,6 +22,8 @@ const ANSWER_AGE_MAX: Duration = Duration::from_secs(10 * 60);
 pub(super) struct VitalsSurvey {
     vitals: BTreeMap<NodeId, NodeVitals>,
     answered_at: BTreeMap<NodeId, Instant>,
+    /// When each node that has missed the last question first missed one.
+    unanswered_since: BTreeMap<NodeId, Instant>,
     expires_at: Option<Instant>,
 }
 
@@ -30,10 +36,28 @@ impl VitalsSurvey {
         self.expires_at.is_some_and(|expires_at| Instant::now() < expires_at)
     }
 
-    pub(super) fn record(&mut self, answers: BTreeMap<NodeId, NodeVitals>, view: &View) {
+    /// Returns the ready nodes that have missed every question for so long that nothing is known about their health.
+    pub(super) fn mute_nodes(&self) -> BTreeSet<NodeId> {
         let now = Instant::now();
-        self.answered_at.extend(answers.keys().map(|id| (id.clone(), now)));
-        self.vitals.extend(answers);
+        let mute =
+            self.unanswered_since.iter().filter(|(_, since)| now - **since >= ANSWER_AGE_MAX);
+
+        mute.map(|(id, _)| id.clone()).collect()
+    }
+
+    pub(super) fn record(&mut self, answers: BTreeMap<NodeId, Option<NodeVitals>>, view: &View) {
+        let now = Instant::now();
+        let earlier_misses = mem::take(&mut self.unanswered_since);
+
+        for (id, answer) in answers {
+            if let Some(vitals) = answer {
+                self.answered_at.insert(id.clone(), now);
+                self.vitals.insert(id, vitals);
+            } else {
+                let since = earlier_misses.get(&id).copied().unwrap_or(now);
+                self.unanswered_since.insert(id, since);
+            }
+        }
 
         self.answered_at.retain(|id, answered_at| {
             let is_ready = view.node(id).is_some_and(|node| node.status.state() == State::Ready);
@@ -42,5 +66,31 @@ impl VitalsSurvey {
         self.vitals.retain(|id, _| self.answered_at.contains_key(id));
 
         self.expires_at = Some(now + LIFETIME + LIFETIME_PER_NODE * self.vitals.len() as u32);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    fn ask(survey: &mut VitalsSurvey, answer: Option<NodeVitals>) {
+        survey.record([("n".into(), answer)].into(), &View::default());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn node_is_mute_from_ten_minutes_without_an_answer_until_its_next_one() {
+        let mut survey = VitalsSurvey::default();
+
+        ask(&mut survey, None);
+        assert_eq!(survey.mute_nodes(), [].into());
+
+        advance(ANSWER_AGE_MAX).await;
+        ask(&mut survey, None);
+        assert_eq!(survey.mute_nodes(), ["n".into()].into());
+
+        ask(&mut survey, Some(NodeVitals::default()));
+        assert_eq!(survey.mute_nodes(), [].into());
     }
 }

@@ -1,12 +1,13 @@
 //! The problems that only the leader knows. The crate `problems` tests those of a summary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use actors_sessions::dispatcher::PartitionStatus;
 use actors_state::store::Transaction;
 use problems::effects_text;
 use prost_types::Timestamp;
 use protocol::{
+    id::NodeId,
     objects::{Cluster, Node, Service, Task, TaskState},
     state::NOTIFICATIONS_KEY,
     swarm::{
@@ -28,6 +29,7 @@ const DAY: i64 = 24 * 60 * MINUTE;
 struct TestCluster {
     store: Transaction,
     vitals: NodeVitals,
+    mute_nodes: BTreeSet<NodeId>,
     partition: Option<PartitionStatus>,
     now: i64,
 }
@@ -73,7 +75,7 @@ impl TestCluster {
         store.create(task).unwrap();
 
         let vitals = NodeVitals { proxy: Some(ProxyStatus::default()), ..Default::default() };
-        Self { store, vitals, partition: None, now: MINUTE }
+        Self { store, vitals, mute_nodes: BTreeSet::new(), partition: None, now: MINUTE }
     }
 
     fn proxy(&mut self) -> &mut ProxyStatus {
@@ -89,6 +91,7 @@ impl TestCluster {
             view: &self.store,
             summary: &summary,
             vitals: &[("n".into(), self.vitals.clone())].into(),
+            mute_nodes: self.mute_nodes.clone(),
             partition: self.partition.clone(),
             now: self.now,
         });
@@ -298,11 +301,27 @@ fn routes_without_any_proxy_are_a_problem() {
 fn ready_node_that_misses_a_question_keeps_its_last_answer() {
     let cluster = TestCluster::new();
     let mut survey = VitalsSurvey::default();
-    survey.record([("n".into(), NodeVitals::default())].into(), &cluster.store);
+    survey.record([("n".into(), Some(NodeVitals::default()))].into(), &cluster.store);
 
-    survey.record(BTreeMap::new(), &cluster.store);
+    survey.record([("n".into(), None)].into(), &cluster.store);
     assert_eq!(survey.vitals().len(), 1);
 
     survey.record(BTreeMap::new(), &View::default());
     assert_eq!(survey.vitals().len(), 0);
+}
+
+#[test]
+fn ready_node_without_vitals_does_not_count_as_healthy() {
+    let mut cluster = TestCluster::new();
+    cluster.mute_nodes.insert("n".into());
+
+    cluster.only_problem(Cause::NoReport);
+}
+
+#[test]
+fn absurd_date_in_vitals_does_not_end_the_list() {
+    let mut cluster = TestCluster::new();
+    cluster.vitals.root_expires_at = i64::MIN;
+
+    cluster.only_problem(Cause::RootCertificate);
 }

@@ -19,8 +19,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 const TIMEOUT_PER_NODE: Duration = Duration::from_millis(3);
 
 impl NodeCalls {
-    /// Returns the vitals of the ready nodes that know the question, and answer in time.
-    pub async fn vitals(&self, view: &View) -> BTreeMap<NodeId, NodeVitals> {
+    /// Returns the vitals of each ready node that knows the question, or `None` if it has not answered in time.
+    pub async fn vitals(&self, view: &View) -> BTreeMap<NodeId, Option<NodeVitals>> {
         let nodes = view.nodes().filter(|node| can_answer(node));
         let node_ids = Vec::from_iter(nodes.map(|node| node.id.clone()));
         let limit = ANSWER_TIMEOUT + TIMEOUT_PER_NODE * node_ids.len() as u32;
@@ -29,13 +29,11 @@ impl NodeCalls {
             *kept = Some(*vitals);
             Ok(())
         };
+        let mut by_node = BTreeMap::from_iter(node_ids.iter().map(|id| (id.clone(), None)));
         let mut answers = self.fan_out(view, node_ids, GetVitalsRequest {}, limit, keep);
 
-        let mut by_node = BTreeMap::new();
         while let Some(answer) = answers.next().await {
-            if let Some(vitals) = answer.value {
-                by_node.insert(answer.node, vitals);
-            }
+            by_node.insert(answer.node, answer.value);
         }
         by_node
     }

@@ -33,7 +33,7 @@ fn expiring_root(facts: &ProblemFacts<'_>) -> Option<Draft> {
     let ends = facts.vitals.values().map(|vitals| vitals.root_expires_at);
     let expires_at = ends.filter(|end| *end != 0).min()?;
 
-    let severity = match expires_at - facts.now {
+    let severity = match expires_at.saturating_sub(facts.now) {
         ..ROOT_WARNING => Severity::Warning,
         ROOT_WARNING..ROOT_ADVICE => Severity::Advice,
         ROOT_ADVICE.. => return None,

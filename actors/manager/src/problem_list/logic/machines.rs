@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use problems::{Draft, subject};
 use protocol::{
+    id::NodeId,
     overlay::DataPath,
     swarm::{
         NetworkProblem, NodeSummary, NodeVitals, Problem,
@@ -41,7 +42,31 @@ pub(super) fn problems(facts: &ProblemFacts<'_>, earlier: &[Problem]) -> Vec<Pro
         found.extend(drafts.into_iter().map(|draft| draft.about(subject::node(node))));
     }
 
+    found.extend(mute_nodes(facts, earlier));
     found.extend(blocked_traffic(facts));
+    found
+}
+
+/// Reports the nodes that send heartbeats but no vitals, unless they are known to be ill.
+fn mute_nodes(facts: &ProblemFacts<'_>, earlier: &[Problem]) -> Vec<Problem> {
+    let mut found = Vec::new();
+
+    for node in &facts.summary.nodes {
+        let is_mute = facts.mute_nodes.contains(&NodeId::from(node.id.as_str()));
+        let is_known_as_ill = problems_of(earlier, &node.id).next().is_some();
+
+        if is_mute && !is_known_as_ill {
+            let draft = Draft {
+                cause: Cause::NoReport,
+                severity: Severity::Warning,
+                condition: "health unknown",
+                reason: "it has not reported on its disk, memory and proxy for ten minutes"
+                    .to_owned(),
+                remedy: "check its load, and read `journalctl -u swarmd` on it".to_owned(),
+            };
+            found.push(draft.about(subject::node(node)));
+        }
+    }
     found
 }
 

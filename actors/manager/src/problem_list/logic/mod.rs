@@ -6,7 +6,7 @@ mod deployments;
 mod http;
 mod machines;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use actors_loops::orchestrator::task::is_wanted;
 use actors_sessions::dispatcher::PartitionStatus;
@@ -26,6 +26,8 @@ pub struct ProblemFacts<'f> {
     pub summary: &'f ClusterSummary,
     /// Of the nodes that have answered.
     pub vitals: &'f BTreeMap<NodeId, NodeVitals>,
+    /// The ready nodes that have not answered for long.
+    pub mute_nodes: BTreeSet<NodeId>,
     pub partition: Option<PartitionStatus>,
     pub now: i64,
 }
