@@ -69,16 +69,21 @@ impl MountPlanner<'_> {
     /// Returns the names of the volumes that a service will mount.
     fn volumes_of(&self, spec: &ServiceSpec) -> Vec<String> {
         let named = spec.task.iter().flat_map(|task| task.binding_mounts());
-        let of_sources = bind_mounts(spec).filter_map(|mount| self.volume_of_source(mount));
+
+        let recorded_home = self.plan.places.services.get(spec.name());
+        let runs_elsewhere = recorded_home.is_some_and(|home| !self.is_local(Some(home)));
+        let gets_files_sent = self.cluster.local_node.is_none() || runs_elsewhere;
+        let of_sources =
+            bind_mounts(spec).filter_map(|mount| self.volume_of_source(mount, gets_files_sent));
 
         named.map(|mount| mount.source.clone()).chain(of_sources).collect()
     }
 
     /// Returns the name of the volume that stands for the source of a bind mount, or will do so after this deployment.
-    fn volume_of_source(&self, mount: &Mount) -> Option<String> {
+    fn volume_of_source(&self, mount: &Mount, gets_files_sent: bool) -> Option<String> {
         // A mount that is already rewritten to another path of a node has no key.
         let own_key = self.sources.keys.get(&mount.source)?;
-        let gets_sent = self.cluster.local_node.is_none() && !self.sources.is_of_node(mount);
+        let gets_sent = gets_files_sent && !self.sources.is_of_node(mount);
 
         let key = match self.recorded_place(mount) {
             Some(place) if !place.part_of.is_empty() => &place.part_of,
