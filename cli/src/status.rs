@@ -70,12 +70,12 @@ impl StatusRow {
 }
 
 /// The entries of a list that the command shows.
-struct Selection {
+struct ShownEntries {
     problems: Vec<Problem>,
     advice: Vec<Problem>,
 }
 
-impl Selection {
+impl ShownEntries {
     /// Fails if the list was cut before any problem of the project, because the project may have some all the same.
     fn of(list: ProblemList, project: Option<&str>) -> Result<Self, Error> {
         // The list is sorted by severity, so only advice can follow advice.
@@ -114,7 +114,7 @@ pub(crate) async fn run(
 
     let list = read_problems(&client, &summary).await?;
     let omitted = list.omitted;
-    let Selection { problems, advice } = Selection::of(list, project)?;
+    let ShownEntries { problems, advice } = ShownEntries::of(list, project)?;
 
     if !problems.is_empty() || !arguments.quiet {
         print(&problems, &advice, arguments.format)?;
@@ -216,11 +216,11 @@ mod tests {
 
     #[test]
     fn project_is_not_called_healthy_if_its_problems_may_have_been_cut() {
-        assert!(Selection::of(cut_list_of_blog(Severity::Bad), Some("shop")).is_err());
+        assert!(ShownEntries::of(cut_list_of_blog(Severity::Bad), Some("shop")).is_err());
     }
 
     #[test]
     fn omitted_advice_hides_no_problem() {
-        assert!(Selection::of(cut_list_of_blog(Severity::Advice), Some("shop")).is_ok());
+        assert!(ShownEntries::of(cut_list_of_blog(Severity::Advice), Some("shop")).is_ok());
     }
 }
