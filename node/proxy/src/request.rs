@@ -109,6 +109,10 @@ async fn ask_task(
     }
 
     let coding = exchange.route.spec.compress.then(|| CodingRequest::read(&head));
+    if let Some(coding) = &coding {
+        coding.restore_tags(&mut head);
+    }
+
     let upgrade = upgrade.and_then(|upgrade| upgrade.offer_to_task(&mut head));
     let host = exchange.route.spec.prefix_redirects.then(|| requested_host(&head));
     let response = match forward(&mut exchange, head, body).await {

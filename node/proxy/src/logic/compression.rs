@@ -9,7 +9,10 @@ use http::{
     request::Parts,
 };
 
-use super::headers::{has_token, join, tokens};
+use super::{
+    entity_tags,
+    headers::{has_token, join, tokens},
+};
 
 /// The size below which compression saves no packet.
 const BODY_BYTES_MIN: u64 = 1024;
@@ -52,6 +55,11 @@ impl CodingRequest {
         }
     }
 
+    /// Gives the conditions of a request the entity tags that the task knows.
+    pub(crate) fn restore_tags(&self, head: &mut Parts) {
+        entity_tags::restore_in_request(head, self.takes_gzip);
+    }
+
     /// Lets the response pass uncompressed, whatever the client takes.
     pub(crate) fn decline(&mut self) {
         self.takes_gzip = false;
@@ -81,16 +89,31 @@ impl CodingRequest {
 
     /// The headers of a 304 replace those of the stored response, so they must not undo what its compression has changed.
     fn describe_stored_response(&self, headers: &mut HeaderMap) {
+        if !forbids_changes(headers) && !headers.contains_key(ETAG) {
+            disclaim_original_bytes(headers);
+        }
+
         // A new `Vary` would replace a stored one that the task has failed to repeat.
         if headers.contains_key(VARY) {
             mark_as_negotiated(headers);
         }
 
-        let tag = headers.get(ETAG).map(HeaderValue::as_bytes);
-        let has_original = self.stored_tags.iter().any(|stored| Some(&stored[..]) == tag);
-        if !has_original && !forbids_changes(headers) {
-            disclaim_original_bytes(headers);
-        }
+        let Some(tag) = headers.get(ETAG).filter(|_| !forbids_changes(headers)) else { return };
+        let is_stored =
+            |tag: &HeaderValue| self.stored_tags.iter().any(|stored| stored == tag.as_bytes());
+
+        let compressed_tag = entity_tags::of_compressed(tag);
+        let stored_tag = if self.takes_gzip && is_stored(&compressed_tag) {
+            compressed_tag
+        } else if is_stored(tag) {
+            return;
+        } else {
+            // The client has asked by date, so its copy may have either coding.
+            entity_tags::weakened(tag)
+        };
+
+        headers.insert(ETAG, stored_tag);
+        disclaim_original_bytes(headers);
     }
 }
 
@@ -164,17 +187,14 @@ fn mark_as_negotiated(headers: &mut HeaderMap) {
 pub(crate) fn mark_as_compressed(headers: &mut HeaderMap) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     disclaim_original_bytes(headers);
+
+    if let Some(tag) = headers.get(ETAG) {
+        headers.insert(ETAG, entity_tags::of_compressed(tag));
+    }
 }
 
-/// Removes or weakens the headers that hold only for the bytes that the task has sent.
+/// Removes the headers that hold only for the bytes that the task has sent.
 fn disclaim_original_bytes(headers: &mut HeaderMap) {
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
-
-    if let Some(tag) = headers.get(ETAG)
-        && !tag.as_bytes().starts_with(b"W/")
-        && let Ok(weak_tag) = [b"W/", tag.as_bytes()].concat().try_into()
-    {
-        headers.insert(ETAG, weak_tag);
-    }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod answers;
 pub(crate) mod caching;
 pub(crate) mod compression;
+mod entity_tags;
 pub(crate) mod hashes;
 pub(crate) mod headers;
 pub(crate) mod limits;

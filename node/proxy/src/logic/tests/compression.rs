@@ -1,6 +1,6 @@
 //! Which responses are compressed, and their headers.
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use proptest::prelude::*;
 
 use super::{any_headers, header_map, request};
@@ -51,7 +51,7 @@ fn compressed_response_claims_nothing_about_the_original_bytes() {
 
     mark_as_compressed(&mut headers);
 
-    assert_eq!(headers, header_map("etag: W/\"1\"|content-encoding: gzip"));
+    assert_eq!(headers, header_map("etag: \"1-swarm-gzip\"|content-encoding: gzip"));
 }
 
 #[test]
@@ -80,14 +80,62 @@ fn request_can_forbid_compression() {
 
 #[test]
 fn revalidation_keeps_the_tag_and_the_variants_of_the_stored_response() {
-    for tag in [r#"W/"1""#, r#""1""#] {
-        let head = request("GET", "/", &format!("if-none-match: {tag}"));
+    for tag in [r#"W/"1""#, r#""1""#, r#""1-swarm-gzip""#] {
+        let head = request("GET", "/", &format!("accept-encoding: gzip|if-none-match: {tag}"));
         let mut headers = header_map(r#"etag: "1"|vary: Cookie"#);
 
         CodingRequest::read(&head).negotiate(StatusCode::NOT_MODIFIED, &mut headers);
 
         assert_eq!(headers, header_map(&format!("etag: {tag}|vary: Cookie, Accept-Encoding")));
     }
+}
+
+/// Returns the headers with which a request reaches the task.
+fn forwarded(method: &str, headers: &str) -> HeaderMap {
+    let mut head = request(method, "/", headers);
+
+    CodingRequest::read(&head).restore_tags(&mut head);
+    head.headers
+}
+
+#[test]
+fn client_saves_with_the_tag_that_it_was_given() {
+    for own_tag in [r#""1""#, "1", r#"W/"1""#, r#""1-gzip""#] {
+        let mut response = header_map(&format!("etag: {own_tag}"));
+        mark_as_compressed(&mut response);
+        let given = response["etag"].to_str().unwrap();
+
+        let conditions =
+            |tag| format!(r#"if-match: "0", {tag}|if-none-match: {tag}|if: ([{tag}])"#);
+        assert_eq!(forwarded("PUT", &conditions(given)), header_map(&conditions(own_tag)));
+    }
+}
+
+#[test]
+fn compressed_download_is_not_continued_with_original_bytes() {
+    let by_if_range = r#"range: bytes=9-|if-range: "1-swarm-gzip""#;
+    assert_eq!(forwarded("GET", by_if_range), header_map(by_if_range));
+
+    let by_if_match = r#"range: bytes=9-|if-match: "1-swarm-gzip""#;
+    assert_eq!(forwarded("GET", by_if_match), header_map(r#"if-match: "1""#));
+}
+
+#[test]
+fn range_of_an_original_response_stays() {
+    let headers = r#"range: bytes=9-|if-match: "1"|if-range: "1""#;
+
+    assert_eq!(forwarded("GET", headers), header_map(headers));
+}
+
+#[test]
+fn compressed_copy_is_revalidated_only_for_a_client_that_takes_gzip() {
+    let stored = r#"if-none-match: "1-swarm-gzip""#;
+
+    assert_eq!(forwarded("GET", stored), header_map(stored));
+    assert_eq!(
+        forwarded("GET", &format!("{stored}|accept-encoding: gzip"))["if-none-match"],
+        r#""1""#
+    );
 }
 
 proptest! {
