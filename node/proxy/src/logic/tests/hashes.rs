@@ -14,12 +14,15 @@ const FILE: &str = "apache:$apr1$Zx9/k.Qa$ZXOgsMAPEA./RYBzpqZqW0
                     sha256:$5$PQZWkJNAOCEywOw8$sUxgMcP.hnWxd8rezozDzibz2ejwmDTciSEv5KoBBdA
                     sha512:$6$rounds=1000$DOS7THzQDqv6cORb$iFuyt2HIBcFWZSROo9CIKCZijsQ0I/OH4FWK8aau\
                     nc6.uhwionJkKDaFAJK1X6CsuM3EjRCGBIZEgQfadFn2E.
+                    sha256-salt:$5$my_salt-1$KdwkHOAcwMaBApeDbyO0eCGDiLi4D5QC7l8ROylEaoB
+                    sha512-salt:$6$my_salt-1$z0J.FILKcPvj4vcYZolI0B6DFNoPOgvEEOD9NfoTWMQrcCjJsAL5Wr\
+                    rQLKH.XnBVb47sKTKGT1ik9of.dle0r0
                     bcrypt:$2y$04$abcdefghijklmnopqrstuudMlcP2ZaJaxscBuBYaIa1WRtvcIXBzK";
 
 #[test]
 fn each_kind_of_hash_accepts_only_its_password() {
     let users = read_file(FILE.as_bytes()).unwrap();
-    assert_eq!(users.len(), 5);
+    assert_eq!(users.len(), 7);
     assert_eq!(check_file(FILE.as_bytes()), Ok(()));
 
     for (user, hash) in users {
