@@ -17,6 +17,10 @@ pub const TASK_HISTORY_LIMIT: i64 = 5;
 /// The time between two heartbeats of an agent.
 pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 
+/// The shortest heartbeat period, whatever the cluster's spec says: a shorter one would keep a processor busy with
+/// heartbeats alone.
+pub const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
+
 /// The addresses from which networks get their subnets.
 pub const ADDRESS_POOL: &str = "10.0.0.0/8";
 

@@ -39,9 +39,9 @@ pub(crate) struct UpdateCluster {
     /// Remove all external certificate authorities
     #[arg(long, conflicts_with = "external_ca")]
     no_external_ca: bool,
-    /// Interval between the heartbeats of a node
+    /// Interval between the heartbeats of a node, at least 100ms
     #[arg(long, visible_alias = "dispatcher-heartbeat")]
-    #[arg(allow_hyphen_values = true, value_parser = value::duration)]
+    #[arg(allow_hyphen_values = true, value_parser = value::heartbeat_period)]
     heartbeatperiod: Option<Duration>,
     /// Default log driver of tasks
     #[arg(long, allow_hyphen_values = true)]

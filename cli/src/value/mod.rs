@@ -21,7 +21,7 @@ pub(crate) use compose::notation::{
     Invalid, capacity_bytes, memory_bytes, nano_cpus, swap_bytes, tmpfs,
 };
 pub(crate) use constraint::{constraints, platform, preference};
-pub(crate) use duration::{duration, seconds_or_span, span};
+pub(crate) use duration::{duration, heartbeat_period, seconds_or_span, span};
 pub(crate) use env_file::{env_files, variable};
 pub(crate) use list::{
     List, arguments, command, driver_options, file_systems, has_field, labels, network_options,

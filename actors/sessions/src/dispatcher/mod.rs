@@ -68,9 +68,6 @@ use status_writer::{WriterState, node_update};
 #[doc(hidden)]
 pub use self::LocalSelector as LocalBroker;
 
-/// The shortest heartbeat period, whatever the cluster's spec says: a shorter one would keep a processor
-/// busy with heartbeats alone.
-const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// The time between two checks of the deadlines, unless the heartbeat period is shorter.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -291,7 +288,7 @@ fn period(view: &View) -> Duration {
     let stored = cluster.and_then(|cluster| cluster.spec.dispatcher?.heartbeat_period);
     let stored = stored.and_then(|stored| Duration::try_from(stored).ok());
     let period = stored.filter(|period| !period.is_zero()).unwrap_or(defaults::HEARTBEAT_PERIOD);
-    period.max(HEARTBEAT_PERIOD_MIN)
+    period.max(defaults::HEARTBEAT_PERIOD_MIN)
 }
 
 impl Actor for Dispatcher {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use protocol::defaults::HEARTBEAT_PERIOD;
 use protocol::{
+    defaults::HEARTBEAT_PERIOD_MIN,
     id::{NodeId, SessionId},
     objects::{Cluster, Object},
     wire,
@@ -11,7 +12,7 @@ use protocol::{
 
 use super::{View, with};
 use crate::dispatcher::{
-    Error, HEARTBEAT_PERIOD_MIN,
+    Error,
     logic::registry::{
         HeartbeatRecord, NodeExpiry, NodeRegistry, NodeSession, Registration, add_jitter,
     },
