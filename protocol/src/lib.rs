@@ -36,6 +36,8 @@ pub mod project_path;
 pub mod raftpb;
 pub mod reason;
 mod released;
+#[doc(hidden)]
+pub mod remedy;
 pub mod restart_policy;
 pub mod restarts;
 pub mod restore;
