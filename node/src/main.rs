@@ -125,7 +125,8 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
             }
             Some(Command::Bench(options)) => bench::run(*options, asked_to_end(&ENDS_BY)?).await,
             Some(Command::Restore(options)) => recovery::restore(options, &configuration).await,
-            Some(Command::Inspect(options)) => recovery::inspect(options).await,
+            Some(Command::Inspect(options)) => recovery::inspect(options),
+            Some(Command::Repair(options)) => recovery::repair(options, &configuration).await,
             Some(Command::Check(configuration)) => check::run(&configuration).await,
             Some(Command::StopProcesses) => stop_processes(&configuration).await,
             Some(Command::Completion { shell }) => arguments::print_completion(shell),

@@ -7,7 +7,7 @@ use prost::Message;
 use crate::{
     state::State,
     swarm::{ProjectCommand, ProjectData, RestoredFolders, VolumeRecord, data_use::Kind},
-    wire::Resource,
+    wire::{NodeRole, Resource, StoreSnapshot, node_status},
 };
 
 /// The status message of a worker that has not registered since the restore. It has more time for that than
@@ -16,6 +16,25 @@ pub const RESTORED_NODE_MESSAGE: &str = "expected after the restore of a backup"
 
 /// How long that is, from the start of the manager.
 pub const RETURN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// How far a restored or repaired log begins after its source. Clients may hold later versions of the lost cluster, and those
+/// must not name other writes.
+pub const INDEX_GAP: u64 = 1_000_000_000;
+
+/// Marks the workers that were up, so that their tasks are not replaced before they find the new manager. Also marks the
+/// volumes, of which these workers may have newer copies, and drops the commands that were meant for the old data.
+pub fn mark_objects(objects: &mut StoreSnapshot) {
+    mark_volumes(&mut objects.resources);
+    drop_project_commands(&mut objects.resources);
+
+    let workers = objects.nodes.iter_mut().filter(|node| node.role() == NodeRole::Worker);
+    for status in workers.filter_map(|node| node.status.as_mut()) {
+        if status.state() != node_status::State::Down {
+            status.set_state(node_status::State::Unknown);
+            RESTORED_NODE_MESSAGE.clone_into(&mut status.message);
+        }
+    }
+}
 
 /// Marks the records of local volumes and of projects among the resources of a backup. Tasks that require these volumes, or
 /// mount folders of these projects, then start only after the nodes have reported their copies.

@@ -16,6 +16,8 @@ pub const CERTIFICATES: &str = "certificates";
 pub(crate) const RAFT: &str = "raft";
 /// The raft folder while it is deleted.
 pub(crate) const RAFT_GONE: &str = "raft.gone";
+/// The log that `swarmd repair` writes, inside one of the numbered folders below.
+pub(crate) const RAFT_REPAIRED: &str = "raft.repaired";
 /// The prefix of the numbered folders with raft logs that were set aside.
 pub(crate) const FORMER_MANAGER: &str = "former-manager.";
 /// The blobs of the cluster's images. It may be a mount point.

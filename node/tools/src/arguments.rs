@@ -12,7 +12,7 @@ use clap::{
 use clap_complete::Shell;
 use node_daemon::{
     configuration::Configuration,
-    recovery::{InspectOptions, RestoreOptions},
+    recovery::{InspectOptions, RepairOptions, RestoreOptions},
 };
 
 use crate::{
@@ -44,6 +44,10 @@ pub enum Command {
     Bench(Box<bench::Options>),
     /// Make the state directory of a manager from a backup
     Restore(RestoreOptions),
+    /// Continue from the intact part of a manager's damaged raft log
+    ///
+    /// The manager becomes the only one of its cluster. Its damaged files are kept.
+    Repair(RepairOptions),
     /// List the objects of a backup or of a stopped manager, without secrets
     Inspect(InspectOptions),
     /// Test whether this machine is fit to run a node with these flags
@@ -125,6 +129,17 @@ mod tests {
     fn parse(words: &[&str]) -> Result<Arguments, String> {
         let parsed = Arguments::try_parse_from(["swarmd"].iter().chain(words));
         parsed.map_err(|error| without_tokens(&error.to_string()))
+    }
+
+    #[test]
+    fn every_remedy_for_swarmd_is_a_valid_command() {
+        let lines = protocol::remedy::all_lines("state");
+        let calls = Vec::from_iter(lines.iter().filter_map(|line| line.strip_prefix("swarmd ")));
+        assert!(!calls.is_empty());
+
+        for call in calls {
+            parse(&Vec::from_iter(call.split(' '))).expect(call);
+        }
     }
 
     #[test]

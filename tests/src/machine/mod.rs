@@ -352,6 +352,11 @@ impl SimulatedMachine {
         self.disk.set_behavior(behavior);
     }
 
+    /// Its disk, which outlasts a crash.
+    pub fn disk(&self) -> SimulatedDisk {
+        self.disk.clone()
+    }
+
     /// The number of changes to its disk, across restarts.
     pub fn disk_changes(&self) -> u64 {
         self.disk.changes()

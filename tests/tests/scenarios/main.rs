@@ -3,6 +3,7 @@
 mod agents;
 mod automation;
 mod certificates;
+mod damaged_logs;
 mod data;
 mod elections;
 mod identities;

@@ -78,6 +78,12 @@ impl LogFile {
         Ok(buffer)
     }
 
+    /// Reads a segment.
+    pub(super) fn read_all(&self) -> Result<Vec<u8>, Error> {
+        let length = usize::try_from(self.len()?).expect("a segment fits in memory");
+        self.read(0, length)
+    }
+
     pub(super) fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Error> {
         self.file.write_at(offset, bytes).map_err(failed(Action::Write, &self.name))
     }

@@ -17,10 +17,7 @@ pub enum Error {
         source: Arc<io::Error>,
     },
     /// Acknowledged data cannot be read. The log leaves the files unchanged.
-    #[error(
-        "{file} is corrupt at byte {offset} and contains acknowledged entries: restore \
-         certificates/ and raft/ from one backup, or delete raft/ and rejoin this manager"
-    )]
+    #[error("{file} is corrupt at byte {offset} and contains acknowledged entries")]
     Corrupt {
         /// The corrupt file.
         file: String,
@@ -28,10 +25,7 @@ pub enum Error {
         offset: u64,
     },
     /// A file with acknowledged data is missing.
-    #[error(
-        "{file} is missing and contained acknowledged entries: restore certificates/ and raft/ \
-         from one backup, or delete raft/ and rejoin this manager"
-    )]
+    #[error("{file} is missing and contained acknowledged entries")]
     Missing {
         /// The missing file.
         file: String,
@@ -97,6 +91,13 @@ pub enum Error {
     /// Another snapshot is still being written.
     #[error("another snapshot is being written")]
     SnapshotInProgress,
+}
+
+impl Error {
+    /// Whether acknowledged data is damaged or gone, so that only a repair or another copy of the state can help.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::Missing { .. })
+    }
 }
 
 /// The operation on a file that failed.

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 mod directory;
 mod error;
 mod logic;
+mod offline;
 mod recover;
 mod requests;
 mod reseal;
@@ -28,6 +29,7 @@ mod traits;
 mod write_ahead_log;
 
 pub use error::{Action, Error};
+pub use offline::{LogDamage, OfflineLog};
 pub use traits::{Cipher, Disk, File};
 
 /// Whether a directory with files of these names holds no log. It may hold incomplete files of an

@@ -2,7 +2,7 @@
 //! opens the log.
 
 use super::{
-    Error, Recovered,
+    Entry, Error, HardState, LogIdentity, Recovered,
     directory::{LogDirectory, LogFile},
     logic::{
         file_names,
@@ -16,42 +16,46 @@ use super::{
 /// How many bytes are set to zero with one write.
 const ZERO_BYTES: usize = 1024 * 1024;
 
-/// Opens the log of a directory. Returns `None` for a new directory.
-pub(super) async fn recover(
-    directory: &LogDirectory,
-    segment_bytes: u64,
-) -> Result<Option<(WriteAheadLog, Recovered)>, Error> {
+/// What a directory holds, once all of its acknowledged data has been read.
+pub(super) struct CheckedLog {
+    pub(super) member: LogIdentity,
+    pub(super) snapshot: Option<SnapshotFile>,
+    pub(super) entries: Vec<Entry>,
+    hard_state: HardState,
+    /// The newest snapshot that the records refer to. `snapshot` can be newer.
+    acknowledged: Option<SnapshotRef>,
+    segments: Vec<Segment>,
+    last: LastSegment,
+}
+
+/// Reads a directory without changing it. Returns `None` for a new directory.
+pub(super) fn check(directory: &LogDirectory) -> Result<Option<CheckedLog>, Error> {
     let listing = directory.list()?;
     if let Some(name) = listing.foreign {
         return Err(Error::SwarmKitLog { name });
     }
-    for name in listing.unfinished {
-        directory.remove(&name).await?;
-    }
     if listing.segments.is_empty() && !listing.snapshots.is_empty() {
         return Err(Error::Missing { file: file_names::segment(1) });
     }
+
     let mut recovery = Recovery::new(directory.cipher());
     let mut files = Vec::new();
     for sequence in listing.segments {
         let file = directory.open(&file_names::segment(sequence))?;
-        let bytes = file.len()?;
-        let length = usize::try_from(bytes).expect("a segment fits in memory");
-        recovery.read(sequence, &file.read(0, length)?)?;
-        files.push((file, bytes));
+        let bytes = file.read_all()?;
+        recovery.read(sequence, &bytes)?;
+        files.push((file, bytes.len() as u64));
     }
     let Some(last) = recovery.end()? else { return Ok(None) };
     let Recovery { mut replay, segments, .. } = recovery;
 
     let acknowledged = replay.covered;
     let snapshot = newest(directory, &listing.snapshots, acknowledged)?;
-    let info = snapshot.as_ref().map(|snapshot| snapshot.info().clone());
-    let used = info.as_ref().map(|info| SnapshotRef { index: info.index, term: info.term });
-    if let Some(covered) = used {
-        replay.apply_snapshot(covered);
+    if let Some(snapshot) = &snapshot {
+        replay.apply_snapshot(snapshot.reference());
     }
+
     let member = replay.member.take().expect("the first group of a segment names the member");
-    let base = used.map_or(0, |covered| covered.index);
     let oldest = segments.first().map_or(1, |(sequence, _)| *sequence);
     let (hard_state, entries) = replay.finish().map_err(|_| match oldest {
         1 => {
@@ -60,19 +64,32 @@ pub(super) async fn recover(
         _ => Error::Missing { file: file_names::segment(oldest - 1) },
     })?;
 
-    let file = &files.last().expect("a log has a segment").0;
+    let mark_count = last.mark_count;
+    let segment = |((_, highest), (file, bytes))| Segment { file, bytes, highest, mark_count };
+    let segments = segments.into_iter().zip(files).map(segment).collect();
+    Ok(Some(CheckedLog { member, snapshot, entries, hard_state, acknowledged, segments, last }))
+}
+
+/// Opens the log of a directory. Returns `None` for a new directory.
+pub(super) async fn recover(
+    directory: &LogDirectory,
+    segment_bytes: u64,
+) -> Result<Option<(WriteAheadLog, Recovered)>, Error> {
+    let checked = check(directory)?;
+    for name in directory.list()?.unfinished {
+        directory.remove(&name).await?;
+    }
+
+    let Some(checked) = checked else { return Ok(None) };
+    let CheckedLog { member, snapshot, entries, hard_state, acknowledged, segments, last } =
+        checked;
+    let info = snapshot.as_ref().map(|snapshot| snapshot.info().clone());
+    let used = snapshot.as_ref().map(SnapshotFile::reference);
+    let base = used.map_or(0, |covered| covered.index);
+
+    let file = &segments.last().expect("a log has a segment").file;
     truncate_tail(directory, file, last).await?;
 
-    let segments: Vec<_> = segments
-        .into_iter()
-        .zip(files)
-        .map(|((_, highest), (file, bytes))| Segment {
-            file,
-            bytes,
-            highest,
-            mark_count: last.mark_count,
-        })
-        .collect();
     let mut journal = WriteAheadLog {
         directory: directory.clone(),
         segment_bytes,

@@ -7,6 +7,7 @@ use super::{
         file_names,
         frame::{self, FRAME_BYTES, FrameError},
         header::{FileKind, HEADER_BYTES},
+        record::SnapshotRef,
         recovery::check_header,
         snapshot::{self, RECORDS_BEGIN, SnapshotEncoder, SnapshotRecord},
     },
@@ -100,6 +101,11 @@ impl SnapshotFile {
 
     pub(super) fn info(&self) -> &SnapshotMeta {
         &self.info
+    }
+
+    /// Returns the last entry that the snapshot covers.
+    pub(super) fn reference(&self) -> SnapshotRef {
+        SnapshotRef { index: self.info.index, term: self.info.term }
     }
 
     /// Copies the snapshot with its records encrypted by the current key.

@@ -124,6 +124,17 @@ impl ViewBuilder {
         Ok(())
     }
 
+    /// Adds all objects of a `StoreSnapshot`.
+    pub fn add_fields(&mut self, objects: &wire::StoreSnapshot) -> Result<(), SnapshotError> {
+        let encoded = objects.encode_to_vec();
+        let mut rest = &encoded[..];
+
+        while !rest.is_empty() {
+            self.add_field(&mut rest)?;
+        }
+        Ok(())
+    }
+
     fn damaged(&self, reason: &dyn Display) -> SnapshotError {
         SnapshotError::Damaged { position: self.read, reason: reason.to_string() }
     }

@@ -13,10 +13,11 @@ use actors_state::log::{self, Disk as _};
 use anyhow::{Context, Result};
 use node_images::BlobStore;
 use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
+use protocol::remedy;
 
 use crate::{
     disk::FileDisk,
-    state_directory::{CERTIFICATES, FORMER_MANAGER, IMAGES, RAFT, RAFT_GONE},
+    state_directory::{CERTIFICATES, FORMER_MANAGER, IMAGES, RAFT, RAFT_GONE, RAFT_REPAIRED},
 };
 
 /// Whether a folder contains a log. A log whose creation was interrupted by a crash does not count,
@@ -67,29 +68,46 @@ pub(super) fn set_aside(state: &Path) -> Result<()> {
     move_into(state, &folder)
         .with_context(|| format!("cannot move the raft log to {}", folder.display()))?;
 
-    let folder = folder.display();
+    let inspect = remedy::inspect_state(folder.display());
+    let delete = remedy::delete_folder(folder.display());
     tracing::warn!(
         "manager was removed and has seen no demotion, raft log set aside: after a forced recovery \
-         it may have writes that the cluster lacks. `swarmd inspect {folder}` lists its objects; a \
+         it may have writes that the cluster lacks. {inspect} lists its objects; a \
          locked one needs --unlock-key-file. To continue with it, stop all managers, swap \
          certificates/, images/ and raft/ of this one with those in that folder, start it with \
          --force-new-cluster, and let the others join with new state directories. It has the \
-         secrets of the cluster: delete it with `rm -r {folder}`"
+         secrets of the cluster: delete it with {delete}"
     );
     Ok(())
 }
 
 /// Returns the first of `former-manager.1`, `former-manager.2` and so on that has no log. The
 /// folder may already exist if an earlier attempt was interrupted.
-fn free_folder(state: &Path) -> PathBuf {
+pub(super) fn free_folder(state: &Path) -> PathBuf {
     let mut folders = (1..u32::MAX).map(|number| state.join(format!("{FORMER_MANAGER}{number}")));
     folders.find(|folder| !folder.join(RAFT).exists()).expect("one is free")
+}
+
+/// Returns the folders such as `former-manager.1` that exist.
+pub(super) fn numbered_folders(state: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut folders = Vec::new();
+
+    for entry in fs::read_dir(state)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(FORMER_MANAGER) {
+            folders.push(entry.path());
+        }
+    }
+    Ok(folders)
 }
 
 /// Moves the log and the images into `folder`. The certificates are copied first and durably,
 /// because the log cannot be read without the key file among them.
 fn move_into(state: &Path, folder: &Path) -> io::Result<()> {
     copy_private_files(&state.join(CERTIFICATES), &folder.join(CERTIFICATES))?;
+
+    // Beside a log, the rest of an abandoned repair would count as its replacement.
+    fs::remove_dir_all(folder.join(RAFT_REPAIRED)).ok();
     sync_folder(folder)?;
     sync_folder(state)?;
 
@@ -101,7 +119,7 @@ fn move_into(state: &Path, folder: &Path) -> io::Result<()> {
 }
 
 /// Copies the files of a folder durably, so that only this user can read the copies.
-fn copy_private_files(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn copy_private_files(from: &Path, to: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(to)?;
 
     for file in fs::read_dir(from)? {

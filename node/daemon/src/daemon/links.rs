@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use super::{
     NodeContext,
     agent::{address_sources, check_local_addresses, ip_of},
+    log_replacement::LogReplacement,
     worker_calls::worker_calls,
 };
 use crate::{
@@ -82,6 +83,8 @@ impl ProcessLinks {
         let keys = configuration.unlock_key_file.as_deref().map(read_unlock_keys).transpose()?;
         let (state, key_access) =
             (StateDirectory::open(&configuration.state_dir)?, KeyFileAccess::default());
+        LogReplacement::finish_interrupted(state.path())?;
+
         if keys.is_some_and(|keys| !key_access.unlock(&state.path().join(CERTIFICATES), keys)) {
             tracing::warn!("no key in --unlock-key-file fits");
         }

@@ -3,10 +3,12 @@
 
 mod address_announcer;
 mod agent;
+pub(crate) mod damaged_log;
 mod former_log;
 mod issuer_selector;
 mod key_keeper;
 mod links;
+pub(crate) mod log_replacement;
 mod manager;
 mod peer_tasks;
 pub(crate) mod removal;

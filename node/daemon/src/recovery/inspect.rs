@@ -7,20 +7,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actors_runtime::environment::Clock;
-use actors_state::{raft::read_log, store::View};
+use actors_state::{log::LogDamage, store::View};
 use anyhow::{Context, Result, bail, ensure};
 use backup::Contents;
 use clap::Args;
-use node_os::clock::SystemClock;
-use node_transport::identity::KeyFileAccess;
 use protocol::{objects::Object, swarm::VolumeCatalog};
 
-use super::{read_backup, with_log};
-use crate::{
-    daemon::read_unlock_keys,
-    state_directory::{CERTIFICATES, LOCK, RAFT},
+use super::{
+    read_backup,
+    stopped_manager::{LoggedState, open_identity, read_state},
 };
+use crate::state_directory::{CERTIFICATES, LOCK, RAFT};
 
 /// The flags of `swarmd inspect`.
 #[derive(Clone, Debug, Args)]
@@ -36,11 +33,17 @@ pub struct InspectOptions {
 }
 
 /// Prints one line for each object.
-pub async fn inspect(options: InspectOptions) -> Result<()> {
+pub fn inspect(options: InspectOptions) -> Result<()> {
     let InspectOptions { passphrase_file, unlock_key_file, path } = options;
     let (view, contents) = if path.is_dir() {
-        let view = read_directory(&path, unlock_key_file.as_deref()).await;
-        (view.with_context(|| format!("cannot inspect {}", path.display()))?, None)
+        let LoggedState { view, damage } = read_directory(&path, unlock_key_file.as_deref())
+            .with_context(|| format!("cannot inspect {}", path.display()))?;
+
+        if let Some(LogDamage { error, .. }) = damage {
+            let warning = "Warning: this is only the intact part of the log";
+            writeln!(io::stderr(), "{warning}, because {error}").ok();
+        }
+        (view, None)
     } else {
         fs::metadata(&path).with_context(|| format!("cannot inspect {}", path.display()))?;
         let passphrase_file = passphrase_file.context("a backup needs --passphrase-file")?;
@@ -54,8 +57,8 @@ pub async fn inspect(options: InspectOptions) -> Result<()> {
     }
 }
 
-/// Reads a copy, because opening an identity or a log completes the writes that a crash has interrupted.
-async fn read_directory(path: &Path, unlock_key_file: Option<&Path>) -> Result<View> {
+/// Reads a copy, because opening an identity completes the writes that a crash has interrupted.
+fn read_directory(path: &Path, unlock_key_file: Option<&Path>) -> Result<LoggedState> {
     ensure!(path.join(RAFT).is_dir(), "it is not the state directory of a manager");
     let lock = File::open(path.join(LOCK)).ok();
     if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
@@ -71,18 +74,12 @@ async fn read_directory(path: &Path, unlock_key_file: Option<&Path>) -> Result<V
         })
     };
     copy_folder(CERTIFICATES)?;
-    let (access, keys) =
-        (KeyFileAccess::default(), unlock_key_file.map(read_unlock_keys).transpose()?);
-    let is_unlocked = access.unlock(&certificates, keys.unwrap_or_default());
-    ensure!(is_unlocked, "the manager is locked: pass its key with --unlock-key-file");
-    let identity =
-        access.identity(&certificates, &SystemClock.now())?.context("it has no node key")?;
-    identity.data_key()?;
+    let identity = open_identity(&certificates, unlock_key_file)?;
     // The rest takes long, and Ctrl+C must not leave the key behind.
     fs::remove_dir_all(&certificates).context("cannot remove the copy of the key")?;
     copy_folder(RAFT)?;
     drop(lock);
-    Ok(with_log(&raft, identity.key_file.data_keys(), read_log).await??)
+    read_state(&raft, &identity)
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {

@@ -1,8 +1,10 @@
-//! `swarmd restore` and `swarmd inspect`, which work on files while no daemon runs.
+//! `swarmd restore`, `swarmd repair` and `swarmd inspect`, which work on files while no daemon runs.
 
 mod inspect;
 mod missing_paths;
+mod repair;
 mod restore;
+mod stopped_manager;
 
 use std::{fs::File, path::Path};
 
@@ -16,12 +18,12 @@ use anyhow::{Context, Result};
 use backup::{Contents, Passphrase};
 use node_os::thread::ActorThread;
 use node_transport::identity::DataKey;
-use prost::Message;
 use protocol::wire::StoreSnapshot;
 use tokio::sync::watch;
 
 pub use self::{
     inspect::{InspectOptions, inspect},
+    repair::{RepairOptions, repair},
     restore::{RestoreOptions, restore},
 };
 use crate::{cipher::RotatingCipher, disk::FileDisk};
@@ -38,10 +40,8 @@ fn read_backup(
         let (mut view, mut outcome) = (ViewBuilder::default(), Ok(()));
         let add = |mut objects: StoreSnapshot| {
             edit(&mut objects);
-            let encoded = objects.encode_to_vec();
-            let mut rest = &encoded[..];
-            while outcome.is_ok() && !rest.is_empty() {
-                outcome = view.add_field(&mut rest);
+            if outcome.is_ok() {
+                outcome = view.add_fields(&objects);
             }
         };
         let contents = backup::read_parts(File::open(file)?, &passphrase, add, drop)?;

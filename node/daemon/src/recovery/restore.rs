@@ -15,9 +15,9 @@ use node_images::{BlobStore, BlobWriter};
 use node_os::clock::SystemClock;
 use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::{
-    restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT, drop_project_commands, mark_volumes},
+    remedy,
+    restore::{INDEX_GAP, RETURN_TIMEOUT, mark_objects},
     swarm::{BackupHeader, BlobPart},
-    wire::{NodeRole, StoreSnapshot, node_status::State},
 };
 use rand::{Rng, rngs::OsRng};
 use tonic::Status;
@@ -30,10 +30,6 @@ use crate::{
         RAFT, StateDirectory, WORKER,
     },
 };
-
-/// How far the restored log begins after the backup. Clients may hold versions of the lost cluster from after
-/// the backup, and those must not name other writes.
-const INDEX_GAP: u64 = 1_000_000_000;
 
 /// The flags of `swarmd restore`.
 #[derive(Clone, Debug, Args)]
@@ -53,7 +49,7 @@ pub struct RestoreOptions {
 pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> Result<()> {
     let RestoreOptions { state_dir, passphrase_file, file } = options;
     check_empty(&state_dir)?;
-    let (contents, view) = read_backup(&file, &passphrase_file, await_workers, |index| {
+    let (contents, view) = read_backup(&file, &passphrase_file, mark_objects, |index| {
         index.saturating_add(INDEX_GAP)
     })?;
 
@@ -191,29 +187,13 @@ fn check_empty(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Marks the workers that were up, so that their tasks are not replaced before they find the new manager. Also marks the
-/// volumes, of which these workers may have newer copies, and drops the commands that were meant for the old data.
-fn await_workers(objects: &mut StoreSnapshot) {
-    mark_volumes(&mut objects.resources);
-    drop_project_commands(&mut objects.resources);
-
-    let workers = objects.nodes.iter_mut().filter(|node| node.role() == NodeRole::Worker);
-    for status in
-        workers.filter_map(|node| node.status.as_mut()).filter(|it| it.state() != State::Down)
-    {
-        status.set_state(State::Unknown);
-        RESTORED_NODE_MESSAGE.clone_into(&mut status.message);
-    }
-}
-
 /// Says how the data of volumes returns, which no manager stores. `None` if the cluster has no such data.
 fn step_for_volumes(contents: &Contents, file: &Path, passphrase_file: &Path) -> Option<String> {
     if contents.catalog.as_ref().is_some_and(|catalog| !catalog.groups.is_empty()) {
         return Some(format!(
-            "If machines with volumes are lost, remove their nodes with `swarmctl node rm --force`, \
-             let new ones join, and run `swarmctl volume restore --passphrase-file {} {}`.",
-            passphrase_file.display(),
-            file.display()
+            "If machines with volumes are lost, remove their nodes with `swarmctl node rm \
+             --force`, let new ones join, and run {}.",
+            remedy::restore_volumes(passphrase_file.display(), file.display())
         ));
     }
 

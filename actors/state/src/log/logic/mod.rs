@@ -7,6 +7,7 @@ pub(super) mod header;
 pub(super) mod record;
 pub(super) mod recovery;
 pub(super) mod replay;
+pub(super) mod salvage;
 pub(super) mod snapshot;
 
 /// Headers, marks and the first group begin at multiples of this, so that a torn write of one never

@@ -5,6 +5,7 @@ mod crashes;
 mod damage;
 mod random;
 mod reseal;
+mod salvage;
 
 use std::{io, time::Duration};
 

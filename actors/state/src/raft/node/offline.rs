@@ -2,21 +2,25 @@
 
 use actors_runtime::supervision::Address;
 use prost::Message;
-use protocol::{objects::Interner, wire::InternalRaftRequest};
+use protocol::{
+    objects::Interner,
+    restore,
+    wire::{InternalRaftRequest, StoreSnapshot},
+};
 use raft::eraftpb::ConfState;
 
-use super::start::{StartError, read_snapshot, request};
+use super::start::{StartError, request};
 use crate::{
     log::{
-        self, Append, EntryKind, HardState, Initialize, InstallSnapshot, LogIdentity, Recover,
-        Snapshot, SnapshotMeta, Writer,
+        self, Append, Cursor, EntryKind, HardState, Initialize, InstallSnapshot, LogIdentity,
+        OfflineLog, Recover, Snapshot, SnapshotMeta, Writer,
     },
     raft::{
         Error,
         logic::MembershipChange,
         membership::{Membership, logged_member},
     },
-    store::{View, apply},
+    store::{View, ViewBuilder, apply},
 };
 
 fn ended(error: StartError) -> Error {
@@ -46,18 +50,33 @@ pub async fn write_log(
     request(log, Append { entries: Vec::new(), hard_state }).await.map_err(ended)
 }
 
-/// Returns the objects of a log after its last entry, as `--force-new-cluster` would find them. Like every
-/// recovery, this removes incomplete writes.
-pub async fn read_log(log: &Address<Writer>) -> Result<View, Error> {
-    let recovered = request(log, Recover).await.map_err(ended)?;
-    let mut view = match &recovered.snapshot {
-        Some(snapshot) => read_snapshot(log, snapshot).await.map_err(ended)?,
-        None => View::default(),
-    };
+/// Returns the objects of a log after its last entry, as `--force-new-cluster` would find them.
+pub fn read_log(log: &OfflineLog) -> Result<View, Error> {
+    let mut builder = ViewBuilder::default();
+    let mut next = Some(Cursor::default());
+    while let Some(cursor) = next {
+        let chunk = log.read_snapshot(cursor)?;
+        chunk.objects.iter().try_for_each(|object| builder.add(object))?;
+        next = chunk.next;
+    }
+    let mut view = builder.finish(log.snapshot().map_or(0, |snapshot| snapshot.index));
+
     let mut interner = Interner::default();
-    for entry in recovered.entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+    for entry in log.entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
         let actions = InternalRaftRequest::decode(&*entry.data).unwrap_or_default().action;
         (view, _, _) = apply(&view, entry.index, actions, &mut interner);
     }
     Ok(view)
+}
+
+/// Returns the state with which a repaired manager begins. It may be older than the nodes, so it is marked as a restored one is.
+pub fn as_restored(view: &View) -> Result<View, Error> {
+    let mut builder = ViewBuilder::default();
+
+    for field in view.encode_fields() {
+        let mut objects = StoreSnapshot::decode(&*field).expect("the store has encoded it");
+        restore::mark_objects(&mut objects);
+        builder.add_fields(&objects)?;
+    }
+    Ok(builder.finish(view.index().saturating_add(restore::INDEX_GAP)))
 }

@@ -159,10 +159,7 @@ async fn force_new_cluster(
     Ok(())
 }
 
-pub(super) async fn read_snapshot(
-    log: &Address<Writer>,
-    info: &SnapshotMeta,
-) -> Result<View, StartError> {
+async fn read_snapshot(log: &Address<Writer>, info: &SnapshotMeta) -> Result<View, StartError> {
     let (mut restore, mut from) = (ViewBuilder::default(), Some(Cursor::default()));
     while let Some(cursor) = from {
         let part = request(log, ReadSnapshot { from: cursor }).await?;

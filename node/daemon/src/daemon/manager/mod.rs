@@ -19,7 +19,7 @@ use actors_state::{
     raft::{self, RaftDependencies, RaftGroup, RaftNode},
     store::Store,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use futures_util::{FutureExt, future::OptionFuture};
 use node_api::{
     metrics,
@@ -35,7 +35,7 @@ use node_transport::{
     remote::{MemberAddresses, PeerConnections, RaftTransport, RemoteListener, TransportConfig},
     socket::ControlSocket,
 };
-use protocol::{swarm::ManagerDescription, wire::NodeRole};
+use protocol::{id::NodeId, swarm::ManagerDescription, wire::NodeRole};
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -45,6 +45,7 @@ use super::{
     DaemonContext, NodeContext, STOP_TIMEOUT,
     address_announcer::AddressAnnouncer,
     agent::{address_sources, ip_of},
+    damaged_log,
     former_log::has_log,
     key_keeper::KeyKeeper,
     on_lost,
@@ -364,6 +365,7 @@ async fn start_core(
     identity: Identity,
 ) -> Result<((Store, Address<RaftNode>), ActorThread, ActorThread)> {
     let (context, initial_settings) = (&node.context, node.initial_settings.clone());
+    let on_fatal = on_fatal(node, identity.node_id(), wiring.on_removed.clone());
     let bound = roles::RaftClient::default();
     let node = LeaderDependencies {
         node_id: identity.node_id().clone(),
@@ -377,7 +379,7 @@ async fn start_core(
     let (give_store, store) = oneshot::channel::<Store>();
     let (give_leadership, leadership) = oneshot::channel::<Address<Leadership>>();
     let (environment, registry) = (context.environment.clone(), context.registry.clone());
-    let (core_lost, on_fatal) = (on_lost(context), on_fatal(context, wiring.on_removed.clone()));
+    let core_lost = on_lost(context);
     let core = ActorThread::start("core", async move || {
         let tree = Tree::root("manager", tree::CORE, registry, core_lost);
         let core =
@@ -420,10 +422,15 @@ async fn start_core(
 
 /// Returns the handler for fatal errors. A manager that was removed from the raft group continues
 /// as a worker; all other errors stop the process.
-fn on_fatal(context: &DaemonContext, on_removed: mpsc::Sender<()>) -> OnFatal {
-    let fatal_errors = context.fatal_errors.clone();
+fn on_fatal(node: &NodeContext, node_id: &NodeId, on_removed: mpsc::Sender<()>) -> OnFatal {
+    let fatal_errors = node.context.fatal_errors.clone();
+    let advice_on_damage = damaged_log::advice(node.state.path(), node_id, &node.remotes);
+
     Arc::new(move |fatal| match fatal {
         FatalError::Raft(raft::Error::Removed(_)) => drop(on_removed.try_send(())),
+        FatalError::Raft(raft::Error::Log(error)) if error.is_damage() => {
+            drop(fatal_errors.try_send(anyhow!("{error}. {advice_on_damage}")));
+        }
         FatalError::Raft(_) | FatalError::Cluster(_) | FatalError::TooLarge { .. } => {
             drop(fatal_errors.try_send(fatal.into()));
         }

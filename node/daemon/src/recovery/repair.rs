@@ -1,0 +1,193 @@
+//! Replaces the damaged log of a manager by one that begins with its intact part.
+//!
+//! The new log always belongs to a new raft group with one member. A member of several would have forgotten its votes.
+
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use actors_runtime::environment::Clock;
+use actors_state::{
+    log::{LogDamage, LogIdentity},
+    raft::{as_restored, write_log},
+    store::View,
+};
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use node_os::clock::SystemClock;
+use node_transport::{identity::Identity, remote::PersistentRemotes};
+use prost_types::Timestamp;
+use protocol::{remedy, wire::NodeRole};
+use rand::{Rng, rngs::OsRng};
+
+use super::{
+    stopped_manager::{LoggedState, open_identity, read_state},
+    with_log,
+};
+use crate::{
+    configuration::Configuration,
+    daemon::{damaged_log::OtherManagers, log_replacement::LogReplacement},
+    state_directory::{CERTIFICATES, RAFT, StateDirectory},
+};
+
+/// The flags of `swarmd repair`.
+#[derive(Clone, Debug, Args)]
+pub struct RepairOptions {
+    /// State directory of the stopped manager
+    #[arg(short = 'd', long)]
+    state_dir: PathBuf,
+    /// File with the unlock key of a locked manager
+    #[arg(long, value_name = "PATH")]
+    unlock_key_file: Option<PathBuf>,
+    /// Go on although the cluster had other managers, which must stay off
+    #[arg(long)]
+    others_are_lost: bool,
+    /// Say what would be lost, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The manager announces its address when it starts, so the one in `configuration` only fills the log until then.
+pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Result<()> {
+    let path = &options.state_dir;
+    ensure!(
+        path.join(CERTIFICATES).is_dir(),
+        "{} is not the state directory of a manager",
+        path.display()
+    );
+
+    let state = StateDirectory::open(path)?;
+    LogReplacement::finish_interrupted(path)?;
+    ensure!(path.join(RAFT).is_dir(), "{} has no raft log", path.display());
+
+    let identity = open_identity(&path.join(CERTIFICATES), options.unlock_key_file.as_deref())?;
+    let LoggedState { view, damage } = read_state(&path.join(RAFT), &identity)?;
+    let damage = damage.context("the log is intact, so nothing was changed: start swarmd")?;
+    check_usable(&view, &identity)?;
+    check_no_other_managers(&options, &identity)?;
+
+    let mut lines = describe_loss(&damage, &view);
+    if options.dry_run {
+        lines.push("Nothing was changed.".to_owned());
+    } else {
+        let kept = replace_log(&state, &identity, &view, configuration).await?;
+        lines.extend(next_steps(&kept));
+    }
+
+    writeln!(io::stdout(), "{}", lines.join("\n")).ok();
+    for warning in warnings(&options, &view) {
+        writeln!(io::stderr(), "Warning: {warning}").ok();
+    }
+    Ok(())
+}
+
+/// Fails unless a manager with this identity can start on a state.
+fn check_usable(view: &View, identity: &Identity) -> Result<()> {
+    const WAY_OUT: &str = "nothing was changed. Restore a backup with `swarmd restore`";
+
+    let Some(cluster) = view.default_cluster() else {
+        bail!("the log has no intact beginning, so {WAY_OUT}");
+    };
+    ensure!(
+        view.node(identity.node_id()).is_some_and(|node| node.role == NodeRole::Manager as i32),
+        "the intact part of the log is from before this node became a manager, so {WAY_OUT}"
+    );
+    ensure!(
+        identity.chain.verify(&cluster.root_ca.ca_cert, &SystemClock.now()).is_ok(),
+        "the intact part of the log is from before a root rotation, so {WAY_OUT}"
+    );
+    Ok(())
+}
+
+/// Fails while other managers may hold the whole state, because a repair would make two clusters with one identity.
+fn check_no_other_managers(options: &RepairOptions, identity: &Identity) -> Result<()> {
+    let remotes = PersistentRemotes::open(&options.state_dir, None)
+        .context("cannot read state.json in the state directory")?;
+
+    match OtherManagers::known_to(identity.node_id(), &remotes) {
+        Some(others) if !options.others_are_lost => {
+            bail!("nothing was changed. {}", others.advice(&options.state_dir))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns the folder that keeps the damaged log.
+async fn replace_log(
+    state: &StateDirectory,
+    identity: &Identity,
+    view: &View,
+    configuration: &Configuration,
+) -> Result<PathBuf> {
+    let member = LogIdentity {
+        raft_id: OsRng.gen_range(1..=u64::MAX),
+        node_id: identity.node_id().to_string(),
+        cluster_id: identity.cluster_id().to_string(),
+    };
+    let address = configuration.advertised(configuration.listen_remote_api);
+    let marked = as_restored(view)?;
+
+    let replacement = LogReplacement::begin(state.path())?;
+    let write = async |log: &_| write_log(log, member, address, &marked).await;
+    with_log(&replacement.new_log(), identity.key_file.data_keys(), write).await??;
+
+    replacement.finish()
+}
+
+fn describe_loss(damage: &LogDamage, view: &View) -> Vec<String> {
+    let times = view.objects().filter_map(|object| object.meta().updated_at);
+    let seconds = times.map(|time| time.seconds).max().unwrap_or_default();
+    let last_write = Timestamp { seconds, nanos: 0 };
+
+    let loss = match damage.lost_entry_count {
+        0 => "No later entry is known, but the damaged part may have held some".to_owned(),
+        count => format!("The later entries are lost, at least {count} of them"),
+    };
+
+    vec![
+        format!("{}.", damage.error),
+        format!(
+            "The intact part has {} objects, and the changes until {last_write}. {loss}.",
+            view.objects().count()
+        ),
+    ]
+}
+
+fn next_steps(kept: &Path) -> Vec<String> {
+    vec![
+        "The log is repaired, with this node as the only manager. Check the disk, start swarmd, \
+         and deploy the lost changes again."
+            .to_owned(),
+        format!(
+            "The damaged log is kept, with the secrets of the cluster. Once all is well, delete \
+             it with {}.",
+            remedy::delete_folder(kept.display())
+        ),
+    ]
+}
+
+fn warnings(options: &RepairOptions, view: &View) -> Vec<&'static str> {
+    let mut warnings = vec![
+        "tasks from the lost entries stop, and nodes that joined in them must join again.",
+        "keys, join tokens, operators and nodes that were withdrawn in the lost entries work \
+         again: withdraw them once more.",
+    ];
+
+    if options.others_are_lost {
+        warnings.push(
+            "the other managers must stay off. With them there would be two clusters with one \
+             identity.",
+        );
+    }
+
+    let has_autolock =
+        view.default_cluster().is_some_and(|cluster| !cluster.rest.unlock_keys.is_empty());
+    if has_autolock || options.unlock_key_file.is_some() {
+        warnings.push(
+            "autolock and its key are as in the intact part: after the start, run `swarmctl \
+             cluster unlock-key`.",
+        );
+    }
+    warnings
+}
