@@ -189,6 +189,8 @@ finding_codes! {
     HealthUnchecked = "health-unchecked", Warning;
     /// A node has not removed a container in time.
     ContainerKept = "container-kept", Warning;
+    /// A deployment undoes a change that was made by hand, such as with `service update`.
+    ChangeUndone = "change-undone", Warning;
 }
 
 impl FindingCode {

@@ -33,6 +33,9 @@ pub(super) struct DeployOptions {
     /// differently
     #[arg(long)]
     pub(super) change_reading: bool,
+    /// Take over the routes that services of other projects have, once all services here run
+    #[arg(long)]
+    pub(super) take_routes: bool,
     /// Also show the facts that have not changed, and the output of cached builds
     #[arg(long)]
     pub(super) verbose: bool,
@@ -119,7 +122,7 @@ impl MountFlags {
     }
 }
 
-#[derive(Args, Default)]
+#[derive(Args, Clone, Default)]
 pub(crate) struct LeaveData {
     /// Go on although this service starts without its earlier data, which is not deleted
     #[arg(long, value_name = "SERVICE")]

@@ -24,7 +24,7 @@ use super::{
 use crate::stack::{command_line::command_with_pruning, objects, options::DeployOptions};
 
 /// Returns the facts that any stack has.
-pub(super) fn of_command(stack: &Stack) -> ProjectFacts {
+pub(super) fn of_command(stack: &Stack, options: &DeployOptions) -> ProjectFacts {
     ProjectFacts {
         unselected_services: stack
             .unselected
@@ -32,6 +32,7 @@ pub(super) fn of_command(stack: &Stack) -> ProjectFacts {
             .map(|one| one.spec.name().to_owned())
             .collect(),
         commit: stack.project_folder.as_deref().and_then(origin::commit).unwrap_or_default(),
+        takes_routes: options.take_routes,
         pruning_command: command_with_pruning(env::args().skip(1)),
         ..Default::default()
     }
@@ -88,7 +89,7 @@ impl FactSources<'_> {
             services,
             overwrites,
             is_for_run: self.options.is_for_run,
-            ..of_command(self.stack)
+            ..of_command(self.stack, self.options)
         })
     }
 

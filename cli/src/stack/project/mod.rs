@@ -74,9 +74,9 @@ pub(super) fn check_reading(stack: &Stack, running: &[Service]) -> Result<(), Er
         return Ok(());
     }
 
-    let command = if is_compose(example) { "up" } else { "stack deploy" };
+    let command = if is_compose(example) { "`swarmctl up`" } else { "`swarmctl stack deploy`" };
     Err(Error::Failed(format!(
-        "stack {} is from `swarmctl {command}`, which interprets compose files differently: keep \
+        "stack {} is from {command}, which interprets compose files differently: keep \
          using that command, or accept the changes above with --change-reading",
         stack.name
     )))
@@ -168,5 +168,5 @@ async fn prepare_plain_stack(
     }
     preparation::apply(client, stack, StackPlaces::default(), options, findings).await?;
     external_volumes::search(client, stack, findings).await;
-    Ok(PreparedProject { facts: facts::of_command(stack), ..Default::default() })
+    Ok(PreparedProject { facts: facts::of_command(stack, options), ..Default::default() })
 }

@@ -4,6 +4,7 @@
 use protocol::{
     finding::{Finding, FindingCode},
     local_volume::ArchiveChecksum,
+    remedy,
     swarm::{
         ArchivePart, DeferredOrder, DeployStackRequest, ImportVolumeRequest, LocalVolume,
         RolloutChores, VolumeRenewal,
@@ -88,8 +89,9 @@ pub fn stop_obstacle(service: &Service, tasks: &[Task]) -> Option<String> {
 
     let name = spec.name();
     Some(format!(
-        "nothing was stopped, because {name} is {kind}: name the other services, or \
-         remove it with `swarmctl service rm {name}` until the next `up`"
+        "nothing was stopped, because {name} is {kind}: name the other services, or remove it \
+         with {} until the next `up`",
+        remedy::remove_service(name)
     ))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{swarm::DeployStackRequest, wire::ServiceSpec};
+use protocol::{remedy, swarm::DeployStackRequest, wire::ServiceSpec};
 
 use super::snapshot::{ClusterFacts, pruning_command, wanted_specs};
 use crate::planner::ports_conflict;
@@ -48,7 +48,7 @@ fn handover_command(request: &DeployStackRequest, holder: &str) -> String {
     if unselected.any(|name| name == holder) {
         "`swarmctl up` for both services".to_owned()
     } else if is_inactive(request, holder) {
-        format!("`swarmctl down {holder}`, and deploy again")
+        format!("{}, and deploy again", remedy::down(holder))
     } else {
         pruning_command(request)
     }

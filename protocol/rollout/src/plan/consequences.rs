@@ -5,11 +5,12 @@ use protocol::{
     finding::{Finding, FindingCode},
     http::restriction,
     objects::Node,
+    remedy,
     swarm::{RolloutStep, rollout_step::Action},
     wire::{ServiceSpec, node_spec::Availability, node_status::State},
 };
 
-use super::snapshot::ClusterFacts;
+use super::{hand_changes, snapshot::ClusterFacts};
 use crate::planner::Planner;
 
 /// What has led to a change.
@@ -37,6 +38,12 @@ pub(super) fn of_steps(
             findings.extend(scaled_to_zero(deployed, wanted));
             findings.extend(without_node(deployed, wanted, &cluster.nodes));
             findings.extend(other_replicas(deployed, wanted));
+
+            if let Some(last_written) = cluster.last_written.get(&step.name)
+                && let Some(written) = planner.change(&step.name, Some(deployed))
+            {
+                findings.extend(hand_changes::undone(last_written, deployed, &written));
+            }
         } else if step.action() == Action::Leave {
             after.push(deployed);
         } else if occasion == Occasion::Rollback && step.successor.is_empty() {
@@ -59,7 +66,7 @@ pub fn scaled_to_zero(before: &ServiceSpec, after: &ServiceSpec) -> Option<Findi
 
     let name = after.name();
     let finding = FindingCode::ServiceStops.of_service(name, "stops, because it gets 0 replicas");
-    Some(finding.with_remedy(format!("to start it, run `swarmctl service scale {name}=1`")))
+    Some(finding.with_remedy(format!("to start it, run {}", remedy::scale_service(name, 1))))
 }
 
 /// Names a service whose new constraints leave it no node.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::{
     finding::FindingCode,
+    remedy,
     swarm::Finding,
     wire::{ServiceSpec, Task},
 };
@@ -33,7 +34,7 @@ pub(super) fn shared_nodes<'t>(
         let volume = spec.task.as_ref().and_then(|wanted| wanted.binding_mounts().next());
         if let Some(volume) = volume.filter(|_| first != name) {
             let statement = format!("has its data on the node of {first}, so they fail together");
-            let remedy = format!("run `swarmctl volume move {} --to NODE`", volume.source);
+            let remedy = format!("run {}", remedy::move_volume_anywhere(&volume.source));
             findings
                 .push(FindingCode::MembersTogether.of_service(name, statement).with_remedy(remedy));
         }

@@ -7,11 +7,13 @@ pub mod consequences;
 pub mod data;
 mod group_suggestions;
 mod groups;
+mod hand_changes;
 mod hooks;
 mod mounted_files;
 mod replacements;
 mod snapshot;
 mod succession;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod writers;
@@ -31,6 +33,7 @@ pub use self::{
     replacements::{describe_cause, force_new_tasks, is_forced},
     snapshot::{ClusterFacts, Executor},
     succession::without_routes_of,
+    takeover::without_taken_routes,
     writers::keep_one_writer,
 };
 use crate::{
@@ -56,6 +59,7 @@ pub struct Plan {
     /// Why services get new tasks apart from their specs, by name.
     causes: BTreeMap<String, ReplaceCause>,
     pruning: Pruning,
+    route_holders: takeover::RouteHolders,
     /// Whether a removed service stays until the successor for its routes serves.
     awaits_successors: bool,
 }
@@ -79,6 +83,7 @@ impl Plan {
 
         let mut findings = writers::check(&request, cluster)?;
         claims::check(&request, cluster)?;
+        let route_holders = takeover::plan(&request, cluster, &mut findings)?;
         let mut chores = chores::plan(&request, cluster, &mut findings)?;
 
         for spec in request.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
@@ -125,6 +130,7 @@ impl Plan {
             data,
             causes,
             pruning,
+            route_holders,
             ..Self::default()
         };
         Ok(plan.completed(request.options, cluster, consequences::Occasion::Deployment))
@@ -179,6 +185,9 @@ impl Plan {
         let mut steps = self.planner.steps(running, |name| self.pruning.removes(name));
 
         for step in &mut steps {
+            if let Some(holders) = self.route_holders.get(&step.name) {
+                step.takes_routes_from.clone_from(holders);
+            }
             if let Some(cause) = self.cause(&step.name, running) {
                 step.set_cause(cause);
                 step.set_action(Action::Update);

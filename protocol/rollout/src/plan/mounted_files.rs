@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use protocol::{
     finding::{Finding, FindingCode},
     objects::unix_nanos,
+    remedy,
     swarm::{MountedFile, MountedFiles, ProjectFacts},
 };
 
@@ -72,6 +73,6 @@ fn possible_edit(file: &MountedFile, cluster: &ClusterFacts<'_>) -> Option<Findi
     }
 
     let statement = format!("the file at {target} is newer than its task");
-    let remedy = format!("if you have edited it, run `swarmctl restart {service}`");
+    let remedy = format!("if you have edited it, run {}", remedy::restart(service));
     Some(FindingCode::FileMaybeEdited.of_service(service, statement).with_remedy(remedy))
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     compose_project::restarts_with,
     finding::{Finding, FindingCode},
+    remedy,
     swarm::{MountedFiles, ProjectFacts, ReplaceCause, ServiceFacts, StackService},
     wire::{Service, ServiceSpec},
 };
@@ -116,8 +117,7 @@ fn obstacle(
 
     if cluster.executor == Executor::WithoutReruns {
         let message = format!("{need}, but the leader is too old for that");
-        let remedy =
-            format!("upgrade the managers, or run `swarmctl service update --force {name}`");
+        let remedy = format!("upgrade the managers, or run {}", remedy::replace_tasks(name));
         let finding = FindingCode::OlderManager.about(name, message).with_remedy(remedy);
         return if is_requested { Err(finding.to_string()) } else { Ok(Some(finding)) };
     }

@@ -21,6 +21,8 @@ pub struct ClusterFacts<'c> {
     pub running: Running,
     /// The tasks of those services for which the request has facts, by the name of the service.
     pub tasks: BTreeMap<String, Vec<Task>>,
+    /// The specs that the last rollout has written, of those services that another client has changed since, by name.
+    pub last_written: BTreeMap<String, ServiceSpec>,
     /// The specs of all services of the cluster.
     pub specs: Vec<&'c ServiceSpec>,
     pub nodes: Vec<&'c Node>,

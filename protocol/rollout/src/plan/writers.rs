@@ -3,6 +3,7 @@
 use protocol::{
     compose_project::keep_image_volumes,
     finding::{Finding, FindingCode},
+    remedy,
     swarm::DeployStackRequest,
     wire::ServiceSpec,
     writers::enforce_stop_first,
@@ -77,9 +78,9 @@ fn refusal(conflict: &SecondWriter<'_>, orphans: &[&ServiceSpec], pruning_comman
         let removed = listed(orphans.iter().map(|spec| spec.name()).collect());
         format!("{pruning_command}, which removes {removed}")
     } else if *relation == WriterRelation::LateHandover && can_be_scaled {
-        format!("`swarmctl service scale {old}=0` and deploy again")
+        format!("{} and deploy again", remedy::scale_service(old, 0))
     } else {
-        format!("`swarmctl service rm {old}` and deploy again")
+        format!("{} and deploy again", remedy::remove_service(old))
     };
 
     format!(

@@ -11,7 +11,10 @@ use std::{
 
 use actors_runtime::environment::PlanTime;
 use actors_state::store::View;
-use protocol::swarm::{RevisionKind, RolloutStep, Stack, StackRevision, rollout_options::Wait};
+use protocol::{
+    remedy,
+    swarm::{RevisionKind, RolloutStep, Stack, StackRevision, rollout_options::Wait},
+};
 use rollout::{
     convergence::{ServiceWait, Stage, Step},
     group::group_of,
@@ -24,6 +27,7 @@ use super::{
     ending::{RolloutEnd, interference},
     observe, restored_specs, revisions,
     sweep::PayloadSweep,
+    takeover::awaits_routes,
     write::StackWrite,
 };
 
@@ -231,6 +235,10 @@ impl FollowedRollout {
             return self.timeout(open, options.timeout_seconds, now).map(StackWrite::Finish);
         }
 
+        if stack.steps.iter().any(awaits_routes) {
+            return Some(StackWrite::TakeRoutes { planner: self.planner.clone() });
+        }
+
         let has_orders = stack.chores.as_ref().is_some_and(|open| !open.deferred_orders.is_empty());
         Some(if has_orders {
             StackWrite::SettleOrder
@@ -317,7 +325,8 @@ impl FollowedRollout {
                 Step::Wait(status) => wait.status = status,
                 Step::Failed(why) => {
                     first_failure.get_or_insert(format!(
-                        "service {name}: {why}; `swarmctl service explain {name}` tells more"
+                        "service {name}: {why}; {} tells more",
+                        remedy::explain_service(name)
                     ));
                 }
             }

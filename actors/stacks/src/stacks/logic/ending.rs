@@ -59,8 +59,8 @@ fn would_overwrite_other_client(
     }
 
     // A successor is written a second time, with the routes that it takes over.
-    let awaits_routes =
-        stack.steps.iter().any(|other| !other.is_done && other.successor == step.name);
+    let awaits_routes = !step.takes_routes_from.is_empty()
+        || stack.steps.iter().any(|other| !other.is_done && other.successor == step.name);
     let will_write = awaits_routes || (!step.is_done && is_change(step));
     if !will_write {
         return false;

@@ -23,4 +23,5 @@ pub mod rights;
 mod service_write;
 pub mod submit;
 mod sweep;
+mod takeover;
 pub(super) mod write;

@@ -11,6 +11,7 @@ use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     objects::unix_nanos,
+    remedy,
     swarm::{
         RolloutStep, Stack, StackRevision, StackService, rollout_options::Wait,
         stack_revision::State,
@@ -137,7 +138,8 @@ pub(super) fn numbered(stack: &Stack, number: u64) -> Result<&StackRevision, Err
     stack.revisions.iter().find(|revision| revision.number == number).ok_or_else(|| {
         let name = &stack.name;
         Error::NotFound(format!(
-            "stack {name} has no revision {number}: `swarmctl stack history {name}` lists them"
+            "stack {name} has no revision {number}: {} lists them",
+            remedy::stack_history(name)
         ))
     })
 }
@@ -184,6 +186,11 @@ pub(super) fn manual_rollback_target(stack: &Stack) -> Option<&StackRevision> {
         .find(|revision| release_id(revision) != release_id(newest) && may_be_good(revision))
 }
 
+/// Returns the latest revision before the newest that was written without a failure.
+pub(super) fn last_that_may_be_good(stack: &Stack) -> Option<&StackRevision> {
+    stack.revisions.iter().skip(1).find(|revision| may_be_good(revision))
+}
+
 /// Returns the target of an automatic rollback: the last good revision, or else the last that has
 /// not failed. The error says why no rollback would help.
 pub(super) fn automatic_rollback_target(stack: &Stack) -> Result<&StackRevision, &'static str> {
@@ -191,8 +198,9 @@ pub(super) fn automatic_rollback_target(stack: &Stack) -> Result<&StackRevision,
     let earlier = &stack.revisions[1..];
 
     let last_good = earlier.iter().find(|revision| is_good(revision));
-    let last_not_failed = || earlier.iter().find(|revision| may_be_good(revision));
-    let target = last_good.or_else(last_not_failed).ok_or("no earlier revision has worked")?;
+    let target = last_good
+        .or_else(|| last_that_may_be_good(stack))
+        .ok_or("no earlier revision has worked")?;
 
     if release_id(target) == release_id(newest) {
         return Err("the last good revision has the same specs");

@@ -135,7 +135,7 @@ fn undo_stop_in_previous_spec(tx: &mut Transaction, id: &str) -> Result<(), Erro
     Ok(tx.update(stored)?)
 }
 
-/// Returns the planned spec of a service, without the routes that its predecessors still have. `None` if the service
+/// Returns the planned spec of a service, without the routes that it has yet to take over. `None` if the service
 /// has that spec.
 pub(super) fn spec_to_write(
     view: &View,
@@ -150,6 +150,13 @@ pub(super) fn spec_to_write(
     for predecessor in removals.filter_map(|step| observe::service(view, step)) {
         without_routes_of(&mut spec, &predecessor.spec);
     }
+
+    let own_step = stack.steps.iter().find(|step| step.name == name);
+    let holder_names = own_step.into_iter().flat_map(|step| &step.takes_routes_from);
+    for holder in holder_names.filter_map(|holder| view.service_named(holder)) {
+        without_routes_of(&mut spec, &holder.spec);
+    }
+
     (running != Some(&spec)).then_some(spec)
 }
 

@@ -15,6 +15,7 @@ use super::{
     ending::{RolloutEnd, finish},
     submit::forget,
     sweep::PayloadSweep,
+    takeover::take_routes,
 };
 
 /// What one transaction does for a stack.
@@ -25,6 +26,8 @@ pub(crate) enum StackWrite {
     Finish(RolloutEnd),
     /// Removes unused secrets and configs, and may end the rollout.
     Sweep { sweep: PayloadSweep, end: Option<RolloutEnd> },
+    /// Gives one service the routes that it takes over from other stacks.
+    TakeRoutes { planner: Arc<Planner> },
     /// Deals with one of the deferred orders of updates.
     SettleOrder,
     /// Deletes a stack whose services are all gone.
@@ -55,6 +58,11 @@ impl StackWrite {
 
                 sweep.apply(tx, &mut stack);
                 if let Some(end) = end {
+                    finish(tx, &mut stack, end, now);
+                }
+            }
+            Self::TakeRoutes { planner } => {
+                if let Err(end) = take_routes(tx, &mut stack, &planner, now) {
                     finish(tx, &mut stack, end, now);
                 }
             }

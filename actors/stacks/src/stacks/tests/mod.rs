@@ -8,12 +8,14 @@
 mod chores;
 mod commands;
 mod data_model;
+mod hand_changes;
 mod handover;
 mod new_nodes;
 mod protection;
 mod record_limit;
 mod reruns;
 mod rollbacks;
+mod takeover;
 mod unused;
 
 use actors_runtime::environment::PlanTime;

@@ -1,6 +1,7 @@
 //! Who can change the protection of a project, and doubts about its name.
 
 use protocol::{
+    finding::Finding,
     swarm::{DataFacts, ProjectData, ProjectFacts, ProjectOrigin},
     writers::COMPOSE_LABEL,
 };
@@ -74,4 +75,23 @@ fn deployer_cannot_move_the_paths_that_a_rollback_mounts() {
     rig.up(DataFacts { moved_folders, ..Default::default() }, &deployer).unwrap();
 
     assert!(rig.record().moved_folders.is_empty());
+}
+
+#[test]
+fn protected_preview_is_warned_of() {
+    let mut rig = StackRig::new();
+    let deployer = rig.add_deployer();
+
+    let mut request = rig.request(CONTAINER);
+    let data = DataFacts { is_disposable: true, ..protecting(Some(true)) };
+    request.facts = Some(ProjectFacts { data: Some(data.into()), ..Default::default() });
+
+    let StackRig { view, random } = &mut rig;
+    let submission =
+        Submission::deployment(view, request, deployer, RELEASED_LEVEL, NOW, random).unwrap();
+
+    let findings = submission.outline().findings;
+    let is_about_flag =
+        |finding: &Finding| finding.message.starts_with("--disposable has no effect");
+    assert!(findings.iter().any(is_about_flag), "{findings:?}");
 }

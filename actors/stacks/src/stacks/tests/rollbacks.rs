@@ -211,3 +211,23 @@ fn rollback_restores_a_folder_that_only_another_service_has_changed() {
     assert_eq!(spec.task, with_folder("a_web", "0").task);
     assert!(spec.label(protocol::sent_folder::RESTORATION_LABEL).is_some());
 }
+
+#[test]
+fn rollback_without_a_target_names_the_completed_revision_with_the_same_specs() {
+    let mut rig = StackRig::with_revision(CONTAINER);
+    rig.settle();
+    // The change by hand makes the second deployment write its specs again.
+    let mut changed = rig.web();
+    changed.spec = Arc::new(web_spec("other"));
+    rig.write(|tx, _| tx.update(changed)).unwrap();
+    rig.deploy(CONTAINER, &admin()).unwrap();
+    rig.settle();
+
+    let ticket = Some(rig.ticket());
+    let request = RollbackStackRequest { name: STACK.into(), ticket, ..Default::default() };
+    let Err(refusal) = Submission::rollback(&rig.view, request, admin(), NOW) else {
+        panic!("no revision has other specs");
+    };
+
+    assert!(refusal.to_string().ends_with("add --to 1"), "{refusal}");
+}

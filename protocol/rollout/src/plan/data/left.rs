@@ -8,6 +8,7 @@ use std::{
 use protocol::{
     finding::{Finding, FindingCode},
     project_path::FILE_NAME,
+    remedy,
     swarm::{DataUse, ImagePaths, ProjectData, data_use::Kind},
 };
 
@@ -248,10 +249,7 @@ impl<'d> LeftData<'d> {
 
         let has_data = |volume| cluster.bound_volumes.contains_key(volume);
         (has_data(old) && !has_data(new)).then(|| {
-            format!(
-                ", or after the deployment copy it with `swarmctl volume export {old} --stop | \
-                 swarmctl volume import {new} --replace`"
-            )
+            format!(", or after the deployment copy it with {}", remedy::copy_volume(old, new))
         })
     }
 }

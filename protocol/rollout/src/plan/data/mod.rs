@@ -94,6 +94,15 @@ impl DataPlan {
     }
 }
 
+fn protected_preview() -> Finding {
+    let message = "--disposable has no effect, because the project is protected: its volumes cannot \
+        be deleted until an admin lifts the protection";
+
+    FindingCode::IneffectiveFlag
+        .general(message)
+        .with_remedy("deploy previews with `x-swarm: {protect: false}` in a further compose file")
+}
+
 /// Plans the change that gives some services the `wanted` specs. No `staying` service is taken for a renamed one.
 pub fn plan_data(
     wanted: &[&ServiceSpec],
@@ -132,6 +141,9 @@ pub fn plan_data(
         plan.add_left_data(one, facts, cluster);
     }
     origin::check(&mut plan, facts, cluster);
+    if facts.is_disposable && plan.record.is_protected {
+        plan.findings.push(protected_preview());
+    }
 
     if before.is_protected && !plan.record.is_protected {
         plan.findings.push(lifted_protection(&cluster.project));

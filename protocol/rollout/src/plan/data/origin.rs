@@ -6,6 +6,7 @@ use std::path::Path;
 use protocol::{
     finding::FindingCode,
     image_volume::VolumeOwner,
+    remedy,
     swarm::{DataFacts, DataUse, ProjectData, ProjectOrigin, data_use::Kind},
 };
 
@@ -81,8 +82,9 @@ fn check_predecessor(
         && writes_to_folder(&plan.record)
     {
         plan.stops.push(format!(
-            "this folder was the project {name}, which still writes to its files: add \
-             `name: {name}` to the compose file, or first run `swarmctl -p {name} down`",
+            "this folder was the project {name}, which still writes to its files: add `name: \
+             {name}` to the compose file, or first run {}",
+            remedy::project_down(&earlier.name),
             name = earlier.name
         ));
     }

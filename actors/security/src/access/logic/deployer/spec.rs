@@ -14,6 +14,7 @@ use protocol::{
     image::is_host,
     image_volume::VolumeOwner,
     objects::{Kind, Service},
+    remedy,
     swarm::HttpRoute,
     wire::{
         self, ContainerSpec, Mount, Privileges, ServiceSpec, TaskSpec,
@@ -103,8 +104,9 @@ impl<'a> SharedVolumes<'a> {
         let forbidden = check_service(holder.previous_spec.as_ref()?, view, &Self::none()).err()?;
         let name = holder.name();
         Some(format!(
-            "use volume {volume}, because a rollback of service {name} would restore {forbidden}: \
-             ask an admin to end that with `swarmctl service update {name} --force --wait`"
+            "use volume {volume}, because a rollback of service {name} would restore \
+             {forbidden}: ask an admin to end that with {}",
+            remedy::replace_tasks_and_wait(name)
         ))
     }
 }

@@ -21,6 +21,7 @@ use crate::{
         observe,
         rights::AuthorRights,
         service_write::{ServiceWrite, check_networks},
+        takeover::release_routes,
     },
 };
 
@@ -56,6 +57,9 @@ impl Submission {
             };
 
             rights.check(&self.plan.planner, step).map_err(refusal)?;
+            release_routes(&mut copy, step, &self.plan.planner, &rights, Timestamp::default())
+                .map_err(refusal)?;
+
             let Some(write) = self.validated_write(view, step).map_err(refusal)? else { continue };
             if needs_objects && let ServiceWrite::Put(valid) = &write {
                 check_networks(view, valid.spec()).map_err(refusal)?;

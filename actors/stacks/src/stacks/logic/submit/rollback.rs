@@ -2,7 +2,10 @@
 
 use actors_state::store::View;
 use prost_types::Timestamp;
-use protocol::swarm::{RevisionAuthor, RevisionKind, RollbackStackRequest, Stack, StackRevision};
+use protocol::{
+    remedy,
+    swarm::{RevisionAuthor, RevisionKind, RollbackStackRequest, Stack, StackRevision},
+};
 use rollout::plan::Plan;
 
 use super::{Submission, has_revision_for};
@@ -64,11 +67,22 @@ fn requested_target(stack: &Stack, number: u64) -> Result<&StackRevision, Error>
         return revisions::numbered(stack, number);
     }
 
-    revisions::manual_rollback_target(stack).ok_or_else(|| {
-        let name = &stack.name;
-        Error::FailedPrecondition(format!(
-            "no earlier revision of stack {name} has worked: name one of \
-             `swarmctl stack history {name}` with --to"
-        ))
-    })
+    revisions::manual_rollback_target(stack)
+        .ok_or_else(|| Error::FailedPrecondition(describe_missing_target(stack)))
+}
+
+/// Says why a rollback finds no revision by itself.
+fn describe_missing_target(stack: &Stack) -> String {
+    let name = &stack.name;
+
+    match revisions::last_that_may_be_good(stack) {
+        Some(StackRevision { number, .. }) => format!(
+            "revision {number} of stack {name} has the same specs as the newest one, and no revision \
+             with other specs has worked: to write these specs again, add --to {number}"
+        ),
+        None => format!(
+            "no earlier revision of stack {name} has worked: name one of {} with --to",
+            remedy::stack_history(name)
+        ),
+    }
 }
