@@ -16,6 +16,7 @@ pub mod kept_container;
 pub mod lasting;
 pub mod lasting_address;
 pub mod lost;
+pub mod node_remedies;
 pub mod permit;
 pub mod pull;
 pub mod scheduler;

@@ -7,8 +7,11 @@ use actors_state::store::View;
 use protocol::{
     id::ServiceId,
     objects::{Task, TaskState},
+    remedy,
     wire::{node_status::State, service_spec::Mode},
 };
+
+use crate::node_remedies::forced_removal;
 
 /// Whether a task is a singleton, and so counts as live until its node reports its end. The setting
 /// is read from the service if that exists: a change replaces no task, so the task's own spec may
@@ -76,7 +79,9 @@ pub fn waiting_for(view: &View, old: &Task) -> String {
     let id = &old.id;
     let node = view.node_name(old.node_id.as_str());
     format!(
-        "singleton: task {id} may still run on {node}; if you know that it does not, \
-         run `swarmctl task rm {id}` or `swarmctl node rm --force {node}`"
+        "singleton: task {id} may still run on {node}; if you know that it does not, run \
+         {remove_task} or {remove_node}",
+        remove_task = remedy::remove_task(id),
+        remove_node = forced_removal(view, old.node_id.as_str())
     )
 }

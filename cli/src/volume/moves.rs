@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, pin::pin, time::Duration};
 use clap::Args;
 use protocol::{
     finding::{Finding, FindingCode},
+    remedy,
     swarm::{
         BindVolumeRequest, CancelMoveRequest, FollowMoveRequest, ListVolumeWarningsRequest,
         LocalVolume, MoveProgress,
@@ -127,8 +128,8 @@ impl MoveClient<'_> {
         let mut findings = Vec::new();
         for volume in bound.chain(&listed.movable_paths).filter(|copy| copy.users.is_empty()) {
             let message = format!(
-                "volume {name} stays, because no service uses it: to keep its data, run `swarmctl \
-                 volume move {name} --to NODE`",
+                "volume {name} stays, because no service uses it: to keep its data, run {}",
+                remedy::move_volume_anywhere(&volume.name),
                 name = volume.name
             );
             findings.push(FindingCode::DataLeftBehind.general(message));
@@ -277,8 +278,8 @@ async fn call_leader<T>(
 
 fn may_continue(volume: &str) -> String {
     format!(
-        "the move may continue: `swarmctl volume ls` shows it, and \
-         `swarmctl volume move {volume} --cancel` ends it"
+        "the move may continue: `swarmctl volume ls` shows it, and {} ends it",
+        remedy::cancel_move(volume)
     )
 }
 

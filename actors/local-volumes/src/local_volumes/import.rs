@@ -13,6 +13,7 @@ use futures_util::{
 use protocol::{
     image::is_host,
     local_volume::{DOCKER, PROCESS},
+    remedy,
     swarm::{ArchivePart, ImportVolumeRequest, LocalVolume},
 };
 use rollout::plan::emptying_import;
@@ -135,9 +136,7 @@ fn describe_import(view: &View, name: &str, node_id: &str) -> String {
     if binding(view, name, MAIN).is_none() || copies::is_bound(view, name, node_id) {
         return message;
     }
-    format!(
-        "{message}; its tasks use another copy until `swarmctl volume use {name} --node {node}`"
-    )
+    format!("{message}; its tasks use another copy until {}", remedy::use_volume(name, node))
 }
 
 /// Passes the client's archive on, up to its last part. If the node stops reading, its own call reports why.

@@ -13,6 +13,7 @@ use actors_state::store::View;
 use futures_util::future::join_all;
 use protocol::{
     objects::Service,
+    remedy,
     swarm::LocalVolume,
     writers::{Writer, WrittenData},
 };
@@ -67,9 +68,9 @@ fn warning(view: &View, node_id: &str, copy: &LocalVolume) -> Option<String> {
 
     Some(format!(
         "container {container}, which is outside the cluster, also has volume {} open on {}, and \
-         two writers corrupt a database: unless that is intended, run `docker stop {container}` \
-         there",
+         two writers corrupt a database: unless that is intended, run {command} there",
         copy.name,
-        view.node_name(node_id)
+        view.node_name(node_id),
+        command = remedy::docker_stop(container)
     ))
 }

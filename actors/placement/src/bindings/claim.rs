@@ -12,6 +12,7 @@ use protocol::{
     id::NodeId,
     objects::Task,
     reason::DATA_AWAITED,
+    remedy,
     swarm::{VolumeBinding, VolumeMove, VolumeRecord},
     wire::node_status::State,
 };
@@ -252,10 +253,10 @@ fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> C
     let here = node_argument(view, &first.node_id);
     let there = node_argument(view, &stray.node_id);
     Claim::Wait(format!(
-        "volume {first} is on {here}, but volume {stray} is on {there}: \
-         run `swarmctl volume move {stray} --from {there} --to {here}`",
+        "volume {first} is on {here}, but volume {stray} is on {there}: run {}",
+        remedy::move_volume(&stray.volume, there, here),
         first = first.volume,
-        stray = stray.volume,
+        stray = stray.volume
     ))
 }
 
@@ -309,9 +310,8 @@ pub fn describe_ambiguity(view: &View, name: &str, record: &VolumeRecord) -> Opt
     } else {
         &record.found_node_ids
     };
-    let commands = candidates
-        .iter()
-        .map(|id| format!("`swarmctl volume use {name} --node {}`", node_argument(view, id)));
+    let commands =
+        candidates.iter().map(|id| remedy::use_volume(name, node_argument(view, id)).to_string());
     let choose = Vec::from_iter(commands).join(" or ");
 
     let container = &record.outside_container;
@@ -344,11 +344,26 @@ pub fn describe_ambiguity(view: &View, name: &str, record: &VolumeRecord) -> Opt
             view.node_name(found)
         ),
         None => format!(
-            "volume {name} may exist on {unasked}, which could not be asked: start all nodes, \
-             select the copy of a running node with {choose}, \
-             or accept an empty volume with `swarmctl volume release {name}`"
+            "volume {name} may exist on {unasked}, which could not be asked: {}",
+            remedies_without_answer(view, name, &unasked_ids)
         ),
     })
+}
+
+/// Returns the remedies for a volume that only silent nodes may have. `volume use` works only for a node that is up.
+fn remedies_without_answer(view: &View, volume: &str, silent_ids: &[String]) -> String {
+    let mut offered = vec!["start all nodes".to_owned()];
+
+    for id in silent_ids {
+        let node = view.node(&id.as_str().into());
+        if node.is_some_and(|node| node.status.state() == State::Ready) {
+            let command = remedy::use_volume(volume, node_argument(view, id));
+            offered.push(format!("select the copy on {} with {command}", view.node_name(id)));
+        }
+    }
+
+    offered.push(format!("accept an empty volume with {}", remedy::release_volume(volume)));
+    offered.join(", or ")
 }
 
 /// Lists the names of nodes for a message.
@@ -360,8 +375,9 @@ fn node_names(view: &View, ids: &[String]) -> String {
 fn hold_reason(view: &View, volume: &str, hold_id: &str) -> String {
     match view.state::<VolumeMove>(hold_id) {
         Some(stored) => format!(
-            "volume {volume} is being moved to {}; wait, or run `swarmctl volume move {volume} --cancel`",
-            view.node_name(&stored.to_node_id)
+            "volume {volume} is being moved to {}; wait, or run {command}",
+            view.node_name(&stored.to_node_id),
+            command = remedy::cancel_move(volume)
         ),
         None => format!("volume {volume} is being moved or exported"),
     }

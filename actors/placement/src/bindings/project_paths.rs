@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use actors_state::store::View;
 use protocol::{
     project_path::volume_of,
+    remedy,
     swarm::{ProjectData, ProjectPath, StackPlaces},
 };
 
@@ -66,8 +67,7 @@ pub(super) fn describe_restore(view: &View, path: &ProjectPath) -> Option<String
     let progress =
         view.state::<ProjectData>(&path.project)?.restored_folders.filter(|_| path.is_written)?;
     let name = path.name();
-    let choice_of =
-        |node: &str| format!("`swarmctl volume use {name} --node {}`", node_argument(view, node));
+    let choice_of = |node: &str| remedy::use_volume(&name, node_argument(view, node)).to_string();
 
     if let Some(rival) = progress.rival_node_ids.get(&name) {
         return Some(format!(

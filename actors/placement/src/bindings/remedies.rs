@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use actors_state::store::View;
 use protocol::{
     objects::Node,
+    remedy,
     restore::RESTORED_NODE_MESSAGE,
     swarm::{CopyFault, CopyRecord, copy_expectation::Phase},
     wire::{node_spec::Availability, node_status::State},
@@ -18,22 +19,11 @@ use super::{
     copies::{self, CopyAge},
     record, users_on,
 };
+pub use crate::node_remedies::node_argument;
+use crate::node_remedies::removal;
 
 /// How many other copies a message offers.
 const OFFERED_MAX: usize = 3;
-
-/// The command that fills a volume from a backup of the cluster.
-const RESTORE: &str = "swarmctl volume restore --passphrase-file PATH BACKUP";
-
-/// The flag with which a restore or an import sets the present files aside.
-const REPLACE: &str = " --replace";
-
-/// Returns how a command names a node: by its ID if another node has the same hostname, as after a second join.
-pub fn node_argument<'a>(view: &'a View, id: &'a str) -> &'a str {
-    let name = view.node_name(id);
-    let is_ambiguous = view.nodes().any(|node| node.hostname() == name && node.id.as_str() != id);
-    if is_ambiguous { id } else { name }
-}
 
 /// Whether a node can get tasks.
 pub fn is_usable(node: &Node) -> bool {
@@ -46,10 +36,10 @@ pub fn use_command(view: &View, home: &VolumeHome, node_id: &str) -> String {
     let node = node_argument(view, node_id);
     let is_main = binding(view, volume, MAIN).is_some_and(|main| main.node_id == home.node_id);
     let command = if is_main {
-        format!("`swarmctl volume use {volume} --node {node}`")
+        remedy::use_volume(volume, node).to_string()
     } else {
         let from = node_argument(view, &home.node_id);
-        format!("`swarmctl volume use {volume} --node {node} --from {from}`")
+        remedy::use_volume_instead_of(volume, node, from).to_string()
     };
 
     match view.node(&node_id.into()) {
@@ -57,7 +47,7 @@ pub fn use_command(view: &View, home: &VolumeHome, node_id: &str) -> String {
             format!("{command} once {node} is up")
         }
         Some(target) if !is_usable(target) && node_id != home.node_id => {
-            format!("`swarmctl node activate {node}` and {command}")
+            format!("{} and {command}", remedy::activate_node(node))
         }
         Some(_) | None => command,
     }
@@ -66,15 +56,23 @@ pub fn use_command(view: &View, home: &VolumeHome, node_id: &str) -> String {
 /// Returns the remedy that gives the data up.
 pub fn release(view: &View, home: &VolumeHome) -> String {
     let node = node_argument(view, &home.node_id);
-    format!("give the data up with `swarmctl volume release {} --node {node}`", home.volume)
+    format!("give the data up with {}", remedy::release_volume_on(&home.volume, node))
 }
 
-/// Returns the remedies that bring the data back to its node from a file.
-fn restore(volume: &str, node: &str, flags: &str) -> String {
-    format!(
-        "restore a backup with `{RESTORE} {volume}{flags}`, \
-         or an archive with `swarmctl volume import {volume} --node {node} --input FILE{flags}`"
-    )
+/// Returns the remedies that bring a missing copy back to its node from a file.
+fn restore(volume: &str, node: &str) -> String {
+    let backup = remedy::restore_volume(volume);
+    let archive = remedy::import_volume(volume, node);
+
+    format!("restore a backup with {backup}, or an archive with {archive}")
+}
+
+/// Returns the remedies that replace the present files of a copy, which are then set aside.
+fn restore_over(volume: &str, node: &str) -> String {
+    let backup = remedy::restore_over_volume(volume);
+    let archive = remedy::import_over_volume(volume, node);
+
+    format!("restore a backup with {backup}, or an archive with {archive}")
 }
 
 /// Joins remedies to one clause.
@@ -145,7 +143,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         OtherCopies::of(view, home);
     let accept = use_command(view, home, &home.node_id);
 
-    let delete = format!("delete it with `swarmctl volume rm {volume} --node {node}`");
+    let delete = format!("delete it with {}", remedy::remove_volume_on(volume, node));
 
     let problem = match fault {
         CopyFault::Superseded if is_of_further_user(view, home) => {
@@ -156,7 +154,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         }
         CopyFault::Missing => {
             remedies.push("check that the disk of the volume is mounted".to_owned());
-            remedies.push(restore(volume, node, ""));
+            remedies.push(restore(volume, node));
             remedies.append(&mut unmarkable);
             remedies.append(&mut outdated);
             remedies.push(release(view, home));
@@ -165,7 +163,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         CopyFault::Recreated => {
             remedies.push(format!(
                 "unless you have put the right files there, {}",
-                restore(volume, node, REPLACE)
+                restore_over(volume, node)
             ));
             remedies.append(&mut unmarkable);
             remedies.append(&mut outdated);
@@ -178,7 +176,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
             if remedies.is_empty() {
                 remedies.append(&mut unmarkable);
                 remedies.push("start or join the node that has the newer copy".to_owned());
-                remedies.push(restore(volume, node, REPLACE));
+                remedies.push(restore_over(volume, node));
             }
             remedies.push(format!("accept this copy, which lacks the later writes, with {accept}"));
             remedies.push(delete);
@@ -225,8 +223,8 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
         // `volume use` would refuse the other node. After the removal, the constraint follows the data.
         Some(node) if !remedies.is_empty() && is_pinned(view, home) => {
             remedies = vec![format!(
-                "if its machine has joined again, run `swarmctl node rm {}`",
-                node.id
+                "if its machine has joined again, run {}",
+                removal(view, node.id.as_str())
             )];
             remedies.push("start that node".to_owned());
         }
@@ -235,13 +233,16 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
 
     if let Some(spare) = spare {
         let is_removed = view.node(&home.node_id.as_str().into()).is_none();
-        let flags = if is_removed { "" } else { REPLACE };
-        remedies.push(format!("restore a backup with `{RESTORE} {}{flags}`", home.volume));
+        let restore = if is_removed {
+            remedy::restore_volume(&home.volume)
+        } else {
+            remedy::restore_over_volume(&home.volume)
+        };
+        remedies.push(format!("restore a backup with {restore}"));
         remedies.push(format!(
-            "import an archive with `swarmctl volume import {} --node {} --input FILE --replace` and {}",
-            home.volume,
-            node_argument(view, spare),
-            use_command(view, home, spare)
+            "import an archive with {command} and {}",
+            use_command(view, home, spare),
+            command = remedy::import_over_volume(&home.volume, node_argument(view, spare))
         ));
     }
 
@@ -286,5 +287,5 @@ pub fn describe_restore(view: &View, home: &VolumeHome) -> Option<String> {
 /// Returns the remedy for a node that is connected, but does not list its volumes.
 pub fn repair_listing(view: &View, node_id: &str) -> String {
     let node = node_argument(view, node_id);
-    format!("fix what `swarmctl volume ls --node {node}` warns of, such as a stopped engine")
+    format!("fix what {} warns of, such as a stopped engine", remedy::list_volumes_on(node))
 }

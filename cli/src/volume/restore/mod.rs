@@ -9,6 +9,7 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use protocol::{
     finding::FindingCode,
+    remedy,
     swarm::{
         BackupOmission, CopyFault, RestoreGroupRequest, SavedGroup, SavedVolume, VolumeCatalog,
     },
@@ -73,7 +74,7 @@ pub(super) async fn run(flags: RestoreVolumes, connection: &Connection) -> Resul
             replace: flags.replace,
             part: None,
         };
-        match restore(&client, group, request, &mut archives).await {
+        match restore(&client, group, request, &mut archives, &flags).await {
             Ok(node_id) => drop(used.insert(group.node_id.clone(), node_id)),
             Err(error) => {
                 errors.push(Error::Failed(format!("cannot restore {}: {error}", group.label())));
@@ -219,10 +220,15 @@ async fn restore(
     group: &SavedGroup,
     first: RestoreGroupRequest,
     archives: &mut Archives,
+    flags: &RestoreVolumes,
 ) -> Result<String, Error> {
     let mut backups = client.volume_backups();
     let placement = backups.place_group(first.clone()).await.map_err(call_error)?.into_inner();
     let subject = format!("{} on {}", group.label(), placement.node_name);
+    if placement.has_begun_anew {
+        report_new_beginning(&subject, group, flags)?;
+        return Ok(placement.node_id);
+    }
     if placement.is_present {
         text::print_line(format!(
             "kept {subject}, with all changes since the backup: --replace brings back the saved data"
@@ -252,6 +258,27 @@ async fn restore(
     text::print_line(restored.message)?;
     text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&restored.warnings));
     Ok(restored.node_id)
+}
+
+/// Tells the user of volumes whose services have started without their data, as they were meant to. That fails a restore only
+/// if it has named volumes.
+fn report_new_beginning(
+    subject: &str,
+    group: &SavedGroup,
+    flags: &RestoreVolumes,
+) -> Result<(), Error> {
+    let message = format!(
+        "{subject} has new data, because its service has `sticky: prefer` and has started without \
+         the old"
+    );
+    let command = remedy::restore_over_volume(group.names().first().map_or("", String::as_str));
+    let remedy = format!("{command} goes back to the backup, and deletes nothing");
+
+    if !flags.volumes.is_empty() {
+        return Err(Error::Failed(format!("{message}: {remedy}")));
+    }
+    text::findings::print(&[FindingCode::DataLeftBehind.general(message).with_remedy(remedy)]);
+    Ok(())
 }
 
 fn call_error(status: Status) -> Error {

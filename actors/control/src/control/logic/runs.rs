@@ -12,6 +12,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
     objects::{Service, TaskState},
+    remedy,
     swarm::{JobRun, StartRunRequest, Sticky, StopRunRequest},
     wire::{Mount, ServiceSpec, mount},
     workload::SCHEDULE,
@@ -74,8 +75,8 @@ pub fn start(
 
     if let Err(why) = runs::request(&mut job, &request.request_id, now.seconds) {
         return Err(Error::FailedPrecondition(format!(
-            "skipped, because {why}: wait, or end it with `swarmctl service stop-run {}`",
-            job.name()
+            "skipped, because {why}: wait, or end it with {}",
+            remedy::stop_run(job.name())
         )));
     }
     Ok(tx.update(job)?)

@@ -91,6 +91,7 @@ impl VolumeCalls {
             node_id: node_id.to_owned(),
             node_name: self.store.view().node_name(node_id).to_owned(),
             is_present: false,
+            has_begun_anew: false,
         };
         if request.replace {
             return Ok(placement(&self.select_node(restore, request).await?));
@@ -106,6 +107,10 @@ impl VolumeCalls {
         let view = self.store.view();
         if restore.is_present(&view, &listed) {
             return Ok(GroupPlacement { is_present: true, ..placement(restore.home()) });
+        }
+        if restore.has_begun_anew(&view, &listed) {
+            let kept = placement(restore.home());
+            return Ok(GroupPlacement { is_present: true, has_begun_anew: true, ..kept });
         }
         restore.check_no_newer_copy(&view)?;
         restore.check_replaceable(&view, &listed)?;

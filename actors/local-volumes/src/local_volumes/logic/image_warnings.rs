@@ -7,7 +7,7 @@ use actors_placement::bindings::{
     users_on,
 };
 use actors_state::store::View;
-use protocol::{objects::Service, swarm::Sticky};
+use protocol::{objects::Service, remedy, swarm::Sticky};
 
 /// Returns the warnings about the volumes of a service's image. The first slot stands for all.
 pub(crate) fn of_service(view: &View, service: &Service) -> Vec<String> {
@@ -49,9 +49,9 @@ fn dropped_by_update(view: &View, service: &Service) -> Vec<String> {
         let main = binding(view, &name, MAIN)?;
         Some(format!(
             "since the last update, {path} no longer has the data of volume {name}, which stays \
-             on {}: unless you have copied that data, undo the update, or read it with `swarmctl \
-             volume export {name}`",
-            view.node_name(&main.node_id)
+             on {}: unless you have copied that data, undo the update, or read it with {command}",
+            view.node_name(&main.node_id),
+            command = remedy::export_volume(&name)
         ))
     };
     dropped.into_iter().filter_map(describe).collect()
@@ -88,9 +88,9 @@ pub(crate) fn of_export(view: &View, volume: &str, node: &str) -> Vec<String> {
             if outer.as_deref() == Some(volume) {
                 warnings.push(format!(
                     "the archive lacks {path} of {}, which its image declares as a separate \
-                     volume: also run `swarmctl volume export {name} --node {}`",
+                     volume: also run {command}",
                     user.name,
-                    view.node_name(node)
+                    command = remedy::export_volume_on(&name, view.node_name(node))
                 ));
             }
         }

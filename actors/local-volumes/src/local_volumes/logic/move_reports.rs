@@ -4,7 +4,10 @@ use std::path::Path;
 
 use actors_placement::bindings::remedies::node_argument;
 use actors_state::store::View;
-use protocol::swarm::{LocalVolume, MoveProgress, VolumeMove, volume_move::Phase};
+use protocol::{
+    remedy,
+    swarm::{LocalVolume, MoveProgress, VolumeMove, volume_move::Phase},
+};
 use rollout::mounts::{bind_mounts, relocation::pinned_node};
 
 use super::moves::{history, is_open, last_of};
@@ -20,9 +23,9 @@ pub(crate) fn summary(view: &View, stored: &VolumeMove) -> String {
 
     match stored.phase() {
         Phase::Checking | Phase::Stopping | Phase::Copying => format!(
-            "volume {name} is being moved from {source} to {target} ({}); \
-             `swarmctl volume move {name} --cancel` ends that",
-            stored.phase().as_str_name().to_lowercase()
+            "volume {name} is being moved from {source} to {target} ({}); {command} ends that",
+            stored.phase().as_str_name().to_lowercase(),
+            command = remedy::cancel_move(name)
         ),
         Phase::Moved => format!(
             "moved {} to {target}; {}",
@@ -43,9 +46,8 @@ fn describe_originals(view: &View, stored: &VolumeMove) -> String {
     let mut clauses = Vec::new();
     if !volumes.is_empty() {
         clauses.push(format!(
-            "the old data stays on {source} until `swarmctl volume rm {} --node {}`",
-            volumes.join(" "),
-            node_argument(view, &stored.from_node_id)
+            "the old data stays on {source} until {}",
+            remedy::remove_volumes_on(&volumes, node_argument(view, &stored.from_node_id))
         ));
     }
     if !stored.project_paths.is_empty() {

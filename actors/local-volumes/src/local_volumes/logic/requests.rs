@@ -16,6 +16,7 @@ use protocol::{
     local_volume::{FEATURE, is_name},
     objects::{Node, Task},
     reason::StatusReason,
+    remedy,
     restore::RESTORED_NODE_MESSAGE,
     swarm::{BindVolumeRequest, CopyFault, LocalVolume, VolumeRecord},
     wire::node_status::State,
@@ -114,9 +115,9 @@ impl CopyChoice {
                 "node {node} has no volume {named}: `swarmctl volume ls` shows all copies"
             ))),
             Some(absent) if self.changes_node() => Err(refused(format!(
-                "node {node} has no volume {absent}, which is mounted with {named}: import it there \
-                 first, or give its data up with `swarmctl volume release {absent} --node {}`",
-                node_argument(view, &self.group.node)
+                "node {node} has no volume {absent}, which is mounted with {named}: import it \
+                 there first, or give its data up with {}",
+                remedy::release_volume_on(absent, node_argument(view, &self.group.node))
             ))),
             Some(_) | None => {
                 // Staying users accept only the fault that the admin has named.

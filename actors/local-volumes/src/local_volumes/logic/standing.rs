@@ -7,7 +7,10 @@ use actors_placement::bindings::{
     remedies::{node_argument, use_command},
 };
 use actors_state::store::View;
-use protocol::swarm::{CopyFault, CopyRecord, CopyReport, ListLocalVolumesResponse, LocalVolume};
+use protocol::{
+    remedy,
+    swarm::{CopyFault, CopyRecord, CopyReport, ListLocalVolumesResponse, LocalVolume},
+};
 
 use super::{generations::present_fault, group::VolumeGroup, listing::NOT_LISTED};
 use crate::stacks::logic::data_record;
@@ -105,7 +108,7 @@ pub(crate) fn describe_release(view: &View, volume: &str, node_id: &str) -> Stri
     if is_missing || view.node(&node_id.into()).is_none() {
         return consequence;
     }
-    format!("{consequence}; `swarmctl volume use {volume} --node {node}` returns to it")
+    format!("{consequence}; {} returns to it", remedy::use_volume(volume, node))
 }
 
 /// Warns that tasks do not look for a listed copy of an unbound volume, if the volume was released.
@@ -117,8 +120,9 @@ pub(crate) fn describe_ignored_copy(view: &View, copy: &LocalVolume) -> Option<S
 
     let node = node_argument(view, &copy.node_id);
     Some(format!(
-        "volume {name} was released, so its tasks may start with an empty one on any node: \
-         `swarmctl volume use {name} --node {node}` gives them the copy on {node}"
+        "volume {name} was released, so its tasks may start with an empty one on any node: {} \
+         gives them the copy on {node}",
+        remedy::use_volume(name, node)
     ))
 }
 
@@ -152,9 +156,9 @@ fn describe_lost_data(view: &View, volume: &str, node_id: &str) -> Option<String
 
     let home = VolumeHome { volume: volume.to_owned(), node_id: node_id.to_owned() };
     Some(format!(
-        "{removed}, and another copy remains: select it with {}, or remove it with \
-         `swarmctl volume rm {volume} --node {}` for a fresh start",
+        "{removed}, and another copy remains: select it with {}, or remove it with {command} for \
+         a fresh start",
         use_command(view, &home, other),
-        node_argument(view, other)
+        command = remedy::remove_volume_on(volume, node_argument(view, other))
     ))
 }

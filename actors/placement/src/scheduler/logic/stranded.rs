@@ -8,6 +8,7 @@ use protocol::{
     features,
     local_volume::FEATURE,
     objects::{Node, Task},
+    remedy,
     wire::node_status::State,
 };
 
@@ -33,12 +34,10 @@ pub fn remedies_for_node(view: &View, user: &VolumeUser, home: &VolumeHome) -> S
     if let Some(spare) = spare {
         let there = node_argument(view, spare);
         let volume = &home.volume;
-        offered.push(format!(
-            "move the data with `swarmctl volume move {volume} --from {here} --to {there}`"
-        ));
+        offered.push(format!("move the data with {}", remedy::move_volume(volume, here, there)));
     }
     if !is_usable(node) {
-        offered.push(format!("run the task there again with `swarmctl node activate {here}`"));
+        offered.push(format!("run the task there again with {}", remedy::activate_node(here)));
     }
     if offered.is_empty() {
         offered.push(format!(

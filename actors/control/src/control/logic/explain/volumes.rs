@@ -1,10 +1,14 @@
 //! Explains why a task has no cluster volume yet.
 
-use actors_placement::scheduler::{is_engine, lacks_csi_plugin};
+use actors_placement::{
+    node_remedies::forced_removal,
+    scheduler::{is_engine, lacks_csi_plugin},
+};
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, VolumeId},
     objects::{Kind, Task, TaskState, Volume},
+    remedy,
     wire::{
         VolumeAttachment, node_status,
         volume_access_mode::{Scope, Sharing},
@@ -42,11 +46,11 @@ pub(super) fn lack(view: &View, node: &NodeId, source: &str) -> (String, String)
         }
         (text, format!("run the plugin there, and swarmd with --csi-plugin {driver}=SOCKET"))
     } else if let Some(down) = down_holder(view, volume) {
-        let text = format!("node {down} is down and still has volume {source}");
-        (text, format!("bring it up, or switch it off and run `swarmctl node rm --force {down}`"))
+        let text = format!("node {} is down and still has volume {source}", view.node_name(down));
+        (text, format!("bring it up, or switch it off and run {}", forced_removal(view, down)))
     } else {
         let text = format!("the access mode or the topology of volume {source} excludes the task");
-        (text, format!("see `swarmctl volume inspect {source}` for both, and for its nodes"))
+        (text, format!("see {} for both, and for its nodes", remedy::inspect_volume(source)))
     }
 }
 
@@ -58,7 +62,7 @@ fn down_holder<'a>(view: &'a View, volume: &Volume) -> Option<&'a str> {
     let is_limited = access.scope() == Scope::SingleNode || access.sharing() == Sharing::None;
     let statuses = volume.body.publish_status.iter().filter(|_| is_limited);
     let mut nodes = statuses.filter_map(|status| view.node(&status.node_id.as_str().into()));
-    nodes.find(|node| node.status.state() == node_status::State::Down).map(|node| node.hostname())
+    nodes.find(|node| node.status.state() == node_status::State::Down).map(|node| node.id.as_str())
 }
 
 /// Returns why the leader has not published a volume for a task that waits on its node.

@@ -14,6 +14,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     id::NodeId,
     objects::{Node, Service, Task},
+    remedy,
     swarm::{PlanNodeChangeRequest, PlanNodeChangeResponse},
     wire::{NodeSpec, node_spec::Availability},
 };
@@ -84,6 +85,6 @@ fn goes_on_elsewhere(view: &View, service: &Service, task: &Task) -> bool {
 
 fn describe(service: &str, node: &str) -> Finding {
     let statement = format!("must leave {node}, and can run on no other node");
-    let remedy = format!("`swarmctl service explain {service}` says what the others lack");
+    let remedy = format!("{} says what the others lack", remedy::explain_service(service));
     FindingCode::ServiceStops.of_service(service, statement).with_remedy(remedy)
 }

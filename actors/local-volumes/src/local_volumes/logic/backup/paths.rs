@@ -6,6 +6,7 @@ use actors_placement::bindings::{
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     project_path::FEATURE,
+    remedy,
     swarm::{
         BackupOmission, FolderState, LocalVolume, MountPlace, ProjectPath, SavedGroup, SavedVolume,
         StackPlaces,
@@ -59,9 +60,8 @@ pub(crate) fn replaced(view: &View, copy: &LocalVolume) -> Option<BackupOmission
 fn cause_of_replacement(view: &View, copy: &LocalVolume) -> String {
     format!(
         "was replaced since its tasks started: put the earlier one back, or accept this one with \
-         `swarmctl volume use {} --node {}` and restart them",
-        copy.name,
-        node_argument(view, &copy.node_id)
+         {} and restart them",
+        remedy::use_volume(&copy.name, node_argument(view, &copy.node_id))
     )
 }
 

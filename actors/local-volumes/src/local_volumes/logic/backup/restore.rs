@@ -4,17 +4,21 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use actors_placement::bindings::{
-    awaited_nodes, binding, copies, key, of_volume,
-    pinned::pinned_service,
-    project_paths, record,
-    remedies::{node_argument, repair_listing},
+use actors_placement::{
+    bindings::{
+        awaited_nodes, binding, copies, key, of_volume,
+        pinned::pinned_service,
+        project_paths, record,
+        remedies::{node_argument, repair_listing},
+    },
+    node_remedies::forced_removal,
 };
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
     objects::Node,
+    remedy,
     restore::RESTORED_NODE_MESSAGE,
     swarm::{
         CopyFault, CopyRecord, LocalVolume, ProjectPath, RestoreGroupRequest, SavedGroup,
@@ -122,6 +126,18 @@ impl GroupRestore {
                 has_survived || self.has_made(view, copy)
             })
         })
+    }
+
+    /// Whether all volumes are in use with other data, by services that have asked to start without their data. Call it only
+    /// if the saved data is not present.
+    pub(crate) fn has_begun_anew(&self, view: &View, listed: &[LocalVolume]) -> bool {
+        let is_in_use = |volume: &SavedVolume| {
+            listed.iter().any(|copy| copy.name == volume.name && is_valid(view, copy))
+        };
+
+        self.paths().is_empty()
+            && self.saved.volumes.iter().all(is_in_use)
+            && self.homes.iter().all(VolumeGroup::has_only_preferring_users)
     }
 
     /// Whether an earlier restore of this backup has filled a copy.
@@ -292,10 +308,7 @@ pub(crate) fn record_origin(
 
 /// Names the command that overrides a refusal. It has the volume, because it would otherwise replace all volumes.
 fn replace_advice(volume: &str) -> String {
-    format!(
-        "`swarmctl volume restore --passphrase-file PATH BACKUP {volume} --replace` goes back to \
-         the backup, and deletes nothing"
-    )
+    format!("{} goes back to the backup, and deletes nothing", remedy::restore_over_volume(volume))
 }
 
 /// Fails if the first volume of a group may have newer data elsewhere, which an archive would supersede. `advice` says
@@ -317,8 +330,8 @@ pub(crate) fn check_no_newer_copy(
     if let Some(node) = rivals.iter().find(|node| is_ready(view, node)) {
         let node = node_argument(view, node);
         return Err(refused(format!(
-            "{node} has a copy that may be newer: `swarmctl volume use {name} --node \
-                 {node}` continues with it; {advice}"
+            "{node} has a copy that may be newer: {} continues with it; {advice}",
+            remedy::use_volume(name, node)
         )));
     }
 
@@ -326,10 +339,11 @@ pub(crate) fn check_no_newer_copy(
     let silent = record(view, name).silent_node_ids;
     let mut holders = [&home.node].into_iter().chain(&rivals).chain(&silent);
     if let Some(node) = holders.find(|node| may_return(view, node)) {
+        let removal = forced_removal(view, node);
         let node = node_argument(view, node);
         return Err(refused(format!(
-            "node {node} may return with newer data: reconnect it, or if it is lost, run \
-                 `swarmctl node rm --force {node}` and try again; {advice}"
+            "node {node} may return with newer data: reconnect it, or if it is lost, run {removal} \
+             and try again; {advice}"
         )));
     }
 

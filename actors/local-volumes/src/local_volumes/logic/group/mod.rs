@@ -28,7 +28,8 @@ use protocol::{
     id::ServiceId,
     objects::{Node, Task},
     reason::StatusReason,
-    swarm::{CopyRecord, ProjectPath, VolumeBinding, VolumeMove, VolumeRecord},
+    remedy,
+    swarm::{CopyRecord, ProjectPath, Sticky, VolumeBinding, VolumeMove, VolumeRecord},
     wire::{node_spec::Availability, node_status::State},
 };
 use rand::RngCore;
@@ -99,6 +100,15 @@ impl VolumeGroup {
         !self.users.is_empty()
     }
 
+    /// Whether the group has users, and each has the setting `sticky: prefer`.
+    pub(crate) fn has_only_preferring_users(&self) -> bool {
+        let prefers = |user: &VolumeUser| {
+            user.service.task_spec().is_some_and(|task| task.sticky() == Sticky::Prefer)
+        };
+
+        self.has_users() && self.users.values().all(prefers)
+    }
+
     /// Returns the tasks on the node that may have the volumes open, including those of earlier
     /// specs and of removed services.
     pub(crate) fn live_tasks(&self, view: &View) -> Vec<Arc<Task>> {
@@ -161,8 +171,8 @@ impl VolumeGroup {
         let name = view.node_name(node);
 
         Some(format!(
-            "tasks have other data in {volume} there; \
-             `swarmctl volume release {volume} --node {name}` gives that up"
+            "tasks have other data in {volume} there; {} gives that up",
+            remedy::release_volume_on(volume, name)
         ))
     }
 
@@ -206,7 +216,7 @@ impl VolumeGroup {
         };
 
         let advice = match view.state::<VolumeMove>(&record(view, held).hold_id) {
-            Some(_) => format!("wait, or run `swarmctl volume move {held} --cancel`"),
+            Some(_) => format!("wait, or run {}", remedy::cancel_move(held)),
             None => "wait for that command, or interrupt it".to_owned(),
         };
         Err(refused(format!("volume {held} is being moved or exported: {advice}")))
