@@ -7,6 +7,8 @@ use std::{
 };
 
 use protocol::{
+    remedy,
+    restore::RESTORED_NODE_MESSAGE,
     swarm::{ListNetworkWarningsRequest, ListVolumeWarningsRequest, ListVolumeWarningsResponse},
     wire::{
         Cluster, GetClusterRequest, GetNetworkRequest, GetNodeRequest, GetServiceRequest,
@@ -41,7 +43,8 @@ pub fn only<T>(kind: &str, name: &str, mut found: Vec<T>) -> Result<T, Error> {
         (Some(_), others) => {
             let matches = others + 1;
             Err(Error::usage(format!(
-                "{kind} {name} is ambiguous ({matches} matches found): use the ID that `swarmctl {kind} ls` shows"
+                "{kind} {name} is ambiguous ({matches} matches found): use the ID that {} shows",
+                remedy::list_objects(kind)
             )))
         }
     }
@@ -238,9 +241,13 @@ impl NodeNames {
         }
     }
 
-    /// Remembers the name of a node, and whether the node is down.
+    /// Remembers the name of a node, and whether the node is down. So is a node that has not returned since a restore,
+    /// because what the store says about its tasks is as old as the backup.
     pub fn add(&mut self, node: Node) {
-        if node.status.as_ref().is_some_and(|status| status.state() == node_status::State::Down) {
+        let is_awaited = node.status.as_ref().is_some_and(|status| {
+            status.state() != node_status::State::Ready && status.message == RESTORED_NODE_MESSAGE
+        });
+        if node::is_down(&node) || is_awaited {
             self.down.insert(node.id.clone());
         }
         let name = node::name(&node).to_owned();
@@ -266,6 +273,17 @@ impl NodeNames {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn task_of_a_node_that_has_not_returned_since_a_restore_is_lost() {
+        let message = RESTORED_NODE_MESSAGE.to_owned();
+        let status = Some(protocol::wire::NodeStatus { message, ..Default::default() });
+
+        let mut nodes = NodeNames::default();
+        nodes.add(Node { id: "w1".to_owned(), status, ..Node::default() });
+
+        assert!(nodes.has_lost("w1", TaskState::Running));
+    }
 
     #[test]
     fn failed_lookup_does_not_mean_that_the_object_is_missing() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use protocol::{
     finding::FindingCode,
+    remedy,
     wire::{ListNodesRequest, Node, raft_member_status::Reachability},
 };
 use swarm_client::{Client, object::node::name};
@@ -59,9 +60,10 @@ fn warnings(nodes: &[Node], own_id: &str) -> Vec<String> {
         let id = &node.id;
         warnings.push(format!(
             "manager {} ({id}) {absence}, but still counts: the quorum is {quorum} of {voters} \
-             voters. If it has left for good, run `swarmctl node demote {id}` and \
-             `swarmctl node rm --force {id}`",
-            name(node)
+             voters. If it has left for good, run {demote} and {remove}",
+            name(node),
+            demote = remedy::demote_node(id),
+            remove = remedy::remove_node_by_force(id)
         ));
     }
     warnings

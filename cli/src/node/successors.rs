@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use protocol::{
     finding::FindingCode,
+    remedy,
     wire::{Task, list_tasks_request},
 };
 use rollout::health::{ObstacleKind, TaskCondition};
@@ -44,7 +45,7 @@ pub(super) async fn add_waits(
             let finding =
                 FindingCode::NodeChange.of_service(name, "has a replica that no other node runs");
             text::findings::print(&[
-                finding.with_remedy(format!("see `swarmctl service explain {name}`"))
+                finding.with_remedy(format!("see {}", remedy::explain_service(name)))
             ]);
         } else {
             // This includes the successors that a slow leader has yet to place.

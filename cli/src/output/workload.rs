@@ -1,6 +1,6 @@
 //! The lines about the runs, canaries and autoscaling of a service.
 
-use protocol::wire::Service;
+use protocol::{remedy, wire::Service};
 
 use crate::text::Page;
 
@@ -11,8 +11,9 @@ pub(crate) fn outlook(service: &Service) -> Option<String> {
     let name = spec.name();
     if service.awaits_promotion() {
         return Some(format!(
-            "The canaries of {name} run. Go on with `swarmctl service promote {name}` or \
-             `swarmctl service rollback {name}`."
+            "The canaries of {name} run. Go on with {promote} or {roll_back}.",
+            promote = remedy::promote_service(name),
+            roll_back = remedy::roll_back_service(name)
         ));
     }
 

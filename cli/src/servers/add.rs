@@ -7,6 +7,7 @@ use clap::Args;
 use protocol::{
     defaults::DATA_PATH_PORT,
     finding::{Finding, FindingCode},
+    remedy,
     wire::Node,
 };
 use swarm_client::{
@@ -395,7 +396,8 @@ impl AddNodes {
             format!("The nodes are ready, and commands use the context {name}.")
         } else {
             format!(
-                "The nodes are ready. Use them with --context {name}, or `swarmctl context use {name}`."
+                "The nodes are ready. Use them with --context {name}, or {}.",
+                remedy::use_context(name)
             )
         })
     }

@@ -7,6 +7,7 @@ use std::{
 
 use protocol::{
     finding::{Finding, FindingCode},
+    remedy,
     wire::{ContainerSpec, Node, Task, TaskState},
 };
 use swarm_client::{Client, Error, object::task::state};
@@ -94,9 +95,8 @@ async fn attach(
     match client.until_answered(attach).await {
         Ok(()) => Ok(ShownOutput::Delivered),
         Err(error) => Err(Error::Failed(format!(
-            "the output is incomplete: {error}; the run may go on, with its output in \
-             `swarmctl service logs {}`",
-            task.service_id
+            "the output is incomplete: {error}; the run may go on, with its output in {}",
+            remedy::service_logs(&task.service_id)
         ))),
     }
 }

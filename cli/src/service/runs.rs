@@ -12,6 +12,7 @@ use std::{
 use clap::Args;
 use protocol::{
     id::Id,
+    remedy,
     swarm::{JobRun, RunOptions, RunStreams, StartRunRequest, StopRunRequest, job_run::Outcome},
     wire::{
         RemoveServiceRequest, Task, TaskState, list_tasks_request::Filters,
@@ -164,7 +165,7 @@ pub(crate) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Err
     }
 
     let exit_code = outcome.unwrap_or_else(|error| {
-        text::report_line(format!("Error: {error}; see `swarmctl service inspect {}`", run.job_id));
+        text::report_line(format!("Error: {error}; see {}", remedy::inspect_service(&run.job_id)));
         UNKNOWN_EXIT_CODE
     });
     process::exit(exit_code)
@@ -418,8 +419,9 @@ pub(super) async fn logs(
     let tasks = tasks_of(client, &id, number).await?;
     if tasks.is_empty() {
         return Err(Error::Failed(format!(
-            "no task of run {number} is kept: `swarmctl service inspect {name}` lists the runs, \
-             and `cluster update --taskhistory` keeps more tasks"
+            "no task of run {number} is kept: {} lists the runs, and `cluster update \
+             --taskhistory` keeps more tasks",
+            remedy::inspect_service(name)
         )));
     }
     logs::of_tasks(client, tasks.into_iter().map(|task| task.id).collect(), flags).await

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use protocol::{
     finding::FindingCode,
+    remedy,
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{
@@ -170,8 +171,8 @@ pub(super) async fn roll_back(
     let spec = earlier.into_iter().find(|one| one.version == version).and_then(|one| one.spec);
     let spec = spec.ok_or_else(|| {
         Error::usage(format!(
-            "service {name} has no earlier version {version}: `swarmctl service history {name}` \
-             lists them"
+            "service {name} has no earlier version {version}: {} lists them",
+            remedy::service_history(&name)
         ))
     })?;
     apply(client, vec![(name, SpecChange::Earlier(Box::new(spec)))], manner).await

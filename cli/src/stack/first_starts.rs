@@ -2,6 +2,7 @@
 
 use protocol::{
     finding::{Finding, FindingCode},
+    remedy,
     swarm::{RolloutStep, rollout_step::Action},
 };
 use rollout::{
@@ -83,7 +84,8 @@ impl StartingService<'_> {
                 Ok(None)
             }
             StartProgress::Failed(why) => Err(Error::Failed(format!(
-                "service {name}: {why}; `swarmctl service explain {name}` tells more"
+                "service {name}: {why}; {} tells more",
+                remedy::explain_service(name)
             ))),
             StartProgress::Started | _ => Ok(None),
         }

@@ -6,6 +6,7 @@ mod tests;
 
 use std::time::Duration;
 
+use protocol::remedy;
 use swarm_client::{
     Client, Error,
     convergence::{ServiceWaits, Slot},
@@ -44,8 +45,8 @@ pub(crate) async fn wait(client: &mut Client, wait: Wait<'_>) -> Result<(), Erro
     let outcome = tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => return Err(Error::Failed(format!(
-            "stopped waiting, the service continues in the background: `swarmctl service inspect \
-             {name}` shows its progress"
+            "stopped waiting, the service continues in the background: {} shows its progress",
+            remedy::inspect_service(name)
         ))),
         () = sleep(wait.limit) => Err(Error::Failed(format!(
             "timed out after {} s (--wait-timeout), the service continues in the background; \
@@ -59,7 +60,7 @@ pub(crate) async fn wait(client: &mut Client, wait: Wait<'_>) -> Result<(), Erro
 
     match outcome {
         Err(Error::Failed(why)) => {
-            Err(Error::Failed(format!("{why}; `swarmctl service explain {name}` tells more")))
+            Err(Error::Failed(format!("{why}; {} tells more", remedy::explain_service(name))))
         }
         Err(error @ Error::Status(_)) => {
             Err(Error::Failed(format!("no longer waiting for {name}: {error}")))

@@ -2,6 +2,7 @@
 
 use protocol::{
     condition::{ConditionKind, NodeCondition},
+    remedy,
     swarm::{
         ClusterSummary, MemberSummary, NodeSummary, Problem,
         problem::{Cause, Severity},
@@ -98,9 +99,9 @@ fn conditions(node: &NodeSummary) -> Vec<Problem> {
             condition: if is_of_state_disk { DISK_ERROR } else { kind.phrase() },
             reason: message,
             remedy: format!(
-                "{}; `swarmctl node inspect {}` has the details",
+                "{}; {command} has the details",
                 kind.remedy(),
-                node_argument(&subject)
+                command = remedy::inspect_node(node_argument(&subject))
             ),
         };
         draft.about(subject.clone())

@@ -2,6 +2,7 @@
 
 use protocol::{
     reason::without_cause,
+    remedy,
     swarm::{
         JobRuns, Problem, ServiceCondition, ServiceSummary,
         problem::{Cause, Severity},
@@ -21,7 +22,11 @@ pub(crate) fn problems(service: &ServiceSummary, now: i64) -> impl Iterator<Item
 /// Returns the remedy for most problems of a service.
 pub fn explain_remedy(service: &ServiceSummary) -> String {
     let name = &service.name;
-    format!("run `swarmctl service explain {name}`, and read `swarmctl service logs {name}`")
+    format!(
+        "run {explain}, and read {logs}",
+        explain = remedy::explain_service(name),
+        logs = remedy::service_logs(name)
+    )
 }
 
 fn unhealthy(service: &ServiceSummary) -> Option<Problem> {
@@ -77,7 +82,7 @@ fn overdue_schedule(service: &ServiceSummary, now: i64) -> Option<Problem> {
         severity: Severity::Warning,
         condition: "overdue",
         reason: format!("a run should have succeeded by {}", utc(runs.success_due_at)),
-        remedy: format!("see its runs in `swarmctl service inspect {}`", service.name),
+        remedy: format!("see its runs in {}", remedy::inspect_service(&service.name)),
     };
     Some(draft.about(subject::service(service)))
 }
@@ -94,7 +99,7 @@ fn without_data(service: &ServiceSummary) -> Option<Problem> {
         severity: Severity::Bad,
         condition: "without its data",
         reason: with_task_counts(service, &service.data_left_behind),
-        remedy: format!("`swarmctl service explain {}` names the remedies", service.name),
+        remedy: format!("{} names the remedies", remedy::explain_service(&service.name)),
     };
     Some(draft.about(subject::service(service)))
 }

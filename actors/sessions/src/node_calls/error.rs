@@ -28,7 +28,7 @@ impl NodeCallError {
         let reason = match error {
             Error::NodeDown(_) => "it is down",
             Error::EngineNode(_) => {
-                &format!("it is a Docker engine, use `docker {}` there", R::DOCKER_COMMAND)
+                &format!("it is a Docker engine, use {} there", R::DOCKER_COMMAND)
             }
             Error::NoAnswer(_) => {
                 "it did not answer: it has no connection to the leader, or its swarmd is too old"

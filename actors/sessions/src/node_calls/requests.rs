@@ -19,7 +19,7 @@ pub trait NodeRequest: Send + 'static {
     type Response: Send + 'static;
 
     /// The `docker` command that an error suggests for a Docker engine, which answers no calls.
-    const DOCKER_COMMAND: &'static str = "volume";
+    const DOCKER_COMMAND: &'static str = "`docker volume`";
 
     /// How many calls one fan-out has open. By default, half of the leader's limit is left to other callers.
     const CONCURRENT_CALLS_MAX: usize = QUESTIONS_MAX / 2;
@@ -45,7 +45,7 @@ macro_rules! response {
 impl NodeRequest for GetUsageRequest {
     response!(Usage(NodeUsage));
 
-    const DOCKER_COMMAND: &'static str = "stats";
+    const DOCKER_COMMAND: &'static str = "`docker stats`";
 
     fn encode(self) -> Input {
         Input::GetUsage(self)
@@ -111,7 +111,7 @@ impl NodeRequest for MarkCopyRequest {
 impl NodeRequest for ExecStart {
     type Response = Infallible;
 
-    const DOCKER_COMMAND: &'static str = "container";
+    const DOCKER_COMMAND: &'static str = "`docker container`";
 
     fn encode(self) -> Input {
         Input::Start(self)

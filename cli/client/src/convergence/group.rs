@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use protocol::remedy;
 use rollout::convergence::{ServiceWait, Slot, Stage, Step};
 use tokio::time::{Instant, sleep};
 
@@ -88,7 +89,7 @@ impl ServiceWaits {
                 Step::Done => wait.reached = Stage::Converged,
                 Step::Wait(status) => wait.status = status,
                 Step::Failed(why) => {
-                    let advice = format!("`swarmctl service explain {name}` tells more");
+                    let advice = format!("{} tells more", remedy::explain_service(name));
                     outcome = Err(Error::Failed(format!("service {name}: {why}; {advice}")));
                 }
             }

@@ -12,7 +12,10 @@ use std::{
     mem::discriminant,
 };
 
-use protocol::wire::{Annotations, Network, NetworkSpec, Secret, Service, ServiceSpec};
+use protocol::{
+    remedy,
+    wire::{Annotations, Network, NetworkSpec, Secret, Service, ServiceSpec},
+};
 use rollout::{NAMESPACE_LABEL, compare, payload::PayloadKind};
 
 pub use self::{
@@ -146,8 +149,8 @@ fn check_mode(service: &PlannedService) -> Result<(), Diagnostic> {
     }
 
     Err(service.wanted.place.diagnostic(format!(
-        "the mode of a service cannot change: run `swarmctl service rm {}` first",
-        service.name()
+        "the mode of a service cannot change: run {} first",
+        remedy::remove_service(service.name())
     )))
 }
 

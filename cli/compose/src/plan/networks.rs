@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
-use protocol::wire::{Network, NetworkSpec};
+use protocol::{
+    remedy,
+    wire::{Network, NetworkSpec},
+};
 
 use super::{StackPlan, describe_name_conflict, is_of_stack, name_in};
 use crate::{Declared, Diagnostic, Stack, overlay_subnets};
@@ -84,7 +87,8 @@ impl StackPlan {
 
 fn describe_missing_network(stack: &Stack, name: &str) -> String {
     let error = format!(
-        "the external network does not exist: create it with `swarmctl network create --name {name}`"
+        "the external network does not exist: create it with {}",
+        remedy::create_network(name)
     );
     if stack.project_folder.is_none() {
         return error;

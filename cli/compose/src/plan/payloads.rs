@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use protocol::wire::{Secret, SecretSpec};
+use protocol::{
+    remedy,
+    wire::{Secret, SecretSpec},
+};
 use rollout::payload::{PayloadKind, versions};
 
 use super::{
@@ -60,8 +63,12 @@ impl StackPlan {
         let exact = || present.iter().find(|object| versions::name(object) == name);
         let Some(found) = versions::newest(name, present).or_else(exact) else {
             let noun = kind.noun();
+            let create = match kind {
+                PayloadKind::Secret => remedy::create_secret(name),
+                PayloadKind::Config => remedy::create_config(name),
+            };
             return Err(external.place.diagnostic(format!(
-                "the external {noun} does not exist: create it with `swarmctl {noun} create {name}`"
+                "the external {noun} does not exist: create it with {create}"
             )));
         };
 

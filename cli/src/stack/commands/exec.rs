@@ -11,6 +11,7 @@ use protocol::{
     exec::SETTINGS_FEATURE,
     features,
     finding::FindingCode,
+    remedy,
     swarm::stack_revision,
     wire::{ListNodesRequest, Service, Task, TaskState},
 };
@@ -145,8 +146,8 @@ pub(super) async fn running_task(
     task_for_command(&tasks, slot, &nodes).cloned().ok_or_else(|| {
         let slot = slot.map(|slot| format!(" in slot {slot}")).unwrap_or_default();
         Error::Failed(format!(
-            "service {key} has no running task{slot}: see `swarmctl ps --all {key}`, or use \
-             `swarmctl run`"
+            "service {key} has no running task{slot}: see {}, or use `swarmctl run`",
+            remedy::all_tasks(key)
         ))
     })
 }

@@ -10,6 +10,7 @@ use compose::NAMESPACE_LABEL;
 use protocol::{
     finding::FindingCode,
     image::ImageReference,
+    remedy,
     swarm::GetUsageRequest,
     usage::TASKS_MAX,
     wire::{PortConfig, Service},
@@ -291,7 +292,8 @@ pub(super) async fn port(
     };
     let Some(published) = published_ports(&task).into_iter().find(is_meant) else {
         return Err(Error::Failed(format!(
-            "{service} does not publish {port}/{protocol}: see `swarmctl ps {service}`"
+            "{service} does not publish {port}/{protocol}: see {}",
+            remedy::tasks(&service)
         )));
     };
 

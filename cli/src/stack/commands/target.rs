@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use compose::project_service_name;
 use protocol::{
     features::COMPOSE_COMMANDS,
+    remedy,
     wire::{RemoveServiceRequest, Service, Task},
 };
 use swarm_client::{Client, Error, object::service::name};
@@ -42,7 +43,8 @@ impl DeployedProject {
         if !services.is_empty() && !services.iter().any(is_compose) {
             return Err(Error::Failed(format!(
                 "stack {name} is not from `swarmctl up`: use the commands of `swarmctl stack`, \
-                 such as `swarmctl stack rm {name}`"
+                 such as {}",
+                remedy::remove_stack(&name)
             )));
         }
 

@@ -6,6 +6,7 @@ use compose::{Condition, Stack, StackService};
 use protocol::{
     features::PROJECT_COMMANDS,
     finding::{Finding, FindingCode},
+    remedy,
     wire::{Task, TaskState},
 };
 use swarm_client::{
@@ -56,7 +57,7 @@ pub(crate) fn hidden_outputs(stack: &Stack, tasks: &[Task]) -> Vec<Finding> {
     for service in stack.services.iter().filter(has_result) {
         let finding = FindingCode::UnlikeCompose
             .of_service(service.spec.name(), "has ended, and `up` shows no output");
-        findings.push(finding.with_remedy(format!("see `swarmctl logs {}`", service.key)));
+        findings.push(finding.with_remedy(format!("see {}", remedy::logs(&service.key))));
     }
     findings
 }

@@ -2,7 +2,10 @@
 //! Compose. A stack is deployed all the same, as in Docker, but with a warning.
 
 use compose::Stack;
-use protocol::finding::{Finding, FindingCode};
+use protocol::{
+    finding::{Finding, FindingCode},
+    remedy,
+};
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, within},
@@ -25,9 +28,11 @@ pub(super) async fn check(
         if answer.absent_names.contains(name) {
             let mut clauses = vec![format!(
                 "the external volume {name} was not found: {start_nodes}restore it with \
-                 `swarmctl volume restore --passphrase-file PATH BACKUP {name}` or \
-                 `swarmctl volume import {name} --node NODE --input FILE`, correct its name, or \
-                 create it empty with `docker volume create {name}` on a node"
+                 {restore} or {import}, correct its name, or create it empty with {create} on a \
+                 node",
+                restore = remedy::restore_volume(name),
+                import = remedy::import_volume_anywhere(name),
+                create = remedy::docker_create_volume(name)
             )];
             clauses.extend(answer.warnings);
             return Err(place.diagnostic(clauses.join("; ")).into());
@@ -53,8 +58,8 @@ pub(super) async fn search(client: &Client, stack: &Stack, findings: &mut Vec<Fi
                      empty one"
                 );
                 let remedy = format!(
-                    "if it should have data, correct its name, or fill it with `swarmctl volume \
-                     import {name} --node NODE --input FILE --replace`"
+                    "if it should have data, correct its name, or fill it with {}",
+                    remedy::import_over_volume_anywhere(name)
                 );
                 findings.push(FindingCode::VolumeEmpty.about(name, message).with_remedy(remedy));
             }

@@ -11,6 +11,7 @@ use std::{
 use protocol::{
     finding::{Finding, FindingCode},
     local_volume::is_system_path,
+    remedy,
     wire::{Mount, Service, Task},
 };
 use rollout::mounts::bind_mounts;
@@ -65,8 +66,8 @@ pub(super) fn follows_replaced_folders(
             mount.source
         );
         let remedy = format!(
-            "if you have moved the old folder, copy its data back, and then run `swarmctl restart \
-             {name}`"
+            "if you have moved the old folder, copy its data back, and then run {}",
+            remedy::restart(name)
         );
         findings.push(FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy));
     }

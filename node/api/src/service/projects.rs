@@ -6,11 +6,14 @@ use actors_manager::{
     stacks::logic::{data_record::protecting_projects, rights::author},
 };
 use actors_state::api::Caller;
-use protocol::swarm::{
-    CommandRequest, FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
-    FindProtectedVolumesResponse, GetCommandRequest, ListLocalVolumesRequest,
-    ListLocalVolumesResponse, PlacedTasks, Preparation, PrepareRequest, ProjectCommand,
-    projects_server::Projects,
+use protocol::{
+    remedy,
+    swarm::{
+        CommandRequest, FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
+        FindProtectedVolumesResponse, GetCommandRequest, ListLocalVolumesRequest,
+        ListLocalVolumesResponse, PlacedTasks, Preparation, PrepareRequest, ProjectCommand,
+        projects_server::Projects,
+    },
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -75,7 +78,8 @@ fn check_count(count: usize, limit: usize, noun: &str) -> Result<(), Status> {
 
 fn unknown_command(project: &str) -> Error {
     Error::NotFound(format!(
-        "the leader no longer knows the command: `swarmctl -p {project} ps` shows its outcome"
+        "the leader no longer knows the command: {} shows its outcome",
+        remedy::project_tasks(project)
     ))
 }
 

@@ -11,6 +11,7 @@ use std::{
 use actors_agent::agent::traits::ExecutorError;
 use node_os::blocking::spawn_blocking;
 use protocol::{
+    remedy,
     swarm::FolderState,
     wire::{self, ContainerSpec, mount::Type},
 };
@@ -117,9 +118,7 @@ impl TaskContainer {
             "which was moved or deleted: put it back, or run `swarmctl up` in the new project folder"
         };
         let acceptance = match self.project_folders.names.borrow().get(source) {
-            Some(name) => {
-                format!("`swarmctl volume use {name} --node {}`", self.node.config.node_id)
-            }
+            Some(name) => remedy::use_volume(name, &self.node.config.node_id).to_string(),
             None => "`swarmctl up`".to_owned(),
         };
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use actors_agent::agent::traits::ExecutorError;
 use bollard::query_parameters::ListContainersOptions;
 use protocol::{
-    wire,
+    remedy, wire,
     writers::{Writer, WrittenData},
 };
 use serde_json::Value;
@@ -49,8 +49,9 @@ pub(super) async fn check(
         if let Some(data) = written.find(|data| data.overlaps_any(&exclusive_data)) {
             let name = text(&container["Names"][0]).trim_start_matches('/');
             return Err(ExecutorError::Temporary(format!(
-                "a container of an earlier task still writes to {data}: run `docker stop {name}` \
-                 on the node of this task"
+                "a container of an earlier task still writes to {data}: run {} on the node of \
+                 this task",
+                remedy::docker_stop(name)
             )));
         }
     }

@@ -14,7 +14,7 @@ use bollard::{
 };
 use http::Method;
 use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
-use protocol::{cluster_image::FILL_FOLDER, container_option::VolumeFill};
+use protocol::{cluster_image::FILL_FOLDER, container_option::VolumeFill, remedy};
 
 use crate::{
     NodeEngine, engine::EngineError, engine::answers, engine::unfinished_request::CHANGE_TIMEOUT,
@@ -77,9 +77,10 @@ impl<'a> VolumeFiller<'a> {
         let is_copied = self.engine_has(&format!("/containers/{}/json", self.container)).await?;
         if !is_copied {
             return Err(self.temporary(format!(
-                "a copy is in progress, or has failed: \
-                 if this stays, run `docker volume rm {volume}` on the node, \
-                 and `swarmctl volume release {volume}` if the task then waits for its data"
+                "a copy is in progress, or has failed: if this stays, run {remove} on the node, \
+                 and {release} if the task then waits for its data",
+                remove = remedy::docker_remove_volume(volume),
+                release = remedy::release_volume(volume)
             )));
         }
 

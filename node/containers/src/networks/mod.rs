@@ -23,6 +23,7 @@ use bollard::{
 };
 use ipnet::Ipv4Net;
 use network::{GATEWAY, NodeNetwork};
+use protocol::remedy;
 use serde_json::Value;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
@@ -282,7 +283,8 @@ async fn describe_wait(engine: &Engine, node_id: &str, network: &str) -> String 
         return problem;
     }
 
-    format!("{problem}: run `docker stop {}` on the node of this task", strays.join(" "))
+    let stops = Vec::from_iter(strays.iter().map(|name| remedy::docker_stop(name).to_string()));
+    format!("{problem}: run {} on the node of this task", stops.join(" and "))
 }
 
 /// Removes the first of the networks that the engine lets go, and returns whether there was one. The others stay,
@@ -368,8 +370,8 @@ pub(crate) async fn await_external(
     match wanted.difference(&present).next() {
         None => Ok(()),
         Some(name) => Err(ExecutorError::Temporary(format!(
-            "the engine lacks the external network {name}: run `docker network create {name}` on \
-             the node of this task"
+            "the engine lacks the external network {name}: run {} on the node of this task",
+            remedy::docker_create_network(name)
         ))),
     }
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::{extract::Request, response::Response};
 use http::{Method, StatusCode};
-use protocol::swarm::{FindProtectedVolumesRequest, FindProtectedVolumesResponse};
+use protocol::{
+    remedy,
+    swarm::{FindProtectedVolumesRequest, FindProtectedVolumesResponse},
+};
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -59,7 +62,8 @@ pub(super) async fn check_unprotected(call: &Call, volume: &str) -> Result<()> {
 
     let message = format!(
         "remove {volume}: the volume belongs to the protected project {project}; an admin can \
-         delete it with `swarmctl volume rm {volume}`"
+         delete it with {}",
+        remedy::remove_volume(volume)
     );
     Err(Error::new(StatusCode::CONFLICT, message))
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::{
     container_option::HookPhase,
+    remedy,
     swarm::{CommandStage, CommandStep, ServiceStart, command_step::Action},
     wire::{Task, TaskState},
 };
@@ -201,7 +202,7 @@ impl StartingService<'_> {
             Step::Wait(status) => self.wait.status = status,
             Step::Failed(why) if cluster.awaits_nodes() => self.wait.status = why,
             Step::Failed(why) => {
-                let advice = format!("`swarmctl service explain {name}` tells more");
+                let advice = format!("{} tells more", remedy::explain_service(name));
                 return Err(Fault::Refused(format!("service {name}: {why}; {advice}")));
             }
         }

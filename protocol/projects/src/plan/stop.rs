@@ -4,6 +4,7 @@ use protocol::{
     container_option::HookPhase,
     features::COMPOSE_COMMANDS,
     finding::{Finding, FindingCode},
+    remedy,
     swarm::{CommandStage, CommandStep, ServiceStop, command_step::Action},
     wire::Service,
 };
@@ -80,7 +81,7 @@ fn check_can_stop(project: &DeployedProject, service: &Service) -> Result<(), St
 fn kept_schedule(job: &Service) -> Finding {
     let name = name(job);
     let message = format!("{name} keeps its schedule");
-    let remedy = format!("pause it with `swarmctl service update {name} --schedule-paused true`");
+    let remedy = format!("pause it with {}", remedy::pause_schedule(name));
 
     FindingCode::ScheduleKept.about(name, message).with_remedy(remedy)
 }

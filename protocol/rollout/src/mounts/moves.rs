@@ -9,6 +9,7 @@ use std::{
 use protocol::{
     finding::{Finding, FindingCode},
     project_path::volume_of,
+    remedy,
     swarm::{FolderState, MountPlace, ProjectOrigin, StackPlaces},
     wire::ServiceSpec,
 };
@@ -204,12 +205,11 @@ impl PathChanges {
             }
 
             let refusal = format!(
-                "nothing was deployed, because the data of {key} was in {}, which was moved, deleted or \
-                 replaced: put it back, or run `up` in its project folder; to start without it, run \
-                 `swarmctl volume use {} --node {}`",
+                "nothing was deployed, because the data of {key} was in {}, which was moved, \
+                 deleted or replaced: put it back, or run `up` in its project folder; to start \
+                 without it, run {command}",
                 place.path,
-                volume_of(project, key),
-                place.node_id
+                command = remedy::use_volume(volume_of(project, key), &place.node_id)
             );
             self.refusals.insert(place.path.clone(), refusal);
         }

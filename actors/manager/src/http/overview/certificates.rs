@@ -10,6 +10,7 @@ use protocol::{
         LOST_CHAIN,
         authority::{is_staging, short_name},
     },
+    remedy,
     swarm::{HostCertificate, HttpRoute, HttpRouteStatus},
 };
 
@@ -111,9 +112,8 @@ impl OverviewSources<'_> {
 
         if is_from_acme(&stored) && choice::has_lost_chain(&stored, &stored.pem) {
             status.problems.push(format!(
-                "{LOST_CHAIN}, so clients may refuse it: check the ACME server, and run \
-                 `swarmctl http renew {}`",
-                route.host
+                "{LOST_CHAIN}, so clients may refuse it: check the ACME server, and run {}",
+                remedy::renew_certificate(&route.host)
             ));
         }
 

@@ -4,6 +4,7 @@ use actors_state::store::View;
 use problems::{Draft, subject};
 use protocol::{
     reason::without_cause,
+    remedy,
     swarm::{
         Problem, RevisionKind, Stack, StackRevision,
         problem::{Cause, Severity},
@@ -46,13 +47,13 @@ fn describe(stack: &Stack, revision: &StackRevision) -> FailedRevision {
     let StackRevision { number, id, .. } = revision;
 
     let mut reason = format!("revision {number}: {}", visible_part(&revision.message));
-    let mut remedy = format!("see why with `swarmctl stack ps {name}`, and deploy a correction");
+    let mut remedy = format!("see why with {}, and deploy a correction", remedy::stack_tasks(name));
 
     let successor = stack.revisions.iter().find(|other| other.number == number + 1);
     if let Some(rollback) = successor.filter(|one| one.kind() == RevisionKind::AutomaticRollback) {
         reason += &format!("; rolling back to revision {}", rollback.restores);
     } else {
-        remedy += &format!("; `swarmctl stack rollback {name}` returns to the last good revision");
+        remedy += &format!("; {} returns to the last good revision", remedy::roll_back_stack(name));
     }
 
     let draft = Draft {

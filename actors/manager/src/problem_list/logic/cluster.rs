@@ -57,7 +57,7 @@ fn failing_url(cause: Cause, flag: &str, error: String) -> Option<Draft> {
         severity: Severity::Warning,
         condition: "notifications fail",
         reason: format!("the leader cannot call the URL of {flag}: {error}"),
-        remedy: format!("repair the receiver, or run `swarmctl cluster update {flag} URL`"),
+        remedy: format!("repair the receiver, or change {flag} with `swarmctl cluster update`"),
     })
 }
 

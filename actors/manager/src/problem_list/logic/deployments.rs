@@ -6,6 +6,7 @@ use problems::{Draft, explain_remedy, subject};
 use protocol::{
     objects::{Task, TaskState},
     reason::without_cause,
+    remedy,
     swarm::{
         Problem, ServiceCondition, ServiceSummary, Stack,
         problem::{Cause, Severity},
@@ -113,7 +114,9 @@ pub(super) fn stuck_projects(facts: &ProblemFacts<'_>, earlier: &[Problem]) -> V
                 revision.number
             ),
             remedy: format!(
-                "see what it waits for with `swarmctl stack inspect {name}` and `swarmctl stack ps {name}`"
+                "see what it waits for with {inspect} and {tasks}",
+                inspect = remedy::inspect_stack(name),
+                tasks = remedy::stack_tasks(name)
             ),
         };
         found.push(draft.about(subject::project(name)));

@@ -14,6 +14,7 @@ use protocol::{
     id::{NodeId, ServiceId},
     objects::{Node, Service, Task, TaskState},
     overlay::{DataPath, RELAY_WARNING},
+    remedy,
     swarm::{NetworkProblem, OverlayPort},
     wire::{
         node_status::State,
@@ -127,9 +128,9 @@ fn find_unreached_tasks<'v>(view: &'v View, service: &Service, findings: &mut Fi
                 .then(|| "they use the network of the host, use mode=host".to_owned());
             let reason = of_host.or_else(|| obstacle(node)).unwrap_or_else(|| {
                 format!(
-                    "they started outside the ingress network; the next update that replaces them \
-                     opens the ports, such as `swarmctl service update {} --force`",
-                    service.name()
+                    "they started outside the ingress network; the next update that replaces \
+                     them opens the ports, such as {}",
+                    remedy::replace_tasks(service.name())
                 )
             });
             add("ports in ingress mode do not reach the tasks", format!(": {reason}"), node);

@@ -306,7 +306,8 @@ fn warnings_name_nodes_that_cannot_route_and_ports_that_no_node_of_a_machine_has
     assert_eq!(port, "port 8080/tcp has a problem on node b: taken");
     assert_eq!(silent, "ports in ingress mode do not answer on node c: no nft");
     assert!(
-        unreached.contains("node b: they started outside") && unreached.ends_with("web --force`")
+        unreached.contains("node b: they started outside")
+            && unreached.ends_with("update --force web`")
     );
 }
 

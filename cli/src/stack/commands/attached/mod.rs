@@ -8,7 +8,7 @@ mod output;
 use std::{collections::BTreeSet, process, time::Duration};
 
 use compose::{Condition, Stack, StackService};
-use protocol::wire::Service;
+use protocol::{remedy, wire::Service};
 use rollout::{
     convergence::ServiceSnapshot,
     health::{ObstacleKind, TaskCondition},
@@ -183,7 +183,8 @@ impl Attachment {
                 Some(seen) => {
                     let name = name(&seen.service);
                     return Err(Error::Failed(format!(
-                        "service {name} has no node that is up: `swarmctl service explain {name}` tells more"
+                        "service {name} has no node that is up: {} tells more",
+                        remedy::explain_service(name)
                     )));
                 }
             }

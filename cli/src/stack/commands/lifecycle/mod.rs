@@ -4,7 +4,7 @@ mod sent_content;
 pub(super) mod start;
 pub(super) mod stop;
 
-use protocol::wire::Service;
+use protocol::{remedy, wire::Service};
 use swarm_client::{Error, object::service::name};
 
 use super::{scope::RemovalScope, target::DeployedProject};
@@ -43,7 +43,9 @@ fn check_not_scheduled(service: &Service) -> Result<(), Error> {
 
     let name = name(service);
     Err(Error::Failed(format!(
-        "nothing was changed, because {name} is a scheduled job: run it with `swarmctl service run \
-         {name}`, or pause it with `swarmctl service update {name} --schedule-paused true`"
+        "nothing was changed, because {name} is a scheduled job: run it with {run}, or pause it \
+         with {pause}",
+        run = remedy::run_job(name),
+        pause = remedy::pause_schedule(name)
     )))
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use protocol::{
+    remedy,
     swarm::{StartVerb, command_request::Verb, start_verb::Companions},
     wire::Service,
 };
@@ -105,7 +106,8 @@ async fn startable_services(
     for key in keys {
         if spec_of(project.service(key)?).is_placeholder() {
             return Err(Error::Failed(format!(
-                "only `run` has used {key} so far: deploy it with `swarmctl up {key}`"
+                "only `run` has used {key} so far: deploy it with {}",
+                remedy::up(key)
             )));
         }
     }

@@ -9,6 +9,7 @@ use compose::{Condition, Dependencies, Stack, StackService, project_service_name
 use protocol::{
     container_option::PORT_ADDRESS,
     finding::FindingCode,
+    remedy,
     swarm::{StackRevision, stack_revision::State},
     wire::{ContainerSpec, Mount, ServiceSpec},
 };
@@ -96,6 +97,7 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
         pull: flags.pull.map(Into::into),
         is_named: files.has_project_name(),
         is_for_run: true,
+        leave: flags.leave.clone(),
         ..Default::default()
     }
 }
@@ -129,8 +131,8 @@ async fn await_deployment_in_progress(
         sleep(Duration::from_secs(1)).await;
     }
     Err(Error::Failed(format!(
-        "a deployment is still in progress: see `swarmctl stack inspect {}`",
-        project.name
+        "a deployment is still in progress: see {}",
+        remedy::inspect_stack(&project.name)
     )))
 }
 

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     connection::Connection,
     service::runs::{self, RunFlags},
-    stack::{files::ProjectFiles, objects::spec_of},
+    stack::{files::ProjectFiles, objects::spec_of, options::LeaveData},
     task::exec::StreamFlags,
     text, value,
 };
@@ -74,6 +74,8 @@ struct Preparation {
     /// Remove services that are no longer in the compose files
     #[arg(long)]
     remove_orphans: bool,
+    #[command(flatten)]
+    leave: LeaveData,
 }
 
 /// Runs a command in a new task, and ends this process with its exit code.

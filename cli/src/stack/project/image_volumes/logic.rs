@@ -6,6 +6,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     image::is_host,
     image_volume::VolumeOwner,
+    remedy,
     swarm::Sticky,
     wire::{Service, ServiceSpec, Task, TaskSpec, mount::Type, update_config::UpdateOrder},
     writers::Writer,
@@ -90,8 +91,8 @@ impl DeployedService {
             let statement =
                 format!("the data of {path} is in an anonymous volume, which no new task gets");
             let remedy = format!(
-                "save it on node {node_id} with `docker cp {name}.{slot}.{task_id}:{path}/. - \
-                 >data.tar`, which `swarmctl volume import` reads"
+                "save it on node {node_id} with {}, which `swarmctl volume import` reads",
+                remedy::docker_save_folder(format!("{name}.{slot}.{task_id}"), path)
             );
             FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy)
         };
@@ -128,19 +129,11 @@ impl DeployedService {
     }
 }
 
-/// Returns the command that replaces the data of the volume `target` on a node. `source` selects the volume to export.
-fn copy_command(source: &str, target: &str, node_id: &str) -> String {
-    format!(
-        "`swarmctl volume export {source} --stop | swarmctl volume import {target} --node \
-         {node_id} --replace`"
-    )
-}
-
 /// Says how the data of `source` gets to a service that does not exist yet, and whose volume has no name so far.
 fn later_copy_advice(source: &str) -> String {
     format!(
         "after `up`, find the new volume in `swarmctl volume ls`, and fill it with {}",
-        copy_command(source, "NEW_VOLUME", "NEW_NODE")
+        remedy::copy_into_new_volume(source)
     )
 }
 

@@ -15,6 +15,7 @@ use compose::Stack;
 use protocol::{
     finding::FindingCode,
     image::is_host,
+    remedy,
     swarm::StoredImage,
     wire::{Service, ServiceSpec, Task},
 };
@@ -153,7 +154,8 @@ impl ProjectImages<'_> {
                      deployed later"
                 );
                 let remedy = format!(
-                    "to use the local image, run `docker tag {named} {named}` and deploy again"
+                    "to use the local image, run {} and deploy again",
+                    remedy::docker_tag_again(&named)
                 );
                 let finding = FindingCode::ImageUnused.of_service(spec.name(), statement);
                 self.findings.push(finding.with_remedy(remedy));

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::{
     finding::{Finding, FindingCode},
+    remedy,
     swarm::{FolderComparison, PathSample, folder_comparison::State},
 };
 
@@ -114,11 +115,24 @@ fn describe_unsent(key: &str, copy: &FolderComparison) -> Option<String> {
         State::Changed => format!("tasks have written to {}", copy.changed_paths.join(", ")),
     };
 
-    Some(format!(
-        "{key} is not sent, because it holds data on node {node}: {reason}. Declare that data, as in \
-         `x-swarm: {{files: {{{key}: data}}}}`. `swarmctl up --overwrite {key}` then replaces the \
-         undeclared files on the node with yours"
-    ))
+    let remedy = ways_past_data(key);
+    Some(format!("{key} is not sent, because it holds data on node {node}: {reason}. {remedy}"))
+}
+
+/// Says how the local files can reach a folder whose data is not told apart from its source. It never offers to declare the
+/// project folder itself as data, because no code would be sent again.
+fn ways_past_data(key: &str) -> String {
+    let mut ways = format!(
+        "To send your files, declare each folder in it that holds data, as in `x-swarm: {{files: \
+         {{{inner}: data}}}}`, and run {overwrite} once",
+        inner = in_project(key, "FOLDER"),
+        overwrite = remedy::up_with_overwrite(key)
+    );
+
+    if Path::new(key) != Path::new(".") {
+        ways += &format!(". If all of it is data, and should never be sent, declare {key} itself");
+    }
+    ways
 }
 
 /// Offers both declarations for some files. For many files, it names the folder that contains them all, unless that is

@@ -4,6 +4,7 @@ mod ownership;
 
 use protocol::{
     finding::{Finding, FindingCode},
+    remedy,
     swarm::{
         CommandStep, LocalVolume, Project, VolumeCopy, command_step::Action, data_use::Kind,
         remove_verb::Scope,
@@ -97,8 +98,8 @@ fn remaining_runs<'p>(
     if let Some(job) = remaining.iter().find(is_active) {
         let job = name(job);
         return Err(format!(
-            "nothing was removed, because the run {job} is active: wait for it, or run \
-             `swarmctl service stop-run {job}`"
+            "nothing was removed, because the run {job} is active: wait for it, or run {}",
+            remedy::stop_run(job)
         ));
     }
 
