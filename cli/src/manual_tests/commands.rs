@@ -19,12 +19,12 @@ fn command_lines(example: &Example) -> Vec<String> {
 }
 
 /// Whether a word is a redirection or an operator of the shell, which ends the arguments of a command.
-fn is_operator(word: &str) -> bool {
+pub(super) fn is_operator(word: &str) -> bool {
     word.starts_with(['|', '&', ';', '<', '>']) || word.starts_with("2>")
 }
 
 /// Whether a reader would get this error too. Some flags read a file that only the reader has.
-fn is_mistake(error: &clap::Error) -> bool {
+pub(super) fn is_mistake(error: &clap::Error) -> bool {
     let is_information = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
     !is_information && !error.to_string().contains("No such file or directory")
 }

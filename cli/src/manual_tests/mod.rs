@@ -1,7 +1,8 @@
-//! Checks the examples of the manual against the parsers of `swarmctl`, without a cluster.
+//! Checks the examples of the manual, and the commands in our messages, against the parsers of `swarmctl`, without a cluster.
 
 mod commands;
 mod compose_files;
+mod remedies;
 
 use std::{
     fs,

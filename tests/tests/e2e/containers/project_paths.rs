@@ -6,6 +6,7 @@ use super::{beside, project_machine::Machine};
 use crate::{
     daemon::{Daemon, Place, eventually},
     docker_engine::Engine,
+    printed_remedy::printed,
     swarm::Swarm,
     volume_data::assert_has,
     volumes::await_output,
@@ -125,4 +126,43 @@ fn sent_project_can_write_to_a_new_folder_and_to_a_declared_file() {
     machine.run("down");
     machine.run("up --send-files");
     assert_eq!(machine.shell("web", "cat /state"), "first+task");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn code_of_a_moved_project_folder_deploys_again_after_the_printed_remedy() {
+    let engine = Engine::isolated();
+    let target = Engine::isolated();
+    let mut swarm = Swarm::on(vec![beside(&engine, "m1")]);
+    let _worker = swarm.worker(beside(&target, "w1"));
+    let machine = Machine {
+        manager: swarm.managers.remove(0),
+        engine,
+        folder: tempfile::tempdir().expect("a folder"),
+    };
+    let read_both = || {
+        let container =
+            eventually("a container", || target.running("shop_app")?.pop().ok_or_else(String::new));
+        target.shell(&container, "cat /code/main /code/uploads/photo")
+    };
+
+    let app = "app: {<<: *quick, network_mode: none, volumes: ['.:/code']}";
+    machine.write("main", "one ");
+    machine.write("uploads/photo", "photo");
+    machine.write_services(app);
+    machine.run("up");
+    machine.run("node drain m1 --move-volumes --wait");
+
+    machine.write("main", "two ");
+    machine.write("uploads/photo", "outdated");
+    let warning = machine.run("up");
+
+    let declaration = printed(&warning, "x-swarm").replace("FOLDER", "uploads");
+    machine.write("compose.override.yml", &declaration);
+    machine.run(printed(&warning, "--overwrite").trim_start_matches("swarmctl "));
+    assert_eq!(read_both(), "two photo");
+
+    machine.write("main", "three ");
+    machine.run("up");
+    assert_eq!(read_both(), "three photo");
 }

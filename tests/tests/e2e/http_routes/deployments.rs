@@ -1,6 +1,6 @@
 //! Routes and certificates that deployments bring, and how their problems are reported.
 
-use std::{fs, net::TcpListener};
+use std::{fs, io, net::TcpListener, thread};
 
 use serde_json::{Value, json};
 
@@ -54,6 +54,37 @@ fn waiting_request_follows_its_route_to_another_service() {
     deploy_as("new", 1);
 
     assert_has(&read_head(&mut waiting), "HTTP/1.1 200");
+}
+
+#[test]
+fn route_moves_to_another_stack_without_a_failed_request() {
+    const REQUEST: &str = "GET / HTTP/1.1|Host: a|Connection: close||";
+    let cluster = RoutedCluster::start();
+    let deploy_line = |stack: &str, slot: u32| {
+        let mut service = sample_service(slot, "/");
+        service["x-swarm"] = json!({"http": "host=a,tls=off"});
+
+        let file = cluster.manager.state().with_file_name(format!("{stack}.yml"));
+        fs::write(&file, json!({"services": {"web": service}}).to_string()).expect("a file");
+        format!("stack deploy --wait -c {} {stack}", file.display())
+    };
+    let page = || io::read_to_string(cluster.request(REQUEST)).expect("a response");
+
+    cluster.manager.swarmctl(&deploy_line("old", 0));
+    cluster.await_head(REQUEST, "HTTP/1.1 200");
+    let deploy_new = deploy_line("new", 1);
+    assert_has(&cluster.manager.refused(&deploy_new), "--take-routes");
+
+    thread::scope(|scope| {
+        scope.spawn(|| cluster.manager.swarmctl(&format!("{deploy_new} --take-routes")));
+
+        eventually("the page of the new stack", || {
+            let response = page();
+            assert_has(&response, "HTTP/1.1 200");
+            require(response.contains("slot 1"), response)
+        });
+    });
+    cluster.manager.await_replicas("old_web", "1/1");
 }
 
 /// Returns a service of a compose file that answers requests below `path`. Its page contains `slot
