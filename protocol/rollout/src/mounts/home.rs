@@ -180,12 +180,11 @@ impl MountPlanner<'_> {
         let lacks_network = self.network_missing_on(spec, node_id).is_some();
         let has_volumes_there = self.node_of_volumes(spec) == Some(node_id);
         let must_leave = (lacks_address || lacks_network) && !has_volumes_there;
-        let has_volumes_elsewhere =
-            self.node_of_bindings(spec).is_some_and(|bound| bound != node_id);
+        let follows_volumes_away = self.only_known_node(spec).is_some_and(|other| other != node_id);
 
         self.is_allowed_on(spec, node_id)
             && !must_leave
-            && !has_volumes_elsewhere
+            && !follows_volumes_away
             && !self.can_leave_other_members(spec, node_id)
     }
 

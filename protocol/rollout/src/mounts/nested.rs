@@ -62,7 +62,7 @@ impl MountPlanner<'_> {
                 .filter(|user| user.mounts.iter().any(|mount| mount.source == volume));
 
             nodes.extend(users.filter_map(|user| user.node_id.as_deref()));
-            nodes.extend(self.nodes_of(&[volume]));
+            nodes.extend(self.holders_of(&[volume]));
             nodes.extend(self.recorded_place(inner).map(|place| place.node_id.as_str()));
         }
         nodes.remove("");

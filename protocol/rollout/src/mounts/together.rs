@@ -133,8 +133,12 @@ impl MountPlanner<'_> {
         }
     }
 
-    /// Returns the node of a deployed service that this deployment cannot take elsewhere.
+    /// Returns the node of a service that this deployment cannot take elsewhere.
     fn fixed_node(&self, spec: &ServiceSpec) -> Option<String> {
+        if let Some(node_id) = self.only_known_node(spec) {
+            return Some(node_id.to_owned());
+        }
+
         let deployed = self.cluster.deployed.get(spec.name())?;
         let is_left_out = self.project.unselected.iter().any(|other| other.name() == spec.name());
         deployed.node_id.clone().filter(|_| deployed.is_bound || is_left_out)

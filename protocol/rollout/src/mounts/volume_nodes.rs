@@ -1,46 +1,53 @@
 //! Finds the node that has the volumes of a service, so that the plan does not tie the service to another one.
+//!
+//! The node of a volume is *known* if the leader has bound the volume to it, or if the volume is new and a service mounts it
+//! together with a bound one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     project_path::volume_of,
+    swarm::Sticky,
     wire::{Mount, ServiceSpec},
 };
 
-use super::{MountPlanner, bind_mounts};
+use super::{MountPlanner, bind_mounts, home::is_active};
 
 impl MountPlanner<'_> {
     /// Returns the node that has the volumes of a service. The bindings of the leader decide. They do not cover the volumes
     /// that an image declares, and a client that plans for an older leader lacks them, so running tasks stand in.
     pub(super) fn node_of_volumes(&self, spec: &ServiceSpec) -> Option<&str> {
-        self.node_of_bindings(spec).or_else(|| self.node_of_running_users(spec))
+        self.only_known_node(spec).or_else(|| self.node_of_running_users(spec))
     }
 
-    /// Returns the node to which the volumes of a service are bound, if that is one node.
-    pub(super) fn node_of_bindings(&self, spec: &ServiceSpec) -> Option<&str> {
-        let node_ids = self.nodes_of_bindings(spec);
+    /// Returns the known node of the volumes of a service, if there is exactly one.
+    pub(super) fn only_known_node(&self, spec: &ServiceSpec) -> Option<&str> {
+        let node_ids = self.known_nodes(spec);
 
         node_ids.first().copied().filter(|_| node_ids.len() == 1)
     }
 
     /// Whether any volume of a service lies on another node than the given one.
     pub(super) fn has_volumes_apart_from(&self, spec: &ServiceSpec, node_id: &str) -> bool {
-        let mut node_ids = self.nodes_of_bindings(spec);
+        let mut node_ids = self.known_nodes(spec);
         node_ids.extend(self.node_of_volumes(spec));
 
         node_ids.into_iter().any(|other| other != node_id)
     }
 
-    /// Returns the nodes to which the volumes of a service are bound, except those on which it may not run.
-    fn nodes_of_bindings(&self, spec: &ServiceSpec) -> BTreeSet<&str> {
-        let mut node_ids = self.nodes_of(&self.volumes_of(spec));
+    /// Returns the known nodes of the volumes of a service, except those on which it may not run, or for which it would not wait.
+    fn known_nodes(&self, spec: &ServiceSpec) -> BTreeSet<&str> {
+        let mut node_ids = self.holders_of(&self.volumes_of(spec));
 
         node_ids.retain(|id| self.is_allowed_on(spec, id));
+        if spec.task.as_ref().is_some_and(|task| task.sticky() == Sticky::Prefer) {
+            node_ids.retain(|id| self.node(id).is_some_and(is_active));
+        }
         node_ids
     }
 
-    /// Returns the nodes to which some volumes are bound, or else will be. A removed node does not count.
-    pub(super) fn nodes_of(&self, volumes: &[String]) -> BTreeSet<&str> {
+    /// Returns the known nodes of some volumes. A removed node does not count.
+    pub(super) fn holders_of(&self, volumes: &[String]) -> BTreeSet<&str> {
         let bound = volumes.iter().filter_map(|volume| self.facts.bound_nodes.get(volume));
         let mut node_ids = BTreeSet::from_iter(bound.flatten().map(String::as_str));
         if node_ids.is_empty() {
@@ -57,7 +64,7 @@ impl MountPlanner<'_> {
         let mut expected_nodes = BTreeMap::new();
 
         for spec in specs {
-            let Some(node_id) = self.node_of_bindings(spec) else { continue };
+            let Some(node_id) = self.only_known_node(spec) else { continue };
 
             for volume in self.volumes_of(spec) {
                 expected_nodes.entry(volume).or_insert_with(|| node_id.to_owned());

@@ -5,7 +5,10 @@ use std::{
     path::Path,
 };
 
-use actors_placement::{bindings::of_volume, succession::is_required_by_default};
+use actors_placement::{
+    bindings::{MAIN, VolumeUser, of_volume},
+    succession::is_required_by_default,
+};
 use actors_state::store::View;
 use projects::{DeployedProject, NamedObject};
 use protocol::{
@@ -73,10 +76,18 @@ fn bound_nodes(view: &View, request: &PrepareRequest) -> BTreeMap<String, BTreeS
 
     let mut nodes = BTreeMap::new();
     for volume in BTreeSet::from_iter(named.chain(own)) {
-        let node_ids = of_volume(view, &volume).map(|(_, binding)| binding.node_id).collect();
+        let current = of_volume(view, &volume).filter(|(user, _)| is_current(view, &volume, user));
+        let node_ids = current.map(|(_, binding)| binding.node_id).collect();
         nodes.insert(volume, node_ids);
     }
     nodes
+}
+
+/// Whether a binding says where a volume is in use. Bindings outlive their users, and a job follows the main copy.
+fn is_current(view: &View, volume: &str, user: &str) -> bool {
+    let is_serving = |user: VolumeUser| user.mounts(volume) && !user.service.spec.is_job();
+
+    user == MAIN || VolumeUser::named(view, user).is_some_and(is_serving)
 }
 
 /// Returns the written folders that other projects have moved into volumes.
@@ -152,7 +163,7 @@ fn objects_of(view: &View, project: &str) -> Vec<NamedObject> {
 
 #[cfg(test)]
 mod tests {
-    use actors_placement::bindings::{MAIN, key};
+    use actors_placement::bindings::key;
     use actors_state::store::Transaction;
 
     use super::*;
@@ -164,6 +175,8 @@ mod tests {
             let binding = VolumeBinding { node_id: "w1".into(), ..Default::default() };
             tx.put_state(&key(volume, MAIN), &binding).unwrap();
         }
+        let of_removed_service = VolumeBinding { node_id: "w2".into(), ..Default::default() };
+        tx.put_state(&key("shop_data", "shop_old.1"), &of_removed_service).unwrap();
         let view = tx.seal(1, Default::default()).view;
 
         let checkout = Some(ProjectCheckout::default());

@@ -1,5 +1,6 @@
 //! What becomes of the bind mounts of a project, in a cluster of the nodes `n1` at 192.0.2.1 and `n2` at 192.0.2.2.
 
+mod bound_volumes;
 mod engine_networks;
 mod nodes;
 mod traefik;
@@ -72,6 +73,8 @@ struct Cluster {
     further_nodes: Vec<&'static str>,
     engine_networks: BTreeMap<String, NetworkNodes>,
     volume_holders: BTreeMap<String, BTreeSet<String>>,
+    bound_nodes: BTreeMap<String, BTreeSet<String>>,
+    down_node: Option<&'static str>,
 }
 
 /// The result of a plan.
@@ -124,10 +127,16 @@ impl Cluster {
         task.set_desired_state(TaskState::Running);
 
         let node_ids = ["n1", "n2"].iter().chain(&self.further_nodes);
+        let mut nodes = Vec::from_iter(node_ids.map(|id| node(id, self.engine_version)));
+        for down in nodes.iter_mut().filter(|node| self.down_node == Some(&node.id)) {
+            down.status.get_or_insert_default().set_state(State::Down);
+        }
+
         DeployedProject {
             services: vec![Service { spec: Some(spec), ..Default::default() }],
             tasks: vec![task],
-            nodes: node_ids.map(|id| node(id, self.engine_version)).collect(),
+            nodes,
+            bound_nodes: self.bound_nodes.clone(),
             missing_paths: self.missing_paths.clone(),
             engine_networks: self.engine_networks.clone(),
             volume_holders: self.volume_holders.clone(),

@@ -1,0 +1,39 @@
+//! A service without a task stays with its volume `data`, which is bound to `n2`. The deployments come from `n1`.
+
+use super::*;
+
+fn cluster_with_bound_volume() -> Cluster {
+    let bound_nodes = [("p_data".to_owned(), ["n2".to_owned()].into())].into();
+
+    Cluster { bound_nodes, ..Cluster::default() }
+}
+
+/// Deploys some services, and returns the constraints of each.
+fn constraints(cluster: &mut Cluster, services: &str) -> Vec<String> {
+    let folder = TempDir::new().unwrap();
+    let file = format!("{{services: {{{services}}}, volumes: {{data: }}}}");
+    fs::write(folder.path().join("compose.yml"), file).unwrap();
+
+    let services = cluster.plan(folder.path(), N1).unwrap().stack.services;
+    services.iter().map(|service| service.spec.constraints().join(" ")).collect()
+}
+
+#[test]
+fn sidecar_joins_the_network_on_the_node_of_the_volume() {
+    let services =
+        "db: {image: a, volumes: [data:/data]}, side: {image: a, network_mode: 'service:db'}";
+
+    assert_eq!(constraints(&mut cluster_with_bound_volume(), services), ["node.id==n2"; 2]);
+}
+
+#[test]
+fn only_a_service_that_waits_for_its_data_is_pinned_to_a_node_that_is_down() {
+    for (sticky, expected) in [("require", "node.id==n2"), ("prefer", "node.id==n1")] {
+        let mut cluster = Cluster { down_node: Some("n2"), ..cluster_with_bound_volume() };
+        let db = format!(
+            "db: {{image: a, volumes: [data:/data, /srv:/srv], x-swarm: {{sticky: {sticky}}}}}"
+        );
+
+        assert_eq!(constraints(&mut cluster, &db), [expected]);
+    }
+}
