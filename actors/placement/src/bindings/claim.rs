@@ -99,7 +99,8 @@ pub fn claim(view: &View, task: &Task) -> Claim {
         return require_one_node(view, first, others);
     }
 
-    let preferred = with_data.into_iter().chain(homes.fallbacks).chain(home_of_project(view, task));
+    let preferred =
+        with_data.into_iter().chain(homes.fallbacks).chain(home_of_project(view, task, &user));
     Claim::Prefer(preferred.collect())
 }
 
@@ -260,9 +261,9 @@ fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> C
     ))
 }
 
-/// Returns the node with the main copy of any volume of the task's Compose project. New volumes are
-/// created on the same node, because a later service may mount several volumes of the project.
-fn home_of_project(view: &View, task: &Task) -> Option<VolumeHome> {
+/// Returns the node on which the new volumes of a Compose project are created: that of a service which also mounts one of
+/// them, or else that of any volume of the project, because a later service may mount several.
+fn home_of_project(view: &View, task: &Task, user: &VolumeUser) -> Option<VolumeHome> {
     let stack = task.spec.instructions().volume_sharing_stack()?;
     // Members of a group, and replicas that only have volumes of their own, may spread over the nodes.
     if group::is_member(task) || task.spec.binding_mounts().all(|mount| mount.is_per_slot()) {
@@ -271,11 +272,20 @@ fn home_of_project(view: &View, task: &Task) -> Option<VolumeHome> {
 
     // The volumes of the project `shop` have names such as `shop_data`.
     let of_project = view.states::<VolumeBinding>(&format!("{stack}_")).take(SHARERS_MAX);
-    // The key of a main binding is `VOLUME/`, without a user.
-    let mut volumes = of_project.filter_map(|(key, _)| key.strip_suffix('/'));
-    volumes.find_map(|volume| {
-        let main = binding(view, volume, MAIN)?;
-        Some(VolumeHome { volume: volume.to_owned(), node_id: main.node_id })
+    let bound = Vec::from_iter(of_project.filter_map(|(key, _)| key.split_once('/')));
+
+    let is_of_sharer = |(volume, other): &&(&str, &str)| {
+        let Some(other) = VolumeUser::named(view, other) else { return false };
+        let shares_volume = user.volumes.iter().any(|own| other.mounts(&own.name));
+
+        shares_volume && other.mounts(volume) && other.service.id != task.service_id
+    };
+    let of_sharers = bound.iter().filter(is_of_sharer);
+    let main_copies = bound.iter().filter(|(_, other)| *other == MAIN);
+
+    of_sharers.chain(main_copies).find_map(|(volume, other)| {
+        let node_id = binding(view, volume, other)?.node_id;
+        Some(VolumeHome { volume: (*volume).to_owned(), node_id })
     })
 }
 

@@ -10,7 +10,7 @@ use tests::data::DataWorld;
 
 use super::{
     DEFAULTS, NOWHERE, REQUIRE, assert_complains, assert_no_complaints, bind_to, complaints,
-    deploy, node_constraint, settled_host, volume_calls, with_world,
+    deploy, node_constraint, settle, settled_host, volume_calls, with_world,
 };
 
 #[test]
@@ -85,5 +85,27 @@ fn new_volumes_of_a_compose_project_begin_on_one_node_with_all_their_replicas() 
         for slot in ["a_web.1", "a_web.2"] {
             assert_eq!(world.hosts(slot), home, "{}", complaints(world));
         }
+    });
+}
+
+#[test]
+fn new_volume_begins_beside_the_other_volumes_of_a_service_that_shares_it() {
+    with_world(1, async |world| {
+        let of_project = "image: db, x-swarm: {container_options: share-volumes=a}";
+        let volumes = "volumes: {early: , v: , w: }";
+
+        // The volumes of the project lie on two nodes, and the first by name is not that of `db`.
+        let old = format!("{{{of_project}, volumes: ['early:/v'], {}}}", node_constraint("== w1"));
+        let db = format!("{{{of_project}, volumes: ['v:/v'], {}}}", node_constraint("== w3"));
+        world.apply(&format!("{volumes}\nservices: {{old: {old}, db: {db}}}")).await.unwrap();
+        assert_eq!(settled_host(world).await, "w3");
+
+        // `db` has no task meanwhile, so `web` is the first to use the new volume.
+        let db = format!("{{{of_project}, scale: 0, volumes: ['v:/v', 'w:/w']}}");
+        let web = format!("{{{of_project}, scale: 1, volumes: ['w:/w']}}");
+        world.apply(&format!("{volumes}\nservices: {{db: {db}, web: {web}}}")).await.unwrap();
+        settle(world).await;
+
+        assert_eq!(world.hosts("a_web.1"), "w3", "{}", complaints(world));
     });
 }

@@ -79,8 +79,8 @@ impl ModelCluster {
         self.folder_places.state(path, self.disk.facts(path).as_ref())
     }
 
-    /// Places a task as the scheduler would: by its pin, by its volumes, or by the pin of a service that shares them.
-    /// Returns `None` if its volumes lie elsewhere.
+    /// Places a task as the scheduler would: by its pin, by its volumes, beside a service that shares them, or beside any volume
+    /// of the project. Returns `None` if its volumes lie elsewhere.
     fn new_task(&mut self, spec: ServiceSpec, all_specs: &[ServiceSpec]) -> Option<ModelTask> {
         let bound = volume_names(&spec).filter_map(|name| self.volumes.get(name));
         let homes = Vec::from_iter(
@@ -88,11 +88,17 @@ impl ModelCluster {
         );
 
         let is_shared = |name: &str| volume_names(&spec).any(|own| own == name);
-        let mut sharers = all_specs.iter().filter(|other| volume_names(other).any(is_shared));
-        let pin_of_sharer = sharers.find_map(|sharer| sharer.pins().last());
-
+        let sharers =
+            Vec::from_iter(all_specs.iter().filter(|other| volume_names(other).any(is_shared)));
+        let pin_of_sharer = sharers.iter().find_map(|sharer| sharer.pins().last());
         let required = spec.pins().last().or(homes.first().copied()).or(pin_of_sharer);
-        let node_id = required.unwrap_or(WORKER).to_owned();
+
+        let volume_nodes = self.volume_nodes();
+        let mut volumes_of_sharers = sharers.iter().flat_map(|sharer| volume_names(sharer));
+        let beside_sharer = volumes_of_sharers.find_map(|name| volume_nodes.get(name));
+        let preferred = beside_sharer.or(volume_nodes.values().next());
+
+        let node_id = required.or(preferred.map(String::as_str)).unwrap_or(WORKER).to_owned();
         if homes.iter().any(|home| *home != node_id) {
             return None;
         }
