@@ -5,6 +5,7 @@ use std::{fs, path::Path, thread::sleep, time::Duration};
 use nix::sys::signal::Signal;
 
 use crate::{
+    autolock::await_key,
     backup::swarmd,
     daemon::{Daemon, ends, eventually},
     printed_remedy::{printed, run_in_shell},
@@ -85,6 +86,30 @@ fn only_manager_is_repaired_and_keeps_its_task() {
 
     run_in_shell(&manager, &printed(&report, "rm -r"));
     assert!(!kept.exists());
+}
+
+#[test]
+fn locked_manager_keeps_the_unlock_key_whose_entry_was_lost() {
+    let mut manager = Daemon::start();
+    manager.swarmctl("cluster update --autolock");
+    await_key(&manager, &manager.swarmctl("cluster unlock-key -q"));
+    write_configs(&manager);
+
+    manager.swarmctl("cluster unlock-key --rotate");
+    let key = manager.swarmctl("cluster unlock-key -q");
+    await_key(&manager, &key);
+    let key_file = manager.state().with_file_name("unlock-key");
+    fs::write(&key_file, &key).expect("a file");
+
+    // The last config and the rotation share the last two pages, and the earlier of these is damaged.
+    damage_end_of_log(&mut manager);
+    let error = swarmd_on(&manager, "repair -d").expect_err("it needs the key");
+    assert!(error.contains("--unlock-key-file"), "{error}");
+    let repair = format!("repair --unlock-key-file {} -d", key_file.display());
+    swarmd_on(&manager, &repair).expect("it is repaired");
+
+    manager.launch_with(&["--unlock-key-file".as_ref(), key_file.as_os_str()]);
+    assert_eq!(manager.swarmctl("cluster unlock-key -q"), key);
 }
 
 #[test]

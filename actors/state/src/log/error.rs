@@ -94,9 +94,12 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether acknowledged data is damaged or gone, so that only a repair or another copy of the state can help.
+    /// Whether acknowledged data is damaged, unreadable or gone, so that only a repair or another copy of the state can help.
     pub fn is_damage(&self) -> bool {
-        matches!(self, Self::Corrupt { .. } | Self::Missing { .. })
+        matches!(
+            self,
+            Self::Corrupt { .. } | Self::Missing { .. } | Self::Io { action: Action::Read, .. }
+        )
     }
 }
 

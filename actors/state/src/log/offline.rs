@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use super::{
     Cipher, Cursor, Disk, Entry, Error, SnapshotChunk, SnapshotMeta,
-    directory::LogDirectory,
+    directory::{LogDirectory, LogFile},
     logic::{
-        file_names,
+        BLOCK, file_names,
         record::SnapshotRef,
         salvage::{Salvage, recency},
     },
@@ -56,23 +56,24 @@ impl OfflineLog {
 
         let mut salvage = Salvage::default();
         for sequence in listing.segments {
-            let bytes = directory.open(&file_names::segment(sequence))?.read_all()?;
+            let bytes = readable_bytes(&directory.open(&file_names::segment(sequence))?)?;
             salvage.read(directory.cipher(), sequence, &bytes);
         }
 
-        let mut candidates = vec![None];
-        for index in &listing.snapshots {
-            match SnapshotFile::open(&directory, *index) {
-                Ok(snapshot) => candidates.push(Some(snapshot)),
-                Err(error) if error.is_damage() => {}
+        let reach = |base| recency(base, salvage.entries_after(base));
+        let mut snapshot = None;
+        for index in listing.snapshots {
+            let candidate = match SnapshotFile::open(&directory, index) {
+                Ok(candidate) => candidate,
+                Err(error) if error.is_damage() => continue,
                 Err(error) => return Err(error),
+            };
+
+            // A newer snapshot with the same reach leaves fewer entries to apply.
+            if reach(candidate.reference()) >= reach(base_of(snapshot.as_ref())) {
+                snapshot = Some(candidate);
             }
         }
-
-        let reach = |snapshot: &Option<SnapshotFile>| {
-            recency(base_of(snapshot.as_ref()), salvage.entries_after(base_of(snapshot.as_ref())))
-        };
-        let snapshot = candidates.into_iter().max_by_key(reach).flatten();
 
         let base = base_of(snapshot.as_ref());
         let entries = salvage.entries_after(base).to_vec();
@@ -99,6 +100,18 @@ impl OfflineLog {
             None => Ok(SnapshotChunk { objects: Vec::new(), next: None }),
         }
     }
+}
+
+/// Reads a segment, with zeros in the place of the blocks that the disk cannot read.
+fn readable_bytes(file: &LogFile) -> Result<Vec<u8>, Error> {
+    let length = file.len()?;
+    let mut bytes = Vec::new();
+
+    for offset in (0..length).step_by(BLOCK as usize) {
+        let count = BLOCK.min(length - offset) as usize;
+        bytes.extend(file.read(offset, count).unwrap_or_else(|_| vec![0; count]));
+    }
+    Ok(bytes)
 }
 
 fn base_of(snapshot: Option<&SnapshotFile>) -> SnapshotRef {

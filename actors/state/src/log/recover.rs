@@ -42,9 +42,8 @@ pub(super) fn check(directory: &LogDirectory) -> Result<Option<CheckedLog>, Erro
     let mut files = Vec::new();
     for sequence in listing.segments {
         let file = directory.open(&file_names::segment(sequence))?;
-        let bytes = file.read_all()?;
-        recovery.read(sequence, &bytes)?;
-        files.push((file, bytes.len() as u64));
+        recovery.read(sequence, &file.read_all()?)?;
+        files.push(file);
     }
     let Some(last) = recovery.end()? else { return Ok(None) };
     let Recovery { mut replay, segments, .. } = recovery;
@@ -64,9 +63,12 @@ pub(super) fn check(directory: &LogDirectory) -> Result<Option<CheckedLog>, Erro
         _ => Error::Missing { file: file_names::segment(oldest - 1) },
     })?;
 
-    let mark_count = last.mark_count;
-    let segment = |((_, highest), (file, bytes))| Segment { file, bytes, highest, mark_count };
-    let segments = segments.into_iter().zip(files).map(segment).collect();
+    let highest_indexes = segments.into_iter().map(|(_sequence, highest)| highest);
+    let mut segments = Vec::new();
+    for (file, highest) in files.into_iter().zip(highest_indexes) {
+        segments.push(Segment { bytes: file.len()?, file, highest, mark_count: last.mark_count });
+    }
+
     Ok(Some(CheckedLog { member, snapshot, entries, hard_state, acknowledged, segments, last }))
 }
 

@@ -24,10 +24,10 @@ impl OtherManagers {
 
     pub(crate) fn advice(&self, state: &Path) -> String {
         format!(
-            "Other managers hold the state: {addresses}. If `swarmctl node ls` works on one of \
-             them, run {delete} here, and start swarmd, which then joins again. If it fails, \
-             recover the cluster on a manager whose log is intact, with --force-new-cluster. Only \
-             if all others are lost, run {repair}",
+            "Other managers hold the state: {addresses}. Stop the service of this one. If \
+             `swarmctl node ls` works on another, run {delete} here, and start swarmd, which then \
+             joins again. If it fails, recover the cluster on a manager whose log is intact, with \
+             --force-new-cluster. Only if all others are lost, run {repair}",
             addresses = self.addresses.join(", ").escape_debug(),
             delete = remedy::delete_folder(state.join(RAFT).display()),
             repair = remedy::repair_log_without_others(state.display()),

@@ -106,8 +106,10 @@ pub(super) fn numbered_folders(state: &Path) -> io::Result<Vec<PathBuf>> {
 fn move_into(state: &Path, folder: &Path) -> io::Result<()> {
     copy_private_files(&state.join(CERTIFICATES), &folder.join(CERTIFICATES))?;
 
-    // Beside a log, the rest of an abandoned repair would count as its replacement.
-    fs::remove_dir_all(folder.join(RAFT_REPAIRED)).ok();
+    // What an abandoned repair has left here would count as the replacement of this log.
+    if folder.join(RAFT_REPAIRED).exists() {
+        fs::remove_dir_all(folder.join(RAFT_REPAIRED))?;
+    }
     sync_folder(folder)?;
     sync_folder(state)?;
 

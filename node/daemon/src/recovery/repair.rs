@@ -5,20 +5,29 @@
 use std::{
     io::{self, Write},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use actors_runtime::environment::Clock;
+use actors_security::ca::logic::calls::MANAGER_KEYS;
 use actors_state::{
     log::{LogDamage, LogIdentity},
     raft::{as_restored, write_log},
-    store::View,
+    store::{Transaction, View},
 };
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use node_os::clock::SystemClock;
-use node_transport::{identity::Identity, remote::PersistentRemotes};
+use node_transport::{
+    identity::{Identity, KeyFile},
+    remote::PersistentRemotes,
+};
 use prost_types::Timestamp;
-use protocol::{remedy, wire::NodeRole};
+use protocol::{
+    objects::Cluster,
+    remedy,
+    wire::{EncryptionKey, NodeRole},
+};
 use rand::{Rng, rngs::OsRng};
 
 use super::{
@@ -48,7 +57,7 @@ pub struct RepairOptions {
     dry_run: bool,
 }
 
-/// The manager announces its address when it starts, so the one in `configuration` only fills the log until then.
+/// Replaces a damaged log, and reports what is lost. Changes nothing unless the manager can start on the result.
 pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Result<()> {
     let path = &options.state_dir;
     ensure!(
@@ -64,8 +73,8 @@ pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Re
     let identity = open_identity(&path.join(CERTIFICATES), options.unlock_key_file.as_deref())?;
     let LoggedState { view, damage } = read_state(&path.join(RAFT), &identity)?;
     let damage = damage.context("the log is intact, so nothing was changed: start swarmd")?;
-    check_usable(&view, &identity)?;
     check_no_other_managers(&options, &identity)?;
+    check_usable(&view, &identity)?;
 
     let mut lines = describe_loss(&damage, &view);
     if options.dry_run {
@@ -76,7 +85,7 @@ pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Re
     }
 
     writeln!(io::stdout(), "{}", lines.join("\n")).ok();
-    for warning in warnings(&options, &view) {
+    for warning in warnings(&options) {
         writeln!(io::stderr(), "Warning: {warning}").ok();
     }
     Ok(())
@@ -125,14 +134,39 @@ async fn replace_log(
         node_id: identity.node_id().to_string(),
         cluster_id: identity.cluster_id().to_string(),
     };
+    // The manager announces its real address when it starts.
     let address = configuration.advertised(configuration.listen_remote_api);
-    let marked = as_restored(view)?;
+    let marked = as_restored(&with_present_unlock_key(view, &identity.key_file)?)?;
 
     let replacement = LogReplacement::begin(state.path())?;
     let write = async |log: &_| write_log(log, member, address, &marked).await;
     with_log(&replacement.new_log(), identity.key_file.data_keys(), write).await??;
 
     replacement.finish()
+}
+
+/// Returns the state with the unlock key of the key file, if that is newer. The manager would otherwise print an old key, and
+/// need the new one at its next start.
+fn with_present_unlock_key(view: &View, key_file: &KeyFile) -> Result<View> {
+    let stored = view.default_cluster().context("the log has no cluster object")?;
+    if key_file.lock_version <= stored.meta.version {
+        return Ok(view.clone());
+    }
+
+    let mut cluster = Cluster::clone(stored);
+    let encryption = Arc::make_mut(&mut cluster.spec).encryption_config.get_or_insert_default();
+    encryption.auto_lock_managers = key_file.unlock_key.is_some();
+
+    let keys = &mut Arc::make_mut(&mut cluster.rest).unlock_keys;
+    keys.retain(|key| key.subsystem != MANAGER_KEYS);
+    if let Some(present) = &key_file.unlock_key {
+        let key = present.0.to_vec().into();
+        keys.push(EncryptionKey { subsystem: MANAGER_KEYS.into(), key, ..Default::default() });
+    }
+
+    let mut change = Transaction::begin(view);
+    change.update(cluster)?;
+    Ok(change.seal(view.index() + 1, SystemClock.now()).view)
 }
 
 fn describe_loss(damage: &LogDamage, view: &View) -> Vec<String> {
@@ -167,10 +201,10 @@ fn next_steps(kept: &Path) -> Vec<String> {
     ]
 }
 
-fn warnings(options: &RepairOptions, view: &View) -> Vec<&'static str> {
+fn warnings(options: &RepairOptions) -> Vec<&'static str> {
     let mut warnings = vec![
         "tasks from the lost entries stop, and nodes that joined in them must join again.",
-        "keys, join tokens, operators and nodes that were withdrawn in the lost entries work \
+        "keys of operators, join tokens and nodes that were withdrawn in the lost entries work \
          again: withdraw them once more.",
     ];
 
@@ -178,15 +212,6 @@ fn warnings(options: &RepairOptions, view: &View) -> Vec<&'static str> {
         warnings.push(
             "the other managers must stay off. With them there would be two clusters with one \
              identity.",
-        );
-    }
-
-    let has_autolock =
-        view.default_cluster().is_some_and(|cluster| !cluster.rest.unlock_keys.is_empty());
-    if has_autolock || options.unlock_key_file.is_some() {
-        warnings.push(
-            "autolock and its key are as in the intact part: after the start, run `swarmctl \
-             cluster unlock-key`.",
         );
     }
     warnings

@@ -24,6 +24,15 @@ pub(in crate::log) struct Salvage {
     pub(in crate::log) committed_index: u64,
 }
 
+/// Where the next entry goes.
+enum EntryPlace {
+    /// It follows this many entries of the last run, and replaces the others.
+    InLastRun {
+        kept_count: usize,
+    },
+    InNewRun,
+}
+
 impl Salvage {
     /// Reads all intact groups of the next segment. Each group proves its own position, so the header of the file is not needed.
     pub(in crate::log) fn read(&mut self, cipher: &dyn Cipher, sequence: u64, bytes: &[u8]) {
@@ -67,36 +76,54 @@ impl Salvage {
 
         let Some(run) = self.runs.last() else { return };
         let is_before_run = run[0].index > covered.index;
-        self.is_run_replaced |= !is_before_run && position_of(run, covered).is_none();
+        if !is_before_run && position_of(run, covered).is_none() {
+            self.is_run_replaced = true;
+            self.drop_replaced_entries(covered);
+        }
     }
 
     fn add_entry(&mut self, entry: Entry) {
-        let kept_count = self.count_kept_before(&entry);
-        self.is_after_hole = false;
-        self.is_run_replaced = false;
-
-        match self.runs.last_mut().zip(kept_count) {
-            Some((run, kept_count)) => {
+        match self.place_of(&entry) {
+            EntryPlace::InLastRun { kept_count } => {
+                let run = self.runs.last_mut().expect("the entry continues it");
                 run.truncate(kept_count);
                 run.push(entry);
             }
-            None => self.runs.push(vec![entry]),
+            EntryPlace::InNewRun => {
+                self.drop_replaced_entries(SnapshotRef { index: entry.index, term: entry.term });
+                self.runs.push(vec![entry]);
+            }
         }
+
+        self.is_after_hole = false;
+        self.is_run_replaced = false;
     }
 
-    /// Returns how many entries of the last run precede an entry, or `None` if the entry begins another run.
-    fn count_kept_before(&self, entry: &Entry) -> Option<usize> {
-        let run = self.runs.last().filter(|_| !self.is_run_replaced)?;
-        let last = run.last()?;
+    fn place_of(&self, entry: &Entry) -> EntryPlace {
+        let Some(run) = self.runs.last() else { return EntryPlace::InNewRun };
+        let last = run.last().expect("a run is never empty");
 
         // Neighbours of one term come from one leader, which never replaces its own entries.
-        if self.is_after_hole {
-            let is_neighbour = entry.index == last.index + 1 && entry.term == last.term;
-            return is_neighbour.then_some(run.len());
+        let is_neighbour = entry.index == last.index + 1 && entry.term == last.term;
+        let is_uncertain = self.is_after_hole && !is_neighbour;
+        let leaves_gap = entry.index > last.index + 1;
+        if self.is_run_replaced || is_uncertain || leaves_gap {
+            return EntryPlace::InNewRun;
         }
 
-        let count = usize::try_from(entry.index.saturating_sub(run[0].index)).ok()?;
-        (count <= run.len()).then_some(count)
+        EntryPlace::InLastRun { kept_count: run.partition_point(|kept| kept.index < entry.index) }
+    }
+
+    /// Drops the entries that were never committed, because a later term has put `successor` at their index or before.
+    fn drop_replaced_entries(&mut self, successor: SnapshotRef) {
+        for run in &mut self.runs {
+            let is_replaced =
+                |entry: &Entry| entry.index >= successor.index && entry.term < successor.term;
+            if let Some(first) = run.iter().position(is_replaced) {
+                run.truncate(first);
+            }
+        }
+        self.runs.retain(|run| !run.is_empty());
     }
 
     /// Returns the newest entries that continue a snapshot without a gap.

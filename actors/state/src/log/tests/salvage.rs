@@ -1,7 +1,8 @@
-//! What can be read of a damaged log: as much as possible, but never a state that the log has not had.
+//! What can be read of a damaged log: as much as possible, but never entries that did not follow each other.
 
 use std::ops::Range;
 
+use futures_util::future::LocalBoxFuture;
 use proptest::prelude::*;
 
 use super::*;
@@ -114,6 +115,86 @@ fn replaced_entries_are_not_joined_to_those_of_their_successor() {
 }
 
 #[test]
+fn entries_that_a_later_term_has_visibly_replaced_are_dropped() {
+    simulate(async || {
+        let log = WrittenLog::new().await;
+        log.write(append(1..=5, 1)).await;
+        let hole = log.write(append(3..=3, 2)).await;
+        log.write(append(4..=4, 2)).await;
+
+        assert_eq!(log.read_without(hole).await.entries, entries(1..=3, 1));
+    });
+}
+
+/// A disk on which each read that covers one byte of a file fails.
+struct BadSector<T> {
+    sound: T,
+    bad_offset: u64,
+}
+
+impl<D: Disk> Disk for BadSector<D> {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.sound.list()
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(BadSector { sound: self.sound.open(name)?, bad_offset: self.bad_offset }))
+    }
+
+    fn create(&self, _: &str, _: u64) -> io::Result<Box<dyn File>> {
+        panic!("nothing is written")
+    }
+
+    fn rename(&self, _: &str, _: &str) -> io::Result<()> {
+        panic!("nothing is written")
+    }
+
+    fn remove(&self, _: &str) -> io::Result<()> {
+        panic!("nothing is written")
+    }
+
+    fn sync_directory(&self) -> LocalBoxFuture<'static, io::Result<()>> {
+        panic!("nothing is written")
+    }
+}
+
+impl File for BadSector<Box<dyn File>> {
+    fn len(&self) -> io::Result<u64> {
+        self.sound.len()
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        if (offset..offset + buffer.len() as u64).contains(&self.bad_offset) {
+            return Err(io::Error::other("bad sector"));
+        }
+        self.sound.read_at(offset, buffer)
+    }
+
+    fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
+        panic!("nothing is written")
+    }
+
+    fn sync(&self) -> LocalBoxFuture<'static, io::Result<()>> {
+        panic!("nothing is written")
+    }
+}
+
+#[test]
+fn unreadable_block_is_a_hole() {
+    simulate(async || {
+        let log = WrittenLog::new().await;
+        log.write(append(1..=2, 1)).await;
+        let large = log.write(append(3..=30, 1)).await;
+
+        let disk = BadSector { sound: log.disk.mount(), bad_offset: large.end as u64 - 100 };
+        let rest = OfflineLog::read(disk, KEY).unwrap();
+
+        assert!(rest.damage.is_some());
+        assert_eq!(rest.entries, entries(1..=2, 1));
+    });
+}
+
+#[test]
 fn hole_before_the_snapshot_costs_nothing() {
     simulate(async || {
         let log = WrittenLog::new().await;
@@ -152,7 +233,7 @@ fn entries_after_a_damaged_snapshot_of_a_leader_do_not_continue_those_before_it(
 
         let rest = log.read_after_damage(&file_names::snapshot(4), 100..200).await;
 
-        assert_eq!(rest.entries, entries(1..=5, 1));
+        assert_eq!(rest.entries, entries(1..=3, 1));
     });
 }
 
