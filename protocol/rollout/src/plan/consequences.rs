@@ -1,5 +1,7 @@
 //! Names what a change takes away: the tasks of a service, or the restrictions of a route.
 
+use std::collections::BTreeSet;
+
 use protocol::{
     constraint::Constraint,
     finding::{Finding, FindingCode},
@@ -55,7 +57,26 @@ pub(super) fn of_steps(
 
     let before = Vec::from_iter(cluster.deployed_specs());
     findings.extend(restriction::removed(&before, &after));
+    if occasion == Occasion::Rollback {
+        findings.extend(unserved_hosts(&before, &after));
+    }
     findings
+}
+
+/// Names the hosts that lose their last route. A route that was taken over does not return to its earlier project.
+fn unserved_hosts(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<Finding> {
+    let hosts_of = |specs: &[&ServiceSpec]| {
+        BTreeSet::from_iter(
+            specs.iter().flat_map(|spec| &spec.http).map(|route| route.host.clone()),
+        )
+    };
+
+    let describe = |host: &String| {
+        let message =
+            format!("{host} loses its routes, because the restored revision has none for it");
+        FindingCode::RouteProblem.about(host, message)
+    };
+    hosts_of(before).difference(&hosts_of(after)).map(describe).collect()
 }
 
 /// Names a service that loses all its replicas.

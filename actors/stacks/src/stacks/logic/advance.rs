@@ -16,6 +16,7 @@ use super::{
     revival::{Revival, revive},
     rights::AuthorRights,
     service_write::{ServiceWrite, check_networks},
+    takeover::are_all_written,
 };
 use crate::control::logic::service::{self};
 
@@ -94,7 +95,7 @@ pub(super) fn advance(
         }
     }
 
-    stack.revisions[0].is_written = stack.steps.iter().all(|step| step.is_done);
+    stack.revisions[0].is_written = are_all_written(&stack.steps);
     Ok(if has_room(tx, bytes) { RoomForStack::Enough } else { RoomForStack::TooLittle })
 }
 

@@ -206,7 +206,8 @@ impl FollowedRollout {
         let options = revision.options.unwrap_or_default();
         // While services remain to be written, the option `wait` says which are watched. After the last write, all are
         // watched, because the outcome of the rollout depends on every service.
-        let wait = if revision.is_written { Wait::All } else { options.wait() };
+        let are_steps_done = stack.steps.iter().all(|step| step.is_done);
+        let wait = if are_steps_done { Wait::All } else { options.wait() };
 
         let failure = if now >= self.next_poll { self.poll(view, stack, wait, now) } else { None };
         if let Some(end) = interference(view, stack, &self.planner) {

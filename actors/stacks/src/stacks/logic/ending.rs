@@ -58,10 +58,11 @@ fn would_overwrite_other_client(
         return false;
     }
 
-    // A successor is written a second time, with the routes that it takes over.
-    let awaits_routes = !step.takes_routes_from.is_empty()
-        || stack.steps.iter().any(|other| !other.is_done && other.successor == step.name);
-    let will_write = awaits_routes || (!step.is_done && is_change(step));
+    // A service is written a second time if it takes routes over, from a removed service or from another stack.
+    let is_successor =
+        stack.steps.iter().any(|other| !other.is_done && other.successor == step.name);
+    let gets_second_write = is_successor || !step.takes_routes_from.is_empty();
+    let will_write = gets_second_write || (!step.is_done && is_change(step));
     if !will_write {
         return false;
     }

@@ -12,6 +12,7 @@ pub mod decide;
 mod deferred_order;
 pub mod ending;
 mod handover;
+mod last_written;
 pub mod observe;
 pub mod read;
 mod reruns;

@@ -1,7 +1,9 @@
 //! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, sends no service
-//! back to a lost node or to one that its data has left, and restores sent folders.
+//! back to a lost node or to one that its data has left, claims no route of another stack, and restores sent folders.
 //! The stored revision stays as it is. Adapting it again halfway
 //! through the rollback, as a new leader does, gives the same specs.
+
+use std::collections::BTreeSet;
 
 use actors_placement::{
     bindings::{moved_volumes, pinned::generated_pin},
@@ -12,7 +14,7 @@ use protocol::{
     finding::Finding,
     http::restriction,
     objects::Service,
-    swarm::{ProjectData, StackContent, StackRevision, StackService},
+    swarm::{HttpRoute, ProjectData, StackContent, StackRevision, StackService},
     wire::{ServiceSpec, node_status::State},
     writers::enforce_stop_first,
 };
@@ -28,8 +30,12 @@ use super::content;
 pub(super) fn adapt(view: &View, content: &mut StackContent) {
     let project = content::specs(content).find_map(|spec| spec.label(NAMESPACE_LABEL));
     let record: ProjectData = project.and_then(|name| view.state(name)).unwrap_or_default();
+    let foreign_routes = routes_of_other_stacks(view, project);
 
     for spec in content.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        let free = spec.http.iter().filter(|route| !foreign_routes.contains(&route.name()));
+        spec.set_routes_only(free.cloned().collect());
+
         for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
             follow_moves(&mut mount.source, &record.moved_folders);
         }
@@ -49,6 +55,13 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
 
     let deployed = Vec::from_iter(view.services().map(|service| &**service));
     projects::deployment::restore_sent_folders(&mut content.services, &deployed);
+}
+
+/// Returns the names of the routes that a rollback cannot bring back, such as those that another project has taken over.
+fn routes_of_other_stacks(view: &View, stack: Option<&str>) -> BTreeSet<String> {
+    let others = view.services().filter(|service| service.spec.label(NAMESPACE_LABEL) != stack);
+
+    others.flat_map(|service| &service.spec.http).map(HttpRoute::name).collect()
 }
 
 /// Gives the specs of an automatic rollback the restrictions of the stack's routes. Those of the `failed` revision count

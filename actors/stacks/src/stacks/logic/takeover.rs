@@ -1,14 +1,17 @@
-//! Gives a service the routes that it takes over from services of other stacks, in one transaction.
+//! Gives services the routes that they take over from services of other stacks, in one transaction.
 
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
-use protocol::swarm::{RolloutStep, Stack};
+use protocol::{
+    swarm::{RolloutStep, Stack},
+    wire::ServiceSpec,
+};
 use rollout::{plan::without_taken_routes, planner::Planner};
 
 use super::{
     ending::{RolloutEnd, interference},
     rights::AuthorRights,
-    service_write::{rewrite_service, spec_to_write},
+    service_write::rewrite_service,
 };
 use crate::control::{
     Error,
@@ -21,7 +24,12 @@ pub(super) fn awaits_routes(step: &RolloutStep) -> bool {
     !step.takes_routes_from.is_empty()
 }
 
-/// Executes the first open takeover of a rollout. If the taker cannot get the routes, their holders keep them.
+/// Whether every step has made all its writes. A client that does not wait for tasks still waits for this.
+pub(super) fn are_all_written(steps: &[RolloutStep]) -> bool {
+    steps.iter().all(|step| step.is_done && !awaits_routes(step))
+}
+
+/// Executes all takeovers of a rollout. If any taker cannot get its routes, all holders keep theirs.
 pub(super) fn take_routes(
     tx: &mut Transaction,
     stack: &mut Stack,
@@ -31,36 +39,52 @@ pub(super) fn take_routes(
     if let Some(end) = interference(tx, stack, planner) {
         return Err(end);
     }
-    let Some(position) = stack.steps.iter().position(awaits_routes) else { return Ok(()) };
-
-    let name = stack.steps[position].name.clone();
-    let failed = |error| RolloutEnd::Failed(format!("service {name}: {error}"));
 
     // The transaction is committed even after an error, to record the failure. So the writes are tried on a copy.
-    write_all(&mut Transaction::begin(tx), &mut stack.clone(), position, planner, now)
-        .map_err(failed)?;
-    write_all(tx, stack, position, planner, now).map_err(failed)
+    write_all(&mut Transaction::begin(tx), &mut stack.clone(), planner, now)?;
+    write_all(tx, stack, planner, now)
 }
 
 fn write_all(
     tx: &mut Transaction,
     stack: &mut Stack,
-    position: usize,
     planner: &Planner,
     now: Timestamp,
-) -> Result<(), Error> {
+) -> Result<(), RolloutEnd> {
     let before = View::clone(tx);
     let author = stack.revisions[0].author.clone().unwrap_or_default();
     let rights = AuthorRights::new(&before, &author);
 
-    let step = stack.steps[position].clone();
-    rights.check(planner, &step)?;
-    release_routes(tx, &step, planner, &rights, now)?;
-    stack.steps[position].takes_routes_from.clear();
+    for step in stack.steps.iter_mut().filter(|step| awaits_routes(step)) {
+        let outcome = write_one(tx, step, planner, &rights, now);
+        outcome.map_err(|error| RolloutEnd::Failed(format!("service {}: {error}", step.name)))?;
+    }
 
-    let Some(spec) = spec_to_write(tx, stack, planner, &step.name) else { return Ok(()) };
-    let complete = ValidService::checked_before(spec);
-    rewrite_service(tx, &mut stack.steps[position], &complete, UpdateKind::Completion, now)
+    stack.revisions[0].is_written = are_all_written(&stack.steps);
+    Ok(())
+}
+
+/// Adds only the routes to the present spec of a taker, because an operator may have scaled it meanwhile.
+fn write_one(
+    tx: &mut Transaction,
+    step: &mut RolloutStep,
+    planner: &Planner,
+    rights: &AuthorRights<'_>,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let mut spec = ServiceSpec::clone(&service::get(tx, &step.service_id)?.spec);
+    if spec.replicas_max() == Some(0) {
+        let text = "it was stopped, so it has not taken its routes over: deploy again";
+        return Err(Error::FailedPrecondition(text.to_owned()));
+    }
+
+    let planned = planner.spec(&step.name).ok_or_else(Error::incomplete)?;
+    spec.set_routes_only(planned.http.clone());
+    rights.check_spec(&step.name, Some(&spec))?;
+
+    release_routes(tx, step, planner, rights, now)?;
+    step.takes_routes_from.clear();
+    rewrite_service(tx, step, &ValidService::checked_before(spec), UpdateKind::Completion, now)
 }
 
 /// Takes the routes of a step from their holders. The author must have the right to change these services too.

@@ -26,7 +26,7 @@ pub(crate) enum StackWrite {
     Finish(RolloutEnd),
     /// Removes unused secrets and configs, and may end the rollout.
     Sweep { sweep: PayloadSweep, end: Option<RolloutEnd> },
-    /// Gives one service the routes that it takes over from other stacks.
+    /// Gives services the routes that they take over from other stacks.
     TakeRoutes { planner: Arc<Planner> },
     /// Deals with one of the deferred orders of updates.
     SettleOrder,

@@ -71,3 +71,16 @@ fn restart_is_no_change_by_hand() {
 
     assert_eq!(undone_by(&mut rig, request), [""; 0]);
 }
+
+#[test]
+fn change_is_still_named_after_a_deployment_that_has_left_its_service_alone() {
+    let mut rig = changed_by_hand(add_variable);
+    let mut partial = rig.request(CONTAINER);
+    partial.services[0].spec.as_mut().unwrap().annotations.as_mut().unwrap().name = "a_job".into();
+    rig.submit(partial, &admin()).unwrap();
+    rig.settle();
+
+    let request = rig.request(CONTAINER);
+
+    assert_eq!(undone_by(&mut rig, request).len(), 1);
+}

@@ -1,7 +1,9 @@
 //! `a_web` takes a route over from `b_web`, a service of another stack.
 
+use std::sync::Arc;
+
 use protocol::{
-    objects::Network,
+    objects::{Network, Service},
     swarm::{ProjectFacts, stack_revision::State},
 };
 use rollout::planner::Planner;
@@ -69,8 +71,9 @@ fn holder_keeps_the_route_while_the_taker_does_not_run() {
     let request = request_for_route(&mut rig, true);
 
     rig.submit(request, &admin()).unwrap();
-    rig.settle();
+    let revisions = rig.settle();
 
+    assert!(!revisions[0].is_written, "a client waits for the route");
     assert_eq!(hosts_of(&rig, "b_web"), ["shop.test", "blog.test"]);
     assert_eq!(hosts_of(&rig, "a_web"), [""; 0]);
 }
@@ -116,4 +119,58 @@ fn removed_deployer_takes_no_route() {
 
     assert_eq!(rig.settle()[0].state(), State::Failed);
     assert_eq!(hosts_of(&rig, "b_web"), ["shop.test", "blog.test"]);
+}
+
+#[test]
+fn taker_that_was_scaled_to_zero_takes_no_route() {
+    let mut rig = rig_with_holder(CONTAINER);
+    let request = request_for_route(&mut rig, true);
+    rig.submit(request.clone(), &admin()).unwrap();
+    rig.settle();
+
+    let mut taker = Service::clone(rig.view.service_named("a_web").unwrap());
+    Arc::make_mut(&mut taker.spec).mode = Some(Mode::Replicated(Default::default()));
+    rig.write(|tx, _| tx.update(taker)).unwrap();
+    take_routes(&mut rig, request);
+
+    assert_eq!(rig.settle()[0].state(), State::Failed);
+    assert_eq!(hosts_of(&rig, "b_web"), ["shop.test", "blog.test"]);
+}
+
+/// Returns the rollback of the stack to a revision.
+fn rollback_to(rig: &mut StackRig, revision: u64) -> Submission {
+    let ticket = Some(rig.ticket());
+    let request =
+        RollbackStackRequest { name: STACK.into(), ticket, revision, ..Default::default() };
+
+    Submission::rollback(&rig.view, request, admin(), NOW).unwrap()
+}
+
+#[test]
+fn rollback_leaves_out_a_route_that_another_stack_has_now() {
+    let mut rig = rig_with_holder(CONTAINER);
+    let request = request_for_route(&mut rig, true);
+    rig.submit(request, &admin()).unwrap();
+    rig.settle();
+    rig.deploy("nginx:2", &admin()).unwrap();
+    rig.settle();
+
+    let rollback = rollback_to(&mut rig, 1);
+
+    rig.check(&rollback).unwrap();
+}
+
+#[test]
+fn rollback_of_a_taker_names_the_host_that_loses_its_route() {
+    let mut rig = rig_with_holder(CONTAINER);
+    rig.deploy("nginx:0", &admin()).unwrap();
+    rig.settle();
+    let request = request_for_route(&mut rig, true);
+    rig.submit(request.clone(), &admin()).unwrap();
+    rig.settle();
+    take_routes(&mut rig, request);
+
+    let findings = rollback_to(&mut rig, 1).outline().findings;
+
+    assert!(findings.iter().any(|finding| finding.subject == "shop.test"), "{findings:?}");
 }

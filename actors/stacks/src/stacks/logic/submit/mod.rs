@@ -37,8 +37,9 @@ use super::{
     chores,
     commands::{self, Intention},
     content::{self, KeyedPart},
-    data_record, observe, revisions,
+    data_record, last_written, observe, revisions,
     rights::{self, AuthorRights},
+    takeover,
 };
 use crate::control::Error;
 
@@ -199,7 +200,7 @@ impl Submission {
         mut self,
         tx: &mut Transaction,
         stack: &mut Stack,
-        steps: Vec<RolloutStep>,
+        mut steps: Vec<RolloutStep>,
     ) -> Result<(), Error> {
         // A revision that runs well after all becomes a target for rollbacks.
         if let Some(newest) = stack.revisions.first_mut()
@@ -213,11 +214,12 @@ impl Submission {
             tx.put_state(key, part)?;
         }
 
-        self.revision.is_written = steps.iter().all(|step| step.is_done);
+        self.revision.is_written = takeover::are_all_written(&steps);
         for revision in self.adopted.into_iter().chain([self.revision]) {
             check_parts_exist(tx, &self.name, &revision)?;
             revisions::push(stack, revision);
         }
+        last_written::carry_over(&stack.steps, &mut steps);
         stack.steps = steps;
         stack.chores = Some(self.plan.chores).filter(|chores| *chores != RolloutChores::default());
 
