@@ -117,7 +117,8 @@ pub(crate) fn compress(
     mut request: CodingRequest,
     encoders: &Gauge,
 ) -> Response<AnswerBody> {
-    if encoders.get() >= ENCODERS_MAX {
+    // A 304 needs no encoder, and must keep the tag of the client's copy.
+    if encoders.get() >= ENCODERS_MAX && response.status() != StatusCode::NOT_MODIFIED {
         request.decline();
     }
 

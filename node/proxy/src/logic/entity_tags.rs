@@ -5,7 +5,7 @@
 
 use http::{
     HeaderMap, HeaderName, HeaderValue,
-    header::{Entry, IF_MATCH, IF_NONE_MATCH, RANGE},
+    header::{Entry, IF_MATCH, IF_NONE_MATCH, IF_RANGE, RANGE},
     request::Parts,
 };
 
@@ -39,14 +39,16 @@ pub(super) fn weakened(tag: &HeaderValue) -> HeaderValue {
     value_of(&[WEAK_PREFIX, tag.as_bytes()].concat())
 }
 
-/// Removes the marks from the conditions of a request. `If-Range` keeps its mark, so that the task sends the whole response
-/// instead of a range of other bytes.
+/// Removes the marks from the conditions of a request. A request for a range of compressed bytes becomes one for the whole
+/// response, because the task has only the original bytes.
 pub(super) fn restore_in_request(head: &mut Parts, takes_gzip: bool) {
     let is_read = head.method.is_safe();
 
-    let names_compressed_bytes = remove_marks(&mut head.headers, IF_MATCH);
-    if names_compressed_bytes && is_read {
+    let had_marked_match = remove_marks(&mut head.headers, IF_MATCH);
+    let had_marked_range = remove_marks(&mut head.headers, IF_RANGE);
+    if is_read && (had_marked_match || had_marked_range) {
         head.headers.remove(RANGE);
+        head.headers.remove(IF_RANGE);
     }
 
     // A cache with a compressed copy must not get a 304 on behalf of a client that cannot read that copy.

@@ -114,7 +114,7 @@ fn client_saves_with_the_tag_that_it_was_given() {
 #[test]
 fn compressed_download_is_not_continued_with_original_bytes() {
     let by_if_range = r#"range: bytes=9-|if-range: "1-swarm-gzip""#;
-    assert_eq!(forwarded("GET", by_if_range), header_map(by_if_range));
+    assert_eq!(forwarded("GET", by_if_range), HeaderMap::new());
 
     let by_if_match = r#"range: bytes=9-|if-match: "1-swarm-gzip""#;
     assert_eq!(forwarded("GET", by_if_match), header_map(r#"if-match: "1""#));
