@@ -18,6 +18,9 @@ const LIFETIME_PER_NODE: Duration = Duration::from_millis(30);
 /// How long the last answer of a ready node stands in for a new one. An overloaded node is not a healthy one.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(10 * 60);
 
+/// After a longer pause between two surveys, a node may have been well meanwhile.
+const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
+
 #[derive(Default)]
 pub(super) struct VitalsSurvey {
     vitals: BTreeMap<NodeId, NodeVitals>,
@@ -47,7 +50,10 @@ impl VitalsSurvey {
 
     pub(super) fn record(&mut self, answers: BTreeMap<NodeId, Option<NodeVitals>>, view: &View) {
         let now = Instant::now();
-        let earlier_misses = mem::take(&mut self.unanswered_since);
+        let mut earlier_misses = mem::take(&mut self.unanswered_since);
+        if self.expires_at.is_some_and(|expired_at| now > expired_at + PAUSE_MAX) {
+            earlier_misses.clear();
+        }
 
         for (id, answer) in answers {
             if let Some(vitals) = answer {
@@ -88,6 +94,12 @@ mod tests {
 
         advance(ANSWER_AGE_MAX).await;
         ask(&mut survey, None);
+        assert_eq!(survey.mute_nodes(), [].into(), "it was not asked meanwhile");
+
+        for _ in 0..10 {
+            advance(ANSWER_AGE_MAX / 10).await;
+            ask(&mut survey, None);
+        }
         assert_eq!(survey.mute_nodes(), ["n".into()].into());
 
         ask(&mut survey, Some(NodeVitals::default()));
