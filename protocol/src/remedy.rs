@@ -68,6 +68,8 @@ commands! {
         "swarmctl volume export {source} --stop | swarmctl volume import NEW_VOLUME --node NEW_NODE --replace";
     restore_volume(volume) = "swarmctl volume restore --passphrase-file PATH BACKUP {volume}";
     restore_over_volume(volume) = "swarmctl volume restore --passphrase-file PATH BACKUP {volume} --replace";
+    restore_over_volume_from(volume, node) =
+        "swarmctl volume restore --passphrase-file PATH BACKUP {volume} --replace --from {node}";
     restore_volumes(passphrase_file, backup) =
         "swarmctl volume restore --passphrase-file {passphrase_file} {backup}";
 

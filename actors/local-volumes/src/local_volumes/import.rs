@@ -2,7 +2,9 @@
 
 use std::slice;
 
-use actors_placement::bindings::{MAIN, VolumeUser, binding, copies, of_volume};
+use actors_placement::bindings::{
+    MAIN, VolumeUser, binding, copies, of_volume, remedies::node_argument,
+};
 use actors_sessions::{exec::HoldLease, node_calls::ReceiveVolume};
 use actors_state::store::View;
 use futures_util::{
@@ -136,7 +138,9 @@ fn describe_import(view: &View, name: &str, node_id: &str) -> String {
     if binding(view, name, MAIN).is_none() || copies::is_bound(view, name, node_id) {
         return message;
     }
-    format!("{message}; its tasks use another copy until {}", remedy::use_volume(name, node))
+
+    let switch = remedy::use_volume(name, node_argument(view, node_id));
+    format!("{message}; its tasks use another copy until {switch}")
 }
 
 /// Passes the client's archive on, up to its last part. If the node stops reading, its own call reports why.

@@ -231,7 +231,9 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
         Some(_) => remedies.push("start that node".to_owned()),
     }
 
-    if let Some(spare) = spare {
+    // No other node suits a pinned service, but a restore moves its pin.
+    let is_pinned = is_pinned(view, home);
+    if spare.is_some() || is_pinned {
         let is_removed = view.node(&home.node_id.as_str().into()).is_none();
         let restore = if is_removed {
             remedy::restore_volume(&home.volume)
@@ -239,16 +241,22 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
             remedy::restore_over_volume(&home.volume)
         };
         remedies.push(format!("restore a backup with {restore}"));
-        remedies.push(format!(
-            "import an archive with {command} and {}",
-            use_command(view, home, spare),
-            command = remedy::import_over_volume(&home.volume, node_argument(view, spare))
-        ));
+    }
+    if let Some(spare) = spare {
+        let import = remedy::import_over_volume(&home.volume, node_argument(view, spare));
+        let switch = use_command(view, home, spare);
+        remedies.push(format!("import an archive with {import} and {switch}"));
     }
 
     remedies.append(&mut unmarkable);
     remedies.append(&mut outdated);
-    remedies.push(release(view, home));
+
+    let release = release(view, home);
+    remedies.push(if is_pinned {
+        format!("{release}, and then choose another node with `swarmctl up --reset-mounts`")
+    } else {
+        release
+    });
     one_of(&remedies)
 }
 

@@ -271,8 +271,10 @@ fn report_new_beginning(
         "{subject} has new data, because its service has `sticky: prefer` and has started without \
          the old"
     );
-    let command = remedy::restore_over_volume(group.names().first().map_or("", String::as_str));
-    let remedy = format!("{command} goes back to the backup, and deletes nothing");
+    let command_for =
+        |name: &String| remedy::restore_over_volume_from(name, &group.node_name).to_string();
+    let commands = Vec::from_iter(group.names().iter().map(command_for)).join(" and ");
+    let remedy = format!("to go back to the backup, which deletes nothing, run {commands}");
 
     if !flags.volumes.is_empty() {
         return Err(Error::Failed(format!("{message}: {remedy}")));

@@ -157,7 +157,7 @@ fn code_of_a_moved_project_folder_deploys_again_after_the_printed_remedy() {
     machine.write("uploads/photo", "outdated");
     let warning = machine.run("up");
 
-    let declaration = printed(&warning, "x-swarm").replace("FOLDER", "uploads");
+    let declaration = printed(&warning, "x-swarm").replace("PATH", "uploads");
     machine.write("compose.override.yml", &declaration);
     machine.run(printed(&warning, "--overwrite").trim_start_matches("swarmctl "));
     assert_eq!(read_both(), "two photo");

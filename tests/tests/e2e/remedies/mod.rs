@@ -4,6 +4,7 @@
 mod copies;
 mod dead_servers;
 mod drains;
+mod projects;
 
 use std::{fs, path::PathBuf};
 

@@ -108,11 +108,11 @@ impl VolumeCalls {
         if restore.is_present(&view, &listed) {
             return Ok(GroupPlacement { is_present: true, ..placement(restore.home()) });
         }
+        restore.check_no_newer_copy(&view)?;
         if restore.has_begun_anew(&view, &listed) {
             let kept = placement(restore.home());
             return Ok(GroupPlacement { is_present: true, has_begun_anew: true, ..kept });
         }
-        restore.check_no_newer_copy(&view)?;
         restore.check_replaceable(&view, &listed)?;
 
         let target = self.select_node(restore, request).await?;

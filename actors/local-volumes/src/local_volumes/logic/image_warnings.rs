@@ -4,6 +4,7 @@ use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::bindings::{
     MAIN, binding,
     image_volumes::{self, ImageVolume, report},
+    remedies::node_argument,
     users_on,
 };
 use actors_state::store::View;
@@ -90,7 +91,7 @@ pub(crate) fn of_export(view: &View, volume: &str, node: &str) -> Vec<String> {
                     "the archive lacks {path} of {}, which its image declares as a separate \
                      volume: also run {command}",
                     user.name,
-                    command = remedy::export_volume_on(&name, view.node_name(node))
+                    command = remedy::export_volume_on(&name, node_argument(view, node))
                 ));
             }
         }

@@ -123,9 +123,10 @@ fn describe_unsent(key: &str, copy: &FolderComparison) -> Option<String> {
 /// project folder itself as data, because no code would be sent again.
 fn ways_past_data(key: &str) -> String {
     let mut ways = format!(
-        "To send your files, declare each folder in it that holds data, as in `x-swarm: {{files: \
-         {{{inner}: data}}}}`, and run {overwrite} once",
-        inner = in_project(key, "FOLDER"),
+        "To send your files, first declare each file and folder in it that holds data, as in \
+         `x-swarm: {{files: {{{inner}: data}}}}`. {overwrite} then replaces all other files on the \
+         node with yours",
+        inner = in_project(key, "PATH"),
         overwrite = remedy::up_with_overwrite(key)
     );
 

@@ -4,6 +4,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     local_volume::SLOT_SUFFIX,
+    remedy::{self, RemedyCommand},
     swarm::{LocalVolume, Project, ProjectService, remove_verb::Scope},
     wire::Service,
 };
@@ -187,7 +188,7 @@ impl<'p> Ownership<'p> {
         }
 
         if self.has_created(volume) {
-            let remedy = format!("to delete it, run `{}`", removal_command(copy));
+            let remedy = format!("to delete it, run {}", removal_command(copy));
             return Some(kept(copy, "").with_remedy(remedy));
         }
         (!writers.is_empty()).then(|| kept(copy, ""))
@@ -200,9 +201,9 @@ fn kept(copy: &LocalVolume, reason: &str) -> Finding {
 }
 
 fn cautious_remedy(copy: &LocalVolume) -> String {
-    format!("if no project needs its data, delete it with `{}`", removal_command(copy))
+    format!("if no project needs its data, delete it with {}", removal_command(copy))
 }
 
-fn removal_command(copy: &LocalVolume) -> String {
-    format!("swarmctl volume rm {} --node {}", copy.name, copy.node_id)
+fn removal_command(copy: &LocalVolume) -> RemedyCommand {
+    remedy::remove_volume_on(&copy.name, &copy.node_id)
 }

@@ -128,15 +128,20 @@ impl GroupRestore {
         })
     }
 
-    /// Whether all volumes are in use with other data, by services that have asked to start without their data. Call it only
-    /// if the saved data is not present.
+    /// Whether all volumes are in use with data that does not descend from the saved data, by services that have asked to start
+    /// without their data.
     pub(crate) fn has_begun_anew(&self, view: &View, listed: &[LocalVolume]) -> bool {
-        let is_in_use = |volume: &SavedVolume| {
-            listed.iter().any(|copy| copy.name == volume.name && is_valid(view, copy))
+        let has_new_copy = |volume: &SavedVolume| {
+            let saved_id = volume.copy.as_ref().and_then(lineage_of);
+
+            listed.iter().any(|copy| {
+                let is_in_use = copy.name == volume.name && is_valid(view, copy);
+                is_in_use && saved_id.is_some() && lineage_of(copy) != saved_id
+            })
         };
 
         self.paths().is_empty()
-            && self.saved.volumes.iter().all(is_in_use)
+            && self.saved.volumes.iter().all(has_new_copy)
             && self.homes.iter().all(VolumeGroup::has_only_preferring_users)
     }
 
@@ -167,7 +172,7 @@ impl GroupRestore {
                 return Err(refused(format!(
                     "{} has data in {place}, and it or another copy may be newer: {}",
                     view.node_name(&copy.node_id),
-                    replace_advice(&copy.name)
+                    replace_advice(&copy.name, &self.saved)
                 )));
             }
         }
@@ -177,7 +182,7 @@ impl GroupRestore {
     /// Fails if a copy without users, or a node that is away or silent, may have newer data than the backup.
     pub(crate) fn check_no_newer_copy(&self, view: &View) -> Result<(), Error> {
         for home in &self.homes {
-            check_no_newer_copy(view, home, &replace_advice(&home.volumes[0]))?;
+            check_no_newer_copy(view, home, &replace_advice(&home.volumes[0], &self.saved))?;
         }
         Ok(())
     }
@@ -306,9 +311,17 @@ pub(crate) fn record_origin(
     Ok(tx.put_state(&key(&volume.name, node), &record)?)
 }
 
-/// Names the command that overrides a refusal. It has the volume, because it would otherwise replace all volumes.
-fn replace_advice(volume: &str) -> String {
-    format!("{} goes back to the backup, and deletes nothing", remedy::restore_over_volume(volume))
+/// Returns the ID that a copy shares with those from which it was moved.
+fn lineage_of(copy: &LocalVolume) -> Option<&str> {
+    copy.identity.as_ref().map(|identity| identity.id.as_str())
+}
+
+/// Names the command that overrides a refusal. It has the volume and its node in the backup, because it would otherwise replace
+/// all volumes, or be refused for a service with replicas.
+fn replace_advice(volume: &str, saved: &SavedGroup) -> String {
+    let command = remedy::restore_over_volume_from(volume, &saved.node_name);
+
+    format!("{command} goes back to the backup, and deletes nothing")
 }
 
 /// Fails if the first volume of a group may have newer data elsewhere, which an archive would supersede. `advice` says

@@ -16,7 +16,8 @@ use actors_loops::orchestrator::{
 };
 use actors_placement::{
     bindings::{
-        MAIN, VolumeUser, binding, copies, key, of_volume, pinned::PinnedService, record, users_on,
+        MAIN, VolumeUser, binding, copies, key, of_volume, pinned::PinnedService, record,
+        remedies::node_argument, users_on,
     },
     scheduler::Filter,
     singleton::is_live,
@@ -168,7 +169,7 @@ impl VolumeGroup {
     /// data in it. Returns `None` if no data is at risk.
     pub(crate) fn rival(&self, view: &View, node: &str) -> Option<String> {
         let volume = self.volumes.iter().find(|volume| has_data_on(view, volume, node))?;
-        let name = view.node_name(node);
+        let name = node_argument(view, node);
 
         Some(format!(
             "tasks have other data in {volume} there; {} gives that up",

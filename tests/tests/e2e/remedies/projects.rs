@@ -1,0 +1,109 @@
+//! A Compose project whose database is pinned to `m3`, where `up` has run, and has a folder and a named volume.
+
+use crate::{
+    containers::{beside, project_machine::Machine},
+    daemon::eventually,
+    docker_engine::Engine,
+    printed_remedy::{find_printed, printed, run_in_shell},
+    swarm::Swarm,
+    volume_data::assert_has,
+};
+
+const DATABASE: &str =
+    "db: {<<: *quick, network_mode: none, volumes: [./files:/files, data:/data]}";
+
+/// Returns three managers, each with an engine and a checkout of the project. The database runs on the third, and has a row.
+fn three_servers() -> [Machine; 3] {
+    let engines = [(); 3].map(|()| Engine::isolated());
+    let places = engines.iter().zip(["m1", "m2", "m3"]).map(|(engine, name)| beside(engine, name));
+    let mut managers = Swarm::on(places.collect()).managers.into_iter();
+
+    let servers = engines.map(|engine| {
+        let manager = managers.next().expect("one for each engine");
+        let machine = Machine { manager, engine, folder: tempfile::tempdir().expect("a folder") };
+
+        machine.write_services(DATABASE);
+        machine.write("passphrase", "secret");
+        machine
+    });
+
+    servers[0].run("cluster update --heartbeatperiod 1s");
+    servers[2].run("up");
+    servers[2].shell("db", "printf row >/data/rows; printf file >/files/one");
+    servers
+}
+
+/// Waits until `service explain` offers a remedy with some words, and returns the whole text.
+fn await_explanation(server: &Machine, words: &str) -> String {
+    eventually(words, || {
+        let text = server.manager.output_or_error("service explain shop_db")?;
+        if find_printed(&text, words).is_some() { Ok(text) } else { Err(text) }
+    })
+}
+
+/// Runs a printed call of `swarmctl` in the checkout of a server.
+#[track_caller]
+fn follow(server: &Machine, remedy: &str) -> String {
+    let line = remedy.replace("PATH", "passphrase").replace("BACKUP", "backup");
+
+    server.run(line.strip_prefix("swarmctl ").expect("a call of swarmctl"))
+}
+
+/// Runs a script in the database, on whichever of some servers it runs.
+fn in_database(servers: &[Machine], script: &str) -> String {
+    eventually("a running database", || {
+        for server in servers {
+            if let Some(container) = server.engine.running("shop_db")?.pop() {
+                return Ok(server.engine.shell(&container, script));
+            }
+        }
+        servers[0].manager.output_or_error("service explain shop_db").and_then(Err)
+    })
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn pinned_database_of_a_dead_server_is_restored_elsewhere() {
+    let mut servers = three_servers();
+    servers[0].run("cluster backup --volumes --passphrase-file passphrase backup");
+    servers[2].manager.kill();
+
+    let text = await_explanation(&servers[0], "volume restore");
+    follow(&servers[0], &printed(&text, "volume restore"));
+
+    assert_eq!(in_database(&servers[..2], "cat /data/rows /files/one"), "rowfile");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn pinned_database_of_a_dead_server_starts_empty_once_its_data_is_given_up() {
+    let mut servers = three_servers();
+    servers[2].manager.kill();
+
+    let text = await_explanation(&servers[0], "--reset-mounts");
+    follow(&servers[0], &printed(&text, "volume release"));
+    follow(&servers[0], &printed(&text, "--reset-mounts"));
+
+    assert_eq!(in_database(&servers[..2], "echo /data/*"), "/data/*");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn protected_project_goes_on_with_the_advised_flag_and_gets_its_data_by_the_advised_copy() {
+    let servers = three_servers();
+    let server = &servers[2];
+    server.write("compose.override.yml", "x-swarm: {protect: true}");
+    server.run("up");
+    server.run("down");
+
+    let renamed = "{x-swarm: {protect: true}, volumes: {data: {name: shop_renamed}}}";
+    server.write("compose.override.yml", renamed);
+    let refusal = server.try_run("run --rm -T db true").expect_err("the project is protected");
+    assert_has(&refusal, "add --leave-data shop_db");
+
+    server.run("run --leave-data shop_db --rm -T db true");
+    server.run("up");
+    run_in_shell(&server.manager, &printed(&refusal, "volume export"));
+
+    assert_eq!(in_database(&servers, "cat /data/rows"), "row");
+}
