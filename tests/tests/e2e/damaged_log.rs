@@ -145,4 +145,7 @@ fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
 
     last.launch();
     last.swarmctl("config rm first");
+
+    run_in_shell(last, &printed(&report, "node rm"));
+    assert_eq!(swarm::nodes(last).expect("it leads").len(), 1);
 }

@@ -82,6 +82,7 @@ pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Re
     } else {
         let kept = replace_log(&state, &identity, &view, configuration).await?;
         lines.extend(next_steps(&kept));
+        lines.extend(step_for_other_managers(&view, &identity));
     }
 
     writeln!(io::stdout(), "{}", lines.join("\n")).ok();
@@ -199,6 +200,18 @@ fn next_steps(kept: &Path) -> Vec<String> {
             remedy::delete_folder(kept.display())
         ),
     ]
+}
+
+/// Says how the other managers leave the list of nodes, in which they would look like servers to start.
+fn step_for_other_managers(view: &View, identity: &Identity) -> Option<String> {
+    let others = view.nodes().filter(|node| node.id != *identity.node_id());
+    let managers = others.filter(|node| node.role == NodeRole::Manager as i32);
+    let removals =
+        Vec::from_iter(managers.map(|node| remedy::remove_node_by_force(&node.id).to_string()));
+
+    (!removals.is_empty()).then(|| {
+        format!("After the start, remove the other managers with {}.", removals.join(" and "))
+    })
 }
 
 fn warnings(options: &RepairOptions) -> Vec<&'static str> {
