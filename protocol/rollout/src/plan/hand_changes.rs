@@ -43,7 +43,8 @@ pub(super) fn undone(
         named.push(format!("{other_count} more"));
     }
 
-    let statement = format!("loses what was changed by hand: {}", named.join(", "));
+    let statement =
+        format!("this undoes the changes since its last deployment: {}", named.join(", "));
     let finding = FindingCode::ChangeUndone.of_service(name, statement);
     Some(finding.with_remedy("to keep a change, put it into the compose file"))
 }

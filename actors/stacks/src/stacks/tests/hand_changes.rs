@@ -52,7 +52,7 @@ fn route_and_variable_are_named_without_their_values() {
 
     let [message] = &undone_by(&mut rig, request)[..] else { panic!("one finding is expected") };
 
-    assert!(message.ends_with("by hand: the route shop.test, the variable TOKEN"), "{message}");
+    assert!(message.ends_with("deployment: the route shop.test, the variable TOKEN"), "{message}");
 }
 
 #[test]
