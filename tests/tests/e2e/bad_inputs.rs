@@ -223,7 +223,10 @@ const CLUSTER: &[Row] = &[
         "invalid argument \"xyz\" for \"--certexpiry\" flag: time: invalid duration \"xyz\": ...",
     ),
     ("--certexpiry 29m59s", "minimum certificate expiry time is: 30m0s"),
-    ("--heartbeatperiod 1ms", "the period must be at least 100ms"),
+    (
+        "--heartbeatperiod 1ms",
+        "invalid argument \"1ms\" for \"--heartbeatperiod\" flag: the period must be at least 100ms",
+    ),
     ("--heartbeatperiod -1s", "heartbeat time period cannot be a negative duration"),
     (
         "--taskhistory x",

@@ -152,5 +152,5 @@ fn up_runs_a_service_again_that_has_exited() {
     }
 
     // The three deployments are one release.
-    assert_has(&project.error_of("stack rollback once"), "no earlier revision");
+    assert_has(&project.error_of("stack rollback once"), "no revision with other specs has worked");
 }
