@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use actors_state::store::View;
 use protocol::{
     objects::Node,
-    remedy,
+    remedy::{self, RemedyCommand},
     restore::RESTORED_NODE_MESSAGE,
     swarm::{CopyFault, CopyRecord, copy_expectation::Phase},
     wire::{node_spec::Availability, node_status::State},
@@ -17,7 +17,7 @@ use protocol::{
 use super::{
     MAIN, VolumeHome, awaited_nodes, binding,
     copies::{self, CopyAge},
-    record, users_on,
+    of_volume, record, users_on,
 };
 pub use crate::node_remedies::node_argument;
 use crate::node_remedies::removal;
@@ -68,11 +68,22 @@ fn restore(volume: &str, node: &str) -> String {
 }
 
 /// Returns the remedies that replace the present files of a copy, which are then set aside.
-fn restore_over(volume: &str, node: &str) -> String {
-    let backup = remedy::restore_over_volume(volume);
-    let archive = remedy::import_over_volume(volume, node);
+fn restore_over(view: &View, home: &VolumeHome) -> String {
+    let backup = replacing_restore(view, home);
+    let archive = remedy::import_over_volume(&home.volume, node_argument(view, &home.node_id));
 
     format!("restore a backup with {backup}, or an archive with {archive}")
+}
+
+/// Returns the restore that replaces one copy. If replicas have separate copies, it must name the node of this one.
+fn replacing_restore(view: &View, home: &VolumeHome) -> RemedyCommand {
+    let mut bindings = of_volume(view, &home.volume);
+
+    if bindings.any(|(_, other)| other.node_id != home.node_id) {
+        remedy::restore_over_volume_from(&home.volume, &home.node_id)
+    } else {
+        remedy::restore_over_volume(&home.volume)
+    }
 }
 
 /// Joins remedies to one clause.
@@ -163,7 +174,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
         CopyFault::Recreated => {
             remedies.push(format!(
                 "unless you have put the right files there, {}",
-                restore_over(volume, node)
+                restore_over(view, home)
             ));
             remedies.append(&mut unmarkable);
             remedies.append(&mut outdated);
@@ -176,7 +187,7 @@ pub fn describe_fault(view: &View, home: &VolumeHome, fault: CopyFault) -> Strin
             if remedies.is_empty() {
                 remedies.append(&mut unmarkable);
                 remedies.push("start or join the node that has the newer copy".to_owned());
-                remedies.push(restore_over(volume, node));
+                remedies.push(restore_over(view, home));
             }
             remedies.push(format!("accept this copy, which lacks the later writes, with {accept}"));
             remedies.push(delete);
@@ -238,7 +249,7 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
         let restore = if is_removed {
             remedy::restore_volume(&home.volume)
         } else {
-            remedy::restore_over_volume(&home.volume)
+            replacing_restore(view, home)
         };
         remedies.push(format!("restore a backup with {restore}"));
     }

@@ -1,5 +1,7 @@
 //! The manager that has the data is dead.
 
+use std::fs;
+
 use super::{ROW, ThreeManagers};
 use crate::{
     backup::swarmd,
@@ -121,4 +123,37 @@ fn steps_that_a_restore_prints_rebuild_the_cluster() {
     assert_has(&report, "has new data");
     cluster.run(&printed(&report, "--replace"));
     cluster.await_data("metrics", Some(ROW));
+}
+
+#[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+fn replica_on_a_dead_server_gets_its_own_data_back_and_leaves_that_of_the_other() {
+    const TROUBLE: &str = "start that node";
+    const OTHER_ROW: &str = "other row\n";
+    let services = ["restored", "imported"];
+    let mut cluster = ThreeManagers::start();
+
+    // The first replica of each service has its data on `m2`, and the second on `m3`.
+    cluster.run("swarmctl node pause m1");
+    for name in services {
+        cluster.put_row(name, "m2");
+        cluster.create(name, "--sticky require --replicas-max-per-node 1");
+        cluster.await_data(name, Some(ROW));
+
+        cluster.run(&format!("swarmctl service scale {name}=2"));
+        cluster.await_data_in_slot(name, 2, None);
+        fs::write(cluster.volume_folder(name, "m3").join("rows"), OTHER_ROW).expect("a file");
+        cluster.run(&format!("swarmctl volume export {name} --node m3 -o {}", cluster.path(name)));
+    }
+    cluster.run("swarmctl node activate m1");
+    cluster.back_up();
+    cluster.kill_third();
+
+    cluster.follow("restored", TROUBLE, "volume restore");
+    cluster.follow("imported", TROUBLE, "volume import");
+
+    for name in services {
+        cluster.await_data_in_slot(name, 2, Some(OTHER_ROW));
+        cluster.await_data(name, Some(ROW));
+    }
 }

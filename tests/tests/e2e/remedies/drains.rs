@@ -36,3 +36,16 @@ fn task_that_has_left_its_data_returns_to_it() {
     cluster.follow("db", "m3", "volume use");
     cluster.await_data("db", Some(ROW));
 }
+
+#[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+fn volume_without_a_service_is_moved_as_the_drain_advises() {
+    let cluster = ThreeManagers::with_saved_services(&["db"]);
+    cluster.run("swarmctl service rm db");
+
+    let report = cluster.run("swarmctl node drain m3 --move-volumes");
+    cluster.run(&printed(&report, "--to NODE").replace("NODE", "m2"));
+
+    cluster.create("db", "--sticky require");
+    cluster.await_data("db", Some(ROW));
+}

@@ -119,8 +119,13 @@ impl ThreeManagers {
     /// Waits until a service has a running task that reads these rows. `None` stands for an empty volume.
     #[track_caller]
     fn await_data(&self, service: &str, rows: Option<&str>) {
+        self.await_data_in_slot(service, 1, rows);
+    }
+
+    #[track_caller]
+    fn await_data_in_slot(&self, service: &str, slot: u64, rows: Option<&str>) {
         let script = "cat rows 2>/dev/null || echo none";
-        let task = format!("{service}.1");
+        let task = format!("{service}.{slot}");
         let words = ["task", "exec", &task, "--", "sh", "-c", script];
 
         eventually(&format!("{rows:?} in {service}"), || {

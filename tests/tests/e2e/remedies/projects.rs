@@ -107,3 +107,28 @@ fn protected_project_goes_on_with_the_advised_flag_and_gets_its_data_by_the_advi
 
     assert_eq!(in_database(&servers, "cat /data/rows"), "row");
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn each_remedy_for_an_absent_external_volume_lets_the_project_start() {
+    let servers = three_servers();
+    let server = &servers[2];
+    server.run("volume export shop_data -o archive");
+    let refusal_for = |name: &str| {
+        server.write(
+            "compose.override.yml",
+            &format!("volumes: {{data: {{name: {name}, external: true}}}}"),
+        );
+        server.try_run("up").expect_err("no node has the volume")
+    };
+
+    let create = printed(&refusal_for("created"), "docker volume create");
+    server.engine.docker(create.trim_start_matches("docker "));
+    server.run("up");
+    assert_eq!(in_database(&servers, "echo /data/*"), "/data/*");
+
+    let import = printed(&refusal_for("imported"), "volume import");
+    follow(server, &import.replace("NODE", "m3").replace("FILE", "archive"));
+    server.run("up");
+    assert_eq!(in_database(&servers, "cat /data/rows"), "row");
+}
