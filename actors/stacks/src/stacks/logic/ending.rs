@@ -139,7 +139,7 @@ fn plan_back_to(
         .map(|step| step.name.as_str())
         .collect();
 
-    let Restoration { mut services, added_since } =
+    let Restoration { mut services, added_since, findings } =
         revisions::restoration(view, stack, target, |name| deployed.contains(name))
             .map_err(|error| error.to_string())?;
     let kept =
@@ -147,6 +147,7 @@ fn plan_back_to(
 
     let cluster = cluster_snapshot::take(view, &stack.name, now);
     let mut plan = Plan::of_rollback(services, added_since, Vec::new(), None, &cluster);
+    plan.findings.extend(findings);
     plan.findings.extend(kept);
     Ok(plan)
 }

@@ -1,9 +1,9 @@
 //! Adapts the specs of an earlier revision, so that a rollback gives no volume a second writer, sends no service
 //! back to a lost node or to one that its data has left, claims no route of another stack, and restores sent folders.
-//! The stored revision stays as it is. Adapting it again halfway
-//! through the rollback, as a new leader does, gives the same specs.
+//!
+//! The stored revision stays as it is. Adapting it again halfway through the rollback, as a new leader does, gives the same specs.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use actors_placement::{
     bindings::{moved_volumes, pinned::generated_pin},
@@ -11,10 +11,10 @@ use actors_placement::{
 };
 use actors_state::store::View;
 use protocol::{
-    finding::Finding,
+    finding::{Finding, FindingCode},
     http::restriction,
     objects::Service,
-    swarm::{HttpRoute, ProjectData, StackContent, StackRevision, StackService},
+    swarm::{ProjectData, StackContent, StackRevision, StackService},
     wire::{ServiceSpec, node_status::State},
     writers::enforce_stop_first,
 };
@@ -26,15 +26,15 @@ use rollout::{
 
 use super::content;
 
-/// Changes the specs of a revision into those that a rollback to it writes.
-pub(super) fn adapt(view: &View, content: &mut StackContent) {
+/// Changes the specs of a revision into those that a rollback to it writes. Returns a finding for each route that is left out.
+pub(super) fn adapt(view: &View, content: &mut StackContent) -> Vec<Finding> {
     let project = content::specs(content).find_map(|spec| spec.label(NAMESPACE_LABEL));
     let record: ProjectData = project.and_then(|name| view.state(name)).unwrap_or_default();
     let foreign_routes = routes_of_other_stacks(view, project);
+    let mut findings = Vec::new();
 
     for spec in content.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
-        let free = spec.http.iter().filter(|route| !foreign_routes.contains(&route.name()));
-        spec.set_routes_only(free.cloned().collect());
+        findings.extend(leave_out_routes(spec, &foreign_routes));
 
         for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
             follow_moves(&mut mount.source, &record.moved_folders);
@@ -55,13 +55,45 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) {
 
     let deployed = Vec::from_iter(view.services().map(|service| &**service));
     projects::deployment::restore_sent_folders(&mut content.services, &deployed);
+    findings
 }
 
-/// Returns the names of the routes that a rollback cannot bring back, such as those that another project has taken over.
-fn routes_of_other_stacks(view: &View, stack: Option<&str>) -> BTreeSet<String> {
+/// The name of the service that has each route.
+type RouteHolders<'a> = BTreeMap<String, &'a str>;
+
+/// Returns the routes that a rollback cannot bring back, such as those that another project has taken over.
+fn routes_of_other_stacks<'a>(view: &'a View, stack: Option<&str>) -> RouteHolders<'a> {
     let others = view.services().filter(|service| service.spec.label(NAMESPACE_LABEL) != stack);
 
-    others.flat_map(|service| &service.spec.http).map(HttpRoute::name).collect()
+    let mut holders = RouteHolders::new();
+    for service in others {
+        for route in &service.spec.http {
+            holders.insert(route.name(), service.spec.name());
+        }
+    }
+    holders
+}
+
+/// Takes the routes that other services have out of a spec, and returns a finding for each.
+fn leave_out_routes(spec: &mut ServiceSpec, holders: &RouteHolders<'_>) -> Vec<Finding> {
+    let mut free_routes = Vec::new();
+    let mut findings = Vec::new();
+
+    for route in &spec.http {
+        let name = route.name();
+        let Some(holder) = holders.get(&name) else {
+            free_routes.push(route.clone());
+            continue;
+        };
+
+        let statement =
+            format!("does not get the route {name} back, because service {holder} has it now");
+        let finding = FindingCode::RouteProblem.of_service(spec.name(), statement);
+        findings.push(finding.with_remedy("to move it back, deploy with --take-routes"));
+    }
+
+    spec.set_routes_only(free_routes);
+    findings
 }
 
 /// Gives the specs of an automatic rollback the restrictions of the stack's routes. Those of the `failed` revision count

@@ -10,6 +10,7 @@ use actors_loops::orchestrator::task::is_serving;
 use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
+    finding::Finding,
     objects::unix_nanos,
     remedy,
     swarm::{
@@ -150,6 +151,8 @@ pub(super) struct Restoration {
     pub(super) services: Vec<StackService>,
     /// The services that the target does not have. The rollback removes them.
     pub(super) added_since: Vec<String>,
+    /// What the target had, and the rollback cannot bring back.
+    pub(super) findings: Vec<Finding>,
 }
 
 /// Returns what a rollback to `target` changes among the services that `may_change` accepts.
@@ -161,7 +164,8 @@ pub(super) fn restoration(
     may_change: impl Fn(&str) -> bool,
 ) -> Result<Restoration, Error> {
     let mut content = content::load(view, &stack.name, target)?;
-    restored_specs::adapt(view, &mut content);
+    let mut findings = restored_specs::adapt(view, &mut content);
+    findings.retain(|finding| may_change(&finding.subject));
 
     let present_names = stack.steps.iter().map(|step| step.name.clone());
     let mut added_since: BTreeSet<_> = present_names.filter(|name| may_change(name)).collect();
@@ -174,7 +178,9 @@ pub(super) fn restoration(
         let would_run_again = spec.is_job() && !spec.has_schedule();
         !would_run_again && may_change(spec.name())
     });
-    Ok(Restoration { services: content.services, added_since: added_since.into_iter().collect() })
+
+    let added_since = Vec::from_iter(added_since);
+    Ok(Restoration { services: content.services, added_since, findings })
 }
 
 /// Returns the target of `stack rollback`: the latest revision that was written without a failure, and whose specs

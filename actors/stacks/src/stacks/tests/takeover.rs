@@ -147,7 +147,7 @@ fn rollback_to(rig: &mut StackRig, revision: u64) -> Submission {
 }
 
 #[test]
-fn rollback_leaves_out_a_route_that_another_stack_has_now() {
+fn rollback_leaves_out_a_route_that_another_stack_has_now_and_says_so() {
     let mut rig = rig_with_holder(CONTAINER);
     let request = request_for_route(&mut rig, true);
     rig.submit(request, &admin()).unwrap();
@@ -158,6 +158,13 @@ fn rollback_leaves_out_a_route_that_another_stack_has_now() {
     let rollback = rollback_to(&mut rig, 1);
 
     rig.check(&rollback).unwrap();
+    let findings = rollback.outline().findings;
+    let warnings = Vec::from_iter(findings.iter().filter(|finding| finding.is_warning()));
+    assert_eq!(warnings.len(), 1, "{findings:?}");
+    assert_eq!(
+        warnings[0].message,
+        "a_web: does not get the route shop.test back, because service b_web has it now"
+    );
 }
 
 #[test]

@@ -44,6 +44,7 @@ impl Submission {
             request.options,
             &cluster,
         );
+        submission.plan.findings.extend(restoration.findings);
 
         submission.plan.data.check().map_err(Error::FailedPrecondition)?;
 
