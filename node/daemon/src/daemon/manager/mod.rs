@@ -1,25 +1,21 @@
 //! The parts of a manager: log, raft, store, control loops, and connections to the other managers.
 
+mod joining;
 mod services;
+mod threads;
 
 use std::{
-    io,
-    path::{self, Path},
+    path,
     sync::{Arc, atomic::Ordering},
 };
 
-use actors_loops::roles;
-use actors_manager::{
-    leadership::{FatalError, Leadership, OnFatal},
-    tree::{self, CoreTree, LeaderDependencies, LogTree, LoopsTree},
-};
-use actors_runtime::supervision::{Address, Tree};
+use actors_runtime::supervision::Address;
 use actors_state::{
     log,
-    raft::{self, RaftDependencies, RaftGroup, RaftNode},
+    raft::{self, RaftNode},
     store::Store,
 };
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use futures_util::{FutureExt, future::OptionFuture};
 use node_api::{
     metrics,
@@ -28,30 +24,32 @@ use node_api::{
 use node_docker_api::NodeState;
 use node_os::thread::{ActorThread, stop_all};
 use node_transport::{
-    identity::{Credentials, DataKey, Identity, RootSigner, bootstrap::IdentityBootstrap},
+    identity::Identity,
     join::{self, JoinedMember},
     listen_addresses::ListenAddresses,
     managers::known_managers::record_other_managers,
     remote::{MemberAddresses, PeerConnections, RaftTransport, RemoteListener, TransportConfig},
     socket::ControlSocket,
 };
-use protocol::{id::NodeId, swarm::ManagerDescription, wire::NodeRole};
+use protocol::{swarm::ManagerDescription, wire::NodeRole};
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::services::{committed_view, later_view};
+use self::{
+    joining::join_group,
+    services::{committed_view, later_view},
+    threads::{RaftWiring, start_core, start_log},
+};
 use super::{
-    DaemonContext, NodeContext, STOP_TIMEOUT,
+    NodeContext, STOP_TIMEOUT,
     address_announcer::AddressAnnouncer,
     agent::{address_sources, ip_of},
-    damaged_log,
     former_log::has_log,
     key_keeper::KeyKeeper,
-    on_lost,
     peer_tasks::{PeerTasks, PeerThreads},
 };
-use crate::{cipher::RotatingCipher, disk::FileDisk, state_directory::RAFT};
+use crate::state_directory::RAFT;
 
 /// Why a node stops running in its current role.
 pub(super) enum ManagerExit {
@@ -102,7 +100,8 @@ impl ManagerRuntime {
     pub(super) async fn start(node: &NodeContext, identity: Identity) -> Result<Self> {
         let NodeContext { context, configuration, credentials, state, .. } = node;
         let (socket, port) = bind_listeners(node).await?;
-        let (folder, tls) = (state.folder(RAFT)?, credentials.client_config()?);
+        let folder = state.folder(RAFT)?;
+        let tls = credentials.client_config()?;
         let directory = MemberAddresses::new(node.dispatcher_handle.raft_group().clone());
         let address = configuration.advertised(port.address());
 
@@ -250,24 +249,6 @@ impl ManagerRuntime {
     }
 }
 
-/// Joins the raft group as the manager at `address`. The leader connects back meanwhile, so `port`
-/// is served, and is returned with the new membership.
-async fn join_group(
-    node: &NodeContext,
-    identity: &Identity,
-    address: &str,
-    tls: &Arc<ClientConfig>,
-    port: RemoteListener,
-) -> Result<(RemoteListener, JoinedMember)> {
-    let managers = node.issuers.managers();
-    let own = identity.node_id();
-    let joining =
-        join::join_raft_group(&managers, own, address, tls.clone(), |key| node.lock_keys(key));
-
-    let (port, joined) = Box::pin(serve_while_joining(port, &node.credentials, joining)).await?;
-    Ok((port, joined?))
-}
-
 /// Binds the control socket and the remote API, and records their addresses.
 async fn bind_listeners(node: &NodeContext) -> Result<(Option<ControlSocket>, RemoteListener)> {
     let NodeContext { configuration, state, .. } = node;
@@ -312,136 +293,12 @@ fn member(identity: &Identity) -> log::LogIdentity {
     }
 }
 
-/// Serves the leader, which connects to a joining manager, until `joining` resolves.
-async fn serve_while_joining<T>(
-    port: RemoteListener,
-    credentials: &Arc<Credentials>,
-    joining: impl Future<Output = T>,
-) -> Result<(RemoteListener, T)> {
-    let (port, again) = port.share().context("the port for other nodes cannot be shared")?;
-    let (stop, stopped) = oneshot::channel::<()>();
-    let tls = credentials.remote_config()?;
-    let serving = service::serve_joining(port, tls, stopped.map(drop).boxed().shared());
-    let done = async {
-        let done = joining.await;
-        drop(stop);
-        done
-    };
-    let (served, done) = tokio::join!(serving, done);
-    served.context("cannot serve remote API")?;
-    Ok((again, done))
-}
-
-async fn start_log(
-    context: &DaemonContext,
-    folder: &Path,
-    data_keys: watch::Receiver<Vec<DataKey>>,
-) -> Result<(ActorThread, Address<log::Writer>)> {
-    let (disk, cipher) = (FileDisk::new(folder), RotatingCipher::new(data_keys));
-    let (registry, on_lost) = (context.registry.clone(), on_lost(context));
-    let started = ActorThread::start("log", async move || {
-        let tree = Tree::root("log", tree::LOG, registry, on_lost);
-        let LogTree { writer } = LogTree::start(&tree, disk, cipher, log::Options::default());
-        (tree, writer)
-    });
-    started.await.context("cannot start raft log thread")
-}
-
-/// Dependencies of raft, except the store and the control loops.
-struct RaftWiring {
-    writer: Address<log::Writer>,
-    transport: Arc<RaftTransport>,
-    group: RaftGroup,
-    /// Receives a message when the raft group has removed this manager.
-    on_removed: mpsc::Sender<()>,
-}
-
-/// Starts raft and the store on one thread, and the control loops on another. Each needs a handle
-/// to the other before it starts.
-async fn start_core(
-    node: &NodeContext,
-    config: raft::Config,
-    wiring: RaftWiring,
-    identity: Identity,
-) -> Result<((Store, Address<RaftNode>), ActorThread, ActorThread)> {
-    let (context, initial_settings) = (&node.context, node.initial_settings.clone());
-    let on_fatal = on_fatal(node, identity.node_id(), wiring.on_removed.clone());
-    let bound = roles::RaftClient::default();
-    let node = LeaderDependencies {
-        node_id: identity.node_id().clone(),
-        environment: context.environment.clone(),
-        dispatcher_handle: node.dispatcher_handle.clone(),
-        signer: Arc::new(RootSigner::new(node.credentials.clone())),
-        raft: bound.clone(),
-        csi: node_csi::controllers(&node.configuration.csi_plugin),
-        authorities: Some(Arc::new(node_acme::AcmeClient)),
-    };
-    let (give_store, store) = oneshot::channel::<Store>();
-    let (give_leadership, leadership) = oneshot::channel::<Address<Leadership>>();
-    let (environment, registry) = (context.environment.clone(), context.registry.clone());
-    let core_lost = on_lost(context);
-    let core = ActorThread::start("core", async move || {
-        let tree = Tree::root("manager", tree::CORE, registry, core_lost);
-        let core =
-            CoreTree::start(&tree, &environment, config, async |store, memory, published| {
-                give_store.send(store.clone()).ok();
-                let leadership = leadership.await.expect("the loops are being started");
-                let RaftWiring { writer, transport, group, .. } = wiring;
-                RaftDependencies {
-                    log: writer,
-                    store: memory,
-                    published,
-                    group,
-                    transport,
-                    leadership: leadership.recipient(),
-                    ended: leadership.recipient(),
-                }
-            });
-        let CoreTree { store, raft, .. } = core.await;
-        bound.bind(raft.recipient(), raft.recipient());
-        (tree, (store, raft))
-    });
-    let (registry, loops_lost) = (context.registry.clone(), on_lost(context));
-    let loops = async move {
-        let store = store.await.map_err(io::Error::other)?;
-        let loops = ActorThread::start("loops", async move || {
-            let tree = Tree::root("loops", tree::LOOPS, registry, loops_lost);
-            let bootstrap = Box::new(IdentityBootstrap(identity, initial_settings));
-            let LoopsTree { leadership } =
-                LoopsTree::start(&tree, store, node, bootstrap, on_fatal);
-            (tree, leadership)
-        });
-        let (loops, leadership) = loops.await?;
-        give_leadership.send(leadership).ok();
-        Ok(loops)
-    };
-    let ((core, linked), loops) =
-        tokio::try_join!(core, loops).context("a manager's threads cannot be started")?;
-    Ok((linked, core, loops))
-}
-
-/// Returns the handler for fatal errors. A manager that was removed from the raft group continues
-/// as a worker; all other errors stop the process.
-fn on_fatal(node: &NodeContext, node_id: &NodeId, on_removed: mpsc::Sender<()>) -> OnFatal {
-    let fatal_errors = node.context.fatal_errors.clone();
-    let advice_on_damage = damaged_log::advice(node.state.path(), node_id, &node.remotes);
-
-    Arc::new(move |fatal| match fatal {
-        FatalError::Raft(raft::Error::Removed(_)) => drop(on_removed.try_send(())),
-        FatalError::Raft(raft::Error::Log(error)) if error.is_damage() => {
-            drop(fatal_errors.try_send(anyhow!("{error}. {advice_on_damage}")));
-        }
-        FatalError::Raft(_) | FatalError::Cluster(_) | FatalError::TooLarge { .. } => {
-            drop(fatal_errors.try_send(fatal.into()));
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use actors_state::log::Disk as _;
 
     use super::*;
+    use crate::disk::FileDisk;
 
     #[tokio::test]
     async fn log_without_its_first_segment_does_not_count() {
