@@ -8,13 +8,22 @@ use protocol::{
         problem::{Cause, Severity},
         problem_subject::Kind,
     },
-    wire::node_status::State,
+    wire::{NodeRole, node_status::State},
 };
 use rollout::health;
 
 use crate::draft::{Draft, node_argument, subject};
 
 const DISK_ERROR: &str = "disk error";
+
+/// What a silent node means for the raft group.
+#[derive(Clone, Copy, PartialEq)]
+enum Standing {
+    MissingVoter,
+    /// A recovery has made a new group without this manager. Or it was promoted, and has not joined yet.
+    LeftOutManager,
+    Other,
+}
 
 pub(crate) fn problems(summary: &ClusterSummary) -> Vec<Problem> {
     let members = summary.raft.iter().flat_map(|raft| &raft.members);
@@ -26,7 +35,12 @@ pub(crate) fn problems(summary: &ClusterSummary) -> Vec<Problem> {
         let member = unreachable.extract_if(.., |member| member.node_id == node.id).next();
 
         if state_of(node) != State::Ready {
-            found.push(silent_node(node, member.is_some()));
+            let standing = match member {
+                Some(_) => Standing::MissingVoter,
+                None if is_manager_outside_raft(summary, node) => Standing::LeftOutManager,
+                None => Standing::Other,
+            };
+            found.push(silent_node(node, standing));
         } else if let Some(member) = member {
             found.push(unreachable_manager(member, &node.name));
             found.extend(conditions(node));
@@ -44,7 +58,13 @@ fn state_of(node: &NodeSummary) -> State {
     node.status.as_ref().map(|status| status.state()).unwrap_or_default()
 }
 
-fn silent_node(node: &NodeSummary, is_missing_voter: bool) -> Problem {
+fn is_manager_outside_raft(summary: &ClusterSummary, node: &NodeSummary) -> bool {
+    let Some(raft) = &summary.raft else { return false };
+
+    node.role() == NodeRole::Manager && raft.members.iter().all(|member| member.node_id != node.id)
+}
+
+fn silent_node(node: &NodeSummary, standing: Standing) -> Problem {
     let subject = subject::node(node);
     let is_down = state_of(node) == State::Down;
 
@@ -54,11 +74,25 @@ fn silent_node(node: &NodeSummary, is_missing_voter: bool) -> Problem {
     let mut reason = if is_silent { "it sends no heartbeats" } else { message }.to_owned();
 
     let mut remedy = "start the server, or read `journalctl -u swarmd` on it".to_owned();
-    if is_missing_voter {
-        reason += "; it is a manager, and the cluster needs a majority of its managers";
-        remedy += "; with autolock, also run `swarmctl cluster unlock` there";
+    match standing {
+        Standing::MissingVoter => {
+            reason += "; it is a manager, and the cluster needs a majority of its managers";
+            remedy += "; with autolock, also run `swarmctl cluster unlock` there";
+        }
+        Standing::LeftOutManager => {
+            // The ID is certain, because a restored manager may have the hostname of an old one.
+            let removal = remedy::remove_node_by_force(&node.id);
+
+            reason += "; it is listed as a manager, but has no vote";
+            remedy = format!(
+                "after a restore, a repair or a forced recovery, keep the server off and run \
+                 {removal}; otherwise {remedy}"
+            );
+        }
+        Standing::Other => {}
     }
 
+    let is_missing_voter = standing == Standing::MissingVoter;
     let draft = Draft {
         cause: Cause::NodeOutage,
         severity: if is_down || is_missing_voter { Severity::Bad } else { Severity::Warning },

@@ -71,6 +71,18 @@ fn dead_manager_with_a_database_is_one_problem() {
 }
 
 #[test]
+fn manager_that_a_recovery_has_left_out_is_removed_instead_of_started() {
+    let mut summary = cluster_without_c(State::Down);
+    summary.nodes[2].set_role(protocol::wire::NodeRole::Manager);
+    summary.raft.as_mut().unwrap().members.truncate(1);
+
+    let problem = only_problem(&summary);
+
+    assert!(problem.remedy.contains("keep the server off"), "{problem:?}");
+    assert!(problem.remedy.contains("`swarmctl node rm --force c-id`"), "{problem:?}");
+}
+
+#[test]
 fn dying_manager_stays_the_same_problem() {
     for state in [State::Ready, State::Unknown, State::Down] {
         let problem = only_problem(&cluster_without_c(state));
