@@ -1,12 +1,13 @@
 //! A page of a manager's log is set to zero, as by a disk that lies about a flush, and the operator follows the printed remedies.
 
-use std::{fs, path::Path, thread::sleep, time::Duration};
+use std::{fs, path::Path};
 
 use nix::sys::signal::Signal;
 
 use crate::{
     autolock::await_key,
     backup::swarmd,
+    checks::require,
     daemon::{Daemon, ends, eventually},
     printed_remedy::{printed, run_in_shell},
     swarm::{self, Swarm},
@@ -25,15 +26,34 @@ fn write_configs(manager: &Daemon) {
     }
 }
 
+/// Returns the offset of the last byte that was written to a segment.
+fn last_written_byte(segment: &[u8]) -> usize {
+    segment.iter().rposition(|byte| *byte != 0).expect("it has entries")
+}
+
+/// Whether one of the two durable marks of a segment covers all its entries. `docs/internals/design/log.md` has the format.
+fn is_end_marked(segment: &[u8]) -> bool {
+    const OFFSET_IN_MARK: usize = 24;
+
+    let marked_end_in = |page: usize| {
+        let field = segment[page * PAGE_BYTES + OFFSET_IN_MARK..].first_chunk().expect("8 bytes");
+        u64::from_le_bytes(*field)
+    };
+    marked_end_in(1).max(marked_end_in(2)) > last_written_byte(segment) as u64
+}
+
 /// Stops a manager, and sets the last full page of its log to zero. Returns the damaged file.
 fn damage_end_of_log(manager: &mut Daemon) -> Vec<u8> {
+    let path = manager.state().join(SEGMENT);
+
     // An idle log marks its end. Before that, the damage would look like a torn write.
-    sleep(Duration::from_secs(1));
+    eventually("a durable mark at the end of the log", || {
+        require(is_end_marked(&fs::read(&path).expect("a manager has a log")), "none yet")
+    });
     manager.end(Signal::SIGTERM);
 
-    let path = manager.state().join(SEGMENT);
     let mut bytes = fs::read(&path).expect("a manager has a log");
-    let last_page = bytes.iter().rposition(|byte| *byte != 0).expect("it has entries") / PAGE_BYTES;
+    let last_page = last_written_byte(&bytes) / PAGE_BYTES;
     bytes[(last_page - 1) * PAGE_BYTES..last_page * PAGE_BYTES].fill(0);
 
     fs::write(&path, &bytes).expect("a file");
@@ -146,6 +166,49 @@ fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
     last.launch();
     last.swarmctl("config rm first");
 
+    let status = eventually("the advice for the old managers", || {
+        let status =
+            String::from_utf8_lossy(&last.run_words(&["cluster", "status"]).stdout).into_owned();
+        require(status.contains("keep the server off"), &status).map(|()| status)
+    });
+    run_in_shell(last, &printed(&status, "node rm"));
+    assert_eq!(swarm::nodes(last).expect("it leads").len(), 2);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+fn manager_that_has_lost_its_list_of_peers_is_not_taken_for_the_only_one() {
+    let mut swarm = Swarm::of(3);
+    write_configs(&swarm.managers[0]);
+    damage_end_of_log(&mut swarm.managers[2]);
+    swarm.managers[..2].iter_mut().for_each(Daemon::kill);
+    let last = &mut swarm.managers[2];
+    fs::remove_file(last.state().join("state.json")).expect("it exists");
+
+    let error = swarmd_on(last, "repair -d").expect_err("the log names other managers");
+    assert!(error.contains("Other managers hold the state"), "{error}");
+
+    let report = run_in_shell(last, &printed(&error, "--others-are-lost"));
+    last.launch();
+
     run_in_shell(last, &printed(&report, "node rm"));
     assert_eq!(swarm::nodes(last).expect("it leads").len(), 1);
+}
+
+#[test]
+fn dry_run_does_not_complete_an_interrupted_repair() {
+    let mut manager = Daemon::start();
+    write_configs(&manager);
+    damage_end_of_log(&mut manager);
+    swarmd_on(&manager, "repair -d").expect("it is repaired");
+
+    // A crash between the two moves of a repair leaves these folders.
+    let log = manager.state().join("raft");
+    fs::rename(&log, manager.state().join("former-manager.1/raft.repaired")).expect("it moves");
+
+    let error = swarmd_on(&manager, "repair --dry-run -d").expect_err("nothing is left to repair");
+    assert!(error.contains("start swarmd") && !log.exists(), "{error}");
+
+    manager.launch();
+    manager.swarmctl("config inspect first");
 }

@@ -55,22 +55,27 @@ impl LogReplacement {
         Ok(self.kept)
     }
 
-    /// Completes a replacement that a crash has interrupted between its two moves.
-    pub(crate) fn finish_interrupted(state: &Path) -> Result<()> {
+    /// Returns the replacement that a crash has interrupted between its two moves, if any.
+    pub(crate) fn find_interrupted(state: &Path) -> Result<Option<Self>> {
         if state.join(RAFT).exists() {
-            return Ok(());
+            return Ok(None);
         }
 
-        for kept in numbered_folders(state).context("cannot list the state directory")? {
-            let replacement = Self { state: state.to_owned(), kept };
+        let folders = numbered_folders(state).context("cannot list the state directory")?;
+        let mut replacements =
+            folders.into_iter().map(|kept| Self { state: state.to_owned(), kept });
 
-            if replacement.kept.join(RAFT).exists() && replacement.new_log().exists() {
-                return replacement
-                    .move_new_log_into_place()
-                    .with_context(|| replacement.failure());
-            }
-        }
-        Ok(())
+        Ok(replacements.find(Self::has_both_logs))
+    }
+
+    pub(crate) fn finish_interrupted(state: &Path) -> Result<()> {
+        let Some(replacement) = Self::find_interrupted(state)? else { return Ok(()) };
+
+        replacement.move_new_log_into_place().with_context(|| replacement.failure())
+    }
+
+    fn has_both_logs(&self) -> bool {
+        self.kept.join(RAFT).exists() && self.new_log().exists()
     }
 
     fn set_damaged_log_aside(&self) -> io::Result<()> {

@@ -36,7 +36,10 @@ use super::{
 };
 use crate::{
     configuration::Configuration,
-    daemon::{damaged_log::OtherManagers, log_replacement::LogReplacement},
+    daemon::{
+        damaged_log::{OtherManagers, other_manager_ids},
+        log_replacement::LogReplacement,
+    },
     state_directory::{CERTIFICATES, RAFT, StateDirectory},
 };
 
@@ -67,13 +70,16 @@ pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Re
     );
 
     let state = StateDirectory::open(path)?;
-    LogReplacement::finish_interrupted(path)?;
+    ensure!(
+        LogReplacement::find_interrupted(path)?.is_none(),
+        "an earlier repair has written the new log, so nothing was changed: start swarmd"
+    );
     ensure!(path.join(RAFT).is_dir(), "{} has no raft log", path.display());
 
     let identity = open_identity(&path.join(CERTIFICATES), options.unlock_key_file.as_deref())?;
     let LoggedState { view, damage } = read_state(&path.join(RAFT), &identity)?;
     let damage = damage.context("the log is intact, so nothing was changed: start swarmd")?;
-    check_no_other_managers(&options, &identity)?;
+    check_no_other_managers(&options, &identity, &view)?;
     check_usable(&view, &identity)?;
 
     let mut lines = describe_loss(&damage, &view);
@@ -105,17 +111,25 @@ fn check_usable(view: &View, identity: &Identity) -> Result<()> {
     );
     ensure!(
         identity.chain.verify(&cluster.root_ca.ca_cert, &SystemClock.now()).is_ok(),
-        "the intact part of the log is from before a root rotation, so {WAY_OUT}"
+        "the root in the intact part of the log does not accept this node's certificate. Check \
+         the clock. If it is right, that part is from before a root rotation, so {WAY_OUT}"
     );
     Ok(())
 }
 
 /// Fails while other managers may hold the whole state, because a repair would make two clusters with one identity.
-fn check_no_other_managers(options: &RepairOptions, identity: &Identity) -> Result<()> {
+fn check_no_other_managers(
+    options: &RepairOptions,
+    identity: &Identity,
+    view: &View,
+) -> Result<()> {
     let remotes = PersistentRemotes::open(&options.state_dir, None)
         .context("cannot read state.json in the state directory")?;
 
-    match OtherManagers::known_to(identity.node_id(), &remotes) {
+    let own_id = identity.node_id();
+    let known = OtherManagers::known_to(own_id, &remotes);
+
+    match known.or_else(|| OtherManagers::listed_in(own_id, view)) {
         Some(others) if !options.others_are_lost => {
             bail!("nothing was changed. {}", others.advice(&options.state_dir))
         }
@@ -204,10 +218,8 @@ fn next_steps(kept: &Path) -> Vec<String> {
 
 /// Says how the other managers leave the list of nodes, in which they would look like servers to start.
 fn step_for_other_managers(view: &View, identity: &Identity) -> Option<String> {
-    let others = view.nodes().filter(|node| node.id != *identity.node_id());
-    let managers = others.filter(|node| node.role == NodeRole::Manager as i32);
-    let removals =
-        Vec::from_iter(managers.map(|node| remedy::remove_node_by_force(&node.id).to_string()));
+    let others = other_manager_ids(identity.node_id(), view);
+    let removals = Vec::from_iter(others.map(|id| remedy::remove_node_by_force(id).to_string()));
 
     (!removals.is_empty()).then(|| {
         format!("After the start, remove the other managers with {}.", removals.join(" and "))

@@ -239,21 +239,24 @@ fn entries_after_a_damaged_snapshot_of_a_leader_do_not_continue_those_before_it(
 
 proptest! {
     #[test]
-    fn any_hole_leaves_a_beginning_of_the_entries(start in 0..6_000_usize, length in 1..5_000_usize) {
-        let entries_left = simulate(async || {
+    fn any_hole_leaves_the_entries_before_it(start in 0..6_000_usize, length in 1..5_000_usize) {
+        let (entries_left, count_before_hole) = simulate(async || {
             let log = WrittenLog::new().await;
-            let first = log.write(append(1..=1, 1)).await;
-            for index in 2..=12 {
-                log.write(append(index..=index, 1)).await;
+            let mut writes = Vec::new();
+            for index in 1..=12 {
+                writes.push(log.write(append(index..=index, 1)).await);
             }
+            let first = &writes[0];
 
             // The hole begins with the header of a group, so that it changes something.
             let hole_start = first.start + start % (log.end() - first.start);
             let groups = log.disk.bytes(&file_names::segment(1));
             let header = groups[..hole_start + 4].windows(4).rposition(|bytes| bytes == b"GRP1").unwrap();
-            log.read_without(header..header + length).await.entries
+            let count_before_hole = writes.iter().filter(|write| write.start < header).count();
+
+            (log.read_without(header..header + length).await.entries, count_before_hole)
         });
 
-        prop_assert_eq!(&entries_left, &entries(1..=entries_left.len() as u64, 1));
+        prop_assert_eq!(&entries_left, &entries(1..=count_before_hole as u64, 1));
     }
 }

@@ -80,3 +80,24 @@ pub fn as_restored(view: &View) -> Result<View, Error> {
     }
     Ok(builder.finish(view.index().saturating_add(restore::INDEX_GAP)))
 }
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{Node, NodeStatus, node_status::State};
+
+    use super::*;
+
+    #[test]
+    fn repaired_state_waits_for_its_workers_as_a_restored_one_does() {
+        let status = NodeStatus { state: State::Ready.into(), ..Default::default() };
+        let worker = Node { id: "worker".into(), status: Some(status), ..Default::default() };
+        let mut builder = ViewBuilder::default();
+        builder.add_fields(&StoreSnapshot { nodes: vec![worker], ..Default::default() }).unwrap();
+
+        let repaired = as_restored(&builder.finish(7)).unwrap();
+
+        let status = &repaired.node(&"worker".into()).unwrap().status;
+        assert_eq!(status.message, restore::RESTORED_NODE_MESSAGE);
+        assert_eq!(repaired.index(), 7 + restore::INDEX_GAP);
+    }
+}
