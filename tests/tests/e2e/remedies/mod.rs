@@ -3,8 +3,14 @@
 
 mod copies;
 mod dead_servers;
+mod deployments;
 mod drains;
+mod engines;
+mod image_volumes;
+mod moves;
 mod projects;
+mod returned_servers;
+mod servers;
 
 use std::{fs, path::PathBuf};
 

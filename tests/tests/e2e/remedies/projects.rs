@@ -1,11 +1,9 @@
 //! A Compose project whose database is pinned to `m3`, where `up` has run, and has a folder and a named volume.
 
+use super::servers::{await_explanation, in_database, three_empty_servers};
 use crate::{
-    containers::{beside, project_machine::Machine},
-    daemon::eventually,
-    docker_engine::Engine,
-    printed_remedy::{find_printed, printed, run_in_shell},
-    swarm::Swarm,
+    containers::project_machine::Machine,
+    printed_remedy::{printed, run_in_shell},
     volume_data::assert_has,
 };
 
@@ -14,31 +12,15 @@ const DATABASE: &str =
 
 /// Returns three managers, each with an engine and a checkout of the project. The database runs on the third, and has a row.
 fn three_servers() -> [Machine; 3] {
-    let engines = [(); 3].map(|()| Engine::isolated());
-    let places = engines.iter().zip(["m1", "m2", "m3"]).map(|(engine, name)| beside(engine, name));
-    let mut managers = Swarm::on(places.collect()).managers.into_iter();
+    let servers = three_empty_servers();
+    for server in &servers {
+        server.write_services(DATABASE);
+        server.write("passphrase", "secret");
+    }
 
-    let servers = engines.map(|engine| {
-        let manager = managers.next().expect("one for each engine");
-        let machine = Machine { manager, engine, folder: tempfile::tempdir().expect("a folder") };
-
-        machine.write_services(DATABASE);
-        machine.write("passphrase", "secret");
-        machine
-    });
-
-    servers[0].run("cluster update --heartbeatperiod 1s");
     servers[2].run("up");
     servers[2].shell("db", "printf row >/data/rows; printf file >/files/one");
     servers
-}
-
-/// Waits until `service explain` offers a remedy with some words, and returns the whole text.
-fn await_explanation(server: &Machine, words: &str) -> String {
-    eventually(words, || {
-        let text = server.manager.output_or_error("service explain shop_db")?;
-        if find_printed(&text, words).is_some() { Ok(text) } else { Err(text) }
-    })
 }
 
 /// Runs a printed call of `swarmctl` in the checkout of a server.
@@ -47,18 +29,6 @@ fn follow(server: &Machine, remedy: &str) -> String {
     let line = remedy.replace("PATH", "passphrase").replace("BACKUP", "backup");
 
     server.run(line.strip_prefix("swarmctl ").expect("a call of swarmctl"))
-}
-
-/// Runs a script in the database, on whichever of some servers it runs.
-fn in_database(servers: &[Machine], script: &str) -> String {
-    eventually("a running database", || {
-        for server in servers {
-            if let Some(container) = server.engine.running("shop_db")?.pop() {
-                return Ok(server.engine.shell(&container, script));
-            }
-        }
-        servers[0].manager.output_or_error("service explain shop_db").and_then(Err)
-    })
 }
 
 #[test]
