@@ -48,15 +48,14 @@ commands! {
     use_volume_instead_of(volume, node, from) = "swarmctl volume use {volume} --node {node} --from {from}";
     release_volume(volume) = "swarmctl volume release {volume}";
     release_volume_on(volume, node) = "swarmctl volume release {volume} --node {node}";
-    remove_volume(volume) = "swarmctl volume rm {volume}";
     remove_volume_on(volume, node) = "swarmctl volume rm {volume} --node {node}";
     move_volume(volume, from, to) = "swarmctl volume move {volume} --from {from} --to {to}";
     move_volume_anywhere(volume) = "swarmctl volume move {volume} --to NODE";
     cancel_move(volume) = "swarmctl volume move {volume} --cancel";
     list_volumes_on(node) = "swarmctl volume ls --node {node}";
     inspect_volume(volume) = "swarmctl volume inspect {volume}";
-    export_volume(volume) = "swarmctl volume export {volume}";
-    export_volume_on(volume, node) = "swarmctl volume export {volume} --node {node}";
+    export_volume(volume) = "swarmctl volume export {volume} --output FILE";
+    export_volume_on(volume, node) = "swarmctl volume export {volume} --node {node} --output FILE";
     import_volume_anywhere(volume) = "swarmctl volume import {volume} --node NODE --input FILE";
     import_over_volume_anywhere(volume) =
         "swarmctl volume import {volume} --node NODE --input FILE --replace";

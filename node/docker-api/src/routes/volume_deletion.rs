@@ -60,10 +60,13 @@ pub(super) async fn check_unprotected(call: &Call, volume: &str) -> Result<()> {
     let projects = protecting_projects(call, vec![volume.to_owned()]).await?;
     let Some(project) = projects.get(volume) else { return Ok(()) };
 
+    let member = call.member().await?;
+    let node = member.as_ref().map_or("NODE", |member| &member.node_id);
+
     let message = format!(
         "remove {volume}: the volume belongs to the protected project {project}; an admin can \
          delete it with {}",
-        remedy::remove_volume(volume)
+        remedy::remove_volume_on(volume, node)
     );
     Err(Error::new(StatusCode::CONFLICT, message))
 }

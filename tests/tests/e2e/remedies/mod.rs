@@ -6,9 +6,11 @@ mod dead_servers;
 mod deployments;
 mod drains;
 mod engines;
+mod exports;
 mod image_volumes;
 mod moves;
 mod projects;
+mod protected_volumes;
 mod returned_servers;
 mod servers;
 
