@@ -20,8 +20,22 @@ pub(super) struct DeployedService {
     pub(super) spec: ServiceSpec,
     /// The newest report from its lowest slot.
     pub(super) report: Option<TaskReport>,
-    /// The ID of a node on which one of its tasks runs.
-    pub(super) running_on: Option<String>,
+    /// The running task of its lowest slot.
+    pub(super) running_task: Option<TaskPlace>,
+}
+
+/// Where the container of a task is.
+#[derive(Clone, Default)]
+pub(super) struct TaskPlace {
+    pub(super) task_id: String,
+    pub(super) slot: u64,
+    pub(super) node_id: String,
+}
+
+impl TaskPlace {
+    fn of(task: &Task) -> Self {
+        Self { task_id: task.id.clone(), slot: task.slot, node_id: task.node_id.clone() }
+    }
 }
 
 /// What a task has reported about its image.
@@ -31,9 +45,7 @@ pub(super) struct TaskReport {
     pub(super) paths: Vec<String>,
     /// The paths whose volumes are deleted with the container.
     pub(super) anonymous_paths: Vec<String>,
-    pub(super) task_id: String,
-    pub(super) slot: u64,
-    pub(super) node_id: String,
+    pub(super) place: TaskPlace,
 }
 
 impl DeployedService {
@@ -44,24 +56,22 @@ impl DeployedService {
         own.sort_by_key(|task| (task.slot, created(task)));
 
         let running = own.iter().find(|task| is_wanted(task) && is_running(task));
-        let running_on = running.map(|task| task.node_id.clone());
+        let running_task = running.map(|task| TaskPlace::of(task));
 
         let report = own.into_iter().find_map(|task| {
             let declared = task.declared_volumes()?;
             Some(TaskReport {
                 paths: declared.paths.clone(),
                 anonymous_paths: declared.anonymous_paths.clone(),
-                task_id: task.id.clone(),
                 image: image(task.spec.as_ref()).to_owned(),
-                slot: task.slot,
-                node_id: task.node_id.clone(),
+                place: TaskPlace::of(task),
             })
         });
         Self {
             id: service.id.clone(),
             spec: service.spec.clone().unwrap_or_default(),
             report,
-            running_on,
+            running_task,
         }
     }
 
@@ -72,20 +82,37 @@ impl DeployedService {
             return Vec::new();
         }
 
-        let owner = VolumeOwner::new(self.spec.name(), report.slot, &self.id);
+        let owner = VolumeOwner::new(self.spec.name(), report.place.slot, &self.id);
         let paths = unmounted(&self.spec, &report.paths);
         paths.into_iter().map(|path| (path, owner.volume_at(path))).collect()
     }
 
+    /// Returns the present task, and the paths of its anonymous volumes.
+    fn anonymous_volumes<'a>(
+        &'a self,
+        paths: &'a [String],
+    ) -> Option<(&'a TaskPlace, Vec<&'a String>)> {
+        if let Some(report) = &self.report {
+            return Some((&report.place, report.anonymous_paths.iter().collect()));
+        }
+        if self.spec.is_of_project() {
+            return None;
+        }
+
+        // The tasks of `stack deploy` report nothing, and all volumes of their image are anonymous.
+        Some((self.running_task.as_ref()?, unmounted(&self.spec, paths)))
+    }
+
     /// Warns of each anonymous volume of the present task. The engine keeps it for as long as the ended task is listed.
-    pub(super) fn lost_with_task(&self) -> Vec<Finding> {
-        let Some(TaskReport { anonymous_paths, task_id, slot, node_id, .. }) = &self.report else {
+    pub(super) fn lost_with_task(&self, paths: &[String]) -> Vec<Finding> {
+        let Some((place, anonymous_paths)) = self.anonymous_volumes(paths) else {
             return Vec::new();
         };
         if !needs_its_data(&self.spec) {
             return Vec::new();
         }
 
+        let TaskPlace { task_id, slot, node_id } = place;
         let name = self.spec.name();
         let describe = |path| {
             let statement =
@@ -96,13 +123,13 @@ impl DeployedService {
             );
             FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy)
         };
-        anonymous_paths.iter().map(describe).collect()
+        anonymous_paths.into_iter().map(describe).collect()
     }
 
     /// Warns if a service that has no report runs with volumes of its image, so that the plan's promise does not hold.
     pub(super) fn unreported(&self, paths: &[String]) -> Option<Finding> {
         let has_volumes = would_be_bound(&self.spec) && !unmounted(&self.spec, paths).is_empty();
-        if !has_volumes || self.running_on.is_none() {
+        if !has_volumes || self.running_task.is_none() {
             return None;
         }
 

@@ -80,7 +80,9 @@ impl ImageVolumes {
 
         let paths = paths.unwrap_or_default();
         self.findings.extend(logic::describe(spec, paths));
-        self.findings.extend(before.iter().flat_map(DeployedService::lost_with_task));
+        if let Some(deployed) = before {
+            self.findings.extend(deployed.lost_with_task(paths));
+        }
     }
 
     /// Returns what the known images of a project declare, by the names of their services.

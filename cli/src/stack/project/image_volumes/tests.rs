@@ -51,9 +51,12 @@ fn with_volume_at(target: &str) -> ServiceSpec {
 
 fn running(spec: ServiceSpec) -> DeployedService {
     let anonymous_paths = if spec.has_start_first_order() { vec![PATH.into()] } else { Vec::new() };
+    let place = TaskPlace { slot: 1, ..Default::default() };
+    let running_task = Some(place.clone());
     let report =
-        TaskReport { paths: vec![PATH.into()], anonymous_paths, slot: 1, ..Default::default() };
-    DeployedService { id: "id".into(), spec, report: Some(report), running_on: Some("n".into()) }
+        TaskReport { paths: vec![PATH.into()], anonymous_paths, place, ..Default::default() };
+
+    DeployedService { id: "id".into(), spec, report: Some(report), running_task }
 }
 
 #[track_caller]
@@ -81,7 +84,16 @@ fn path_with_a_mount_is_no_volume_of_the_image() {
 
 #[test]
 fn anonymous_volume_is_named_before_its_task_is_replaced() {
-    assert_says(&running(start_first(1)).lost_with_task(), "docker cp shop_db.1.");
+    assert_says(&running(start_first(1)).lost_with_task(&[]), "docker cp shop_db.1.");
+}
+
+#[test]
+fn anonymous_volume_of_a_stack_is_named_although_its_task_reports_nothing() {
+    let mut of_stack = spec(1);
+    of_stack.container_mut().unwrap().options.clear();
+    let deployed = DeployedService { report: None, ..running(of_stack) };
+
+    assert_says(&deployed.lost_with_task(&[PATH.into()]), "docker cp shop_db.1.");
 }
 
 #[test]
