@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use self::logic::ReapTarget;
 pub(super) use self::logic::retained_count;
 
-/// How long targets are collected before a transaction. Deletions are not urgent, and fewer transactions
+/// How long task histories are collected before a transaction. Shortening them is not urgent, and fewer transactions
 /// need fewer log entries.
 const BATCHING_DELAY: Duration = Duration::from_millis(250);
 
@@ -41,7 +41,14 @@ impl Reconciler for TaskReaper {
     const NAME: &'static str = "reaper";
 
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ReapTarget>) {
-        self.gathered.extend(logic::affected_targets(view, changes));
+        for target in logic::affected_targets(view, changes) {
+            match target {
+                // `down` and `run --rm` wait for the removal of the container, which follows this deletion.
+                ReapTarget::Task(_) => queue.enqueue([target]),
+                ReapTarget::Instance(..) => drop(self.gathered.insert(target)),
+            }
+        }
+
         if logic::affects_all(view, changes) {
             queue.enqueue_all();
         }

@@ -287,10 +287,8 @@ fn a_task_marked_remove_is_deleted_when_its_node_reports_the_stop() {
             Ok::<_, ()>(())
         });
         stopped.await.unwrap();
-        sleep(Duration::from_millis(200)).await;
-        assert_eq!(left(&store), 1, "places are gathered first");
-        sleep(Duration::from_millis(100)).await;
-        assert_eq!(left(&store), 0);
+        sleep(BATCHING_DELAY / 2).await;
+        assert_eq!(left(&store), 0, "it waits for no batch");
     });
 }
 
