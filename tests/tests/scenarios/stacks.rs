@@ -6,7 +6,7 @@
 
 use actors::store::Transaction;
 use protocol::{
-    objects::Kind,
+    objects::{Kind, unix_nanos},
     swarm::{RolloutOptions, rollout_options::Wait, stack_revision::State},
 };
 use tests::{
@@ -94,6 +94,33 @@ fn later_of_two_deployments_wins_although_the_leader_crashes() {
             assert_eq!(states(&world), [State::Completed, State::Superseded, State::Completed]);
         });
     }
+}
+
+/// The times are those of the simulation, so they do not depend on the machine.
+#[test]
+fn dependent_service_does_not_wait_for_the_next_regular_poll() {
+    const JOBS: usize = 6;
+    const HALF_A_POLL_IN_NANOSECONDS: i64 = 100_000_000;
+
+    let mut file = "services:\n job0: {image: job}\n".to_owned();
+    for number in 1..JOBS {
+        let dependency = AFTER_JOB.replace("{job:", &format!("{{job{}:", number - 1));
+        file += &format!(" job{number}: {{image: job, {dependency}}}\n");
+    }
+
+    simulate(async || {
+        let view = with_stack(&file, 1).await.view();
+        let job = |number: usize| view.service_named(&format!("a_job{number}")).unwrap();
+
+        for number in 1..JOBS {
+            let awaited = view.tasks().find(|task| task.service_id == job(number - 1).id).unwrap();
+            let completed_at = unix_nanos(&awaited.meta.updated_at.unwrap());
+            let created_at = unix_nanos(&job(number).meta.created_at.unwrap());
+
+            let gap = created_at - completed_at;
+            assert!((0..HALF_A_POLL_IN_NANOSECONDS).contains(&gap), "job{number}: {gap} ns");
+        }
+    });
 }
 
 #[test]

@@ -18,7 +18,7 @@ use actors_state::{
     },
     store::{Changes, View, state_key},
 };
-use protocol::{id::Id, swarm::Stack};
+use protocol::{id::Id, objects::TaskState, swarm::Stack};
 use rollout::NAMESPACE_LABEL;
 use tokio::time::Instant;
 
@@ -49,20 +49,35 @@ fn stack_name(key: &str) -> String {
     key.split('/').next().unwrap_or_default().to_owned()
 }
 
+/// Returns the stacks with a task that has changed and has at least begun to start. No rollout waits for an earlier state.
+fn stacks_with_changed_tasks<'v>(view: &'v View, changes: &Changes) -> BTreeSet<&'v str> {
+    let tasks = changes.tasks.values().filter_map(|change| change.after.as_ref());
+    let started = tasks.filter(|task| task.status.state >= TaskState::STARTING);
+
+    let services = started.filter_map(|task| view.service(&task.service_id));
+    services.filter_map(|service| service.spec.label(NAMESPACE_LABEL)).collect()
+}
+
 impl Reconciler for StackController {
     type Key = String;
 
     const NAME: &'static str = "stacks";
 
     /// Queues the stacks whose revisions or stored specs have changed, or that have lost a service. Changes of
-    /// tasks queue nothing, because a rollout polls its tasks on a timer.
-    fn on_changes(&mut self, _: &View, changes: &Changes, queue: &mut WorkQueue<String>) {
+    /// tasks only move the timer with which a rollout polls them.
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<String>) {
         queue.enqueue(changes.resources.keys().filter_map(state_key::<Stack>).map(stack_name));
 
         // The removal of a service can end a rollout, or leave its stack empty.
         let removals = changes.services.values().filter(|change| change.after.is_none());
         let stacks = removals.filter_map(|change| change.latest()?.spec.label(NAMESPACE_LABEL));
         queue.enqueue(stacks.map(str::to_owned));
+
+        if self.rollouts.follows_any() {
+            for stack in stacks_with_changed_tasks(view, changes) {
+                self.rollouts.poll_early(stack);
+            }
+        }
     }
 
     /// Returns one page of the stored stacks, so that a new leader continues their rollouts and deletes unused

@@ -35,6 +35,10 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL_PER_TASK: Duration = Duration::from_micros(100);
 
+/// The pause if a task has changed its state, and what each service of the stack adds to it. The tasks add their time too.
+const EARLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const EARLY_POLL_INTERVAL_PER_SERVICE: Duration = Duration::from_millis(1);
+
 /// How long nodes that have not reported to this leader yet keep a rollout from failing.
 pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -59,6 +63,8 @@ struct FollowedRollout {
     /// When this leader began to follow the rollout.
     start: Instant,
     next_poll: Instant,
+    /// The time to which the change of a task can bring `next_poll` forward.
+    earliest_poll: Instant,
     /// Whether old versions of sent files were looked for after the last write.
     has_swept: bool,
 }
@@ -89,6 +95,18 @@ impl Rollouts {
             self.timers.insert(name.to_owned(), now.instant + content::UPLOAD_TIMEOUT);
         }
         has_lost_all_services(view, &stack).then_some(StackWrite::Forget)
+    }
+
+    pub(crate) fn follows_any(&self) -> bool {
+        !self.followed.is_empty()
+    }
+
+    /// Brings the next poll of a stack's rollout forward, because other services may wait for the task that has changed.
+    pub(crate) fn poll_early(&mut self, name: &str) {
+        let Some(rollout) = self.followed.get_mut(name) else { return };
+
+        rollout.next_poll = rollout.next_poll.min(rollout.earliest_poll);
+        self.timers.insert(name.to_owned(), rollout.next_poll);
     }
 
     /// Returns the next write of a rollout, and sets the timer for its next poll. Loads the revision first if this
@@ -185,6 +203,7 @@ impl FollowedRollout {
             waits: BTreeMap::new(),
             start: now.instant,
             next_poll: now.instant,
+            earliest_poll: now.instant,
             has_swept: false,
         })
     }
@@ -300,7 +319,7 @@ impl FollowedRollout {
     /// Updates the wait for each written service that has not reached its goal, and sets the time
     /// of the next poll. Returns the message for the first service that has failed.
     fn poll(&mut self, view: &View, stack: &Stack, until: Wait, now: Instant) -> Option<String> {
-        self.next_poll = now + POLL_INTERVAL;
+        let mut task_count = 0;
         let mut first_failure = None;
 
         for step in stack.steps.iter().filter(|step| step.is_done) {
@@ -318,8 +337,7 @@ impl FollowedRollout {
 
             let Some(service) = observe::service(view, step) else { continue };
             let seen = observe::snapshot(view, service);
-            // A poll reads every task, so large rollouts are polled less often.
-            self.next_poll += POLL_INTERVAL_PER_TASK * seen.tasks.len() as u32;
+            task_count += seen.tasks.len() as u32;
 
             match wait.update(seen, now - self.start) {
                 Step::Done => wait.reached = Stage::Converged,
@@ -332,6 +350,13 @@ impl FollowedRollout {
                 }
             }
         }
+
+        // A poll reads every service and task, so large rollouts are polled less often.
+        let for_tasks = POLL_INTERVAL_PER_TASK * task_count;
+        let for_services = EARLY_POLL_INTERVAL_PER_SERVICE * stack.steps.len() as u32;
+        self.next_poll = now + POLL_INTERVAL + for_tasks;
+        self.earliest_poll = now + EARLY_POLL_INTERVAL + for_services + for_tasks;
+
         first_failure
     }
 }
