@@ -1,6 +1,6 @@
 //! The agent's handle on a task that is a container.
 
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::{
     Controller, ExecStreams, ExecutorError, LogLine, LogOptions, StreamCopy,
@@ -60,6 +60,10 @@ impl Controller for DockerController {
 
     fn exit_cause(&self) -> Option<Cause> {
         self.0.exit_cause()
+    }
+
+    fn time_since_exit(&self) -> Duration {
+        self.0.time_since_exit()
     }
 
     fn hold(&self) {

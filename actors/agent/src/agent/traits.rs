@@ -2,7 +2,7 @@
 //!
 //! Tasks cross these traits as protobuf messages, which managers send and the database stores.
 
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -291,6 +291,11 @@ pub trait Controller: 'static {
     /// keeps what the container needs until `shutdown`.
     fn exit_cause(&self) -> Option<Cause> {
         None
+    }
+
+    /// For how long the container has been down already. This time counts for the delay of its restart.
+    fn time_since_exit(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Keeps a container that waits for its restart stopped and out of the traffic, also if an earlier daemon saw its end.

@@ -1,13 +1,22 @@
 //! Starts a container again that has ended. The agent decides whether and when.
 
+use std::time::Duration;
+
 use actors_agent::agent::traits::ExecutorError;
-use protocol::{compose_project::is_of_project, swarm::container_exit::Cause, wire};
+use actors_runtime::environment::Clock;
+use node_os::clock::SystemClock;
+use protocol::{
+    compose_project::is_of_project, objects::unix_nanos, swarm::container_exit::Cause, wire,
+};
 
 use super::{TaskContainer, destroyed, runs::KnownRun, steps::Occasion};
 use crate::{
     CALL_TIMEOUT,
     observed_container::{ContainerPhase, ObservedContainer},
 };
+
+/// The engine's clock may differ from ours, so it shortens the delay of a restart by this much at most.
+const TIME_SINCE_EXIT_MAX: Duration = Duration::from_secs(1);
 
 /// Who has begun the present run of a container.
 #[derive(PartialEq, Eq)]
@@ -28,6 +37,17 @@ impl TaskContainer {
 
     pub(crate) fn exit_cause(&self) -> Option<Cause> {
         self.runs.exit_cause()
+    }
+
+    /// The engine shows an exit only after it has disconnected the container, which takes as long as the first delay.
+    pub(crate) fn time_since_exit(&self) -> Duration {
+        let finished = self.observation.last.borrow().as_ref().and_then(|seen| seen.finished);
+        let Some(finished) = finished else { return Duration::ZERO };
+
+        let nanoseconds =
+            i128::from(unix_nanos(&SystemClock.now())) - finished.unix_timestamp_nanos();
+        let elapsed = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0));
+        elapsed.min(TIME_SINCE_EXIT_MAX)
     }
 
     pub(super) fn is_of_project(&self) -> bool {

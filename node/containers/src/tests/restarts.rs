@@ -5,6 +5,7 @@ use std::{rc::Rc, time::Duration};
 use actors_agent::agent::traits::{Controller, ExecutorError, LogOptions};
 use futures_util::StreamExt;
 use protocol::{swarm::container_exit::Cause, wire, writers::COMPOSE_LABEL};
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::{DockerNode, HOUR, run_node, task};
@@ -41,6 +42,21 @@ fn only_a_recent_signal_makes_an_exit_the_stop_of_an_operator() {
 
             controller.wait().await.expect_err("it has ended");
             assert_eq!(controller.exit_cause(), cause);
+        });
+    }
+}
+
+#[test]
+fn engine_with_a_wrong_clock_takes_at_most_a_second_off_the_restart_delay() {
+    for (finished_at, seconds) in [("2020-01-01T00:00:00Z", 1), ("2200-01-01T00:00:00Z", 0)] {
+        run_node(async |node| {
+            let controller = running(&node).await;
+
+            node.fake.exit(CONTAINER, 1);
+            node.fake.set_state(CONTAINER, json!({ "FinishedAt": finished_at }));
+
+            controller.wait().await.expect_err("it has ended");
+            assert_eq!(controller.time_since_exit(), Duration::from_secs(seconds));
         });
     }
 }

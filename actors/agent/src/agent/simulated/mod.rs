@@ -50,6 +50,8 @@ struct State {
     latency: Cell<Duration>,
     /// How much longer it takes to end a running process.
     stop_time: Cell<Duration>,
+    /// How long a container is said to have been down when its exit is seen.
+    time_since_exit: Cell<Duration>,
     ports: RefCell<Option<wire::PortStatus>>,
     processes: RefCell<BTreeMap<TaskId, Process>>,
     /// Notifies waiters when a process has changed.
@@ -360,6 +362,10 @@ impl Controller for SimulatedController {
 
     fn exit_cause(&self) -> Option<Cause> {
         self.state.exit_cause(&self.task)
+    }
+
+    fn time_since_exit(&self) -> Duration {
+        self.state.time_since_exit.get()
     }
 
     fn await_last_process(&self) -> LocalBoxFuture<'static, ()> {

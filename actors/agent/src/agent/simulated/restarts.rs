@@ -27,6 +27,11 @@ impl SimulatedExecutor {
         self.exit(task, 1);
     }
 
+    /// Lets each exit look as if it had happened some time ago, as with an engine that is slow to show it.
+    pub fn backdate_exits(&self, time: Duration) {
+        self.0.time_since_exit.set(time);
+    }
+
     /// Returns the restarts since the last call.
     pub fn take_restarts(&self) -> Vec<RestartRecord> {
         self.0.restarts.take()

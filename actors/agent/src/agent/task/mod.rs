@@ -242,7 +242,7 @@ impl TaskRunner {
             Operation::Start => self.checked_start(task, move || controller.start()),
             Operation::Pause(delay) => {
                 controller.hold();
-                sleep(delay).map(Ok).boxed_local()
+                sleep(delay.saturating_sub(controller.time_since_exit())).map(Ok).boxed_local()
             }
             Operation::AwaitOutsideStart => controller.await_outside_start(),
             Operation::Restart => self.checked_start(task, move || Box::pin(restart(controller))),

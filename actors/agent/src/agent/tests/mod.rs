@@ -9,5 +9,6 @@ mod manager;
 mod payloads;
 mod refusals;
 mod reports;
+mod restart_delay;
 mod task_table;
 mod unknown_writers;
