@@ -37,12 +37,15 @@ const REST: Duration = Duration::from_secs(1);
 /// Takes a step, and returns the time that counts.
 type Step = fn(&Server<'_>) -> Duration;
 
-const STEPS: [(&str, Step); 7] = [
+const STEPS: [(&str, Step); 9] = [
     ("first up, until the site answers", |server| server.time_arrival(1)),
     ("changed variable, until the new version answers", |server| server.time_arrival(2)),
-    ("run --rm", |server| server.time("run --rm -T web busybox true")),
+    // Compose looks at the health of a dependency only after half a second.
+    ("run --rm, with a dependency", |server| server.time("run --rm -T web busybox true")),
+    ("run --rm --no-deps", |server| server.time("run --rm -T --no-deps worker busybox true")),
     ("crash, until the site answers", |server| server.time_recovery(2)),
-    ("restart", |server| server.time("restart web")),
+    ("restart, with a port", |server| server.time("restart web")),
+    ("restart, without a port", |server| server.time("restart worker")),
     ("update with a check every 30 s, until up returns", |server| {
         server.set_variables(2, "30s");
         server.time("up -d --wait")
