@@ -12,8 +12,8 @@ use std::{
 use walkdir::WalkDir;
 
 /// The pages for users, relative to the workspace.
-const MANUAL: [&str; 5] =
-    ["README.md", "docs/guides", "docs/operate", "docs/reference", "docs/start"];
+const MANUAL: [&str; 6] =
+    ["README.md", "docs/guides", "docs/operate", "docs/reference", "docs/services", "docs/start"];
 
 /// A fenced code block of a page.
 struct Example {

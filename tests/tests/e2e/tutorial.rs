@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/start/walkthrough.md` in their order. Only paths, ports and tokens are replaced.
+//! Runs the commands of `docs/services/walkthrough.md` in their order. Only paths, ports and tokens are replaced.
 
 use std::{
     env, fs,
@@ -15,7 +15,7 @@ use crate::{
 
 /// Returns the commands behind `$ `, without the blocks that need an image of a registry.
 fn commands() -> Vec<String> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/walkthrough.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/services/walkthrough.md");
     let tutorial = fs::read_to_string(path).expect("the tutorial").replace("\\\n", "");
     let needs_registry =
         |block: &&str| block.split("--image ").skip(1).any(|rest| !rest.starts_with("host "));
