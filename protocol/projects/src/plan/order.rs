@@ -80,26 +80,9 @@ impl<'p> DependencyGraph<'p> {
         self.services.iter().filter(|service| found.contains(name(service))).collect()
     }
 
-    /// Groups the `chosen` services into the levels of a stop, dependents first. As under Compose, a service that no other needs
-    /// waits for none.
-    pub(super) fn stop_levels(&self, chosen: &[&Service]) -> Vec<Vec<&'p Service>> {
-        let needed = BTreeSet::from_iter(self.dependencies.values().flatten().copied());
-        let mut levels = self.start_levels(chosen);
-        levels.reverse();
-
-        if let Some((first, later)) = levels.split_first_mut() {
-            for level in later {
-                first.extend(level.extract_if(.., |service| !needed.contains(name(service))));
-            }
-        }
-
-        levels.retain(|level| !level.is_empty());
-        levels
-    }
-
     /// Groups the `chosen` services into levels, each of which depends only on earlier levels. A dependency counts even
     /// if it leads through a service that is not chosen. The services of a cycle, and their dependents, come last.
-    pub(super) fn start_levels(&self, chosen: &[&Service]) -> Vec<Vec<&'p Service>> {
+    pub(super) fn levels(&self, chosen: &[&Service]) -> Vec<Vec<&'p Service>> {
         let chosen_ids = BTreeSet::from_iter(chosen.iter().map(|service| &service.id));
         let mut remaining = Vec::from_iter(self.services);
         let mut levels = Vec::new();

@@ -123,7 +123,7 @@ fn removal_stages(
     scope: Scope,
 ) -> Vec<CommandStage> {
     let project = context.project;
-    let dependents_first = context.graph.stop_levels(services).into_iter();
+    let dependents_first = context.graph.levels(services).into_iter().rev();
     let mut stages =
         Vec::from_iter(dependents_first.map(|level| context.ending_stage(&level, removal_step)));
 

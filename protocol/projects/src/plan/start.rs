@@ -45,7 +45,7 @@ pub(super) fn plan(
     }
 
     let mut stages = Vec::new();
-    for level in context.graph.start_levels(&services) {
+    for level in context.graph.levels(&services) {
         for batch in split_by_groups(project, level) {
             let steps = batch.iter().map(|service| start_step(context, service, verb));
 

@@ -56,20 +56,9 @@ fn dependencies_in_the_files_count_beside_those_of_the_revision() {
 }
 
 #[test]
-fn service_that_no_other_needs_stops_in_the_first_stage() {
-    let mut project = shop();
-    project.dependencies.clear();
-    project.dependencies.insert("web".into(), vec!["db".into()]);
-
-    let command = plan(&request(STOP, &ALL), &project).unwrap();
-
-    assert_eq!(outline(&command), ["stop service web, stop service api", "stop service db"]);
-}
-
-#[test]
 fn services_of_a_cycle_share_a_stage() {
     let mut project = shop();
-    project.dependencies.insert("api".into(), vec!["web".into(), "db".into()]);
+    project.dependencies.insert("api".into(), vec!["web".into()]);
 
     let command = plan(&request(STOP, &ALL), &project).unwrap();
 
