@@ -3,16 +3,20 @@
 use std::{process, time::Duration};
 
 use clap::Args;
-use protocol::wire::{GetTaskRequest, Service, Task, TaskState, task_status::RuntimeStatus};
+use protocol::wire::{
+    GetTaskRequest, Service, Task, TaskState, WatchActionKind, object::Object, select_by::By,
+    task_status::RuntimeStatus,
+};
 use swarm_client::{
     Client, Error,
-    convergence::{ServiceWaits, Stage},
+    convergence::{POLL_TIMEOUT, ServiceWaits, Stage, within},
     object::{
         service::name,
         task::{created, service_name, state},
     },
 };
 use tokio::time::sleep;
+use tonic::Code;
 
 use super::{
     down::{self, DownProject},
@@ -109,9 +113,18 @@ async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
         Ok(client.control.get_task(request.clone()).await?.into_inner().task.unwrap_or_default())
     };
     let earlier_restarts = awaited.restarts().map_or(0, |restarts| restarts.count);
+    let mut known_version = version_of(awaited);
 
     loop {
-        let task = client.until_answered(read).await?;
+        let task = match client.until_answered(read).await {
+            Err(error) if error.has_code(Code::NotFound) => {
+                let last_state = deleted_task(client, &awaited.id, known_version);
+                return exit_code(&within(POLL_TIMEOUT, last_state).await?);
+            }
+            answer => answer?,
+        };
+        known_version = version_of(&task);
+
         if state(&task) > TaskState::Running {
             return exit_code(&task);
         }
@@ -124,6 +137,26 @@ async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+fn version_of(task: &Task) -> Option<u64> {
+    Some(task.meta?.version?.index)
+}
+
+/// Returns a task as it was when it was deleted, after some version. `down` deletes a task as soon as it has ended.
+async fn deleted_task(client: &mut Client, id: &str, after: Option<u64>) -> Result<Task, Error> {
+    let (mut changes, _) = client.changes([("task", Some(By::Id(id.to_owned())))], after).await?;
+
+    while let Some(message) = changes.message().await? {
+        for event in message.events {
+            if event.action() == WatchActionKind::WatchActionRemove
+                && let Some(Object::Task(task)) = event.object.and_then(|object| object.object)
+            {
+                return Ok(task);
+            }
+        }
+    }
+    Err(Error::Failed(format!("task {id} was removed, and its exit code is unknown")))
 }
 
 fn exit_code(task: &Task) -> Result<i32, Error> {

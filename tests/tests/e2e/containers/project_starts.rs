@@ -1,6 +1,16 @@
 //! `up` and `start` wait for what Compose waits for, and the attached flags of `up` return the verdict of a test.
 
-use std::{fs, thread};
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    process::Stdio,
+    thread,
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 use super::{
     project_machine::Machine,
@@ -267,4 +277,27 @@ fn run_pushes_only_an_image_that_is_not_deployed() {
     machine.engine.docker(&format!("wait {container}"));
     machine.engine.docker(&format!("commit {container} {IMAGE}"));
     assert_has(&machine.run_as("deployer", "run --rm web cat /new").expect("it runs"), "Pushed");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn wait_has_the_exit_code_of_a_container_that_down_removes() {
+    let machine = Machine::start();
+    machine.write_services("first: {<<: *quick, command: 'true', restart: 'no'}, web: *quick");
+    machine.run("up");
+
+    let mut wait = swarmctl(&machine.manager.socket(), &["wait", "first", "web"]);
+    let mut wait =
+        wait.current_dir(machine.folder.path()).stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(wait.stdout.take().expect("a pipe")).lines();
+
+    // The line about `first` proves that the command knows the task of `web`. While it is paused, it cannot see that task end.
+    lines.next().expect("a line").expect("text");
+    let pid = Pid::from_raw(wait.id() as i32);
+    kill(pid, Signal::SIGSTOP).expect("it runs");
+    machine.run("down");
+    kill(pid, Signal::SIGCONT).expect("it is paused");
+
+    assert_has(&lines.next().expect("a line").expect("text"), "shop_web has exited with 137");
+    assert_eq!(wait.wait().expect("it ends").code(), Some(137));
 }

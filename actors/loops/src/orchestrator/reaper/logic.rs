@@ -61,6 +61,13 @@ pub(super) fn affects_all(view: &View, changes: &Changes) -> bool {
         })
 }
 
+/// Whether a target is a single task whose service has been removed.
+pub(super) fn is_of_removed_service(view: &View, target: &ReapTarget) -> bool {
+    let ReapTarget::Task(id) = target else { return false };
+
+    view.task(id).is_some_and(|task| view.service(&task.service_id).is_none())
+}
+
 /// The targets that a task belongs to.
 pub(super) fn targets(view: &View, task: &Task) -> impl Iterator<Item = ReapTarget> + use<> {
     let instance = (!task.service_id.is_empty())

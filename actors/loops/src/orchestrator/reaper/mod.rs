@@ -20,8 +20,8 @@ use tokio::time::Instant;
 use self::logic::ReapTarget;
 pub(super) use self::logic::retained_count;
 
-/// How long task histories are collected before a transaction. Shortening them is not urgent, and fewer transactions
-/// need fewer log entries.
+/// How long targets are collected before a transaction. Fewer transactions need fewer log entries, and clients that poll can
+/// see how a task has ended.
 const BATCHING_DELAY: Duration = Duration::from_millis(250);
 
 /// With more targets than this, the reaper does not wait.
@@ -42,10 +42,11 @@ impl Reconciler for TaskReaper {
 
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ReapTarget>) {
         for target in logic::affected_targets(view, changes) {
-            match target {
+            if logic::is_of_removed_service(view, &target) {
                 // `down` and `run --rm` wait for the removal of the container, which follows this deletion.
-                ReapTarget::Task(_) => queue.enqueue([target]),
-                ReapTarget::Instance(..) => drop(self.gathered.insert(target)),
+                queue.enqueue([target]);
+            } else {
+                self.gathered.insert(target);
             }
         }
 

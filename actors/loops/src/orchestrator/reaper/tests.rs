@@ -287,8 +287,30 @@ fn a_task_marked_remove_is_deleted_when_its_node_reports_the_stop() {
             Ok::<_, ()>(())
         });
         stopped.await.unwrap();
+        sleep(Duration::from_millis(200)).await;
+        assert_eq!(left(&store), 1, "places are gathered first");
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(left(&store), 0);
+    });
+}
+
+#[test]
+fn task_of_a_removed_service_waits_for_no_batch() {
+    run(async |tree| {
+        let service = service(1, &TaskSpec::default());
+        let store = testing::start(tree, served(&service, "1:running>remove@n1"));
+        ControlLoop::start(tree, &store, &environment(), |_| TaskReaper::default());
+        sleep(Duration::from_secs(1)).await;
+
+        let stopped = store.transact(|tx| {
+            let service_id = tx.services().next().unwrap().id.clone();
+            change(tx, "t1", |task| observe(task, "n1", "shutdown"));
+            tx.remove(Kind::Service, service_id.as_id())
+        });
+        stopped.await.unwrap();
         sleep(BATCHING_DELAY / 2).await;
-        assert_eq!(left(&store), 0, "it waits for no batch");
+
+        assert_eq!(store.view().tasks().count(), 0);
     });
 }
 
