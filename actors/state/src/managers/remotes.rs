@@ -154,6 +154,12 @@ impl Remotes {
         }
     }
 
+    /// Forgets the managers that are not among the members of the raft group. Those known only by their address stay.
+    pub fn keep_members(&mut self, members: &[NodeId]) {
+        self.weights
+            .retain(|remote, _| remote.node_id.is_empty() || members.contains(&remote.node_id));
+    }
+
     fn observe(&mut self, remote: Remote, weight: f64) {
         let weight = clip(weight);
         let smoothed = |old: &f64| clip(SMOOTHING_FACTOR * weight + (1.0 - SMOOTHING_FACTOR) * old);

@@ -13,18 +13,40 @@ use super::{addresses::MemberAddresses, persistent_remotes::PersistentRemotes};
 /// Updates the known managers whenever a member or its address changes, but only while the log
 /// contains the leader: otherwise it may be older than the saved managers. Never returns.
 pub async fn record_managers(remotes: PersistentRemotes, directory: MemberAddresses) {
-    let mut known = Vec::new();
+    let mut known = KnownMembers::default();
     loop {
         let changed = || {
             let is_led = directory.group().status().leader() != LeaderLocation::Unknown;
-            let now = manager_peers(&directory);
+            let now = KnownMembers::of(&directory);
             (is_led && now != known).then_some(now)
         };
         let now = directory.wait_for(changed).await;
         known.clone_from(&now);
+
         let remotes = remotes.clone();
+        let record = move || {
+            remotes.update(&now.peers);
+            remotes.keep_members(&now.ids);
+        };
         // The update syncs a file, which blocks.
-        spawn_blocking(move || remotes.update(&now)).await.ok();
+        spawn_blocking(record).await.ok();
+    }
+}
+
+/// The members of the raft group.
+#[derive(Clone, Default, PartialEq)]
+struct KnownMembers {
+    ids: Vec<NodeId>,
+    /// Those that have an address.
+    peers: Vec<WeightedPeer>,
+}
+
+impl KnownMembers {
+    fn of(directory: &MemberAddresses) -> Self {
+        let group = directory.group().status();
+        let ids = group.members.iter().map(|member| member.node_id.as_str().into()).collect();
+
+        Self { ids, peers: manager_peers(directory) }
     }
 }
 

@@ -107,9 +107,18 @@ impl PersistentRemotes {
 
     /// Applies a new list of managers, and saves it if the known managers have changed.
     pub fn update(&self, managers: &[wire::WeightedPeer]) {
+        self.change(|remotes| remotes.update(managers));
+    }
+
+    /// Forgets the managers that have left the raft group. `update` keeps them if no member has a reachable address.
+    pub(super) fn keep_members(&self, members: &[NodeId]) {
+        self.change(|remotes| remotes.keep_members(members));
+    }
+
+    fn change(&self, change: impl Fn(&mut Remotes)) {
         let before = self.0.remotes.rcu(|remotes| {
             let mut remotes = Remotes::clone(remotes);
-            remotes.update(managers);
+            change(&mut remotes);
             remotes
         });
         if !before.known().eq(self.0.remotes.load().known()) {
