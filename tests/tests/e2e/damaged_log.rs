@@ -18,10 +18,14 @@ const SEGMENT: &str = "raft/0000000000000001.log";
 
 /// Creates configs until the last of them fill more than two pages of the log.
 fn write_configs(manager: &Daemon) {
+    write_named_configs(manager, ["first", "second", "third", "last"]);
+}
+
+fn write_named_configs(manager: &Daemon, names: [&str; 4]) {
     let content = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&content, "x".repeat(PAGE_BYTES)).expect("a file");
 
-    for name in ["first", "second", "third", "last"] {
+    for name in names {
         swarm::persist(manager, &format!("config create {name} {}", content.path().display()));
     }
 }
@@ -161,7 +165,7 @@ fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
     let last = &mut swarm.managers[2];
 
     let report = run_in_shell(last, &printed(&refusal_of(last), "swarmd repair"));
-    assert!(report.contains("must stay off"), "{report}");
+    assert!(report.contains("must stay off") && report.contains("node rm --force"), "{report}");
 
     last.launch();
     last.swarmctl("config rm first");
@@ -173,26 +177,31 @@ fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
     });
     run_in_shell(last, &printed(&status, "node rm"));
     assert_eq!(swarm::nodes(last).expect("it leads").len(), 2);
+
+    // The manager that is still listed has no vote, so it does not stand in the way of another repair.
+    write_named_configs(last, ["fifth", "sixth", "seventh", "eighth"]);
+    damage_end_of_log(last);
+    swarmd_on(last, "repair --dry-run -d").expect("it is the only member");
 }
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
 fn manager_that_has_lost_its_list_of_peers_is_not_taken_for_the_only_one() {
     let mut swarm = Swarm::of(3);
-    write_configs(&swarm.managers[0]);
-    damage_end_of_log(&mut swarm.managers[2]);
-    swarm.managers[..2].iter_mut().for_each(Daemon::kill);
-    let last = &mut swarm.managers[2];
-    fs::remove_file(last.state().join("state.json")).expect("it exists");
+    write_configs(&swarm.managers[1]);
+    let other_address = swarm::address(&swarm.managers[1]);
+    let founder = &mut swarm.managers[0];
+    damage_end_of_log(founder);
+    fs::remove_file(founder.state().join("state.json")).expect("it exists");
 
-    let error = swarmd_on(last, "repair -d").expect_err("the log names other managers");
-    assert!(error.contains("Other managers hold the state"), "{error}");
+    let error = swarmd_on(founder, "repair -d").expect_err("the log names other managers");
+    assert!(error.contains(&other_address) && error.contains("--join-addr"), "{error}");
 
-    let report = run_in_shell(last, &printed(&error, "--others-are-lost"));
-    last.launch();
+    run_in_shell(founder, &printed(&error, "rm -r"));
+    founder.launch_with(&["--join-addr", &other_address]);
 
-    run_in_shell(last, &printed(&report, "node rm"));
-    assert_eq!(swarm::nodes(last).expect("it leads").len(), 1);
+    swarm.await_reachable(3);
+    eventually("the last write", || swarm.managers[0].try_swarmctl("config inspect last"));
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub use membership::requests::{
 };
 pub use node::{
     actor::RaftNode,
-    offline::{as_restored, read_log, write_log},
+    offline::{as_restored, read_log, read_members, write_log},
 };
 
 use crate::{

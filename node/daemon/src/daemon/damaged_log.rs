@@ -2,17 +2,18 @@
 
 use std::path::Path;
 
-use actors_state::store::View;
+use actors_state::raft::GroupMember;
 use node_transport::remote::PersistentRemotes;
-use protocol::{id::NodeId, remedy, wire::NodeRole};
+use protocol::{id::NodeId, remedy};
 
 use crate::state_directory::RAFT;
 
 /// The other managers of the cluster. Neither source is enough alone: the damage may hide a manager in the log, and
 /// `state.json` may be lost.
 pub(crate) struct OtherManagers {
-    /// Their addresses or names.
-    labels: Vec<String>,
+    addresses: Vec<String>,
+    /// Whether `state.json` has them, so that the daemon finds them without its log.
+    are_saved: bool,
 }
 
 impl OtherManagers {
@@ -21,41 +22,31 @@ impl OtherManagers {
         let mut peers = remotes.peers();
         peers.retain(|peer| !peer.node_id.is_empty() && peer.node_id != own_id.as_str());
 
-        Self::if_any(peers.into_iter().map(|peer| peer.addr).collect())
+        let addresses = Vec::from_iter(peers.into_iter().map(|peer| peer.addr));
+        (!addresses.is_empty()).then_some(Self { addresses, are_saved: true })
     }
 
-    /// Returns those in the intact part of the log, if any.
-    pub(crate) fn listed_in(own_id: &NodeId, view: &View) -> Option<Self> {
-        let names =
-            other_manager_ids(own_id, view).map(|id| view.node_name(id.as_str()).to_owned());
+    /// Returns those among the members that the intact part of the log has, if any.
+    pub(crate) fn among(own_id: &NodeId, members: &[GroupMember]) -> Option<Self> {
+        let others = members.iter().filter(|member| member.node_id != own_id.as_str());
 
-        Self::if_any(names.collect())
-    }
-
-    fn if_any(labels: Vec<String>) -> Option<Self> {
-        (!labels.is_empty()).then_some(Self { labels })
+        let addresses = Vec::from_iter(others.map(|member| member.address.clone()));
+        (!addresses.is_empty()).then_some(Self { addresses, are_saved: false })
     }
 
     pub(crate) fn advice(&self, state: &Path) -> String {
+        let flag = if self.are_saved { "" } else { " with --join-addr and that one's address" };
+
         format!(
-            "Other managers hold the state: {managers}. Stop the service of this one. If \
-             `swarmctl node ls` works on another, run {delete} here, and start swarmd, which then \
-             joins again. If it fails, recover the cluster on a manager whose log is intact, with \
-             --force-new-cluster. Only if all others are lost, run {repair}",
-            managers = self.labels.join(", ").escape_debug(),
+            "Other managers hold the state: {addresses}. Stop the service of this one. If \
+             `swarmctl node ls` works on another, run {delete} here, and start swarmd{flag}, \
+             which then joins again. If it fails, recover the cluster on a manager whose log is \
+             intact, with --force-new-cluster. Only if all others are lost, run {repair}",
+            addresses = self.addresses.join(", ").escape_debug(),
             delete = remedy::delete_folder(state.join(RAFT).display()),
             repair = remedy::repair_log_without_others(state.display()),
         )
     }
-}
-
-pub(crate) fn other_manager_ids<'a>(
-    own_id: &'a NodeId,
-    view: &'a View,
-) -> impl Iterator<Item = &'a NodeId> {
-    let managers = view.nodes().filter(|node| node.role == NodeRole::Manager as i32);
-
-    managers.map(|node| &node.id).filter(move |id| *id != own_id)
 }
 
 /// Returns the advice for a manager that refuses its log.

@@ -36,7 +36,7 @@ pub struct InspectOptions {
 pub fn inspect(options: InspectOptions) -> Result<()> {
     let InspectOptions { passphrase_file, unlock_key_file, path } = options;
     let (view, contents) = if path.is_dir() {
-        let LoggedState { view, damage } = read_directory(&path, unlock_key_file.as_deref())
+        let LoggedState { view, damage, .. } = read_directory(&path, unlock_key_file.as_deref())
             .with_context(|| format!("cannot inspect {}", path.display()))?;
 
         if let Some(LogDamage { error, .. }) = damage {

@@ -12,7 +12,7 @@ use actors_runtime::environment::Clock;
 use actors_security::ca::logic::calls::MANAGER_KEYS;
 use actors_state::{
     log::{LogDamage, LogIdentity},
-    raft::{as_restored, write_log},
+    raft::{GroupMember, as_restored, write_log},
     store::{Transaction, View},
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -36,10 +36,7 @@ use super::{
 };
 use crate::{
     configuration::Configuration,
-    daemon::{
-        damaged_log::{OtherManagers, other_manager_ids},
-        log_replacement::LogReplacement,
-    },
+    daemon::{damaged_log::OtherManagers, log_replacement::LogReplacement},
     state_directory::{CERTIFICATES, RAFT, StateDirectory},
 };
 
@@ -52,7 +49,7 @@ pub struct RepairOptions {
     /// File with the unlock key of a locked manager
     #[arg(long, value_name = "PATH")]
     unlock_key_file: Option<PathBuf>,
-    /// Go on although the cluster had other managers, which must stay off
+    /// Repair even if the cluster had other managers, which must then stay off
     #[arg(long)]
     others_are_lost: bool,
     /// Say what would be lost, and change nothing
@@ -72,14 +69,15 @@ pub async fn repair(options: RepairOptions, configuration: &Configuration) -> Re
     let state = StateDirectory::open(path)?;
     ensure!(
         LogReplacement::find_interrupted(path)?.is_none(),
-        "an earlier repair has written the new log, so nothing was changed: start swarmd"
+        "an earlier repair was interrupted after it had written the new log: start swarmd, which \
+         completes it"
     );
     ensure!(path.join(RAFT).is_dir(), "{} has no raft log", path.display());
 
     let identity = open_identity(&path.join(CERTIFICATES), options.unlock_key_file.as_deref())?;
-    let LoggedState { view, damage } = read_state(&path.join(RAFT), &identity)?;
+    let LoggedState { view, members, damage } = read_state(&path.join(RAFT), &identity)?;
     let damage = damage.context("the log is intact, so nothing was changed: start swarmd")?;
-    check_no_other_managers(&options, &identity, &view)?;
+    check_no_other_managers(&options, &identity, &members)?;
     check_usable(&view, &identity)?;
 
     let mut lines = describe_loss(&damage, &view);
@@ -111,8 +109,7 @@ fn check_usable(view: &View, identity: &Identity) -> Result<()> {
     );
     ensure!(
         identity.chain.verify(&cluster.root_ca.ca_cert, &SystemClock.now()).is_ok(),
-        "the root in the intact part of the log does not accept this node's certificate. Check \
-         the clock. If it is right, that part is from before a root rotation, so {WAY_OUT}"
+        "the intact part of the log is from before a root rotation, so {WAY_OUT}"
     );
     Ok(())
 }
@@ -121,7 +118,7 @@ fn check_usable(view: &View, identity: &Identity) -> Result<()> {
 fn check_no_other_managers(
     options: &RepairOptions,
     identity: &Identity,
-    view: &View,
+    members: &[GroupMember],
 ) -> Result<()> {
     let remotes = PersistentRemotes::open(&options.state_dir, None)
         .context("cannot read state.json in the state directory")?;
@@ -129,7 +126,7 @@ fn check_no_other_managers(
     let own_id = identity.node_id();
     let known = OtherManagers::known_to(own_id, &remotes);
 
-    match known.or_else(|| OtherManagers::listed_in(own_id, view)) {
+    match known.or_else(|| OtherManagers::among(own_id, members)) {
         Some(others) if !options.others_are_lost => {
             bail!("nothing was changed. {}", others.advice(&options.state_dir))
         }
@@ -218,8 +215,10 @@ fn next_steps(kept: &Path) -> Vec<String> {
 
 /// Says how the other managers leave the list of nodes, in which they would look like servers to start.
 fn step_for_other_managers(view: &View, identity: &Identity) -> Option<String> {
-    let others = other_manager_ids(identity.node_id(), view);
-    let removals = Vec::from_iter(others.map(|id| remedy::remove_node_by_force(id).to_string()));
+    let others = view.nodes().filter(|node| node.id != *identity.node_id());
+    let managers = others.filter(|node| node.role == NodeRole::Manager as i32);
+    let removals =
+        Vec::from_iter(managers.map(|node| remedy::remove_node_by_force(&node.id).to_string()));
 
     (!removals.is_empty()).then(|| {
         format!("After the start, remove the other managers with {}.", removals.join(" and "))

@@ -5,7 +5,7 @@ use std::path::Path;
 use actors_runtime::environment::Clock;
 use actors_state::{
     log::{LogDamage, OfflineLog},
-    raft::read_log,
+    raft::{GroupMember, read_log, read_members},
     store::View,
 };
 use anyhow::{Context, Result, ensure};
@@ -18,6 +18,7 @@ use crate::{cipher::RotatingCipher, daemon::read_unlock_keys, disk::FileDisk};
 /// The newest state that the log of a manager can give.
 pub(super) struct LoggedState {
     pub(super) view: View,
+    pub(super) members: Vec<GroupMember>,
     /// `None` if the log is intact.
     pub(super) damage: Option<LogDamage>,
 }
@@ -42,5 +43,5 @@ pub(super) fn read_state(raft: &Path, identity: &Identity) -> Result<LoggedState
     let (_, data_keys) = watch::channel(identity.key_file.data_keys());
     let log = OfflineLog::read(FileDisk::new(raft), RotatingCipher::new(data_keys))?;
 
-    Ok(LoggedState { view: read_log(&log)?, damage: log.damage })
+    Ok(LoggedState { view: read_log(&log)?, members: read_members(&log), damage: log.damage })
 }

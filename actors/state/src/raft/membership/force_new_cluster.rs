@@ -35,7 +35,7 @@ pub(in crate::raft) fn force_new_cluster_entries(
     let covered = log.snapshot.as_ref().map_or((0, 0), |covered| (covered.index, covered.term));
     let (mut last, mut last_term) = covered;
     for entry in &log.entries {
-        if let Some(change) = changes(entry) {
+        if let Some(change) = membership_change(entry) {
             let removes_own =
                 change == MembershipChange::Remove(own.raft_id) && !group.is_only(own.raft_id);
             if removes_own && entry.index > commit {
@@ -62,7 +62,7 @@ pub(in crate::raft) fn force_new_cluster_entries(
     Some(Append { entries, hard_state: Some(HardState { term, vote, commit }) })
 }
 
-fn changes(entry: &Entry) -> Option<MembershipChange> {
+pub(in crate::raft) fn membership_change(entry: &Entry) -> Option<MembershipChange> {
     match entry.kind {
         EntryKind::Normal => None,
         EntryKind::ConfChange => MembershipChange::decode(&entry.data),

@@ -16,9 +16,9 @@ use crate::{
         OfflineLog, Recover, Snapshot, SnapshotMeta, Writer,
     },
     raft::{
-        Error,
+        Error, GroupMember,
         logic::MembershipChange,
-        membership::{Membership, logged_member},
+        membership::{Membership, force_new_cluster::membership_change, logged_member},
     },
     store::{View, ViewBuilder, apply},
 };
@@ -67,6 +67,17 @@ pub fn read_log(log: &OfflineLog) -> Result<View, Error> {
         (view, _, _) = apply(&view, entry.index, actions, &mut interner);
     }
     Ok(view)
+}
+
+/// Returns the members of the raft group after the last entry of a log.
+pub fn read_members(log: &OfflineLog) -> Vec<GroupMember> {
+    let saved = log.snapshot().and_then(|snapshot| Membership::decode(snapshot.membership.clone()));
+    let mut membership = saved.map(|(_, membership)| membership).unwrap_or_default();
+
+    for change in log.entries.iter().filter_map(membership_change) {
+        membership.apply(&change);
+    }
+    membership.members()
 }
 
 /// Returns the state with which a repaired manager begins. It may be older than the nodes, so it is marked as a restored one is.
