@@ -87,7 +87,7 @@ impl DeployedService {
         paths.into_iter().map(|path| (path, owner.volume_at(path))).collect()
     }
 
-    /// Returns the present task, and the paths of its anonymous volumes.
+    /// Returns the present task, and the paths of its anonymous volumes. Its image declares `paths`.
     fn anonymous_volumes<'a>(
         &'a self,
         paths: &'a [String],

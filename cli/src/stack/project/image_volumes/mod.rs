@@ -81,7 +81,9 @@ impl ImageVolumes {
         let paths = paths.unwrap_or_default();
         self.findings.extend(logic::describe(spec, paths));
         if let Some(deployed) = before {
-            self.findings.extend(deployed.lost_with_task(paths));
+            // If the old image is unknown, it most likely declares the same paths as the new one.
+            let old_paths = self.paths_of(&deployed.spec).unwrap_or_else(|| paths.to_vec());
+            self.findings.extend(deployed.lost_with_task(&old_paths));
         }
     }
 
@@ -156,7 +158,11 @@ impl ImageVolumes {
             }
         }
 
-        let images = stack.services.iter().map(|service| image(service.spec.task.as_ref()));
+        let wanted_specs = stack.services.iter().map(|service| &service.spec);
+        let deployed_specs = self.before.values().map(|service| &service.spec);
+        let without_reports = deployed_specs.filter(|spec| !spec.is_of_project());
+
+        let images = wanted_specs.chain(without_reports).map(|spec| image(spec.task.as_ref()));
         let unknown = images.filter(|image| !self.paths_of_image.contains_key(*image)).collect();
         self.paths_of_image.extend(local_images::declared_paths(unknown).await);
     }
