@@ -80,7 +80,7 @@ fn silent_node(node: &NodeSummary, standing: Standing) -> Problem {
             remedy += "; with autolock, also run `swarmctl cluster unlock` there";
         }
         Standing::LeftOutManager => {
-            // The ID is certain, because a restored manager may have the hostname of an old one.
+            // The command has the ID, because a restored manager may have the hostname of an old one.
             let removal = remedy::remove_node_by_force(&node.id);
 
             reason += "; it is listed as a manager, but has no vote";

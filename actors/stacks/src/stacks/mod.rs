@@ -51,7 +51,7 @@ fn stack_name(key: &str) -> String {
 
 /// Returns the stacks with a task that has changed and has at least begun to start. No rollout waits for an earlier state.
 fn stacks_with_changed_tasks<'v>(view: &'v View, changes: &Changes) -> BTreeSet<&'v str> {
-    let tasks = changes.tasks.values().filter_map(|change| change.after.as_ref());
+    let tasks = changes.tasks.values().filter_map(|change| change.latest());
     let started = tasks.filter(|task| task.status.state >= TaskState::STARTING);
 
     let services = started.filter_map(|task| view.service(&task.service_id));

@@ -15,7 +15,7 @@ use crate::{
     observed_container::{ContainerPhase, ObservedContainer},
 };
 
-/// The engine's clock may differ from ours, so it shortens the delay of a restart by this much at most.
+/// The most that is taken off the delay of a restart. Without a limit, an engine whose clock is behind would end all delays.
 const TIME_SINCE_EXIT_MAX: Duration = Duration::from_secs(1);
 
 /// Who has begun the present run of a container.
@@ -39,7 +39,8 @@ impl TaskContainer {
         self.runs.exit_cause()
     }
 
-    /// The engine shows an exit only after it has disconnected the container, which takes as long as the first delay.
+    /// Returns how long ago the container has ended. The engine shows an exit only after it has disconnected the container,
+    /// which takes about 0.1 s.
     pub(crate) fn time_since_exit(&self) -> Duration {
         let finished = self.observation.last.borrow().as_ref().and_then(|seen| seen.finished);
         let Some(finished) = finished else { return Duration::ZERO };

@@ -35,7 +35,7 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL_PER_TASK: Duration = Duration::from_micros(100);
 
-/// The pause if a task has changed its state, and what each service of the stack adds to it. The tasks add their time too.
+/// What takes the place of `POLL_INTERVAL` after a task has changed, and what each service of the stack adds to that.
 const EARLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const EARLY_POLL_INTERVAL_PER_SERVICE: Duration = Duration::from_millis(1);
 
@@ -188,6 +188,7 @@ impl FollowedRollout {
         let mut content = content::load(view, &stack.name, revision)
             .map_err(|error| RolloutEnd::Failed(error.to_string()))?;
         if revisions::is_rollback(revision) {
+            // The plan of the rollback has reported the findings.
             restored_specs::adapt(view, &mut content);
         }
         if revision.kind() == RevisionKind::AutomaticRollback

@@ -89,7 +89,9 @@ fn leave_out_routes(spec: &mut ServiceSpec, holders: &RouteHolders<'_>) -> Vec<F
         let statement =
             format!("does not get the route {name} back, because service {holder} has it now");
         let finding = FindingCode::RouteProblem.of_service(spec.name(), statement);
-        findings.push(finding.with_remedy("to move it back, deploy with --take-routes"));
+        findings.push(
+            finding.with_remedy("to move it back, deploy files that have it with --take-routes"),
+        );
     }
 
     spec.set_routes_only(free_routes);

@@ -39,16 +39,19 @@ async fn serve_while_joining<T>(
     credentials: &Arc<Credentials>,
     joining: impl Future<Output = T>,
 ) -> Result<(RemoteListener, T)> {
-    let (port, again) = port.share().context("the port for other nodes cannot be shared")?;
+    let (served_port, kept_port) =
+        port.share().context("the port for other nodes cannot be shared")?;
     let (stop, stopped) = oneshot::channel::<()>();
     let tls = credentials.remote_config()?;
-    let serving = service::serve_joining(port, tls, stopped.map(drop).boxed().shared());
-    let done = async {
-        let done = joining.await;
+
+    let serving = service::serve_joining(served_port, tls, stopped.map(drop).boxed().shared());
+    let join_and_stop = async {
+        let outcome = joining.await;
         drop(stop);
-        done
+        outcome
     };
-    let (served, done) = tokio::join!(serving, done);
+
+    let (served, outcome) = tokio::join!(serving, join_and_stop);
     served.context("cannot serve remote API")?;
-    Ok((again, done))
+    Ok((kept_port, outcome))
 }

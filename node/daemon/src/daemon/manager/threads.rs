@@ -67,7 +67,7 @@ pub(super) async fn start_core(
     let initial_settings = node.initial_settings.clone();
     let on_fatal = on_fatal(node, identity.node_id(), wiring.on_removed.clone());
     let bound = roles::RaftClient::default();
-    let node = LeaderDependencies {
+    let dependencies = LeaderDependencies {
         node_id: identity.node_id().clone(),
         environment: context.environment.clone(),
         dispatcher_handle: node.dispatcher_handle.clone(),
@@ -113,7 +113,7 @@ pub(super) async fn start_core(
             let tree = Tree::root("loops", tree::LOOPS, registry, loops_lost);
             let bootstrap = Box::new(IdentityBootstrap(identity, initial_settings));
             let LoopsTree { leadership } =
-                LoopsTree::start(&tree, store, node, bootstrap, on_fatal);
+                LoopsTree::start(&tree, store, dependencies, bootstrap, on_fatal);
             (tree, leadership)
         });
         let (loops, leadership) = loops.await?;
