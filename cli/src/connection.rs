@@ -32,7 +32,7 @@ pub(crate) struct Connection {
     #[arg(short, long, global = true)]
     pub(crate) socket: Option<PathBuf>,
     /// Saved context, credential file of an operator, or ssh://USER@HOST [default: $SWARM_CONTEXT, else that of `context use`]
-    #[arg(long, global = true, value_name = "FILE", conflicts_with = "socket")]
+    #[arg(long, global = true, value_name = "CONTEXT", conflicts_with = "socket")]
     pub(crate) context: Option<PathBuf>,
     /// Show IDs instead of names
     #[arg(short, long, global = true)]

@@ -154,7 +154,7 @@ refuse_foreign_backups() {
 set_up() {
     local repository=$1
 
-    [[ $repository == /* || $repository == *:* ]] || fail "name a repository such as sftp:backup.example.com:swarm"
+    [[ $repository == /* || $repository == *:* ]] || fail "name a repository such as sftp:backup.example.com:swarm or s3:https://ENDPOINT/BUCKET"
     [[ -e $settings ]] || touch "$settings"
     read_settings "$repository"
     [[ $RESTIC_REPOSITORY == "$repository" ]] || fail "$settings names another repository: remove that line first"

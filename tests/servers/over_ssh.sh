@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes a blank emulated server to production with the four commands of docs/guides/servers.md, and then through a power cut
+# Takes a blank emulated server to production with the four commands of README.md, and then through a power cut
 # and an upgrade. Unlike the servers of the end-to-end test, it has systemd and apt.
 # Usage: over_ssh.sh PACKAGE FOLDER [FILE]. The Debian PACKAGE provides swarmctl. With a FILE, that is installed with
 # --package, and otherwise the swarmd beside swarmctl. FOLDER is as for run.sh.

@@ -57,7 +57,7 @@ pub(crate) enum Command {
         #[arg(required = true)]
         nodes: Vec<String>,
     },
-    /// Stop all tasks on a node and schedule no new ones
+    /// Replace the tasks of a node on other nodes, and start no new tasks there
     Drain {
         /// Node ID or name
         node: String,

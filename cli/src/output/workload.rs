@@ -11,7 +11,7 @@ pub(crate) fn outlook(service: &Service) -> Option<String> {
     let name = spec.name();
     if service.awaits_promotion() {
         return Some(format!(
-            "The canaries of {name} run. Go on with {promote} or {roll_back}.",
+            "The canaries of {name} are running. Accept them with {promote}, or reject them with {roll_back}.",
             promote = remedy::promote_service(name),
             roll_back = remedy::roll_back_service(name)
         ));

@@ -133,11 +133,7 @@ async fn upgrade_all(
 
         let untouched = members.len() - position - 1;
         Box::pin(upgrade_one(client, member, version, unlock_key.as_deref())).await.map_err(
-            |error| {
-                Error::Failed(format!(
-                    "{error}; the upgrade has stopped before {untouched} further nodes"
-                ))
-            },
+            |error| Error::Failed(format!("{error}; {untouched} further nodes were not upgraded")),
         )?;
     }
     text::print_line(format!("All nodes run {version}."))

@@ -124,7 +124,7 @@ impl MountFlags {
 
 #[derive(Args, Clone, Default)]
 pub(crate) struct LeaveData {
-    /// Go on although this service starts without its earlier data, which is not deleted
+    /// Let this service start without its earlier data. The data is not deleted
     #[arg(long, value_name = "SERVICE")]
     leave_data: Vec<String>,
 }

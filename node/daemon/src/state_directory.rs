@@ -103,7 +103,7 @@ pub enum Error {
     /// It contains the state of a SwarmKit node.
     #[error(
         "state directory {} holds the state of a SwarmKit node ({found}), which this swarmd \
-         cannot read; it has been left as it is. Start with an empty --state-dir: either join \
+         cannot read; it has been left as it is. Start with a new --state-dir: either join \
          the running cluster with --join-addr and --join-token, or begin a new one",
         .path.display()
     )]

@@ -64,7 +64,7 @@ fn examples_of_the_guides_run() {
             "canaries",
             &[
                 "4/3 with canaries",
-                "The canaries of web run",
+                "The canaries of web are running",
                 "canary-started: 1 beside 3 old tasks",
             ],
         ),

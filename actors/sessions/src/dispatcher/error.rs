@@ -22,7 +22,7 @@ pub enum Error {
     /// Two machines use the identity of one node.
     #[error(
         "node {node} is connected from {connected}, and a copy of its state directory is used at \
-         {refused}: start swarmd there with an empty --state-dir, and join the cluster again"
+         {refused}: start swarmd there with a new --state-dir, and join the cluster again"
     )]
     Duplicate {
         /// The node.

@@ -52,7 +52,7 @@ pub enum Error {
     /// The directory belongs to SwarmKit.
     #[error(
         "the raft directory holds a SwarmKit log ({name}), which this swarmd cannot read; it has \
-         been left as it is. Start with an empty --state-dir and join the running cluster with \
+         been left as it is. Start with a new --state-dir and join the running cluster with \
          --join-addr and --join-token, or begin a new one"
     )]
     SwarmKitLog {

@@ -10,7 +10,7 @@ pub enum Error {
     Log(#[from] log::Error),
     /// The log belongs to another node.
     #[error(
-        "the raft directory belongs to node {found}, but this is node {expected}: restore certificates/ and raft/ from the same backup"
+        "the raft directory belongs to node {found}, but this is node {expected}: restore certificates/ and raft/ from the same copy"
     )]
     WrongNode {
         /// The node that wrote it.

@@ -40,7 +40,7 @@ pub enum Error {
     /// The root certificate exists, but neither its private key nor a node certificate.
     #[error(
         "{} exists, but its private key and the node certificate do not: join the cluster, or \
-         start with an empty --state-dir",
+         start with a new --state-dir",
         .path.display()
     )]
     RootAlone {
