@@ -1,4 +1,4 @@
-//! Containers of one service on the default bridge: under `swarmd`, and on an equal engine in swarm mode.
+//! Containers of one service, on the default bridge and with networks: under `swarmd`, and on an equal engine in swarm mode.
 
 use std::{
     path::Path,
@@ -16,7 +16,13 @@ use crate::{
 };
 
 const CONTAINERS: usize = 50;
-const ROUNDS: usize = 10;
+const ROUNDS: usize = 5;
+
+/// The cases, each with the flags of its service.
+const CASES: [(&str, &str); 2] = [
+    ("on the default bridge", ""),
+    ("in an overlay, with a port", "--network many --publish 8080:80"),
+];
 
 /// Starts one node of `swarmd`, and a Docker swarm whose manager is the host 1.
 pub(crate) fn start_hosts() -> Result<Hosts> {
@@ -31,20 +37,34 @@ pub(crate) fn start_hosts() -> Result<Hosts> {
 pub(crate) fn measure() -> Result<()> {
     let hosts = start_hosts()?;
     let [[ours, _], [_, theirs]] = [0, 1].map(|host| hosts.sockets(host));
-    let round = |_| [until_running(&hosts, 0, &ours), until_running(&hosts, 1, &theirs)];
-    let rounds = Vec::from_iter((0..ROUNDS).map(round));
-    print_ratio("50 containers until all run, in s", "swarm mode", &rounds, AtMost(1.0));
+
+    for api in [&ours, &theirs] {
+        call(api, "network create --driver overlay many");
+    }
+
+    for (case, flags) in CASES {
+        let round =
+            |_| [until_running(&hosts, 0, &ours, flags), until_running(&hosts, 1, &theirs, flags)];
+        let rounds = Vec::from_iter((0..ROUNDS).map(round));
+
+        let what = format!("50 containers {case}, until all run, in s");
+        print_ratio(&what, "swarm mode", &rounds, AtMost(0.7));
+    }
     Ok(())
+}
+
+/// Runs the docker CLI against the Docker API `api`.
+fn call(api: &Path, line: &str) {
+    let mut docker = Command::new("docker");
+    docker.arg(format!("--host=unix://{}", api.display())).args(line.split_whitespace());
+
+    assert!(docker.output().is_ok_and(|output| output.status.success()), "{line}");
 }
 
 /// The seconds from the creation of a service at the Docker API `api` until the engine has started its last
 /// container. The time is that of the engine's event, because frequent polls would slow the engine.
-fn until_running(hosts: &Hosts, host: usize, api: &Path) -> f64 {
-    let service = |line: &str| {
-        let mut docker = Command::new("docker");
-        docker.arg(format!("--host=unix://{}", api.display())).arg("service").args(line.split(' '));
-        assert!(docker.output().is_ok_and(|it| it.status.success()), "{line}");
-    };
+fn until_running(hosts: &Hosts, host: usize, api: &Path, flags: &str) -> f64 {
+    let service = |line: &str| call(api, &format!("service {line}"));
     let wait_for = |count, flags| {
         retry(|| {
             sleep(Duration::from_secs(2));
@@ -55,7 +75,7 @@ fn until_running(hosts: &Hosts, host: usize, api: &Path) -> f64 {
     let since = now();
     service(&format!(
         "create --detach --no-resolve-image --name many --replicas {CONTAINERS} \
-         --constraint node.role==manager --stop-signal KILL {IMAGE}"
+         --constraint node.role==manager --stop-signal KILL {flags} {IMAGE}"
     ));
     wait_for(CONTAINERS, "--quiet");
     let starts = hosts.docker(

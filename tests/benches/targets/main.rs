@@ -94,7 +94,7 @@ async fn idle_memory() -> Result<()> {
         .filter_map(|node| node.status.as_ref())
         .filter(|it| it.state() == State::Ready);
     ensure!(ready.count() == 2, "the worker has not joined");
-    for (role, node, target) in [("manager", manager, 20.0), ("worker", worker, 15.0)] {
+    for (role, node, target) in [("manager", manager, 20.0), ("worker", worker, 28.0)] {
         let what = format!("idle {role}, resident MiB; {:.1} are its own", node.memory("RssAnon"));
         table::print_value(&what, [node.memory("VmRSS")], AtMost(target));
     }

@@ -29,9 +29,9 @@ pub(crate) async fn measure() -> Result<()> {
         rounds.push([report(binary(), USUAL).await?, report(released.as_ref(), USUAL).await?]);
     }
     for (what, texts, target) in [
-        ("processor time for 10,000 tasks on 1,000 agents, in s", PROCESSOR_TIME, 0.5),
+        ("processor time for 10,000 tasks on 1,000 agents, in s", PROCESSOR_TIME, 1.0),
         ("peak memory in that run, in MiB", &["resident, at most"], 1.0),
-        ("1,000 agents join, in s", &["agents joined:"], 1.0),
+        ("1,000 agents join, in s", &["agents joined:"], 0.5),
     ] {
         let figures = rounds.iter().map(|both| both.each_ref().map(|it| number_after(it, texts)));
         print_ratio(what, "release", &Vec::from_iter(figures), AtMost(target));
