@@ -13,7 +13,7 @@ use crate::{
 
 const NAME: &str = "swarmctl";
 
-/// Manage a cluster through the control socket of a manager, or as an operator.
+/// Deploy Compose projects to a cluster, and manage the cluster.
 #[derive(Parser)]
 // The last occurrence of a repeated flag wins.
 #[command(name = NAME, arg_required_else_help = true, args_override_self = true)]

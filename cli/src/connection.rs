@@ -31,7 +31,7 @@ pub(crate) struct Connection {
     // `selection` reads SWARM_SOCKET: clap would reject an empty variable as an invalid argument.
     #[arg(short, long, global = true)]
     pub(crate) socket: Option<PathBuf>,
-    /// Saved context, credential file of an operator, or ssh://USER@HOST [default: $SWARM_CONTEXT, else that of `context use`]
+    /// Saved context, credential file of an operator, or ssh://USER@HOST [default: $SWARM_CONTEXT, else the default context]
     #[arg(long, global = true, value_name = "CONTEXT", conflicts_with = "socket")]
     pub(crate) context: Option<PathBuf>,
     /// Show IDs instead of names

@@ -27,7 +27,7 @@ pub(crate) struct ApplyOptions {
     /// otherwise true only on a terminal]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     wait: Option<bool>,
-    /// Do not wait, like --wait=false; a Compose project still waits for dependencies, and `up` for its first containers
+    /// The same as --wait=false. A Compose project still waits for dependencies, and `up` waits until its first containers have started
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     detach: Option<bool>,
     /// Show no progress while waiting

@@ -53,7 +53,7 @@ pub(crate) struct DownProject {
     /// Delete the volumes without asking
     #[arg(short, long, requires = "volumes")]
     yes: bool,
-    /// Also end the active runs and, with -f, remove the services of other compose files
+    /// Also stop the containers of `run`. With -f, also remove the services of other compose files
     #[arg(long)]
     remove_orphans: bool,
     /// Also remove images from the Docker engine of this machine

@@ -58,7 +58,7 @@ pub(crate) enum ProjectCommand {
     Run(run::RunInProject),
     /// Copy files between this machine and the containers of a service
     Cp(copy::CopyFiles),
-    /// Restart the containers of the project; edited mounted files arrive, but changes to the compose files do not
+    /// Restart the containers of the project; this applies edits of mounted files, but not of the compose files
     Restart(start::RestartProject),
     /// Stop the services of the project; `start` or `up` brings them back
     Stop(stop::StopProject),

@@ -48,7 +48,7 @@ pub(crate) struct RunInProject {
     /// Set an environment variable (NAME=VALUE), or pass on that of this process (NAME)
     #[arg(short, long, value_parser = value::variable)]
     env: Vec<String>,
-    /// Remove the container and its logs when it has ended [default: after an hour]
+    /// Remove the container and its logs when it has ended. Without this flag, they are removed after an hour
     #[arg(long)]
     rm: bool,
     /// Service, as the compose file names it, then the command and its arguments
