@@ -4,12 +4,12 @@ use std::{process, time::Duration};
 
 use clap::Args;
 use protocol::wire::{
-    GetTaskRequest, Service, Task, TaskState, WatchActionKind, object::Object, select_by::By,
-    task_status::RuntimeStatus,
+    GetTaskRequest, Service, Task, TaskState, object::Object, task_status::RuntimeStatus,
 };
 use swarm_client::{
     Client, Error,
-    convergence::{POLL_TIMEOUT, ServiceWaits, Stage, within},
+    convergence::{ServiceWaits, Stage},
+    events::{self, ChangeReader, ReadChanges},
     object::{
         service::name,
         task::{created, service_name, state},
@@ -118,45 +118,49 @@ async fn await_exit(client: &mut Client, awaited: &Task) -> Result<i32, Error> {
     loop {
         let task = match client.until_answered(read).await {
             Err(error) if error.has_code(Code::NotFound) => {
-                let last_state = deleted_task(client, &awaited.id, known_version);
-                return exit_code(&within(POLL_TIMEOUT, last_state).await?);
+                deleted_task(client, &awaited.id, known_version).await?.ok_or(error)?
             }
             answer => answer?,
         };
         known_version = version_of(&task);
 
-        if state(&task) > TaskState::Running {
-            return exit_code(&task);
-        }
-
-        let restarts = task
-            .restarts()
-            .filter(|restarts| restarts.count > earlier_restarts || restarts.is_in_progress());
+        let has_ended = state(&task) > TaskState::Running;
+        let restarts = task.restarts().filter(|restarts| {
+            restarts.count > earlier_restarts || (restarts.is_in_progress() && !has_ended)
+        });
         if let Some(exit) = restarts.and_then(|restarts| restarts.last_exit.as_ref()) {
             return Ok(exit.code);
+        }
+        if has_ended {
+            return exit_code(&task);
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn version_of(task: &Task) -> Option<u64> {
-    Some(task.meta?.version?.index)
+fn version_of(task: &Task) -> u64 {
+    task.meta.and_then(|meta| meta.version).unwrap_or_default().index
 }
 
-/// Returns a task as it was when it was deleted, after some version. `down` deletes a task as soon as it has ended.
-async fn deleted_task(client: &mut Client, id: &str, after: Option<u64>) -> Result<Task, Error> {
-    let (mut changes, _) = client.changes([("task", Some(By::Id(id.to_owned())))], after).await?;
+/// Finds the last state of a deleted task in the changes `after` a version. `down` deletes a task as soon as it has ended.
+/// Returns `None` if the manager no longer has that change, or if the task had not ended.
+async fn deleted_task(client: &mut Client, id: &str, after: u64) -> Result<Option<Task>, Error> {
+    let newest = events::newest(client).await?;
+    let mut reader = ChangeReader::new(after, Some(newest));
 
-    while let Some(message) = changes.message().await? {
+    while let Some(changes) = reader.next(client).await? {
+        let ReadChanges::Transaction(message) = changes else { continue };
+
         for event in message.events {
-            if event.action() == WatchActionKind::WatchActionRemove
-                && let Some(Object::Task(task)) = event.object.and_then(|object| object.object)
+            if let Some(Object::Task(task)) = event.object.and_then(|object| object.object)
+                && task.id == id
+                && state(&task) > TaskState::Running
             {
-                return Ok(task);
+                return Ok(Some(task));
             }
         }
     }
-    Err(Error::Failed(format!("task {id} was removed, and its exit code is unknown")))
+    Ok(None)
 }
 
 fn exit_code(task: &Task) -> Result<i32, Error> {
