@@ -195,7 +195,7 @@ fn manager_that_has_lost_its_list_of_peers_is_not_taken_for_the_only_one() {
     fs::remove_file(founder.state().join("state.json")).expect("it exists");
 
     let error = swarmd_on(founder, "repair -d").expect_err("the log names other managers");
-    assert!(error.contains(&other_address) && error.contains("--join-addr"), "{error}");
+    assert!(error.contains("lists other managers") && error.contains("--join-addr"), "{error}");
 
     run_in_shell(founder, &printed(&error, "rm -r"));
     founder.launch_with(&["--join-addr", &other_address]);

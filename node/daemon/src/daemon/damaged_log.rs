@@ -10,10 +10,11 @@ use crate::state_directory::RAFT;
 
 /// The other managers of the cluster. Neither source is enough alone: the damage may hide a manager in the log, and
 /// `state.json` may be lost.
-pub(crate) struct OtherManagers {
-    addresses: Vec<String>,
-    /// Whether `state.json` has them, so that the daemon finds them without its log.
-    are_saved: bool,
+pub(crate) enum OtherManagers {
+    /// The addresses in `state.json`.
+    Saved(Vec<String>),
+    /// The IDs of the nodes in the intact part of the log. The lost entries may have removed them.
+    Logged(Vec<String>),
 }
 
 impl OtherManagers {
@@ -23,29 +24,37 @@ impl OtherManagers {
         peers.retain(|peer| !peer.node_id.is_empty() && peer.node_id != own_id.as_str());
 
         let addresses = Vec::from_iter(peers.into_iter().map(|peer| peer.addr));
-        (!addresses.is_empty()).then_some(Self { addresses, are_saved: true })
+        (!addresses.is_empty()).then_some(Self::Saved(addresses))
     }
 
     /// Returns those among the members that the intact part of the log has, if any.
     pub(crate) fn among(own_id: &NodeId, members: &[GroupMember]) -> Option<Self> {
         let others = members.iter().filter(|member| member.node_id != own_id.as_str());
 
-        let addresses = Vec::from_iter(others.map(|member| member.address.clone()));
-        (!addresses.is_empty()).then_some(Self { addresses, are_saved: false })
+        let node_ids = Vec::from_iter(others.map(|member| member.node_id.clone()));
+        (!node_ids.is_empty()).then_some(Self::Logged(node_ids))
     }
 
     pub(crate) fn advice(&self, state: &Path) -> String {
-        let flag = if self.are_saved { "" } else { " with --join-addr and that one's address" };
+        let delete = remedy::delete_folder(state.join(RAFT).display());
+        let repair = remedy::repair_log_without_others(state.display());
 
-        format!(
-            "Other managers hold the state: {addresses}. Stop the service of this one. If \
-             `swarmctl node ls` works on another, run {delete} here, and start swarmd{flag}, \
-             which then joins again. If it fails, recover the cluster on a manager whose log is \
-             intact, with --force-new-cluster. Only if all others are lost, run {repair}",
-            addresses = self.addresses.join(", ").escape_debug(),
-            delete = remedy::delete_folder(state.join(RAFT).display()),
-            repair = remedy::repair_log_without_others(state.display()),
-        )
+        match self {
+            Self::Saved(addresses) => format!(
+                "Other managers hold the state: {}. Stop the service of this one. If `swarmctl \
+                 node ls` works on another, run {delete} here, and start swarmd, which then joins \
+                 again. If it fails, recover the cluster on a manager whose log is intact, with \
+                 --force-new-cluster. Only if all others are lost, run {repair}",
+                addresses.join(", ").escape_debug()
+            ),
+            Self::Logged(node_ids) => format!(
+                "The intact part of the log lists other managers: {}. If you have since demoted \
+                 them or forced a new cluster here, or if they are lost, run {repair}. If they \
+                 still manage this cluster, run {delete} instead, and start swarmd with \
+                 --join-addr and the address of one of them",
+                node_ids.join(", ").escape_debug()
+            ),
+        }
     }
 }
 

@@ -221,7 +221,10 @@ fn step_for_other_managers(view: &View, identity: &Identity) -> Option<String> {
         Vec::from_iter(managers.map(|node| remedy::remove_node_by_force(&node.id).to_string()));
 
     (!removals.is_empty()).then(|| {
-        format!("After the start, remove the other managers with {}.", removals.join(" and "))
+        format!(
+            "After the start, remove the other managers that are lost with {}.",
+            removals.join(" and ")
+        )
     })
 }
 

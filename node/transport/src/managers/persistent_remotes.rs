@@ -110,7 +110,8 @@ impl PersistentRemotes {
         self.change(|remotes| remotes.update(managers));
     }
 
-    /// Forgets the managers that have left the raft group. `update` keeps them if no member has a reachable address.
+    /// Forgets the managers that have left the raft group. This is needed because `update` ignores a list without a
+    /// reachable address.
     pub(super) fn keep_members(&self, members: &[NodeId]) {
         self.change(|remotes| remotes.keep_members(members));
     }
