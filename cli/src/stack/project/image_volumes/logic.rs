@@ -92,11 +92,9 @@ impl DeployedService {
         &'a self,
         paths: &'a [String],
     ) -> Option<(&'a TaskPlace, Vec<&'a String>)> {
-        if let Some(report) = &self.report {
+        if self.spec.is_of_project() || keeps_volumes(&self.spec) {
+            let report = self.report.as_ref()?;
             return Some((&report.place, report.anonymous_paths.iter().collect()));
-        }
-        if self.spec.is_of_project() {
-            return None;
         }
 
         // The tasks of `stack deploy` report nothing, and all volumes of their image are anonymous.

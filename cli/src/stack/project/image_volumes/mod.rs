@@ -160,9 +160,10 @@ impl ImageVolumes {
 
         let wanted_specs = stack.services.iter().map(|service| &service.spec);
         let deployed_specs = self.before.values().map(|service| &service.spec);
-        let without_reports = deployed_specs.filter(|spec| !spec.is_of_project());
+        let of_stack_deploy = deployed_specs
+            .filter(|spec| !spec.is_of_project() && self.wanted.contains(spec.name()));
 
-        let images = wanted_specs.chain(without_reports).map(|spec| image(spec.task.as_ref()));
+        let images = wanted_specs.chain(of_stack_deploy).map(|spec| image(spec.task.as_ref()));
         let unknown = images.filter(|image| !self.paths_of_image.contains_key(*image)).collect();
         self.paths_of_image.extend(local_images::declared_paths(unknown).await);
     }

@@ -84,14 +84,19 @@ fn path_with_a_mount_is_no_volume_of_the_image() {
 
 #[test]
 fn anonymous_volume_is_named_before_its_task_is_replaced() {
-    assert_says(&running(start_first(1)).lost_with_task(&[]), "docker cp shop_db.1.");
+    let mut of_project = start_first(1);
+    of_project.annotations.get_or_insert_default().mark_as_of_project();
+
+    assert_says(&running(of_project).lost_with_task(&[]), "docker cp shop_db.1.");
 }
 
 #[test]
 fn anonymous_volume_of_a_stack_is_named_although_its_task_reports_nothing() {
     let mut of_stack = spec(1);
     of_stack.container_mut().unwrap().options.clear();
-    let deployed = DeployedService { report: None, ..running(of_stack) };
+
+    // The report is that of an earlier task, which `up` had deployed.
+    let deployed = running(of_stack);
 
     assert_says(&deployed.lost_with_task(&[PATH.into()]), "docker cp shop_db.1.");
 }
