@@ -17,7 +17,7 @@ use protocol::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
@@ -31,6 +31,9 @@ const BATCH_BYTES: usize = 64 << 10;
 
 /// How long a line waits for others. An engine delivers its lines one by one, so the next one is never ready at once.
 const BATCH_TIME: Duration = Duration::from_millis(5);
+
+/// How long the log of a removed task is still read, because `down` removes a task right after its last lines.
+const LAST_LINES_TIME: Duration = Duration::from_millis(500);
 
 /// The controllers of the tasks of this node, for logs and exec. Clones share them.
 #[derive(Clone, Default)]
@@ -157,8 +160,10 @@ impl SelectedLogs {
         for (id, source) in new {
             let mut tasks = self.tasks.clone();
             let task = id.clone();
-            let removed =
-                async move { tasks.wait_for(|tasks| !tasks.contains_key(&task)).await.is_ok() };
+            let removed = async move {
+                tasks.wait_for(|tasks| !tasks.contains_key(&task)).await.ok();
+                sleep(LAST_LINES_TIME).await;
+            };
             let sent = self.sent.borrow_mut().entry(id.clone()).or_default().clone();
             let lines = task_log::read(source, wanted, sent);
             self.logs.push(lines.take_until(removed).boxed_local());

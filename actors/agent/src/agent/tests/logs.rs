@@ -203,6 +203,28 @@ fn manager_knows_the_subscription_before_there_are_lines() {
 }
 
 #[test]
+fn lines_that_arrive_just_after_the_removal_of_their_task_are_sent() {
+    simulate(async || {
+        let node = Node::default();
+        assign(&node, &["a"]);
+        let _tree = node.boot();
+        until_running(&node, 2).await;
+        node.manager.subscribe(subscription("f", followed()));
+        print(&node, "a", "first");
+        node.until("a line", |node| lines(node, "f").len() == 1).await;
+
+        assign(&node, &[]);
+        sleep(Duration::from_millis(200)).await;
+        // The simulated machine has forgotten the first line, and the reader is at the second.
+        print(&node, "a", "first");
+        print(&node, "a", "last");
+        sleep(Duration::from_secs(1)).await;
+
+        assert_eq!(lines(&node, "f"), [line("a", "first"), line("a", "last")]);
+    });
+}
+
+#[test]
 fn removed_task_ends_its_logs() {
     simulate(async || {
         let node = Node::default();

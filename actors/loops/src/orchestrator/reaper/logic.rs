@@ -64,8 +64,9 @@ pub(super) fn affects_all(view: &View, changes: &Changes) -> bool {
 /// Whether a target is a single task whose service has been removed.
 pub(super) fn is_of_removed_service(view: &View, target: &ReapTarget) -> bool {
     let ReapTarget::Task(id) = target else { return false };
+    let Some(task) = view.task(id) else { return false };
 
-    view.task(id).is_some_and(|task| view.service(&task.service_id).is_none())
+    !task.service_id.is_empty() && view.service(&task.service_id).is_none()
 }
 
 /// The targets that a task belongs to.
