@@ -91,6 +91,8 @@ pub struct Renewer {
     failures: u32,
     /// The role that the next certificate must have.
     expected: Option<NodeRole>,
+    /// The role that the cluster has reported during the present renewal, which may bring the opposite role.
+    reported_meanwhile: Option<NodeRole>,
     /// Whether a root rotation waits for the next certificate.
     is_rotating: bool,
     /// Whether a renewal is in progress.
@@ -141,6 +143,7 @@ impl Renewer {
                 window: Validity { not_before_seconds: 0, not_after_seconds: 0 },
                 failures: 0,
                 expected: None,
+                reported_meanwhile: None,
                 is_rotating: false,
                 trying: false,
                 again: false,
@@ -239,6 +242,8 @@ impl Renewer {
         renewed: Result<(Validity, NodeRole), RenewalError>,
     ) {
         self.trying = false;
+        let reported_meanwhile = self.reported_meanwhile.take();
+
         let renewed = renewed.and_then(|(window, role)| {
             tracing::info!(until = window.not_after_seconds, ?role, "certificate renewed");
             self.publish_role(role);
@@ -248,6 +253,9 @@ impl Renewer {
             if let Some(root_pem) = self.not_trusted.clone() {
                 self.trust(ctx, root_pem);
             }
+
+            self.expected =
+                reported_meanwhile.filter(|reported| *reported != role).or(self.expected);
             match self.expected.filter(|expected| *expected != role) {
                 Some(expected) => Err(RenewalError::AnotherRole { expected, role }),
                 None => Ok(()),
@@ -379,6 +387,7 @@ impl Handler<NodeUpdated> for Renewer {
         // A role that is already expected has a scheduled attempt.
         let is_news = expected.is_some() && expected != self.expected;
         self.expected = expected;
+        self.reported_meanwhile = self.trying.then_some(role);
         self.is_rotating |= rotates;
         if is_news || rotates {
             // A renewal in progress may already bring the role. It does not count as a rotation, because its

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
 use actors_runtime::{
@@ -49,6 +49,8 @@ struct Desk {
     asked: AtomicUsize,
     /// How far its clock is ahead of the node's.
     ahead_seconds: AtomicI64,
+    /// How long a signed certificate needs to reach the node.
+    delay_seconds: AtomicU64,
 }
 
 impl Issuer for Desk {
@@ -62,7 +64,14 @@ impl Issuer for Desk {
         } else {
             Ok(signed.expect("signed"))
         };
-        Box::pin(async { answer })
+
+        let delay = Duration::from_secs(self.delay_seconds.load(Relaxed));
+        Box::pin(async move {
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            answer
+        })
     }
 }
 
@@ -89,6 +98,7 @@ fn renews(test: impl AsyncFnOnce(&Node)) {
             is_closed: AtomicBool::new(false),
             asked: AtomicUsize::new(0),
             ahead_seconds: AtomicI64::new(0),
+            delay_seconds: AtomicU64::new(0),
         });
         identity.remove_root_key_file().expect("the cluster has it");
         let credentials = identity.credentials().expect("it can be shown");
@@ -266,6 +276,24 @@ impl Node {
 fn root_ca(root: &Authority) -> RootCa {
     let (ca_cert, ca_key) = (root.certificate_pem.clone().into(), root.key_pem().into());
     RootCa { ca_cert, ca_key, ..RootCa::default() }
+}
+
+#[test]
+fn promotion_during_the_renewal_for_a_demotion_is_not_lost() {
+    renews(async |node @ Node { desk, dependencies, .. }| {
+        let as_manager = desk.node.load_full();
+        desk.node
+            .store(Arc::new(Subject { role: NodeRole::Worker, ..Subject::clone(&as_manager) }));
+        desk.delay_seconds.store(600, Relaxed);
+        node.named(NodeRole::Worker, false).await;
+        until("a request for a worker's certificate", || desk.asked() == 1).await;
+
+        desk.node.store(as_manager);
+        node.named(NodeRole::Manager, false).await;
+
+        until("a second request", || desk.asked() == 2).await;
+        until("the role of a manager", || *dependencies.role.borrow() == NodeRole::Manager).await;
+    });
 }
 
 /// Returns the server configuration of a manager whose certificate a root has issued.
