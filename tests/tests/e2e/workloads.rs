@@ -43,12 +43,11 @@ pub(crate) fn shell(daemon: &Daemon, script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into()
 }
 
-/// Returns the example of a guide that needs neither a compose file nor Docker.
-fn example_with_processes(guide: &str) -> String {
-    let path = format!("{}/../docs/guides/{guide}.md", env!("CARGO_MANIFEST_DIR"));
-    let page = fs::read_to_string(path).expect("the guide exists");
+/// Returns the example under a heading of the page on services without a compose file.
+fn example_with_processes(heading: &str) -> String {
+    let page = include_str!("../../../docs/services/services.md");
 
-    let (_, section) = page.split_once("## Without a compose file").expect("it has the section");
+    let (_, section) = page.split_once(&format!("### {heading}\n")).expect("it has the section");
     let first_block = section.split("```").nth(1).expect("it has an example");
     first_block.strip_prefix("sh").expect("it is a script").to_owned()
 }
@@ -56,21 +55,21 @@ fn example_with_processes(guide: &str) -> String {
 #[test]
 fn examples_of_the_guides_run() {
     let daemon = Daemon::start();
-    // The names and numbers come from the example in `docs/guides/{guide}.md`.
-    for (guide, expected) in [
-        ("schedules", &["Next runs of report: ", ": succeeded after "][..]),
-        ("one-off-runs", &["\nhello\n", "\napp\n"]),
+    // The names and numbers come from the examples.
+    for (heading, expected) in [
+        ("A schedule", &["Next runs of report: ", ": succeeded after "][..]),
+        ("A one-off run", &["\nhello\n", "\napp\n"]),
         (
-            "canaries",
+            "A canary",
             &[
                 "4/3 with canaries",
                 "The canaries of web are running",
                 "canary-started: 1 beside 3 old tasks",
             ],
         ),
-        ("autoscaling", &["2/2 (auto 2-10)", "\nworker\n"]),
+        ("Autoscaling", &["2/2 (auto 2-10)", "\nworker\n"]),
     ] {
-        let output = shell(&daemon, &example_with_processes(guide));
+        let output = shell(&daemon, &example_with_processes(heading));
         for text in expected {
             assert_has(&output, text);
         }
