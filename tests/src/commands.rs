@@ -10,12 +10,13 @@ use actors::{
     store::{Transaction, View},
 };
 use protocol::{
-    id::Id,
+    id::{Id, ServiceId},
     objects::{Service, TaskState},
     swarm::{
         CommandRequest, RemoveVerb, RolloutOptions, Stack, StartVerb, StopVerb,
         command_request::Verb, project_command::State, remove_verb::Scope, rollout_options::Wait,
     },
+    wire::ServiceSpec,
     writers::COMPOSE_LABEL,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -87,7 +88,7 @@ async fn run_without_client(world: &mut World, verb: Verb, random: &mut StdRng) 
     let before = world.view();
     plan(&before, &request).expect("the command is possible");
     world.watch(Duration::from_secs(1)).await;
-    assert!(world.view().services().eq(before.services()), "PLAN-2: a plan has changed a service");
+    assert!(specs(&world.view()).eq(specs(&before)), "PLAN-2: a plan has changed a service");
 
     // A client whose answer is lost submits again.
     for _ in 0..random.gen_range(1..=2) {
@@ -106,6 +107,11 @@ async fn run_without_client(world: &mut World, verb: Verb, random: &mut StdRng) 
     world.start([leader]).await;
 
     await_completion(world, &request.id).await;
+}
+
+/// Returns what a command can change of the services. Their status also changes when the update of an earlier command ends.
+fn specs(view: &View) -> impl Iterator<Item = (&ServiceId, &ServiceSpec)> {
+    view.services().map(|service| (&service.id, &*service.spec))
 }
 
 fn plan(view: &View, request: &CommandRequest) -> Result<PlannedCommand, actors::control::Error> {
