@@ -29,7 +29,7 @@ pub(crate) async fn measure() -> Result<()> {
         rounds.push([report(binary(), USUAL).await?, report(released.as_ref(), USUAL).await?]);
     }
     for (what, texts, target) in [
-        ("processor time for 10,000 tasks on 1,000 agents, in s", PROCESSOR_TIME, 1.0),
+        ("processor time for 10,000 tasks on 1,000 agents, in s", PROCESSOR_TIME, 0.5),
         ("peak memory in that run, in MiB", &["resident, at most"], 1.0),
         ("1,000 agents join, in s", &["agents joined:"], 0.5),
     ] {
