@@ -10,13 +10,12 @@ use actors::{
     store::{Transaction, View},
 };
 use protocol::{
-    id::{Id, ServiceId},
+    id::Id,
     objects::{Service, TaskState},
     swarm::{
         CommandRequest, RemoveVerb, RolloutOptions, Stack, StartVerb, StopVerb,
         command_request::Verb, project_command::State, remove_verb::Scope, rollout_options::Wait,
     },
-    wire::ServiceSpec,
     writers::COMPOSE_LABEL,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -88,7 +87,7 @@ async fn run_without_client(world: &mut World, verb: Verb, random: &mut StdRng) 
     let before = world.view();
     plan(&before, &request).expect("the command is possible");
     world.watch(Duration::from_secs(1)).await;
-    assert!(specs(&world.view()).eq(specs(&before)), "PLAN-2: a plan has changed a service");
+    expect_unchanged(&before, &world.view());
 
     // A client whose answer is lost submits again.
     for _ in 0..random.gen_range(1..=2) {
@@ -109,9 +108,21 @@ async fn run_without_client(world: &mut World, verb: Verb, random: &mut StdRng) 
     await_completion(world, &request.id).await;
 }
 
-/// Returns what a command can change of the services. Their status also changes when the update of an earlier command ends.
-fn specs(view: &View) -> impl Iterator<Item = (&ServiceId, &ServiceSpec)> {
-    view.services().map(|service| (&service.id, &*service.spec))
+/// Checks that no service has changed, except that the update of an earlier command may have ended.
+fn expect_unchanged(before: &View, after: &View) {
+    const FAILURE: &str = "PLAN-2: a plan has changed a service";
+    assert_eq!(before.services().count(), after.services().count(), "{FAILURE}");
+
+    for (old, new) in before.services().zip(after.services()) {
+        let was_updating =
+            old.update_status.as_ref().is_some_and(|status| status.completed_at.is_none());
+
+        if was_updating {
+            assert!(old.id == new.id && old.spec == new.spec, "{FAILURE}");
+        } else {
+            assert!(old == new, "{FAILURE}");
+        }
+    }
 }
 
 fn plan(view: &View, request: &CommandRequest) -> Result<PlannedCommand, actors::control::Error> {
