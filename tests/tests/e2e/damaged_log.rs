@@ -155,9 +155,8 @@ fn one_of_three_managers_joins_again_instead_of_a_repair() {
     eventually("the last write", || swarm.managers[2].try_swarmctl("config inspect last"));
 }
 
-#[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
-fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
+/// Loses two of three managers, and repairs and starts the third. Returns the report of the repair too.
+fn repair_last_of_three() -> (Swarm, String) {
     let mut swarm = Swarm::of(3);
     write_configs(&swarm.managers[0]);
     damage_end_of_log(&mut swarm.managers[2]);
@@ -165,10 +164,29 @@ fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
     let last = &mut swarm.managers[2];
 
     let report = run_in_shell(last, &printed(&refusal_of(last), "swarmd repair"));
-    assert!(report.contains("must stay off") && report.contains("node rm --force"), "{report}");
-
     last.launch();
     last.swarmctl("config rm first");
+
+    (swarm, report)
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+fn last_of_three_managers_is_repaired_into_a_cluster_of_its_own() {
+    let (swarm, report) = repair_last_of_three();
+    let last = &swarm.managers[2];
+    assert!(report.contains("must stay off"), "{report}");
+
+    run_in_shell(last, &printed(&report, "node rm"));
+
+    assert_eq!(swarm::nodes(last).expect("it leads").len(), 1);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow: --features slow-tests")]
+fn managers_that_a_repair_has_left_out_no_longer_count() {
+    let (mut swarm, _report) = repair_last_of_three();
+    let last = &mut swarm.managers[2];
 
     let status = eventually("the advice for the old managers", || {
         let status =
