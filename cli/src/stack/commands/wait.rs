@@ -142,7 +142,7 @@ fn version_of(task: &Task) -> u64 {
     task.meta.and_then(|meta| meta.version).unwrap_or_default().index
 }
 
-/// Finds the last state of a deleted task in the changes `after` a version. `down` deletes a task as soon as it has ended.
+/// Finds the last state of a deleted task in the changes `after` a version. `down` deletes a task soon after it has ended.
 /// Returns `None` if the manager no longer has that change, or if the task had not ended.
 async fn deleted_task(client: &mut Client, id: &str, after: u64) -> Result<Option<Task>, Error> {
     let newest = events::newest(client).await?;

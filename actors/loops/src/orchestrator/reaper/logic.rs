@@ -61,12 +61,17 @@ pub(super) fn affects_all(view: &View, changes: &Changes) -> bool {
         })
 }
 
-/// Whether a target is a single task whose service has been removed.
-pub(super) fn is_of_removed_service(view: &View, target: &ReapTarget) -> bool {
+/// Whether a target is a single task that has exited by itself, and whose service has been removed. A task that the
+/// removal has stopped does not count, because a client such as the `wait` of 0.5 may still poll for its exit code.
+pub(super) fn is_finished_and_removed(view: &View, target: &ReapTarget) -> bool {
     let ReapTarget::Task(id) = target else { return false };
     let Some(task) = view.task(id) else { return false };
 
-    !task.service_id.is_empty() && view.service(&task.service_id).is_none()
+    let has_exited = matches!(task.status.state, TaskState::COMPLETE | TaskState::FAILED);
+    let is_service_removed =
+        !task.service_id.is_empty() && view.service(&task.service_id).is_none();
+
+    has_exited && is_service_removed
 }
 
 /// The targets that a task belongs to.

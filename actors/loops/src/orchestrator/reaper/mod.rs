@@ -42,8 +42,8 @@ impl Reconciler for TaskReaper {
 
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ReapTarget>) {
         for target in logic::affected_targets(view, changes) {
-            if logic::is_of_removed_service(view, &target) {
-                // `down` and `run --rm` wait for the removal of the container, which follows this deletion.
+            if logic::is_finished_and_removed(view, &target) {
+                // `run --rm` waits for the removal of the container, which follows this deletion.
                 queue.enqueue([target]);
             } else {
                 self.gathered.insert(target);

@@ -294,24 +294,35 @@ fn a_task_marked_remove_is_deleted_when_its_node_reports_the_stop() {
     });
 }
 
-#[test]
-fn task_of_a_removed_service_waits_for_no_batch() {
+/// Ends a task in this state and removes its service. Checks how many tasks are left halfway through a batch.
+fn check_removal(state: &'static str, expected_tasks: usize) {
     run(async |tree| {
         let service = service(1, &TaskSpec::default());
         let store = testing::start(tree, served(&service, "1:running>remove@n1"));
         ControlLoop::start(tree, &store, &environment(), |_| TaskReaper::default());
         sleep(Duration::from_secs(1)).await;
 
-        let stopped = store.transact(|tx| {
+        let removed = store.transact(move |tx| {
             let service_id = tx.services().next().unwrap().id.clone();
-            change(tx, "t1", |task| observe(task, "n1", "shutdown"));
+            change(tx, "t1", |task| observe(task, "n1", state));
             tx.remove(Kind::Service, service_id.as_id())
         });
-        stopped.await.unwrap();
+        removed.await.unwrap();
         sleep(BATCHING_DELAY / 2).await;
 
-        assert_eq!(store.view().tasks().count(), 0);
+        assert_eq!(store.view().tasks().count(), expected_tasks, "{state}");
     });
+}
+
+#[test]
+fn finished_task_of_a_removed_service_waits_for_no_batch() {
+    check_removal("complete", 0);
+    check_removal("failed", 0);
+}
+
+#[test]
+fn task_that_a_removal_has_stopped_stays_for_clients_that_poll() {
+    check_removal("shutdown", 1);
 }
 
 #[track_caller]
