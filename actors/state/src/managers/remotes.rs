@@ -204,6 +204,16 @@ mod tests {
     }
 
     #[test]
+    fn managers_that_have_left_the_group_are_forgotten() {
+        let only_address = Remote { node_id: "".into(), addr: "seed:4242".to_owned() };
+        let mut remotes = Remotes::new([remote("member"), remote("former"), only_address.clone()]);
+
+        remotes.keep_members(&["member".into()]);
+
+        assert_eq!(Vec::from_iter(remotes.weights.into_keys()), [only_address, remote("member")]);
+    }
+
+    #[test]
     fn observation_counts_half_and_weights_are_limited() {
         let mut remotes = Remotes::new([remote("a")]);
         for (outcome, expected) in [
