@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use actors_runtime::supervision::Tree;
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
@@ -72,6 +73,18 @@ fn is_closed(node: &Node, subscription: &str) -> bool {
 
 async fn until_running(node: &Node, count: usize) {
     node.until("the tasks run", |node| node.machine.running().len() == count).await;
+}
+
+/// Starts a node with the task `a`, whose log the subscription `f` follows.
+async fn follow_one_task() -> (Node, Tree) {
+    let node = Node::default();
+    assign(&node, &["a"]);
+
+    let tree = node.boot();
+    until_running(&node, 2).await;
+
+    node.manager.subscribe(subscription("f", followed()));
+    (node, tree)
 }
 
 #[test]
@@ -150,11 +163,7 @@ fn logs_are_read_at_the_pace_of_the_manager() {
 #[test]
 fn subscriptions_begin_again_with_the_next_session() {
     simulate(async || {
-        let node = Node::default();
-        assign(&node, &["a"]);
-        let _tree = node.boot();
-        until_running(&node, 2).await;
-        node.manager.subscribe(subscription("f", followed()));
+        let (node, _tree) = follow_one_task().await;
         print(&node, "a", "1");
         node.until("a line", |node| lines(node, "f").len() == 1).await;
         node.manager.leave();
@@ -191,11 +200,7 @@ fn all_subscriptions_share_one_rate() {
 #[test]
 fn manager_knows_the_subscription_before_there_are_lines() {
     simulate(async || {
-        let node = Node::default();
-        assign(&node, &["a"]);
-        let _tree = node.boot();
-        until_running(&node, 2).await;
-        node.manager.subscribe(subscription("f", followed()));
+        let (node, _tree) = follow_one_task().await;
         node.until("a message", |node| !node.manager.published().is_empty()).await;
         let first = &node.manager.published()[0];
         assert_eq!((&*first.subscription_id, first.messages.len(), first.close), ("f", 0, false));
@@ -205,11 +210,7 @@ fn manager_knows_the_subscription_before_there_are_lines() {
 #[test]
 fn lines_that_arrive_just_after_the_removal_of_their_task_are_sent() {
     simulate(async || {
-        let node = Node::default();
-        assign(&node, &["a"]);
-        let _tree = node.boot();
-        until_running(&node, 2).await;
-        node.manager.subscribe(subscription("f", followed()));
+        let (node, _tree) = follow_one_task().await;
         print(&node, "a", "first");
         node.until("a line", |node| lines(node, "f").len() == 1).await;
 
@@ -227,11 +228,7 @@ fn lines_that_arrive_just_after_the_removal_of_their_task_are_sent() {
 #[test]
 fn removed_task_ends_its_logs() {
     simulate(async || {
-        let node = Node::default();
-        assign(&node, &["a"]);
-        let _tree = node.boot();
-        until_running(&node, 2).await;
-        node.manager.subscribe(subscription("f", followed()));
+        let (node, _tree) = follow_one_task().await;
         print(&node, "a", "1");
         node.until("a line", |node| lines(node, "f").len() == 1).await;
         assign(&node, &[]);
