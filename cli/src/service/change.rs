@@ -23,11 +23,11 @@ pub(crate) struct ApplyOptions {
     /// Output format
     #[arg(long, value_enum, default_value = "table")]
     pub(crate) format: Format,
-    /// Wait until the services are running or have failed [default: true for `up` and `stack deploy --compose`;
-    /// otherwise true only on a terminal]
+    /// Wait until the services are running or have failed [default: true for `up`, a project's `rollback` and
+    /// `stack deploy --compose`; otherwise true only on a terminal]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     wait: Option<bool>,
-    /// The same as --wait=false. A Compose project still waits for dependencies, and `up` waits until its first containers have started
+    /// The same as --wait=false. `up` and `stack deploy --compose` still wait for dependencies, and `up` waits until its first containers have started
     #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     detach: Option<bool>,
     /// Show no progress while waiting
@@ -53,6 +53,11 @@ impl ApplyOptions {
     /// Returns these flags as if `--wait` had been given.
     pub(crate) fn waiting(self) -> Self {
         Self { wait: Some(true), ..self }
+    }
+
+    /// Returns these flags as if `--wait` had been given, unless a flag such as `--detach` says otherwise.
+    pub(crate) fn waiting_by_default(self) -> Self {
+        Self { wait: Some(self.wants_wait().unwrap_or(true)), ..self }
     }
 
     /// Returns these flags as if `--detach` had been given.

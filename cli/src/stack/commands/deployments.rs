@@ -85,5 +85,6 @@ pub(super) async fn roll_back(
     let DeployedProject { mut client, name, .. } =
         DeployedProject::open(&files, connection).await?;
 
-    revisions::roll_back(&mut client, &name, flags.to, &flags.leave, flags.manner.waiting()).await
+    let manner = flags.manner.waiting_by_default();
+    revisions::roll_back(&mut client, &name, flags.to, &flags.leave, manner).await
 }

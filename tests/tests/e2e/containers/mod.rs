@@ -26,6 +26,7 @@ mod project_networks;
 mod project_paths;
 mod project_places;
 mod project_restarts;
+mod project_rollbacks;
 mod project_routes;
 mod project_starts;
 mod project_stops;
