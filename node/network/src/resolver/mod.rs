@@ -7,6 +7,7 @@ mod ipv6_relay;
 mod loaded;
 mod message;
 mod server;
+mod shared_port;
 mod shares;
 mod upstream;
 

@@ -13,7 +13,6 @@ use hickory_proto::op::ResponseCode;
 use ipnet::Ipv4Net;
 use protocol::swarm::{OverlayPort, OverlaySettings};
 use rand::rngs::OsRng;
-use socket2::{Domain, Socket, Type};
 use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
     task::JoinSet,
@@ -23,6 +22,7 @@ use tokio::{
 use super::{
     loaded::LoadedState,
     message::{ClientQuery, DATAGRAM_BYTES_MAX, Reaction},
+    shared_port,
     shares::{SharePermit, Shares},
     upstream::{DnsTransport, Forwarder, PORT, read_frame, write_frame},
 };
@@ -119,15 +119,11 @@ impl NameServer {
     ) -> io::Result<JoinSet<()>> {
         let mut listeners = JoinSet::new();
         for gateway in gateways {
-            let bind = |kind| {
-                let socket = Socket::new(Domain::IPV4, kind, None)?;
-                // The next resolver listens before this one ends.
-                socket.set_reuse_port(true)?;
-                socket.set_nonblocking(true)?;
-                socket.bind(&SocketAddr::from((gateway.addr(), PORT)).into()).map(|()| socket)
-            };
-            let (udp, tcp) = within(namespace, || Ok((bind(Type::DGRAM)?, bind(Type::STREAM)?)))?;
-            tcp.listen(128)?;
+            let address = SocketAddr::from((gateway.addr(), PORT));
+            let (udp, tcp) = within(namespace, || {
+                Ok((shared_port::bind_udp(address)?, shared_port::listen_tcp(address)?))
+            })?;
+
             listeners
                 .spawn_local(self.clone().serve_udp(UdpSocket::from_std(udp.into())?, vxlan_id));
             listeners
