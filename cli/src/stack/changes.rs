@@ -39,6 +39,8 @@ pub(super) enum ChangeAction {
     Update,
     Remove,
     Keep,
+    /// The services use a network that a Docker engine has already.
+    Join,
 }
 
 impl fmt::Display for ChangeAction {
@@ -49,6 +51,7 @@ impl fmt::Display for ChangeAction {
             Self::Update => "update",
             Self::Remove => "remove",
             Self::Keep => "keep",
+            Self::Join => "join",
         })
     }
 }
@@ -123,12 +126,13 @@ impl ObjectChange {
 
 /// Returns the changes of a plan in their order, and the services that stay.
 pub(super) fn changes(plan: &StackPlan, steps: &[RolloutStep]) -> Vec<ObjectChange> {
-    use ChangeAction::{Create, Remove, Update};
+    use ChangeAction::{Create, Join, Remove, Update};
 
     let change = ObjectChange::new;
     let pruned = plan.pruned.iter().map(|service| change(Remove, "service", name(service)));
     let networks = plan.networks.iter().map(|network| {
-        change(Create, "network", annotations::name(network.value.annotations.as_ref()))
+        let action = if network.value.name_in_engine().is_some() { Join } else { Create };
+        change(action, "network", annotations::name(network.value.annotations.as_ref()))
     });
     let payloads = plan.payloads.iter().map(|(kind, write)| match write {
         PayloadWrite::Create { spec, .. } => {

@@ -187,7 +187,9 @@ fn difference_lines(differences: &[ObjectChange]) -> Page {
         lines.line(match difference.action {
             ChangeAction::Create => format!("  service {name} is not in the revision"),
             ChangeAction::Remove => format!("  service {name} is missing"),
-            ChangeAction::Update | ChangeAction::Keep => format!("  service {name} differs"),
+            ChangeAction::Update | ChangeAction::Keep | ChangeAction::Join => {
+                format!("  service {name} differs")
+            }
         });
         for field in difference.fields() {
             lines.line(format!("    {field}"));

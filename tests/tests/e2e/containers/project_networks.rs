@@ -52,6 +52,7 @@ fn network_of_the_engine_is_joined_by_name_and_never_created_or_removed() {
     Context::create(&machine.manager, machine.folder.path(), "deployer", "");
     assert_has(&machine.run_as("deployer", "up -d").expect_err("a deployer"), "as an admin");
 
+    assert_has(&machine.run("up --dry-run"), "join network proxy");
     assert_has(&machine.run("up -d"), "because the Docker engine of that node has its external");
     assert_connected(&machine);
 
