@@ -132,7 +132,13 @@ fn read_lines(data: &[u8]) -> Result<Vec<UserLine<'_>>, String> {
 }
 
 fn describe_fault(fault: LineFault, line: usize) -> String {
-    format!("has {fault} in line {line}: write it as `htpasswd -nB USER` prints it")
+    let remedy = if fault == DOUBLED_DOLLARS {
+        "write $ for each $$, because only a compose file needs them doubled"
+    } else {
+        "write it as `htpasswd -nB USER` prints it"
+    };
+
+    format!("has {fault} in line {line}: {remedy}")
 }
 
 #[cfg(test)]
@@ -140,6 +146,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn hash_from_a_compose_label_gets_a_remedy_that_needs_no_password() {
+        let error = read_file(b"ann:$$apr1$$salt$$hash").unwrap_err();
+
+        assert!(error.contains("write $ for each $$"), "{error}");
+    }
 
     #[test]
     fn file_of_an_editor_on_windows_is_read() {

@@ -29,9 +29,10 @@ impl MountPlanner<'_> {
             labels.any(|key| key.starts_with("traefik.") && key.contains("middlewares"));
 
         if has_middlewares && !spec.http.is_empty() {
-            let statement = "its routes do not pass Traefik, so no middleware protects them";
-            let remedy =
-                "use their options `auth` and `allow`, or give the routes to a proxy of your own";
+            let statement =
+                "its routes do not pass Traefik, so the middlewares in its labels have no effect";
+            let remedy = "set `auth` and `allow` on the routes that need them, and then delete the labels \
+                 for Traefik; or give the routes to a proxy of your own";
             let finding = FindingCode::MiddlewareBypassed.of_service(spec.name(), statement);
             self.findings.push(finding.with_remedy(remedy));
         }

@@ -37,7 +37,7 @@ fn route_beside_a_middleware_of_traefik_gets_a_warning() {
     let warnings = Cluster::default().plan(folder.path(), N1).unwrap().plan.warnings;
 
     assert!(
-        matches!(&warnings[..], [only] if only.contains("no middleware protects")),
+        matches!(&warnings[..], [only] if only.contains("middlewares in its labels have no effect")),
         "{warnings:?}"
     );
 }
