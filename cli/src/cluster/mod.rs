@@ -42,7 +42,7 @@ use crate::{
 #[derive(Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "one value, read once from the command line")]
 pub(crate) enum Command {
-    /// Write an encrypted backup of the running cluster, and verify it
+    /// Write an encrypted backup of the running cluster, and verify it; only --volumes includes the data of volumes
     Backup(backup::BackupArguments),
     /// Print or rotate the root certificate
     Ca(ca::CaArguments),

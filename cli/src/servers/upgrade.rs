@@ -131,12 +131,20 @@ async fn upgrade_all(
             continue;
         }
 
-        let untouched = members.len() - position - 1;
-        Box::pin(upgrade_one(client, member, version, unlock_key.as_deref())).await.map_err(
-            |error| Error::Failed(format!("{error}; {untouched} further nodes were not upgraded")),
-        )?;
+        let nodes_left = members.len() - position - 1;
+        let upgraded = Box::pin(upgrade_one(client, member, version, unlock_key.as_deref())).await;
+        upgraded.map_err(|error| with_nodes_left(error, nodes_left))?;
     }
     text::print_line(format!("All nodes run {version}."))
+}
+
+/// Adds to the failure of one node how many others the command has not reached.
+fn with_nodes_left(error: Error, nodes_left: usize) -> Error {
+    match nodes_left {
+        0 => error,
+        1 => Error::Failed(format!("{error}; 1 further node was not upgraded")),
+        _ => Error::Failed(format!("{error}; {nodes_left} further nodes were not upgraded")),
+    }
 }
 
 /// Returns the key with which restarted managers must be unlocked, if they must.

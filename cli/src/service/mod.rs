@@ -106,7 +106,7 @@ pub(crate) enum Command {
         /// Service ID or name
         service: String,
     },
-    /// Accept the canaries (trial tasks) of an update, and update the rest of the service
+    /// Accept the first tasks of a canary update, and update the rest of the service
     Promote {
         /// Service ID or name
         service: String,

@@ -317,8 +317,9 @@ impl NodeContext {
     fn identity(&self) -> Result<Identity> {
         let now = self.context.environment.clock.now();
         let identity = self.links.key_access.identity(&self.state.folder(CERTIFICATES)?, &now)?;
-        identity
-            .context("node identity files missing: restore certificates/ and raft/ from one backup")
+        identity.context(
+            "node identity files missing: restore certificates/ and raft/ from the same copy",
+        )
     }
 
     /// Starts the manager if the certificate has that role. Otherwise deletes the raft state.

@@ -237,8 +237,8 @@ fn warnings(options: &RepairOptions) -> Vec<&'static str> {
 
     if options.others_are_lost {
         warnings.push(
-            "the other managers must stay off. With them there would be two clusters with one \
-             identity.",
+            "other nodes that are still managers must stay off. With them there would be two \
+             clusters with one identity.",
         );
     }
     warnings

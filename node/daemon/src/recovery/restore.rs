@@ -218,9 +218,9 @@ fn report(
     let time = prost_types::Timestamp { nanos: 0, ..created_at.unwrap_or_default() };
     let result = format!(
         "Restored {object_count} objects of cluster {} as of {time}, with node {} as its only manager.\n\
-         Start swarmd with --state-dir {}. If its address is new, restart each worker with --join-addr within \
-         {} minutes after that, or its tasks are replaced. With --idle, as in the package, run \
-         `swarmctl cluster reconnect HOST:PORT` there instead.",
+         Start swarmd with --state-dir {}. If its address is new, run `swarmctl cluster reconnect HOST:PORT` \
+         on each worker within {} minutes after that, or the worker's tasks are replaced. If a worker's swarmd \
+         runs without --idle, unlike that of the package, restart it with --join-addr instead.",
         cluster_id.escape_debug(),
         node_id.escape_debug(),
         state_dir.display(),
