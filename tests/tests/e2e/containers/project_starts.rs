@@ -269,7 +269,15 @@ fn run_pushes_only_an_image_that_is_not_deployed() {
     assert_has(&machine.run_as("deployer", "up --detach").expect("it starts"), "Pushed");
 
     // A new runner of a pipeline has no record of earlier pushes.
-    fs::remove_dir_all(machine.folder.path().join("swarmctl")).expect("the record of the push");
+    let forget_pushes =
+        || fs::remove_dir_all(machine.folder.path().join("swarmctl")).expect("the record");
+
+    // Unlike a real runner, this one shares its engine with the node. The node has tagged the image after the push, so
+    // the image looks newer than the stored one until it is pushed again.
+    forget_pushes();
+    machine.run_as("deployer", "up --detach").expect("it changes nothing");
+
+    forget_pushes();
     let said = machine.run_as("deployer", "run --rm web true").expect("it runs");
     assert!(!said.contains("Pushed"), "{said}");
 
