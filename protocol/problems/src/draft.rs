@@ -27,11 +27,26 @@ impl Draft {
             severity: self.severity.into(),
             subject: Some(subject),
             condition: self.condition.to_owned(),
-            reason: self.reason.chars().take(REASON_CHARS_MAX).collect(),
+            reason: shortened(self.reason),
             remedy: self.remedy,
             ..Default::default()
         }
     }
+}
+
+/// Cuts a reason that is too long. A command in backticks is dropped as a whole, because its beginning alone could act on
+/// another object.
+fn shortened(reason: String) -> String {
+    if reason.chars().count() <= REASON_CHARS_MAX {
+        return reason;
+    }
+
+    let mut kept: String = reason.chars().take(REASON_CHARS_MAX - 1).collect();
+    let ends_in_command = kept.matches('`').count() % 2 == 1;
+    if ends_in_command && let Some(command_start) = kept.rfind('`') {
+        kept.truncate(command_start);
+    }
+    kept + "…"
 }
 
 /// Returns how a command names a node. A node chooses its own name, which a shell could take for more than a name.
@@ -77,5 +92,25 @@ pub mod subject {
     pub fn host(name: &str, project: &str) -> ProblemSubject {
         let id = format!("host/{name}");
         ProblemSubject { project: project.to_owned(), ..new(Kind::Host, &id, name) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_reason_ends_before_a_command_that_does_not_fit() {
+        let padding = "ä".repeat(REASON_CHARS_MAX - 30);
+        let reason = format!("{padding} `whole` or `swarmctl volume release data --node 7ea7cn82`");
+
+        assert_eq!(shortened(reason), format!("{padding} `whole` or …"));
+    }
+
+    #[test]
+    fn reason_of_the_greatest_length_is_unchanged() {
+        let reason = "ä".repeat(REASON_CHARS_MAX);
+
+        assert_eq!(shortened(reason.clone()), reason);
     }
 }
