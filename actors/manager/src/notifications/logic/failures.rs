@@ -76,11 +76,50 @@ fn visible_part(message: &str) -> String {
 
     let visible = match of_service {
         Some((name, error)) if !name.contains(' ') => {
-            format!("service {name}: {}", without_cause(error))
+            format!("service {name}: {}", visible_error(error))
         }
         Some(_) | None => without_cause(message).to_owned(),
     };
 
     // The message can end with a remedy, which the notice has too.
     visible.split("; `").next().unwrap_or_default().to_owned()
+}
+
+/// Cuts the error of a service. It can begin with its task, as in `task ID in slot 1: no suitable node`, and that colon
+/// introduces no details either.
+fn visible_error(error: &str) -> String {
+    match error.split_once(": ") {
+        Some((task, task_error)) if names_task(task) => {
+            format!("{task}: {}", without_cause(task_error))
+        }
+        Some(_) | None => without_cause(error).to_owned(),
+    }
+}
+
+fn names_task(text: &str) -> bool {
+    let words = Vec::from_iter(text.split(' '));
+
+    matches!(words[..], ["task", _, "in", "slot", _] | ["task", _, "on", "node", _])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_of_a_task_keeps_the_summary_of_its_error() {
+        let unplaced =
+            "service web: task t1 in slot 1: no suitable node (insufficient resources on 3 nodes)";
+        assert_eq!(visible_part(unplaced), unplaced);
+
+        let with_details = "service web: task t1 on node n1: hook failed: password";
+        assert_eq!(visible_part(with_details), "service web: task t1 on node n1: hook failed");
+    }
+
+    #[test]
+    fn details_in_the_end_of_a_task_stay_hidden() {
+        let message = "service web: task t1 in slot 1 has ended (hook failed: password) and does not come back";
+
+        assert!(!visible_part(message).contains("password"));
+    }
 }
