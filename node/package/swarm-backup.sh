@@ -111,6 +111,10 @@ has_repository() {
     restic cat config --no-lock &>/dev/null
 }
 
+uses_ssh() {
+    [[ $RESTIC_REPOSITORY == sftp:* ]]
+}
+
 initialize() {
     if has_repository; then
         echo "The repository exists already."
@@ -129,8 +133,13 @@ create_repository() {
         [[ -s $passphrase ]] || head -c 32 /dev/urandom | base64 >"$passphrase"
     fi
 
-    restic init --password-file "$passphrase" ||
-        fail "cannot create the repository: if it exists, put its passphrase in $RESTIC_PASSWORD_FILE"
+    local remedy="if it exists, put its passphrase in $RESTIC_PASSWORD_FILE"
+    if uses_ssh; then
+        remedy="root on this server must be able to log in to its host without a password or a question, which \
+\`ssh-keygen\` and \`ssh-copy-id\` set up; $remedy"
+    fi
+
+    restic init --password-file "$passphrase" || fail "cannot create the repository: $remedy"
     [[ -e $RESTIC_PASSWORD_FILE ]] || mv "$passphrase" "$RESTIC_PASSWORD_FILE"
 
     echo "Keep a copy of $RESTIC_PASSWORD_FILE outside the cluster. Nothing can be restored without it."
@@ -170,8 +179,11 @@ set_up() {
     read_settings
     run_backup
 
-    echo "The first backup is complete, and swarm-backup.timer repeats it every night."
-    echo "Keep copies of $RESTIC_PASSWORD_FILE, $settings and the credentials for the repository outside the cluster."
+    local credentials="the credentials for the repository"
+    ! uses_ssh || credentials="root's SSH key in ~root/.ssh"
+
+    echo "swarm-backup.timer repeats the backup every night."
+    echo "Keep copies of $RESTIC_PASSWORD_FILE, $settings and $credentials outside the cluster."
 }
 
 # Runs a command until it succeeds, with the pauses of RETRY_AFTER.
@@ -532,6 +544,9 @@ run_backup() {
     if [[ $backup_tag == complete ]]; then
         expect_next_backup || fail "the backup is complete, but the cluster was not told and will report it as overdue"
         clean_up || fail "the backup is complete, but the repository was not cleaned up: see the errors above"
+
+        # Tagging has replaced the IDs that restic has printed.
+        echo "The backup is complete. \`swarm-backup restic snapshots\` lists the final IDs of its snapshots."
         return
     fi
 

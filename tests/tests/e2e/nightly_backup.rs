@@ -155,7 +155,7 @@ fn set_up_neither_keeps_a_wrong_repository_nor_buries_earlier_backups() {
     let set_up = format!("{program} init {top}/offsite");
     let misspelt = format!("! {program} init {top}/settings/offsite");
     assert_has(&shell(&daemon, &misspelt), "cannot create the repository");
-    assert_has(&shell(&daemon, &set_up), "The first backup is complete");
+    assert_has(&shell(&daemon, &set_up), "The backup is complete");
     assert_has(&shell(&daemon, &misspelt), "names another repository");
 
     let new_cluster = Daemon::start();
