@@ -56,7 +56,7 @@ pub(super) async fn print(client: &mut Client, arguments: JoinTokenArguments) ->
 
 /// Returns the address at which a new node reaches the connected manager. If the cluster knows only a wildcard
 /// such as `0.0.0.0`, the manager itself is asked.
-async fn manager_address(client: &mut Client) -> Result<String, Error> {
+pub(crate) async fn manager_address(client: &mut Client) -> Result<String, Error> {
     let node_id = client.node_id.clone();
     let stored = client.node(&node_id).await?.manager_status.unwrap_or_default().addr;
 

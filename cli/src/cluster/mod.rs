@@ -5,7 +5,7 @@ mod backup;
 mod ca;
 mod flags;
 mod http_flags;
-mod join_token;
+pub(crate) mod join_token;
 mod lock;
 mod membership;
 mod notifications;

@@ -51,6 +51,9 @@ pub(crate) struct AddNodes {
     /// Whether a new cluster encrypts its networks [default: true if a server has only a public address]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     encrypt_networks: Option<bool>,
+    /// Only install and check the servers, for example to restore a backup on one
+    #[arg(long, conflicts_with_all = ["becomes_default", "name", "new_cluster", "encrypt_networks"])]
+    install_only: bool,
 }
 
 /// The cluster to which the servers are added.
@@ -68,6 +71,10 @@ struct Newcomer<'s> {
 }
 
 pub(crate) async fn run(flags: AddNodes, connection: &Connection) -> Result<(), Error> {
+    if flags.install_only {
+        return Box::pin(install_only(&flags)).await;
+    }
+
     let selected = if flags.new_cluster { None } else { open_selected(connection).await? };
     let context_servers = flags.servers_to_save(connection, selected.is_some())?;
 
@@ -101,6 +108,19 @@ pub(crate) async fn run(flags: AddNodes, connection: &Connection) -> Result<(), 
     let mut cluster = cluster.expect("a server was a member, or has created it");
     Box::pin(complete(&mut cluster, &servers)).await?;
     flags.save_context(context, cluster.id)
+}
+
+/// Installs the servers without calling any cluster, because the selected one may be lost.
+async fn install_only(flags: &AddNodes) -> Result<(), Error> {
+    let servers = Server::describe_all(&flags.servers).await?;
+    if let Some(member) = servers.iter().find(|server| server.node_id.is_some()) {
+        return Err(member.error(
+            "it is in a cluster: if that is not needed, run `swarmctl cluster leave` there",
+        ));
+    }
+
+    prepare(flags, &servers).await?;
+    text::print_line("The servers are installed, and in no cluster.")
 }
 
 /// Connects to the cluster that the user has selected. The default socket counts only if it is that of a node.
@@ -222,7 +242,7 @@ async fn bring_in(
     let mut tunnels =
         TunnelPorts { data_path: DATA_PATH_PORT as u16, encryption: flags.encryption() };
     if let Some(cluster) = cluster {
-        managers = formation::manager_addresses(&formation::read_nodes(&mut cluster.client).await?);
+        managers = formation::read_manager_addresses(&mut cluster.client).await?;
         if managers.is_empty() {
             let text = "no manager advertises an IPv4 address: join by hand with `cluster join`";
             return Err(Error::Failed(text.to_owned()));

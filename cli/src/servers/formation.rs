@@ -22,6 +22,7 @@ use swarm_client::{Client, Error, retry::retry_on_conflict, ssh::SshContext};
 use tokio::time::{Instant, sleep};
 
 use super::{addresses::MANAGER_PORT, server::Server};
+use crate::cluster::join_token;
 
 const FORMING_LABEL: &str = "swarm.cluster.forming";
 
@@ -121,8 +122,24 @@ async fn change_spec(client: &mut Client, change: impl Fn(&mut ClusterSpec)) -> 
         .await
 }
 
+/// Returns the addresses at which new nodes can join.
+pub(super) async fn read_manager_addresses(client: &mut Client) -> Result<Vec<SocketAddr>, Error> {
+    let recorded = manager_addresses(&read_nodes(client).await?);
+    if !recorded.is_empty() {
+        return Ok(recorded);
+    }
+
+    // The cluster has no address of a lone manager that advertises none, as after a restore.
+    let own_address = join_token::manager_address(client).await?.parse().ok();
+    Ok(own_address.filter(is_usable).into_iter().collect())
+}
+
+fn is_usable(address: &SocketAddr) -> bool {
+    address.is_ipv4() && !address.ip().is_unspecified() && !address.ip().is_loopback()
+}
+
 /// Returns the addresses of the managers that the leader reaches.
-pub(super) fn manager_addresses(nodes: &[Node]) -> Vec<SocketAddr> {
+fn manager_addresses(nodes: &[Node]) -> Vec<SocketAddr> {
     let mut addresses = Vec::new();
 
     for node in nodes.iter().filter(|node| is_reachable_manager(node)) {
@@ -134,7 +151,7 @@ pub(super) fn manager_addresses(nodes: &[Node]) -> Vec<SocketAddr> {
             let seen = node.status.as_ref().and_then(|status| status.addr.parse().ok());
             address.set_ip(seen.unwrap_or(address.ip()));
         }
-        if address.is_ipv4() && !address.ip().is_unspecified() && !address.ip().is_loopback() {
+        if is_usable(&address) {
             addresses.push(address);
         }
     }

@@ -80,7 +80,7 @@ fn guide_leads_from_a_nightly_backup_to_the_rebuild_after_a_total_loss() {
 }
 
 /// Returns the scripts of the guide, with all files below `folder`, and `state` for the new manager. The blocks that are
-/// marked as `console` or `bash` are left out, because they need systemd or are settings.
+/// marked as `console` or `bash` are left out, because they need systemd or SSH, or are settings.
 fn scripts(folder: &Path, state: &Path) -> [String; 8] {
     let top = folder.display();
     let guide = GUIDE
@@ -91,7 +91,7 @@ fn scripts(folder: &Path, state: &Path) -> [String; 8] {
 
     let blocks = guide.split("```").skip(1).step_by(2);
     let left_out = blocks.clone().filter(|block| !block.starts_with("sh\n"));
-    assert_eq!(left_out.count(), 2, "mark a new block as `sh`, so that this test runs it");
+    assert_eq!(left_out.count(), 4, "mark a new block as `sh`, so that this test runs it");
 
     let scripts: Vec<_> =
         blocks.filter_map(|block| block.strip_prefix("sh\n")).map(str::to_owned).collect();

@@ -31,6 +31,32 @@ fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
     pass_over_reused_and_lost_servers(&machines);
 }
 
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
+fn backup_is_restored_on_an_installed_server_to_which_others_are_added() {
+    let machines = Machines::start();
+    let lost = Daemon::start();
+    lost.swarmctl("service create --name kept --image busybox --replicas 0");
+    machines.run(&format!(
+        "echo a-passphrase-for-this-test >passphrase
+        swarmctl --socket {} cluster backup --passphrase-file passphrase cluster.backup",
+        lost.socket().display()
+    ));
+    drop(lost);
+
+    machines.run("swarmctl node add --install-only root@a");
+    machines.run(
+        "ssh root@a systemctl stop swarmd
+        ssh root@a swarmd restore -d /var/lib/swarmd --passphrase-file $PWD/passphrase $PWD/cluster.backup
+        ssh root@a systemctl start swarmd",
+    );
+    machines.run("swarmctl node add --use root@a root@b");
+
+    assert_eq!(machines.run("swarmctl node ls").matches("READY").count(), 2);
+    assert_has(&machines.run("swarmctl service ls"), "kept");
+    assert_has(&machines.refused("swarmctl node add --install-only root@b"), "it is in a cluster");
+}
+
 fn refuse_unsuitable_servers(machines: &Machines) {
     assert_has(&machines.refused("swarmctl node add root@a deploy@a"), "the same server as root@a");
 
@@ -93,6 +119,9 @@ fn deploy_project(machines: &Machines) {
 }
 
 fn set_up_backups(machines: &Machines) {
+    let without_key = machines.refused("ssh root@a swarm-backup init sftp:10.77.0.2:offsite");
+    assert_has(&without_key, "root on this server must be able to log in");
+
     let report = machines.run("ssh root@a swarm-backup init /var/lib/offsite");
     assert_has(&report, "Keep copies of /etc/swarmd/passphrase");
 

@@ -1,15 +1,19 @@
 #!/bin/sh
-# Stands in for systemd on a test server. It records each call, and restarts swarmd as its unit says.
+# Stands in for systemd on a test server. It records each call, and stops and starts swarmd as its unit says.
 set -eu
 echo "$*" >>/var/lib/systemctl.log
-[ "$*" = "restart swarmd" ] || exit 0
+case "$*" in
+"start swarmd" | "stop swarmd" | "restart swarmd") ;;
+*) exit 0 ;;
+esac
 
 if [ -e /run/swarmd.pid ]; then
     old=$(cat /run/swarmd.pid)
     kill "$old"
     while [ -e "/proc/$old/exe" ]; do sleep 0.1; done
 fi
-rm -f /run/swarmd.sock
+rm -f /run/swarmd.sock /run/swarmd.pid
+[ "$1" != stop ] || exit 0
 
 program=$(sed -n 's/^ExecStart=//p' /etc/systemd/system/swarmd.service)
 set -a
