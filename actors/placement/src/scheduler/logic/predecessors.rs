@@ -1,6 +1,9 @@
 //! Counts a task that only pulls its image and its predecessor as one, because they never run at the
 //! same time. On one node they use the larger of their reservations. Otherwise the node of the
 //! predecessor is ranked as if that had stopped.
+//!
+//! The same ranking applies while the replacement of a start-first update waits for a node. Otherwise all
+//! nodes with one replica would tie, and the update could gather the replicas on one of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,13 +14,13 @@ use std::{
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, TaskId},
-    objects::Task,
+    objects::{Task, TaskState},
 };
 
 use super::node_set::{NodeSet, TaskUsage, counts};
 use crate::pull::{only_pulls, predecessor};
 
-/// The tasks that only pull, with their predecessors. A pair is split before the usage of either task
+/// The replacements whose predecessors still run, with those predecessors. A pair is split before the usage of either task
 /// changes, and joined when the nodes have the usage of both.
 #[derive(Default)]
 pub(super) struct Predecessors {
@@ -43,9 +46,9 @@ impl ReplacementPair {
 }
 
 impl Predecessors {
-    /// Notes a task for the next [`Self::join`] if it only pulls.
+    /// Notes a task for the next [`Self::join`] if its predecessor may still run.
     pub(super) fn note(&mut self, task: &Task) {
-        if only_pulls(task) {
+        if only_pulls(task) || is_unplaced_replacement(task) {
             self.due.insert(task.id.clone());
         }
     }
@@ -74,7 +77,7 @@ impl Predecessors {
     pub(super) fn join(&mut self, view: &View, nodes: &mut NodeSet, freed: &mut BTreeSet<NodeId>) {
         for new in mem::take(&mut self.due).iter().filter_map(|id| view.task(id)) {
             let is_free = |old: &&Arc<Task>| counts(old) && !self.successors.contains_key(&old.id);
-            let Some(old) = predecessor(view, new).filter(is_free) else { continue };
+            let Some(old) = replaced_task(view, new).filter(is_free) else { continue };
             let pair = ReplacementPair { old: old.clone(), new: new.clone() };
             match pair.overlap() {
                 Some(overlap) => {
@@ -96,4 +99,19 @@ impl Predecessors {
             }
         }
     }
+}
+
+/// Whether a task has no node yet, and will start only when another loop lets it.
+fn is_unplaced_replacement(task: &Task) -> bool {
+    task.desired_state == TaskState::READY && task.node_id.is_empty()
+}
+
+/// Returns the running task that will stop in favour of this one.
+fn replaced_task<'v>(view: &'v View, new: &Task) -> Option<&'v Arc<Task>> {
+    if !is_unplaced_replacement(new) {
+        return predecessor(view, new);
+    }
+
+    view.tasks_in_slot(&new.service_id, new.slot)
+        .find(|old| old.desired_state == TaskState::RUNNING)
 }

@@ -221,7 +221,7 @@ impl SchedulerState {
         }
     }
 
-    /// Counts each task that only pulls and its predecessor as one.
+    /// Pairs the new replacements with their running predecessors.
     pub(super) fn join_predecessors(&mut self) {
         if self.is_loaded() {
             self.predecessors.join(&self.view, &mut self.nodes, &mut self.freed);

@@ -18,6 +18,7 @@ use protocol::{
         self, ContainerSpec, Placement, ResourceRequirements, Resources, TaskSpec, UpdateConfig,
         node_status::State,
         restart_policy::RestartCondition,
+        service_spec::Mode,
         task_spec::Runtime,
         update_config::{FailureAction, UpdateOrder},
     },
@@ -156,6 +157,26 @@ fn replacements_are_placed_as_if_the_old_tasks_had_stopped() {
             let (_, most) = cluster.pull(50, Registry::Delivers).await;
             assert_eq!((most, &*cluster.status()), (4, COMPLETED), "{name}");
             assert_eq!(cluster.new_nodes(), "n1 n1 n2 n2", "{name}");
+        });
+    }
+}
+
+#[test]
+fn update_with_start_first_keeps_the_replicas_apart() {
+    let start_first = UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() };
+
+    // If the old tasks counted, the nodes would tie, and one of these orders would end on a single node.
+    for tasks in ["1!:running@n1 2!:running@n2", "1!:running@n2 2!:running@n1"] {
+        run(async |tree| {
+            let mut service = updated(start_first, &container());
+            let replicated = wire::ReplicatedService { replicas: 2 };
+            Arc::make_mut(&mut service.spec).mode = Some(Mode::Replicated(replicated));
+            let cluster = start(tree, &service, tasks).await;
+
+            cluster.pull(50, Registry::Delivers).await;
+
+            assert_eq!(cluster.status(), COMPLETED, "{tasks}");
+            assert_eq!(cluster.new_nodes(), "n1 n2", "{tasks}");
         });
     }
 }
