@@ -10,13 +10,14 @@ use socket2::{Domain, Socket, Type};
 
 const BACKLOG: i32 = 128;
 
-/// The kernel numbers the sockets of a port from 0, in the order in which they were opened.
+/// The kernel numbers the sockets of a port from 0, so the later one of two has this index. With three sockets, which takes
+/// two replacements within seconds, the index can belong to a replaced resolver until that has ended.
 const SUCCESSOR_INDEX: u32 = 1;
 
 pub(super) fn bind_udp(address: SocketAddr) -> io::Result<Socket> {
     let socket = bind(Type::DGRAM, address)?;
 
-    prefer_successor(&socket)?;
+    prefer_successor(&socket);
     Ok(socket)
 }
 
@@ -24,7 +25,7 @@ pub(super) fn listen_tcp(address: SocketAddr) -> io::Result<Socket> {
     let socket = bind(Type::STREAM, address)?;
     socket.listen(BACKLOG)?;
 
-    prefer_successor(&socket)?;
+    prefer_successor(&socket);
     Ok(socket)
 }
 
@@ -39,12 +40,13 @@ fn bind(kind: Type, address: SocketAddr) -> io::Result<Socket> {
 
 /// Makes the kernel give all new queries to the second socket of the port, as long as there is one. Otherwise the old
 /// resolver would get half of them, and lose those that arrive while it exits.
-fn prefer_successor(socket: &Socket) -> io::Result<()> {
+fn prefer_successor(socket: &Socket) {
     let return_constant = (BPF_RET | BPF_K) as u16;
     let mut instruction = sock_filter { code: return_constant, jt: 0, jf: 0, k: SUCCESSOR_INDEX };
     let program = sock_fprog { len: 1, filter: &raw mut instruction };
 
-    Ok(setsockopt(socket, AttachReusePortCbpf, &program)?)
+    // Without the preference, the socket still serves.
+    setsockopt(socket, AttachReusePortCbpf, &program).ok();
 }
 
 #[cfg(test)]

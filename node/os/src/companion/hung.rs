@@ -1,5 +1,5 @@
-//! Kills a replaced companion that hangs, because it keeps its ports: the kernel would go on
-//! giving a hung resolver its share of the queries.
+//! Kills a replaced companion that hangs, because it keeps its ports, at which the kernel can still
+//! give it clients.
 //!
 //! A companion that is only slow must finish its connections. It wakes at least once to notice its
 //! replacement, so a companion counts as hung only if none of its threads runs at all.
