@@ -180,7 +180,9 @@ set_up() {
     run_backup
 
     local credentials="the credentials for the repository"
-    ! uses_ssh || credentials="root's SSH key in ~root/.ssh"
+    if uses_ssh; then
+        credentials="root's SSH key in ~root/.ssh"
+    fi
 
     echo "swarm-backup.timer repeats the backup every night."
     echo "Keep copies of $RESTIC_PASSWORD_FILE, $settings and $credentials outside the cluster."

@@ -50,8 +50,10 @@ impl OtherManagers {
             Self::Logged(node_ids) => format!(
                 "The intact part of the log lists other managers: {}. If you have since demoted \
                  them or forced a new cluster here, or if they are lost, run {repair}. If they \
-                 still manage this cluster, run {delete} instead, and start swarmd with \
-                 --join-addr and the address of one of them",
+                 still manage this cluster, stop the service of this one instead. If `swarmctl \
+                 node ls` then works on another, run {delete} here, and start swarmd with \
+                 --join-addr and that one's address. If it fails, recover the cluster on a \
+                 manager whose log is intact, with --force-new-cluster",
                 node_ids.join(", ").escape_debug()
             ),
         }

@@ -181,8 +181,7 @@ fn check_empty(folder: &Path) -> Result<()> {
     let is_ignored = |entry: fs::DirEntry| is_leftover(&entry.file_name().to_string_lossy());
     ensure!(
         entries.into_iter().all(|entry| entry.is_ok_and(is_ignored)),
-        "state directory {} is not empty: choose another one, so that nothing is lost; or if its \
-         cluster is not needed, run `swarmctl cluster leave --force` and stop swarmd",
+        "state directory {} is not empty: choose another one, so that nothing is lost",
         folder.display()
     );
     Ok(())

@@ -173,7 +173,7 @@ fn published_proxy_port(spec: &ServiceSpec, proxy_ports: &[u16]) -> Option<u16> 
 fn port_conflict(port: u16, publisher: &str, routed: &str) -> Error {
     Error::invalid(format!(
         "service {publisher} publishes port {port}, which the HTTP routes of service {routed} \
-         need: first remove that service, use a route in place of that port, or choose other ports with \
+         need: first remove service {publisher}, use a route in place of that port, or choose other ports with \
          `swarmctl cluster update default --http-ports`"
     ))
 }
