@@ -17,7 +17,7 @@ use protocol::{
     objects::{Task, TaskState},
 };
 
-use super::node_set::{NodeSet, TaskUsage, counts};
+use super::node_set::{NodeSet, TaskUsage, counts, is_active};
 use crate::pull::{only_pulls, predecessor};
 
 /// The replacements whose predecessors still run, with those predecessors. A pair is split before the usage of either task
@@ -101,9 +101,9 @@ impl Predecessors {
     }
 }
 
-/// Whether a task has no node yet, and will start only when another loop lets it.
+/// Whether the updater has created a task, which now waits for a node.
 fn is_unplaced_replacement(task: &Task) -> bool {
-    task.desired_state == TaskState::READY && task.node_id.is_empty()
+    task.update_iteration != 0 && task.node_id.is_empty() && is_active(task)
 }
 
 /// Returns the running task that will stop in favour of this one.
@@ -113,5 +113,5 @@ fn replaced_task<'v>(view: &'v View, new: &Task) -> Option<&'v Arc<Task>> {
     }
 
     view.tasks_in_slot(&new.service_id, new.slot)
-        .find(|old| old.desired_state == TaskState::RUNNING)
+        .find(|old| old.id != new.id && old.desired_state == TaskState::RUNNING)
 }
