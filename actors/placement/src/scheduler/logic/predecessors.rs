@@ -15,6 +15,7 @@ use actors_state::store::View;
 use protocol::{
     id::{NodeId, TaskId},
     objects::{Task, TaskState},
+    workload::TaskRole,
 };
 
 use super::node_set::{NodeSet, TaskUsage, counts, is_active};
@@ -110,6 +111,12 @@ fn is_unplaced_replacement(task: &Task) -> bool {
 fn replaced_task<'v>(view: &'v View, new: &Task) -> Option<&'v Arc<Task>> {
     if !is_unplaced_replacement(new) {
         return predecessor(view, new);
+    }
+
+    // The old task runs beside a canary for the whole trial, and may outlast it.
+    let service = view.service(&new.service_id)?;
+    if service.role_of(new) == TaskRole::Canary {
+        return None;
     }
 
     view.tasks_in_slot(&new.service_id, new.slot)
