@@ -1,6 +1,6 @@
 //! `node upgrade`: installs a newer `swarmd` on all nodes over SSH, one at a time.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use protocol::{
@@ -16,6 +16,7 @@ use swarm_client::{
     object::{listed, node::name},
     ssh::SshDestination,
 };
+use tokio::time::{Instant, sleep};
 
 use super::{
     formation::{self, is_meant_to_manage, is_reachable_manager},
@@ -155,14 +156,29 @@ async fn read_unlock_key(client: &mut Client) -> Result<Option<String>, Error> {
     Ok(bytes.map(|bytes| UnlockKey(bytes).to_string()))
 }
 
+/// Returns whether the other managers have a majority. It waits a while for one, because the leader can still list the
+/// manager of the previous step as unreachable.
+async fn await_majority_without(client: &mut Client, node_id: &str) -> Result<bool, Error> {
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+    let deadline = Instant::now() + TIMEOUT;
+    while Instant::now() < deadline {
+        if keeps_majority(&formation::read_nodes(client).await?, node_id) {
+            return Ok(true);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(false)
+}
+
 async fn upgrade_one(
     client: &mut Client,
     Member { server, node }: &Member<'_>,
     version: &str,
     unlock_key: Option<&str>,
 ) -> Result<(), Error> {
-    if is_meant_to_manage(node) && !keeps_majority(&formation::read_nodes(client).await?, &node.id)
-    {
+    if is_meant_to_manage(node) && !await_majority_without(client, &node.id).await? {
         return Err(server.error(
             "the other managers would have no majority during its restart: bring back those that \
              are unreachable, or with two managers, promote a third or demote one",
