@@ -17,6 +17,7 @@ mod extension;
 mod help;
 mod image;
 mod input;
+mod join_address;
 
 mod logs;
 #[cfg(test)]

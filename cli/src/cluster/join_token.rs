@@ -1,14 +1,10 @@
 //! `cluster join-token`.
 
 use clap::{Args, ValueEnum};
-use protocol::{
-    address::Address,
-    swarm::{DescribeManagerRequest, local_manager_client::LocalManagerClient},
-    wire::{Cluster, KeyRotation, ListClustersRequest, UpdateClusterRequest},
-};
+use protocol::wire::{Cluster, KeyRotation, ListClustersRequest, UpdateClusterRequest};
 use swarm_client::{Client, Error, resolve::only, retry::retry_on_conflict};
 
-use crate::text;
+use crate::{join_address::manager_address, text};
 
 /// The arguments of `cluster join-token`.
 #[derive(Args)]
@@ -52,22 +48,6 @@ pub(super) async fn print(client: &mut Client, arguments: JoinTokenArguments) ->
          On a machine where swarmd does not run yet:\n\n    \
          swarmd --join-addr {address} --join-token {token}\n"
     )))
-}
-
-/// Returns the address at which a new node reaches the connected manager. If the cluster knows only a wildcard
-/// such as `0.0.0.0`, the manager itself is asked.
-pub(crate) async fn manager_address(client: &mut Client) -> Result<String, Error> {
-    let node_id = client.node_id.clone();
-    let stored = client.node(&node_id).await?.manager_status.unwrap_or_default().addr;
-
-    let is_wildcard = stored.parse::<Address>().is_ok_and(|address| address.is_unspecified());
-    if is_wildcard {
-        let mut manager = LocalManagerClient::new(client.channel.clone());
-        if let Ok(answer) = manager.describe_manager(DescribeManagerRequest {}).await {
-            return Ok(answer.into_inner().address);
-        }
-    }
-    Ok(stored)
 }
 
 /// Returns the cluster, after the rotation of the token if that is requested.

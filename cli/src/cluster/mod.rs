@@ -5,7 +5,7 @@ mod backup;
 mod ca;
 mod flags;
 mod http_flags;
-pub(crate) mod join_token;
+mod join_token;
 mod lock;
 mod membership;
 mod notifications;

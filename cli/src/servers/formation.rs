@@ -22,7 +22,7 @@ use swarm_client::{Client, Error, retry::retry_on_conflict, ssh::SshContext};
 use tokio::time::{Instant, sleep};
 
 use super::{addresses::MANAGER_PORT, server::Server};
-use crate::cluster::join_token;
+use crate::join_address;
 
 const FORMING_LABEL: &str = "swarm.cluster.forming";
 
@@ -130,7 +130,7 @@ pub(super) async fn read_manager_addresses(client: &mut Client) -> Result<Vec<So
     }
 
     // The cluster has no address of a lone manager that advertises none, as after a restore.
-    let own_address = join_token::manager_address(client).await?.parse().ok();
+    let own_address = join_address::manager_address(client).await?.parse().ok();
     Ok(own_address.filter(is_usable).into_iter().collect())
 }
 
