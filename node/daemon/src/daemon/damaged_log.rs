@@ -43,7 +43,7 @@ impl OtherManagers {
             Self::Saved(addresses) => format!(
                 "Other managers hold the state: {}. Stop the service of this one. If `swarmctl \
                  node ls` works on another, run {delete} here, and start swarmd, which then joins \
-                 again. If it fails, recover the cluster on a manager whose log is intact, with \
+                 again. If `swarmctl node ls` fails there, recover the cluster on a manager whose log is intact, with \
                  --force-new-cluster. Only if all others are lost, run {repair}",
                 addresses.join(", ").escape_debug()
             ),
@@ -52,7 +52,8 @@ impl OtherManagers {
                  them or forced a new cluster here, or if they are lost, run {repair}. If they \
                  still manage this cluster, stop the service of this one instead. If `swarmctl \
                  node ls` then works on another, run {delete} here, and start swarmd with \
-                 --join-addr and that one's address. If it fails, recover the cluster on a \
+                 --join-addr and that one's address. If `swarmctl node ls` fails there, \
+                 recover the cluster on a \
                  manager whose log is intact, with --force-new-cluster",
                 node_ids.join(", ").escape_debug()
             ),
