@@ -21,7 +21,8 @@ use protocol::{
 use super::node_set::{NodeSet, TaskUsage, counts, is_active};
 use crate::pull::{only_pulls, predecessor};
 
-/// The replacements whose predecessors still run, with those predecessors. A pair is split before the usage of either task
+/// The replacements that only pull or wait for a node, with their running predecessors.
+/// A pair is split before the usage of either task
 /// changes, and joined when the nodes have the usage of both.
 #[derive(Default)]
 pub(super) struct Predecessors {
@@ -102,7 +103,7 @@ impl Predecessors {
     }
 }
 
-/// Whether the updater has created a task, which now waits for a node.
+/// Whether the updater has created a task for an update or a move, and the task now waits for a node.
 fn is_unplaced_replacement(task: &Task) -> bool {
     task.update_iteration != 0 && task.node_id.is_empty() && is_active(task)
 }
