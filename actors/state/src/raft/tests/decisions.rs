@@ -7,7 +7,7 @@ use protocol::{
     raftpb::{self, ConfChangeType, MessageType},
     wire::RaftMember,
 };
-use raft::{RawNode, eraftpb, storage::MemStorage};
+use raft::{RawNode, StateRole, eraftpb, storage::MemStorage};
 
 use crate::raft::{
     logger::logger,
@@ -223,6 +223,56 @@ fn member(role: usize) -> RawNode<MemStorage> {
     node
 }
 
+/// Passes a message to a member if the guard accepts it. Then the member ticks, and stores what has changed.
+fn deliver(node: &mut RawNode<MemStorage>, message: raftpb::Message) {
+    let log = &node.raft.raft_log;
+    let ours = LocalLog { id: 1, last_index: log.last_index() };
+    let committed_term = |index| {
+        let known = index <= log.committed;
+        known.then(|| log.term(index).ok()).flatten()
+    };
+    let accepted = from_wire(message)
+        .and_then(|message| validate(&message, &ours, committed_term).map(|()| message));
+    if let Ok(message) = accepted {
+        let _ = node.step(message);
+    }
+
+    node.tick();
+    if node.has_ready() {
+        store_changes(node);
+    }
+}
+
+fn store_changes(node: &mut RawNode<MemStorage>) {
+    let ready = node.ready();
+    let store = node.raft.raft_log.store.clone();
+    let snapshot = ready.snapshot().clone();
+
+    if !snapshot.is_empty() {
+        store.wl().apply_snapshot(snapshot.clone()).expect("it is newer");
+    }
+    store.wl().append(ready.entries()).expect("they follow");
+    if let Some(state) = ready.hs() {
+        store.wl().set_hardstate(state.clone());
+    }
+    node.advance_append(ready);
+
+    // raft-rs panics if a member campaigns before it has applied its snapshot. `may_campaign` makes real members wait.
+    if !snapshot.is_empty() {
+        node.advance_apply_to(snapshot.get_metadata().get_index());
+    }
+}
+
+#[test]
+fn member_campaigns_when_it_is_asked_to_after_a_snapshot() {
+    let mut node = member(0);
+
+    deliver(&mut node, snapshot(13, 4, &[1, 2], &[]));
+    deliver(&mut node, message(MessageType::MsgTimeoutNow));
+
+    assert_eq!(node.raft.state, StateRole::Candidate);
+}
+
 /// Messages that a faulty member might send. Most numbers are close to valid ones.
 fn any_message() -> impl Strategy<Value = raftpb::Message> {
     let term = || prop_oneof![8 => 0_u64..9, 1 => any::<u64>()];
@@ -290,32 +340,9 @@ proptest! {
     ) {
         let mut node = member(role);
         for message in messages {
-            let raft = &node.raft;
-            let ours = LocalLog { id: 1, last_index: raft.raft_log.last_index() };
-            let committed_term = |index| {
-                let known = index <= raft.raft_log.committed;
-                known.then(|| raft.raft_log.term(index).ok()).flatten()
-            };
-            let accepted = from_wire(message)
-                .and_then(|message| validate(&message, &ours, committed_term).map(|()| message));
-            if let Ok(message) = accepted {
-                let term = node.raft.term;
-                let _ = node.step(message);
-                prop_assert!(node.raft.term >= term, "a term never falls");
-            }
-            node.tick();
-            if node.has_ready() {
-                let ready = node.ready();
-                let store = node.raft.raft_log.store.clone();
-                if !ready.snapshot().is_empty() {
-                    store.wl().apply_snapshot(ready.snapshot().clone()).expect("it is newer");
-                }
-                store.wl().append(ready.entries()).expect("they follow");
-                if let Some(state) = ready.hs() {
-                    store.wl().set_hardstate(state.clone());
-                }
-                node.advance_append(ready);
-            }
+            let term = node.raft.term;
+            deliver(&mut node, message);
+            prop_assert!(node.raft.term >= term, "a term never falls");
         }
     }
 
