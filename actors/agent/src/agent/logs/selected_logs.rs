@@ -32,7 +32,7 @@ const BATCH_BYTES: usize = 64 << 10;
 /// How long a line waits for others. An engine delivers its lines one by one, so the next one is never ready at once.
 const BATCH_TIME: Duration = Duration::from_millis(5);
 
-/// How long the log of a removed task is still read, because `down` removes a task right after its last lines.
+/// How long the log of a removed task is still read, because `run --rm` removes a task right after its last lines.
 const LAST_LINES_TIME: Duration = Duration::from_millis(500);
 
 /// The controllers of the tasks of this node, for logs and exec. Clones share them.

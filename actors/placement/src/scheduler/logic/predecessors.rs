@@ -108,7 +108,7 @@ fn is_unplaced_replacement(task: &Task) -> bool {
     task.update_iteration != 0 && task.node_id.is_empty() && is_active(task)
 }
 
-/// Returns the running task that will stop in favour of this one.
+/// Returns the running task that will stop in favour of a task that only pulls or waits for a node.
 fn replaced_task<'v>(view: &'v View, new: &Task) -> Option<&'v Arc<Task>> {
     if !is_unplaced_replacement(new) {
         return predecessor(view, new);
