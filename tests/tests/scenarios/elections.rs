@@ -186,7 +186,6 @@ fn leadership_is_transferred_repeatedly_under_load() {
     });
 }
 
-/// raft-rs panics when a member is asked to campaign before it has installed its snapshot.
 #[test]
 fn leadership_is_not_transferred_to_an_isolated_member() {
     simulate(async || {
