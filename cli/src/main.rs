@@ -18,7 +18,6 @@ mod help;
 mod image;
 mod input;
 mod join_address;
-
 mod logs;
 #[cfg(test)]
 mod manual_tests;

@@ -193,7 +193,11 @@ async fn upgrade_one(
 
     let has_returned = async |client: &mut Client, node: &Node| {
         let is_new = Release::of_node(node) == Release::of(version);
-        is_new && formation::is_working(node) && answers_leader(client, node).await
+        if !is_new || !formation::is_working(node) || !answers_leader(client, node).await {
+            return false;
+        }
+
+        !is_meant_to_manage(node) || knows_leader(server).await
     };
     formation::await_node(client, server, &node.id, has_returned).await?;
 
@@ -237,6 +241,14 @@ async fn answers_leader(client: &Client, node: &Node) -> bool {
     answer.is_ok_and(|listing| listing.get_ref().has_all_answers())
 }
 
+/// Whether a restarted manager takes part in raft again, which it must to pass a call to the leader. The leader lists it
+/// as reachable for a while after the last message of the old process.
+async fn knows_leader(server: &Server) -> bool {
+    let Ok(mut own_client) = formation::connect(server).await else { return false };
+
+    own_client.cluster("default").await.is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use protocol::wire::{ManagerStatus, raft_member_status::Reachability};
@@ -249,6 +261,18 @@ mod tests {
 
         assert!(ascending.map(Release::of).is_sorted());
         assert_eq!(Release::of("swarmd 0.6.0 (6b90c7a)"), Release::of("swarmd 0.6.0"));
+    }
+
+    #[test]
+    fn failure_counts_the_nodes_that_were_not_reached() {
+        let message = |nodes_left| {
+            let failure = Error::Failed("a: it is not ready".to_owned());
+            with_nodes_left(failure, nodes_left).to_string()
+        };
+
+        assert_eq!(message(0), "a: it is not ready");
+        assert_eq!(message(1), "a: it is not ready; 1 further node was not upgraded");
+        assert_eq!(message(2), "a: it is not ready; 2 further nodes were not upgraded");
     }
 
     #[test]
