@@ -3,6 +3,7 @@
 pub(crate) mod add;
 mod addresses;
 mod formation;
+mod majority;
 pub(crate) mod on_server;
 mod package;
 mod saved_context;

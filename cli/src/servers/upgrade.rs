@@ -1,6 +1,6 @@
 //! `node upgrade`: installs a newer `swarmd` on all nodes over SSH, one at a time.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use clap::Args;
 use protocol::{
@@ -16,10 +16,10 @@ use swarm_client::{
     object::{listed, node::name},
     ssh::SshDestination,
 };
-use tokio::time::{Instant, sleep};
 
 use super::{
-    formation::{self, is_meant_to_manage, is_reachable_manager},
+    formation::{self, is_meant_to_manage},
+    majority::await_majority_without,
     package::Package,
     server::{Server, on_all},
 };
@@ -156,29 +156,14 @@ async fn read_unlock_key(client: &mut Client) -> Result<Option<String>, Error> {
     Ok(bytes.map(|bytes| UnlockKey(bytes).to_string()))
 }
 
-/// Returns whether the other managers have a majority. It waits a while for one, because the leader can still list the
-/// manager of the previous step as unreachable.
-async fn await_majority_without(client: &mut Client, node_id: &str) -> Result<bool, Error> {
-    const TIMEOUT: Duration = Duration::from_secs(15);
-    const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-    let deadline = Instant::now() + TIMEOUT;
-    while Instant::now() < deadline {
-        if keeps_majority(&formation::read_nodes(client).await?, node_id) {
-            return Ok(true);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(false)
-}
-
 async fn upgrade_one(
     client: &mut Client,
     Member { server, node }: &Member<'_>,
     version: &str,
     unlock_key: Option<&str>,
 ) -> Result<(), Error> {
-    if is_meant_to_manage(node) && !await_majority_without(client, &node.id).await? {
+    let read_nodes = async || formation::read_nodes(client).await;
+    if is_meant_to_manage(node) && !await_majority_without(&node.id, read_nodes).await? {
         return Err(server.error(
             "the other managers would have no majority during its restart: bring back those that \
              are unreachable, or with two managers, promote a third or demote one",
@@ -203,15 +188,6 @@ async fn upgrade_one(
 
     server.report("is back");
     Ok(())
-}
-
-/// Whether the cluster keeps its leader while one manager restarts. An only manager has no choice.
-fn keeps_majority(nodes: &[Node], restarted_id: &str) -> bool {
-    let managers = Vec::from_iter(nodes.iter().filter(|node| node.manager_status.is_some()));
-    let others =
-        managers.iter().filter(|node| node.id != restarted_id && is_reachable_manager(node));
-
-    managers.len() == 1 || 2 * others.count() > managers.len()
 }
 
 /// Unlocks a restarted manager, unless a key file of its own has done that.
@@ -251,8 +227,6 @@ async fn knows_leader(server: &Server) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::{ManagerStatus, raft_member_status::Reachability};
-
     use super::*;
 
     #[test]
@@ -273,28 +247,5 @@ mod tests {
         assert_eq!(message(0), "a: it is not ready");
         assert_eq!(message(1), "a: it is not ready; 1 further node was not upgraded");
         assert_eq!(message(2), "a: it is not ready; 2 further nodes were not upgraded");
-    }
-
-    #[test]
-    fn restart_needs_a_majority_of_the_other_managers() {
-        use Reachability::{Reachable, Unreachable};
-
-        let may_restart_first = |states: &[Reachability]| {
-            let mut nodes = Vec::new();
-            for (number, state) in states.iter().enumerate() {
-                let status = ManagerStatus { reachability: (*state).into(), ..Default::default() };
-                nodes.push(Node {
-                    id: number.to_string(),
-                    manager_status: Some(status),
-                    ..Default::default()
-                });
-            }
-            keeps_majority(&nodes, "0")
-        };
-
-        assert!(may_restart_first(&[Reachable]));
-        assert!(may_restart_first(&[Reachable; 3]));
-        assert!(!may_restart_first(&[Reachable; 2]));
-        assert!(!may_restart_first(&[Reachable, Reachable, Unreachable]));
     }
 }
