@@ -176,15 +176,13 @@ async fn upgrade_one(
         unlock(server, key).await?;
     }
 
-    let has_returned = async |client: &mut Client, node: &Node| {
-        let is_new = Release::of_node(node) == Release::of(version);
-        if !is_new || !formation::is_working(node) || !answers_leader(client, node).await {
-            return false;
-        }
-
-        !is_meant_to_manage(node) || knows_leader(server).await
-    };
-    formation::await_node(client, server, &node.id, has_returned).await?;
+    let release = Release::of(version);
+    let is_back =
+        async |client: &mut Client, node: &Node| is_back_with_release(client, node, &release).await;
+    formation::await_node(client, server, &node.id, is_back).await?;
+    if is_meant_to_manage(node) {
+        await_contact_with_leader(server).await?;
+    }
 
     server.report("is back");
     Ok(())
@@ -205,6 +203,13 @@ async fn unlock(server: &Server, key: &str) -> Result<(), Error> {
     answer.map(drop).map_err(|status| server.error(status.message()))
 }
 
+/// Whether a restarted node works again, and runs this release.
+async fn is_back_with_release(client: &Client, node: &Node, release: &Release) -> bool {
+    Release::of_node(node) == *release
+        && formation::is_working(node)
+        && answers_leader(client, node).await
+}
+
 /// Whether the daemon of a node answers a question of the leader. Its stored status may be from before its restart.
 async fn answers_leader(client: &Client, node: &Node) -> bool {
     let request = ListLocalVolumesRequest {
@@ -217,12 +222,24 @@ async fn answers_leader(client: &Client, node: &Node) -> bool {
     answer.is_ok_and(|listing| listing.get_ref().has_all_answers())
 }
 
-/// Whether a restarted manager takes part in raft again, which it must to pass a call to the leader. The leader lists it
-/// as reachable for a while after the last message of the old process.
-async fn knows_leader(server: &Server) -> bool {
-    let Ok(mut own_client) = formation::connect(server).await else { return false };
+/// Waits until an upgraded manager takes part in raft. A manager can forward a call only after it has
+/// heard from the leader. Being listed as reachable does not prove that, because the status can stem
+/// from the last message of the old process.
+async fn await_contact_with_leader(server: &Server) -> Result<(), Error> {
+    let mut own_client = formation::connect(server).await.map_err(|error| {
+        server.error(format!(
+            "it has the new version, but cannot be checked ({error}): repeat this command when \
+             you can log in"
+        ))
+    })?;
 
-    own_client.cluster("default").await.is_ok()
+    match formation::read_cluster(&mut own_client).await {
+        Ok(_) => Ok(()),
+        Err(error) => Err(server.error(format!(
+            "it has the new version, but does not reach the leader ({error}): read `journalctl \
+             -u swarmd` there, and repeat this command"
+        ))),
+    }
 }
 
 #[cfg(test)]

@@ -78,17 +78,38 @@ impl Machines {
 
         // Debug builds are too large to upload in a test.
         self.run(&format!("strip -o {top}/bin/swarmctl {}", binary("swarmctl").display()));
-        self.offer_daemon(None);
+        self.write_daemon("");
         self.run(&format!("ssh-keygen -q -t ed25519 -N '' -f {top}/key"));
     }
 
-    /// Puts a `swarmd` beside the laptop's `swarmctl`. It runs the program under test, but may claim another version.
-    pub(super) fn offer_daemon(&self, version: Option<&str>) {
-        let mut script = String::new();
-        if let Some(version) = version {
-            script += &format!("[ \"$*\" != --version ] || exec echo 'swarmd {version}'\n");
+    /// Puts a `swarmd` beside the laptop's `swarmctl`. It runs the program under test, but claims
+    /// another version.
+    pub(super) fn offer_daemon(&self, version: &str) {
+        self.write_daemon(&claim_of_version(version));
+    }
+
+    /// Like [`Self::offer_daemon`], but a server refuses all new logins once it has started this
+    /// daemon.
+    pub(super) fn offer_daemon_that_blocks_logins(&self, version: &str) {
+        let claim = claim_of_version(version);
+        // Only the service starts the daemon without arguments.
+        let block_logins = "if [ $# = 0 ]; then rm /etc/authorized_keys; fi";
+
+        self.write_daemon(&format!("{claim}\n{block_logins}"));
+    }
+
+    /// Makes all servers accept the laptop's key again.
+    pub(super) fn allow_logins(&self) {
+        for name in SERVERS {
+            let authorized_keys = self.path(name).join("etc/authorized_keys");
+            fs::copy(self.path("key.pub"), authorized_keys).expect("a copy");
         }
-        script += &format!("exec {} \"$@\"", binary("swarmd").display());
+    }
+
+    /// Writes the laptop's `swarmd`: a script that runs some shell commands, and then the program
+    /// under test.
+    fn write_daemon(&self, first_commands: &str) {
+        let script = format!("{first_commands}\nexec {} \"$@\"", binary("swarmd").display());
 
         write_script(&self.path("bin/swarmd"), &script);
     }
@@ -148,6 +169,11 @@ impl Drop for Machines {
             }
         }
     }
+}
+
+/// Returns the shell command with which a script answers `--version`.
+fn claim_of_version(version: &str) -> String {
+    format!("[ \"$*\" != --version ] || exec echo 'swarmd {version}'")
 }
 
 fn write_script(path: &Path, body: &str) {

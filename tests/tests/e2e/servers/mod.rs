@@ -10,6 +10,8 @@ use crate::{
 
 const ADD_ALL: &str = "swarmctl node add --use --name prod root@a deploy@b root@c";
 
+const LIST_CONTAINERS: &str = "for server in a b c; do ssh root@$server docker ps --quiet; done";
+
 const PROJECT: &str = "
 services:
   web:
@@ -27,7 +29,13 @@ fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
     form_cluster(&machines);
     deploy_project(&machines);
     set_up_backups(&machines);
+
+    let containers = machines.run(LIST_CONTAINERS);
+    refuse_unsafe_upgrades(&machines);
+    stop_upgrade_at_a_manager_that_cannot_be_checked(&machines);
     upgrade_locked_managers(&machines);
+    assert_eq!(machines.run(LIST_CONTAINERS), containers, "the upgrades replace no container");
+
     pass_over_reused_and_lost_servers(&machines);
 }
 
@@ -129,18 +137,42 @@ fn set_up_backups(machines: &Machines) {
     assert_has(&machines.run("ssh root@a cat /var/lib/systemctl.log"), "--now swarm-backup.timer");
 }
 
-fn upgrade_locked_managers(machines: &Machines) {
-    let next = format!("{} (next)", env!("CARGO_PKG_VERSION"));
-    let list_containers = "for server in a b c; do ssh root@$server docker ps --quiet; done";
-    let containers = machines.run(list_containers);
+/// Returns a version of this release that differs from that of the servers.
+fn version_of_build(build: &str) -> String {
+    format!("{} ({build})", env!("CARGO_PKG_VERSION"))
+}
 
-    machines.offer_daemon(Some("0.1.0"));
+fn refuse_unsafe_upgrades(machines: &Machines) {
+    machines.offer_daemon("0.1.0");
     assert_has(&machines.refused("swarmctl node upgrade"), "a downgrade");
 
-    machines.offer_daemon(Some(&next));
+    // The cluster has two managers.
+    machines.offer_daemon(&version_of_build("refused"));
     assert_has(&machines.refused("swarmctl node upgrade"), "would have no majority");
+}
 
-    machines.run("swarmctl node promote c; swarmctl cluster update --autolock=true");
+/// The upgrade must log in to a restarted manager to check that it takes part in raft again.
+fn stop_upgrade_at_a_manager_that_cannot_be_checked(machines: &Machines) {
+    machines.run("swarmctl node promote c");
+    eventually("three managers", || {
+        machines.try_run("test $(swarmctl node ls | grep -cw REACHABLE) = 3")
+    });
+
+    machines.offer_daemon_that_blocks_logins(&version_of_build("blocking"));
+    let report = machines.refused("swarmctl node upgrade");
+    machines.allow_logins();
+
+    assert_eq!(report.matches(": installing").count(), 1, "{report}");
+    assert_has(&report, "it has the new version, but cannot be checked");
+    assert_has(&report, "Permission denied");
+    assert_has(&report, "2 further nodes were not upgraded");
+}
+
+fn upgrade_locked_managers(machines: &Machines) {
+    let next = version_of_build("next");
+    machines.offer_daemon(&next);
+
+    machines.run("swarmctl cluster update --autolock=true");
     eventually("three managers with locked keys", || {
         machines.try_run(
             "test $(swarmctl node ls | grep -cw REACHABLE) = 3
@@ -153,7 +185,6 @@ fn upgrade_locked_managers(machines: &Machines) {
     let report = machines.run("swarmctl node upgrade");
     assert_eq!(report.matches(": unlocking").count(), 3, "{report}");
     assert_has(&machines.run("ssh root@b swarmd --version"), &next);
-    assert_eq!(machines.run(list_containers), containers);
 }
 
 fn pass_over_reused_and_lost_servers(machines: &Machines) {
