@@ -82,7 +82,8 @@ fn a_sole_voter_leads_again_after_every_power_cut() {
         for round in 0..20 {
             world.write(3).await;
             world.slow_disk(1, SECOND / 20);
-            let (cluster, oracle) = (world.cluster.clone(), world.oracle.clone());
+            let cluster = world.cluster.clone();
+            let oracle = world.oracle.clone();
             let store = world.store(1);
             let names: Vec<_> = (0..5).map(|number| format!("cut-{round}-{number}")).collect();
             let create = |name: &String| workload::create(&cluster, &oracle, &store, name.clone());
@@ -148,7 +149,8 @@ fn messages_that_no_peer_sends_end_no_member() {
                 .collect(),
             ..message(MessageType::MsgApp)
         };
-        let (last, term) = (status.last, status.term);
+        let last = status.last;
+        let term = status.term;
         let malformed = [
             append(last, &[(last + 2, term)]),
             append(last, &[(last + 1, term), (last + 2, term - 1)]),
@@ -191,9 +193,11 @@ fn leadership_is_not_transferred_to_an_isolated_member() {
     simulate(async || {
         let mut world = World::new(47).await;
         world.write(3).await;
-        let (leader, follower) = (world.leader().await, world.followers().await[0]);
+        let leader = world.leader().await;
+        let follower = world.followers().await[0];
         world.cut_off(follower, CutDirection::Both);
-        let (cluster, oracle) = (world.cluster.clone(), world.oracle.clone());
+        let cluster = world.cluster.clone();
+        let oracle = world.oracle.clone();
         let change = Change::HandsOver(Some(follower));
         let end = Instant::now() + 10 * SECOND;
         let done = membership::carry_out(&cluster, &oracle, change, end).await;
@@ -231,7 +235,8 @@ async fn fail_over(world: &mut World, crash: Crash) -> Duration {
 #[test]
 fn new_leader_is_elected_within_a_few_ticks_after_a_process_exit() {
     for founders in [3, 5] {
-        let (mut refused, mut silent) = (Vec::new(), Vec::new());
+        let mut refused = Vec::new();
+        let mut silent = Vec::new();
         for seed in 80..90 {
             simulate(async || {
                 let mut world = World::founded_by(founders, seed).await;
@@ -241,8 +246,9 @@ fn new_leader_is_elected_within_a_few_ticks_after_a_process_exit() {
             });
         }
         refused.sort();
-        let (half, worst) = (refused[refused.len() / 2], refused[refused.len() - 1]);
-        assert!(half < TICK && worst < 3 * TICK, "{founders}: {refused:?}");
+        let median = refused[refused.len() / 2];
+        let worst = refused[refused.len() - 1];
+        assert!(median < TICK && worst < 3 * TICK, "{founders}: {refused:?}");
         assert!(silent.iter().all(|took| *took > 9 * TICK), "{founders}: {silent:?}");
     }
 }
