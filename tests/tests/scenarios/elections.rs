@@ -7,6 +7,7 @@ use actors::raft::{GetStatus, ProcessMessage, ReadCommitted, TICK};
 use futures_util::future::join_all;
 use protocol::raftpb::{Entry, Message, MessageType};
 use tests::{
+    cluster::Cluster,
     fault_plan::{NetworkQuality, PanicPoint, at},
     membership,
     network::NetworkConditions,
@@ -168,6 +169,44 @@ fn messages_that_no_peer_sends_end_no_member() {
         world.write(5).await;
         let status = peer.send(GetStatus).await.expect("alive").expect("a member");
         assert_eq!(status.term, term, "no new election was needed");
+        world.end().await;
+    });
+}
+
+/// raft-rs panics if a member campaigns before its snapshot is on disk.
+#[test]
+fn request_to_campaign_is_ignored_until_a_snapshot_is_durable() {
+    simulate(async || {
+        let mut world = World::new(11).await;
+        world.write(5).await;
+        let leader = world.leader().await;
+        let follower = world.followers().await[0];
+
+        // The follower misses so many writes that it needs a snapshot, which its disk delays.
+        world.crash([follower], Crash::Power);
+        world.write(120).await;
+        world.slow_disk(follower, 3 * SECOND);
+        world.start([follower]).await;
+        let is_sent = |cluster: &Cluster| cluster.counts.of("seen: snapshot sent") > 0;
+        world.watch_until("the leader sends a snapshot", is_sent).await;
+
+        // After a second, the store has the snapshot, and the disk is still writing it.
+        world.watch(SECOND).await;
+        let peer = world.cluster.member(follower).borrow().peer().expect("it lives");
+        let before = peer.send(GetStatus).await.expect("alive").expect("a member");
+        assert!(before.applied > 120, "the snapshot has arrived: {before:?}");
+
+        let request = Message {
+            r#type: Some(MessageType::MsgTimeoutNow.into()),
+            from: Some(leader),
+            to: Some(follower),
+            term: Some(before.term),
+            ..Message::default()
+        };
+        peer.send(ProcessMessage(request)).await.expect("it lives on").expect("a valid message");
+
+        let after = peer.send(GetStatus).await.expect("alive").expect("a member");
+        assert_eq!(after.term, before.term, "the follower has not campaigned");
         world.end().await;
     });
 }

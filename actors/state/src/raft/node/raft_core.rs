@@ -141,7 +141,10 @@ impl RaftCore {
             Ok(message)
                 if !may_campaign && message.get_msg_type() == MessageType::MsgTimeoutNow =>
             {
-                tracing::debug!(raft_id = from, "cannot campaign before writes are durable");
+                tracing::debug!(
+                    raft_id = from,
+                    "cannot campaign before the log and snapshot are durable"
+                );
             }
             Ok(mut message) => {
                 let is_newcomer = storage.membership().get(ours.id).is_none();
