@@ -43,8 +43,9 @@ impl OtherManagers {
             Self::Saved(addresses) => format!(
                 "Other managers hold the state: {}. Stop the service of this one. If `swarmctl \
                  node ls` works on another, run {delete} here, and start swarmd, which then joins \
-                 again. If `swarmctl node ls` fails there, recover the cluster on a manager whose log is intact, with \
-                 --force-new-cluster. Only if all others are lost, run {repair}",
+                 again. If `swarmctl node ls` fails there, recover the cluster on a manager \
+                 whose log is intact, with --force-new-cluster. Only if all others are lost, run \
+                 {repair}",
                 addresses.join(", ").escape_debug()
             ),
             Self::Logged(node_ids) => format!(
@@ -52,9 +53,8 @@ impl OtherManagers {
                  them or forced a new cluster here, or if they are lost, run {repair}. If they \
                  still manage this cluster, stop the service of this one instead. If `swarmctl \
                  node ls` then works on another, run {delete} here, and start swarmd with \
-                 --join-addr and that one's address. If `swarmctl node ls` fails there, \
-                 recover the cluster on a \
-                 manager whose log is intact, with --force-new-cluster",
+                 --join-addr and that one's address. If `swarmctl node ls` fails there, recover \
+                 the cluster on a manager whose log is intact, with --force-new-cluster",
                 node_ids.join(", ").escape_debug()
             ),
         }

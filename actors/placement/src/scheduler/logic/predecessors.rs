@@ -21,9 +21,8 @@ use protocol::{
 use super::node_set::{NodeSet, TaskUsage, counts, is_active};
 use crate::pull::{only_pulls, predecessor};
 
-/// The replacements that only pull or wait for a node, with their running predecessors.
-/// A pair is split before the usage of either task
-/// changes, and joined when the nodes have the usage of both.
+/// The replacements that only pull or wait for a node, with their running predecessors. A pair is
+/// split before the usage of either task changes, and joined when the nodes have the usage of both.
 #[derive(Default)]
 pub(super) struct Predecessors {
     /// By the ID of the new task.
