@@ -26,6 +26,8 @@ fn rollback_waits_without_a_terminal() {
 
     assert_has(&machine.run("rollback"), "Rolling back to revision 1");
 
+    // Unlike `shell`, `ps` does not wait for a container. Only revision 1 has a health check.
+    assert_eq!(machine.run("ps web --format {{.Health}}").trim(), "healthy");
     assert_has(&machine.shell("web", "echo $VERSION"), "first");
 }
 
