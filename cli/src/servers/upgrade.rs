@@ -127,14 +127,15 @@ async fn upgrade_all(
         let is_current = member.server.installed_version() == version
             && !member.server.needs_restart()
             && Release::of_node(&member.node) == release;
-        if is_current && formation::is_working(&member.node) {
-            member.server.report(format!("has {version}"));
-            continue;
-        }
+
+        let outcome = if is_current && formation::is_working(&member.node) {
+            Box::pin(confirm_current(member, version)).await
+        } else {
+            Box::pin(upgrade_one(client, member, version, unlock_key.as_deref())).await
+        };
 
         let nodes_left = members.len() - position - 1;
-        let upgraded = Box::pin(upgrade_one(client, member, version, unlock_key.as_deref())).await;
-        upgraded.map_err(|error| with_nodes_left(error, nodes_left))?;
+        outcome.map_err(|error| with_nodes_left(error, nodes_left))?;
     }
     text::print_line(format!("All nodes run {version}."))
 }
@@ -154,6 +155,16 @@ async fn read_unlock_key(client: &mut Client) -> Result<Option<String>, Error> {
     let bytes = answer.unlock_key[..].try_into().ok();
 
     Ok(bytes.map(|bytes| UnlockKey(bytes).to_string()))
+}
+
+/// Checks a node that needs no restart, because an earlier command may have failed at that check.
+async fn confirm_current(Member { server, node }: &Member<'_>, version: &str) -> Result<(), Error> {
+    if is_meant_to_manage(node) {
+        await_contact_with_leader(server).await?;
+    }
+
+    server.report(format!("has {version}"));
+    Ok(())
 }
 
 async fn upgrade_one(

@@ -2,6 +2,8 @@
 
 mod machines;
 
+use std::os::unix::net::UnixStream;
+
 use self::machines::Machines;
 use crate::{
     daemon::{Daemon, eventually},
@@ -34,6 +36,7 @@ fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
     refuse_unsafe_upgrades(&machines);
     stop_upgrade_at_a_manager_that_cannot_be_checked(&machines);
     upgrade_locked_managers(&machines);
+    check_managers_in_a_repeated_upgrade(&machines);
     assert_eq!(machines.run(LIST_CONTAINERS), containers, "the upgrades replace no container");
 
     pass_over_reused_and_lost_servers(&machines);
@@ -185,6 +188,24 @@ fn upgrade_locked_managers(machines: &Machines) {
     let report = machines.run("swarmctl node upgrade");
     assert_eq!(report.matches(": unlocking").count(), 3, "{report}");
     assert_has(&machines.run("ssh root@b swarmd --version"), &next);
+}
+
+fn check_managers_in_a_repeated_upgrade(machines: &Machines) {
+    let report = machines.run("swarmctl node upgrade");
+    assert_eq!(report.matches(": has swarmd").count(), 3, "{report}");
+
+    // Calls through b now reach a daemon that knows no leader, while its node stays reachable.
+    let mut without_leader = Daemon::idle();
+    without_leader.spawn_with_words(&["--idle"]);
+    let socket = without_leader.socket();
+    eventually("a socket", || UnixStream::connect(&socket).map_err(|error| error.to_string()));
+    let setting = format!("SWARMD_LISTEN_CONTROL_API={}", socket.display());
+    machines.run(&format!("echo {setting} | ssh root@b tee -a /etc/default/swarmd"));
+
+    let report = machines.refused("swarmctl node upgrade");
+    machines.run("ssh root@b sed -i /^SWARMD_LISTEN_CONTROL_API=/d /etc/default/swarmd");
+
+    assert_has(&report, "deploy@b: it has the new version, but does not reach the leader");
 }
 
 fn pass_over_reused_and_lost_servers(machines: &Machines) {
