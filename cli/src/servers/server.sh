@@ -36,12 +36,19 @@ list_own_commands() {
         grep '^ExecStart=.' | grep -Evx 'ExecStart=/usr(/local)?/bin/swarmd'
 }
 
+# An interrupted installation counts too, so that it is finished with the package and not with a tarball.
+has_debian_package() {
+    status=$(dpkg-query -W -f '${db:Status-Status}' swarmd 2>/dev/null) || return 1
+
+    [ "$status" != not-installed ] && [ "$status" != config-files ]
+}
+
 describe() {
     echo "machine=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
     echo "system=$(uname -s) $(uname -m)"
     echo "has_systemd=$(has systemctl && echo yes)"
     echo "has_apt=$(has apt-get && echo yes)"
-    echo "has_debian_package=$(dpkg-query -W -f '${db:Status-Status}' swarmd 2>/dev/null | grep -x installed)"
+    echo "has_debian_package=$(has_debian_package && echo yes)"
     echo "has_own_unit=$(list_own_commands >/dev/null && echo yes)"
     echo "has_restart_mark=$([ ! -e $restart_mark ] || echo yes)"
     echo "has_restic=$(has restic && echo yes)"

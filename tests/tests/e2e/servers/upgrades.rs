@@ -15,6 +15,7 @@ pub(super) fn run_steps(machines: &Machines) {
     let containers = machines.run(LIST_CONTAINERS);
 
     refuse_unsafe_upgrades(machines);
+    recognize_a_half_installed_package(machines);
     stop_upgrade_at_a_manager_that_cannot_be_checked(machines);
     upgrade_locked_managers(machines);
     check_managers_in_a_repeated_upgrade(machines);
@@ -33,6 +34,24 @@ fn refuse_unsafe_upgrades(machines: &Machines) {
 
     machines.offer_daemon(&version_of_build("refused"));
     assert_has(&machines.refused("swarmctl node upgrade"), "would have no majority");
+}
+
+/// Programs in `/usr/local` would hide those of the package.
+fn recognize_a_half_installed_package(machines: &Machines) {
+    machines.run(
+        "ssh root@b mkdir /var/lib/dpkg
+        ssh root@b tee /var/lib/dpkg/status <<END
+Package: swarmd
+Status: install reinstreq half-installed
+Architecture: all
+Version: 0.5.0
+END",
+    );
+
+    let refusal = machines.refused("swarmctl node upgrade");
+    machines.run("ssh root@b rm -r /var/lib/dpkg");
+
+    assert_has(&refusal, "deploy@b: it has the Debian package");
 }
 
 /// The upgrade must log in to a restarted manager to check that it takes part in raft again.
