@@ -6,6 +6,8 @@ set -eu
 staged=/usr/local/lib/swarmd-staged
 # Exists while the running daemon may be older than the installed one.
 restart_mark=/run/swarmd-needs-restart
+# Locked during an installation, which continues if its swarmctl is interrupted.
+installation_lock=/run/swarmd-installation.lock
 export DOCKER_HOST="${SWARMD_ENGINE_ADDR:-unix:///var/run/docker.sock}"
 # needrestart would restart other services, such as Docker.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
@@ -43,7 +45,17 @@ has_debian_package() {
     [ "$status" != not-installed ] && [ "$status" != config-files ]
 }
 
+# Each command begins with `describe`, and must not see or disturb the installation of an earlier one.
+await_installation() {
+    [ -e $installation_lock ] || return 0
+
+    flock --wait 900 $installation_lock true ||
+        fail "an earlier command has been installing swarmd for 15 minutes: look for its apt-get or systemctl there"
+}
+
 describe() {
+    await_installation
+
     echo "machine=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
     echo "system=$(uname -s) $(uname -m)"
     echo "has_systemd=$(has systemctl && echo yes)"
@@ -117,6 +129,14 @@ install_files() {
 
 # Installs the staged package, and restarts the daemon. Tasks keep running.
 activate() {
+    exec 9>$installation_lock
+    flock 9
+
+    # The shell keeps the lock, but the programs that it starts do not inherit it.
+    install_and_restart 9>&-
+}
+
+install_and_restart() {
     touch $restart_mark
     if [ -f $staged/swarmd.deb ]; then
         run_apt install -y --reinstall $staged/swarmd.deb

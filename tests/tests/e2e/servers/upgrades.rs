@@ -19,6 +19,7 @@ pub(super) fn run_steps(machines: &Machines) {
     stop_upgrade_at_a_manager_that_cannot_be_checked(machines);
     upgrade_locked_managers(machines);
     check_managers_in_a_repeated_upgrade(machines);
+    wait_for_the_installation_of_an_interrupted_command(machines);
 
     assert_eq!(machines.run(LIST_CONTAINERS), containers, "the upgrades replace no container");
 }
@@ -106,4 +107,19 @@ fn check_managers_in_a_repeated_upgrade(machines: &Machines) {
     machines.run("ssh root@b sed -i /^SWARMD_LISTEN_CONTROL_API=/d /etc/default/swarmd");
 
     assert_has(&report, "deploy@b: it has the new version, but does not reach the leader");
+}
+
+fn wait_for_the_installation_of_an_interrupted_command(machines: &Machines) {
+    // During this stand-in for an installation, the unit of b is one that the command refuses.
+    let installation = "unit=/etc/systemd/system/swarmd.service
+        echo ExecStart=/incomplete >>$unit
+        echo begun
+        sleep 8
+        sed -i /incomplete/d $unit";
+
+    machines.run(&format!(
+        "echo '{installation}' | ssh root@b flock /run/swarmd-installation.lock sh >progress &
+        timeout 60 sh -c 'until grep -qs begun progress; do sleep 0.1; done'
+        swarmctl node upgrade"
+    ));
 }
