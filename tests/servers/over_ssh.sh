@@ -125,6 +125,17 @@ finish_upgrade() {
     prints first-page site
 }
 
+# A power cut during the installation leaves the package in this state, and no mark.
+finish_half_configured_package() {
+    machine run "sed -i '/^Package: swarmd$/,/^$/s/ok installed/ok half-configured/' /var/lib/dpkg/status"
+    prints 'ok half-configured' machine run dpkg --status swarmd
+
+    swarmctl node upgrade "${package_flags[@]}"
+
+    prints 'ok installed' machine run dpkg --status swarmd
+    prints first-page site
+}
+
 clean_up() {
     [[ ! -v chat ]] || kill "$chat"
     machine cut
@@ -143,4 +154,7 @@ machine up
 for name in make_blank add_server set_up_notifications deploy set_up_backups cut_power report_stopped_engine finish_upgrade; do
     step $name
 done
+if ((${#package_flags[@]} > 0)); then
+    step finish_half_configured_package
+fi
 echo "passed after $SECONDS s"

@@ -89,9 +89,9 @@ impl Server {
         self.fact("version")
     }
 
-    /// Whether an installation was interrupted before the restart of the daemon.
+    /// Whether an installation was interrupted, so that the daemon may be older than its program.
     pub(super) fn needs_restart(&self) -> bool {
-        self.has("restart_mark")
+        self.has("restart_mark") || self.has("unfinished_package")
     }
 
     /// Fails if the package cannot be installed here.

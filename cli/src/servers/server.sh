@@ -38,11 +38,19 @@ list_own_commands() {
         grep '^ExecStart=.' | grep -Evx 'ExecStart=/usr(/local)?/bin/swarmd'
 }
 
+print_package_status() {
+    dpkg-query -W -f '${db:Status-Status}' swarmd 2>/dev/null || echo not-installed
+}
+
 # An interrupted installation counts too, so that it is finished with the package and not with a tarball.
 has_debian_package() {
-    status=$(dpkg-query -W -f '${db:Status-Status}' swarmd 2>/dev/null) || return 1
+    status=$(print_package_status)
 
     [ "$status" != not-installed ] && [ "$status" != config-files ]
+}
+
+has_unfinished_package() {
+    has_debian_package && [ "$(print_package_status)" != installed ]
 }
 
 # Each command begins with `describe`, and must not see or disturb the installation of an earlier one.
@@ -61,6 +69,7 @@ describe() {
     echo "has_systemd=$(has systemctl && echo yes)"
     echo "has_apt=$(has apt-get && echo yes)"
     echo "has_debian_package=$(has_debian_package && echo yes)"
+    echo "has_unfinished_package=$(has_unfinished_package && echo yes)"
     echo "has_own_unit=$(list_own_commands >/dev/null && echo yes)"
     echo "has_restart_mark=$([ ! -e $restart_mark ] || echo yes)"
     echo "has_restic=$(has restic && echo yes)"
@@ -127,6 +136,15 @@ install_files() {
     systemctl daemon-reload
 }
 
+install_debian_package() {
+    # apt cannot reinstall a package that is not configured.
+    if has_unfinished_package; then
+        dpkg --force-confold --configure --pending </dev/null >&2
+    fi
+
+    run_apt install -y --reinstall $staged/swarmd.deb
+}
+
 # Installs the staged package, and restarts the daemon. Tasks keep running.
 activate() {
     exec 9>$installation_lock
@@ -139,7 +157,7 @@ activate() {
 install_and_restart() {
     touch $restart_mark
     if [ -f $staged/swarmd.deb ]; then
-        run_apt install -y --reinstall $staged/swarmd.deb
+        install_debian_package
     else
         install_files
         systemctl enable --quiet swarmd

@@ -37,7 +37,7 @@ fn refuse_unsafe_upgrades(machines: &Machines) {
     assert_has(&machines.refused("swarmctl node upgrade"), "would have no majority");
 }
 
-/// Programs in `/usr/local` would hide those of the package.
+/// Plain programs are refused, because in `/usr/local` they would hide those of the package.
 fn recognize_a_half_installed_package(machines: &Machines) {
     machines.run(
         "ssh root@b mkdir /var/lib/dpkg
