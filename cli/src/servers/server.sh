@@ -53,7 +53,7 @@ has_unfinished_package() {
     has_debian_package && [ "$(print_package_status)" != installed ]
 }
 
-# Each command begins with `describe`, and must not see or disturb the installation of an earlier one.
+# Waits for the installation of an interrupted command, which would otherwise delete the package that this command uploads.
 await_installation() {
     [ -e $installation_lock ] || return 0
 
@@ -147,8 +147,10 @@ install_debian_package() {
 
 # Installs the staged package, and restarts the daemon. Tasks keep running.
 activate() {
-    exec 9>$installation_lock
-    flock 9
+    # Whoever can read the file could hold the lock.
+    (umask 077 && touch $installation_lock)
+    exec 9<$installation_lock
+    flock --wait 10 9 || fail "another command is installing swarmd there: repeat this command when that one has ended"
 
     # The shell keeps the lock, but the programs that it starts do not inherit it.
     install_and_restart 9>&-

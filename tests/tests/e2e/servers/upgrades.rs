@@ -110,6 +110,9 @@ fn check_managers_in_a_repeated_upgrade(machines: &Machines) {
 }
 
 fn wait_for_the_installation_of_an_interrupted_command(machines: &Machines) {
+    let calls = machines.run("ssh root@b cat /var/lib/systemctl.log");
+    assert_has(&calls, "restart swarmd under the installation lock");
+
     // During this stand-in for an installation, the unit of b is one that the command refuses.
     let installation = "unit=/etc/systemd/system/swarmd.service
         echo ExecStart=/incomplete >>$unit

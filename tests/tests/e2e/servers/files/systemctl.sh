@@ -7,6 +7,8 @@ case "$*" in
 *) exit 0 ;;
 esac
 
+flock --nonblock /run/swarmd-installation.lock true || echo "$* under the installation lock" >>/var/lib/systemctl.log
+
 if [ -e /run/swarmd.pid ]; then
     old=$(cat /run/swarmd.pid)
     kill "$old"
