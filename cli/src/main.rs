@@ -5,6 +5,7 @@
 
 #![allow(rustdoc::broken_intra_doc_links, reason = "help texts have defaults in brackets")]
 
+mod accept;
 mod annotations;
 mod arguments;
 mod cluster;

@@ -191,6 +191,10 @@ finding_codes! {
     ContainerKept = "container-kept", Warning;
     /// A deployment undoes a change that was made by hand, such as with `service update`.
     ChangeUndone = "change-undone", Warning;
+    /// A variable that is not set empties a value of a deployed service.
+    VariableUnset = "variable-unset", Danger;
+    /// The usual port of a database is open on every address.
+    DatabasePort = "database-port", Danger;
 }
 
 impl FindingCode {

@@ -23,6 +23,7 @@ pub mod features;
 pub mod finding;
 pub mod generic;
 pub mod grpc;
+pub mod harm;
 pub mod http;
 pub mod id;
 pub mod image;

@@ -124,7 +124,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         to: Option<u64>,
         #[command(flatten)]
-        leave: options::LeaveData,
+        acceptance: options::Acceptance,
         #[command(flatten)]
         manner: service::ApplyOptions,
     },
@@ -150,8 +150,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Inspect { stack, revision, format } => {
             revisions::inspect(&mut client.await?, &stack, revision, format).await
         }
-        Command::Rollback { stack, to, leave, manner } => {
-            revisions::roll_back(&mut client.await?, &stack, to, &leave, manner).await
+        Command::Rollback { stack, to, acceptance, manner } => {
+            revisions::roll_back(&mut client.await?, &stack, to, &acceptance, manner).await
         }
         Command::Logs { stack, flags } => {
             let mut client = client.await?;

@@ -7,7 +7,7 @@ use protocol::swarm::CreateVerb;
 use swarm_client::Client;
 
 use super::images::ImageResolution;
-use crate::service::ApplyOptions;
+use crate::{accept::AcceptedHarms, service::ApplyOptions};
 
 /// The flags that `stack deploy` and `up` share.
 #[derive(Args, Default)]
@@ -42,7 +42,7 @@ pub(super) struct DeployOptions {
     #[command(flatten)]
     pub(super) mounts: MountFlags,
     #[command(flatten)]
-    pub(super) leave: LeaveData,
+    pub(super) acceptance: Acceptance,
     #[command(flatten)]
     pub(super) manner: ApplyOptions,
     /// The value of `up --pull`. Unlike `--resolve-image never`, it does not turn off the use of local images.
@@ -122,14 +122,17 @@ impl MountFlags {
     }
 }
 
+/// The flags with which a deployment goes on although it does harm.
 #[derive(Args, Clone, Default)]
-pub(crate) struct LeaveData {
+pub(crate) struct Acceptance {
     /// Let this service start without its earlier data. The data is not deleted
     #[arg(long, value_name = "SERVICE")]
     leave_data: Vec<String>,
+    #[command(flatten)]
+    pub(super) harms: AcceptedHarms,
 }
 
-impl LeaveData {
+impl Acceptance {
     /// Returns the names that the values can stand for. Each is a full name, or a key in the files.
     pub(super) fn service_names(&self, project: &str) -> Vec<String> {
         let of_keys = self.leave_data.iter().map(|key| compose::project_service_name(project, key));

@@ -17,7 +17,7 @@ use super::{
     changes::{ChangeAction, ObjectChange},
     follow::{OnFailure, RolloutView, SubmittedRevision, pending_services},
     objects,
-    options::LeaveData,
+    options::Acceptance,
     report::Report,
 };
 use crate::{
@@ -203,7 +203,7 @@ pub(super) async fn roll_back(
     client: &mut Client,
     name: &str,
     number: Option<u64>,
-    leave: &LeaveData,
+    acceptance: &Acceptance,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     // The leader issues a ticket with every read. The ticket's ID becomes the ID of the new revision.
@@ -219,7 +219,7 @@ pub(super) async fn roll_back(
         options: Some(RolloutOptions { wait: view.wait.into(), ..Default::default() }),
         revision: number.unwrap_or_default(),
         dry_run: true,
-        leaving_services: leave.service_names(name),
+        leaving_services: acceptance.service_names(name),
     };
     let answer = client.stacks.rollback(dry_run.clone()).await?.into_inner();
     let planned = answer.stack.unwrap_or_default();

@@ -9,7 +9,7 @@ use crate::{
     explain,
     output::Format,
     service::ApplyOptions,
-    stack::{files::ProjectFiles, options::LeaveData, revisions},
+    stack::{files::ProjectFiles, options::Acceptance, revisions},
     status::{self, StatusArguments},
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct RollBackProject {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
     #[command(flatten)]
-    leave: LeaveData,
+    acceptance: Acceptance,
     #[command(flatten)]
     manner: ApplyOptions,
 }
@@ -86,5 +86,5 @@ pub(super) async fn roll_back(
         DeployedProject::open(&files, connection).await?;
 
     let manner = flags.manner.waiting_by_default();
-    revisions::roll_back(&mut client, &name, flags.to, &flags.leave, manner).await
+    revisions::roll_back(&mut client, &name, flags.to, &flags.acceptance, manner).await
 }

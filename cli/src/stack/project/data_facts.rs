@@ -141,7 +141,7 @@ impl LocalData {
             origin: Some(self.origin),
             protects: stack.data.protect.as_ref().map(|protect| protect.value),
             is_disposable: options.is_disposable,
-            leaving_services: options.leave.service_names(project),
+            leaving_services: options.acceptance.service_names(project),
             resets_mounts: options.mounts.reset_mounts,
             service_files: stack.services.iter().map(file_of).collect(),
             images: Default::default(),

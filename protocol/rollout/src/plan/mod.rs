@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 
 use protocol::{
     finding::Finding,
+    harm,
     swarm::{
         DataFacts, DeployStackRequest, MountedFiles, ReplaceCause, RolloutChores, RolloutOptions,
         RolloutStep, StackService, rollout_options::Wait, rollout_step::Action,
@@ -133,7 +134,10 @@ impl Plan {
             route_holders,
             ..Self::default()
         };
-        Ok(plan.completed(request.options, cluster, consequences::Occasion::Deployment))
+        let plan = plan.completed(request.options, cluster, consequences::Occasion::Deployment);
+
+        harm::check(&plan.findings, &request.accepted).map_err(|refusal| refusal.to_string())?;
+        Ok(plan)
     }
 
     /// Plans a rollback to the `restored` specs, which removes the services `added_since`. It is never refused here,

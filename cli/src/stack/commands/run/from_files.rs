@@ -97,7 +97,7 @@ fn deploy_options(flags: &Preparation, files: &ProjectFiles) -> DeployOptions {
         pull: flags.pull.map(Into::into),
         is_named: files.has_project_name(),
         is_for_run: true,
-        leave: flags.leave.clone(),
+        acceptance: flags.acceptance.clone(),
         ..Default::default()
     }
 }

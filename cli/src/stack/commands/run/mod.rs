@@ -22,7 +22,7 @@ use super::{
 use crate::{
     connection::Connection,
     service::runs::{self, RunFlags},
-    stack::{files::ProjectFiles, objects::spec_of, options::LeaveData},
+    stack::{files::ProjectFiles, objects::spec_of, options::Acceptance},
     task::exec::StreamFlags,
     text, value,
 };
@@ -75,7 +75,7 @@ struct Preparation {
     #[arg(long)]
     remove_orphans: bool,
     #[command(flatten)]
-    leave: LeaveData,
+    acceptance: Acceptance,
 }
 
 /// Runs a command in a new task, and ends this process with its exit code.
