@@ -4,7 +4,7 @@
 profile := 'release'
 
 # The last release, with which `api-check`, `bench` and the tests of upgrades compare. `.ci/released` reads this line.
-last_release := 'e50676cc'
+last_release := '152c7d99'
 
 # The crates whose Rust interfaces stay compatible.
 public_crates := '-p backup -p logins -p protocol -p rollout -p tests'

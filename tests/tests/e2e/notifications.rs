@@ -22,7 +22,7 @@ use crate::{
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A server that accepts requests for the path `/planted`, and refuses all others.
-struct Chat {
+pub(crate) struct Chat {
     address: String,
     /// The text of each message, or `GET` for a heartbeat.
     received: Receiver<String>,
@@ -30,7 +30,10 @@ struct Chat {
 
 impl Chat {
     fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        Self::on(TcpListener::bind("127.0.0.1:0").expect("a port"))
+    }
+
+    pub(crate) fn on(listener: TcpListener) -> Self {
         let address = listener.local_addr().expect("an address").to_string();
         let (sender, received) = mpsc::channel();
 
@@ -50,7 +53,7 @@ impl Chat {
 
     /// Returns the next message with a text. Others can be about this machine, such as its memory.
     #[track_caller]
-    fn await_message(&self, text: &str) -> String {
+    pub(crate) fn await_message(&self, text: &str) -> String {
         loop {
             let message = self.received.recv_timeout(MESSAGE_TIMEOUT).expect(text);
             if message.contains(text) {

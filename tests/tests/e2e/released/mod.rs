@@ -2,6 +2,7 @@
 //! beside the programs of the last release.
 
 mod client;
+mod notifications;
 mod project;
 mod project_data;
 mod project_records;

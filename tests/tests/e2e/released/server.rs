@@ -62,6 +62,7 @@ impl Server {
     }
 
     /// Starts the manager with the state in one of the release's backups.
+    /// The path of the backup may also be absolute.
     pub(super) fn restore_state(&mut self, backup: &str) {
         restore_file(&self.manager, &self.files(), backup);
         self.manager.launch();

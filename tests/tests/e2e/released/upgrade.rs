@@ -180,7 +180,7 @@ fn deploy_without_changes(site: &Site) {
 
 /// The first containers that the new daemons create get the same data, files and hooks.
 fn replace_containers(site: &Site) {
-    site.run(Version::UnderTest, "restart db east");
+    site.run(Version::UnderTest, "up --force-recreate db east");
 
     check_files(site);
     assert_eq!(exec(site, "db", "busybox ls /memory"), "");
