@@ -2,13 +2,12 @@
 
 use protocol::{
     finding::{Finding, FindingCode},
-    http::restriction,
     objects::Node,
     swarm::{PlanNodeChangeRequest, plans_client::PlansClient},
     wire::{ListNodesRequest, NodeSpec, ServiceSpec},
 };
 use rollout::plan::consequences;
-pub use rollout::plan::force_new_tasks;
+pub use rollout::plan::{consequences::Occasion, force_new_tasks};
 use tonic::{Code, transport::Channel};
 
 use crate::{Client, Error, connect::ANSWER_BYTES_MAX};
@@ -42,8 +41,9 @@ impl Client {
         &mut self,
         before: &ServiceSpec,
         after: &ServiceSpec,
+        occasion: Occasion,
     ) -> Vec<Finding> {
-        let mut findings = restriction::removed(&[before], &[after]);
+        let mut findings = consequences::lifted_restrictions(&[before], &[after], occasion);
         findings.extend(self.second_writers(before, after).await);
         findings.extend(consequences::scaled_to_zero(before, after));
 

@@ -1,6 +1,8 @@
 //! Tells an operator where several tasks write to the same files, and where the order of
 //! updates is changed to prevent that.
 
+use std::collections::BTreeMap;
+
 use protocol::{
     finding::Finding,
     wire::{ListServicesRequest, Mount, ServiceSpec, update_config::UpdateOrder},
@@ -54,7 +56,9 @@ impl Client {
         change.deployed.extend(&deployed);
         change.is_required_by_default = self.is_required_by_default().await;
 
-        sharing_findings(&change.second_writers())
+        // The leader, which knows the images, decides which of these stop the change.
+        let findings = sharing_findings(&change.second_writers(), &BTreeMap::new());
+        findings.into_iter().map(|finding| Finding { is_harm: false, ..finding }).collect()
     }
 }
 

@@ -56,6 +56,8 @@ pub(crate) struct Context<'r> {
     /// The data of secrets and configs, by the place of their key `environment`. It stays out of the
     /// tree, which `stack config` prints.
     pub(crate) payload_variables: BTreeMap<Place, String>,
+    /// The variables that are not set and have no default, by the place of the value that uses them.
+    pub(crate) unset_variables: BTreeMap<Place, BTreeSet<String>>,
     /// The positions of the values that aliases refer to.
     aliased: BTreeSet<Place>,
     /// The first warning about something that looks like `protect: true`, and has no effect.
@@ -77,6 +79,7 @@ impl<'r> Context<'r> {
             bytes: 0,
             warnings: BTreeSet::new(),
             payload_variables: BTreeMap::new(),
+            unset_variables: BTreeMap::new(),
             aliased: BTreeSet::new(),
             unread_protection: None,
             protection_of_extended_file: None,

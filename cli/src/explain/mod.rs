@@ -5,6 +5,7 @@ mod page;
 mod tests;
 
 use protocol::{
+    finding::Finding,
     finding::FindingCode,
     swarm::{ExplainRequest, PlanRequest, TaskExplanation, planned_task::Action},
     wire::{ServiceSpec, UpdateConfig},
@@ -102,13 +103,14 @@ fn nearest(task: &TaskExplanation) -> &str {
 
 /// Shows the changes of a spec, and the planned tasks. If some are replaced, it also shows the
 /// `settings` for that.
+/// Returns the harms of the change.
 pub(crate) async fn plan(
     client: &mut Client,
     before: &ServiceSpec,
     request: PlanRequest,
     settings: Option<UpdateConfig>,
     format: Format,
-) -> Result<(), Error> {
+) -> Result<Vec<Finding>, Error> {
     let after = request.spec.clone().unwrap_or_default();
     let plan = client.advisor.plan(request).await?.into_inner();
     let changes = diff::diff(&json::of("ServiceSpec", before), &json::of("ServiceSpec", &after));
@@ -116,11 +118,13 @@ pub(crate) async fn plan(
     let settings = settings.filter(|_| is_update);
     if format == Format::Json {
         let settings = settings.map(|settings| json::of("UpdateConfig", &settings));
-        let plan = json::ours("PlanResponse", &plan);
-        return json::print(&json!({ "changes": changes, "plan": plan, "update": settings }));
+        let shown = json::ours("PlanResponse", &plan);
+        json::print(&json!({ "changes": changes, "plan": shown, "update": settings }))?;
+        return Ok(plan.findings);
     }
     let mut nodes = NodeNames::default();
     let ids = plan.tasks.iter().flat_map(|task| [&*task.node_id, &*task.instance_node_id]);
     nodes.request(client, ids).await;
-    text::print(&page::plan(&changes, &plan, settings.as_ref(), &nodes))
+    text::print(&page::plan(&changes, &plan, settings.as_ref(), &nodes))?;
+    Ok(plan.findings)
 }

@@ -2,6 +2,7 @@
 
 use protocol::{
     finding::FindingCode,
+    harm,
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{CreateServiceRequest, ServiceSpec},
@@ -14,7 +15,7 @@ use super::{
     pinning,
     warnings::warnings,
 };
-use crate::{explain, text};
+use crate::{accept, explain, text};
 
 /// Creates a service and waits for its tasks as the flags say. A dry run only shows the plan.
 pub(super) async fn create(
@@ -22,6 +23,7 @@ pub(super) async fn create(
     mut spec: ServiceSpec,
     changes: &ServiceChanges,
     references: &References,
+    accepted: &[String],
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     references.apply(client, &mut spec).await?;
@@ -40,12 +42,12 @@ pub(super) async fn create(
 
     if manner.dry_run {
         let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
-        explain::plan(client, &before, request, None, manner.format).await?;
+        let harms = explain::plan(client, &before, request, None, manner.format).await?;
         text::findings::print_all(&FindingCode::Spec.for_each_of(&warnings));
-        return Ok(());
+        return accept::check(&harms, accepted);
     }
 
-    let request = CreateServiceRequest { spec: Some(spec) };
+    let request = harm::accepting(CreateServiceRequest { spec: Some(spec) }, accepted);
     let service = client.control.create_service(request).await?.into_inner().service;
     text::findings::print_all(&FindingCode::Spec.for_each_of(&warnings));
     let service = service.unwrap_or_default();

@@ -37,6 +37,7 @@ use tonic::Code;
 
 pub(crate) use self::change::ApplyOptions;
 use crate::{
+    accept::{Acceptance, AcceptedHarms},
     connection::Connection,
     explain,
     logs::{self, LogFlags},
@@ -146,6 +147,8 @@ pub(crate) enum Command {
         #[arg(long)]
         to: Option<u64>,
         #[command(flatten)]
+        acceptance: Acceptance,
+        #[command(flatten)]
         manner: ApplyOptions,
     },
     /// Run a command once in a new task of a service, or start a scheduled job now
@@ -155,6 +158,8 @@ pub(crate) enum Command {
         /// Services and their replica counts (SERVICE=REPLICAS)
         #[arg(required = true)]
         services: Vec<ServiceScale>,
+        #[command(flatten)]
+        harms: AcceptedHarms,
         #[command(flatten)]
         manner: ApplyOptions,
     },
@@ -180,9 +185,11 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     match command {
         Command::Create(flags) => {
             let manner = flags.manner;
+            let accepted = flags.harms.codes.clone();
             let (spec, changes, references) = flags.spec()?;
             let mut client = client.await?;
-            let outcome = create::create(&mut client, spec, &changes, &references, manner);
+            let outcome =
+                create::create(&mut client, spec, &changes, &references, &accepted, manner);
             Box::pin(outcome).await
         }
         Command::Explain { service, format } => {
@@ -219,18 +226,19 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             rebalance::rebalance(&mut client.await?, &service, dry_run, format).await
         }
         Command::ResumeUpdate { service } => updates::resume(&mut client.await?, &service).await,
-        Command::Rollback { service, to, manner } => {
-            spec_change::roll_back(&mut client.await?, service, to, manner).await
+        Command::Rollback { service, to, acceptance, manner } => {
+            spec_change::roll_back(&mut client.await?, service, to, &acceptance, manner).await
         }
-        Command::Scale { services, manner } => {
-            spec_change::scale(&mut client.await?, &services, manner).await
+        Command::Scale { services, harms, manner } => {
+            spec_change::scale(&mut client.await?, &services, &harms.into(), manner).await
         }
         Command::Update(flags) => {
             let manner = flags.manner;
+            let acceptance = flags.acceptance.clone();
             let (service, changes, references) = flags.changes()?;
             let mut client = client.await?;
-            let outcome = spec_change::update(&mut client, service, &changes, &references, manner);
-            outcome.await
+            spec_change::update(&mut client, service, &changes, &references, &acceptance, manner)
+                .await
         }
         Command::Remove { services } => remove(&mut client.await?, &services).await,
     }

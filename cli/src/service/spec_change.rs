@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use protocol::{
     finding::FindingCode,
-    remedy,
+    harm, remedy,
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{
@@ -12,10 +12,10 @@ use protocol::{
         update_service_request::Rollback,
     },
 };
-use rollout::plan::data::left_by_update;
 use swarm_client::{
     Client, Error,
     object::mode::{AUTOSCALED, is_job, scale_spec},
+    plans::Occasion,
     retry::retry_on_conflict,
     spec_warnings,
     writers::overlap_warning,
@@ -27,7 +27,13 @@ use super::{
     pinning, updates,
     warnings::warnings,
 };
-use crate::{explain, permissions::GuardedKind, text, value::Invalid};
+use crate::{
+    accept::{self, Acceptance},
+    explain,
+    permissions::GuardedKind,
+    text,
+    value::Invalid,
+};
 
 /// A service and its new number of replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +101,13 @@ impl SpecChange<'_> {
         }
     }
 
+    fn occasion(&self) -> Occasion {
+        match self {
+            Self::Flags(..) | Self::Scale(_) => Occasion::Deployment,
+            Self::Previous | Self::Earlier(_) => Occasion::Rollback,
+        }
+    }
+
     fn rollback(&self) -> Rollback {
         match self {
             Self::Previous => Rollback::Previous,
@@ -134,26 +147,28 @@ pub(super) async fn update(
     name: String,
     changes: &ServiceChanges,
     references: &References,
+    acceptance: &Acceptance,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     let change = match changes.is_rollback() {
         true => SpecChange::Previous,
         false => SpecChange::Flags(changes, references),
     };
-    apply(client, vec![(name, change)], manner).await
+    apply(client, vec![(name, change)], acceptance, manner).await
 }
 
 /// Scales services, then waits for their tasks as `manner` says.
 pub(super) async fn scale(
     client: &mut Client,
     services: &[ServiceScale],
+    acceptance: &Acceptance,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     let names: Vec<_> = services.iter().map(|scale| scale.service.clone()).collect();
     GuardedKind::Service.check_all(client, &names).await?;
 
     let change = |one: &ServiceScale| (one.service.clone(), SpecChange::Scale(one.replicas));
-    apply(client, services.iter().map(change).collect(), manner).await
+    apply(client, services.iter().map(change).collect(), acceptance, manner).await
 }
 
 /// Returns a service to its previous spec, or to the one with a version.
@@ -161,10 +176,11 @@ pub(super) async fn roll_back(
     client: &mut Client,
     name: String,
     version: Option<u64>,
+    acceptance: &Acceptance,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     let Some(version) = version else {
-        return apply(client, vec![(name, SpecChange::Previous)], manner).await;
+        return apply(client, vec![(name, SpecChange::Previous)], acceptance, manner).await;
     };
     let service = client.service(&name).await?;
     let earlier = updates::history(client, &service.id).await?;
@@ -175,7 +191,7 @@ pub(super) async fn roll_back(
             remedy::service_history(&name)
         ))
     })?;
-    apply(client, vec![(name, SpecChange::Earlier(Box::new(spec)))], manner).await
+    apply(client, vec![(name, SpecChange::Earlier(Box::new(spec)))], acceptance, manner).await
 }
 
 /// Writes all changes and prints the IDs of the services before it waits for any. A change that
@@ -183,11 +199,12 @@ pub(super) async fn roll_back(
 async fn apply(
     client: &mut Client,
     changes: Vec<(String, SpecChange<'_>)>,
+    acceptance: &Acceptance,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     let (mut written, mut errors) = (Vec::new(), Vec::new());
     for (name, change) in changes {
-        let attempt = async || Box::pin(write(client, &name, &change, manner)).await;
+        let attempt = async || Box::pin(write(client, &name, &change, acceptance, manner)).await;
         let outcome = Box::pin(retry_on_conflict(attempt)).await;
         match outcome {
             Ok(Some((id, version))) => {
@@ -214,6 +231,7 @@ async fn write(
     client: &mut Client,
     name: &str,
     change: &SpecChange<'_>,
+    acceptance: &Acceptance,
     manner: ApplyOptions,
 ) -> Result<Option<(String, Option<Version>)>, Error> {
     if change.needs_values() {
@@ -246,15 +264,19 @@ async fn write(
     spec_warnings::check_route_options(client, &[&spec]).await?;
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
-    let mut findings = client.plan_spec_change(&before, &spec).await;
+    let mut findings = client.plan_spec_change(&before, &spec, change.occasion()).await;
     findings.extend(warnings.iter().map(|text| FindingCode::Spec.about(name, text)));
+
+    // The leader takes the return to an earlier version for an ordinary update.
+    let accepted = acceptance.codes_for(before.name());
+    accept::check(&findings, &accepted)?;
 
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
-        findings.extend(left_by_update(&before, &spec));
         let settings = change.settings(&service, &spec);
         let request = PlanRequest { spec: Some(spec), service_id: service.id, service_version };
-        explain::plan(client, &before, request, settings, manner.format).await?;
+        findings.extend(explain::plan(client, &before, request, settings, manner.format).await?);
+        accept::check(&findings, &accepted)?;
         text::findings::print(&findings);
         return Ok(None);
     }
@@ -268,6 +290,7 @@ async fn write(
         spec: Some(spec),
         rollback: change.rollback().into(),
     };
+    let request = harm::accepting(request, &accepted);
     let after = client.control.update_service(request).await?.into_inner().service;
     // In a rollback, the leader selects the spec, and one of 0.3 does not change its order.
     let written = after.as_ref().and_then(|after| after.spec.as_ref());

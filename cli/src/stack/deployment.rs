@@ -72,7 +72,7 @@ impl<'d> Deployment<'d> {
             options: Some(rollout_options(&view, flags)),
             prune: flags.prune == Some(true),
             inactive_services: stack.inactive_services.iter().cloned().collect(),
-            accepted: flags.acceptance.harms.codes.clone(),
+            accepted: [&*request.accepted, &flags.acceptance.harms.codes].concat(),
             service_count: stack.services.len() as u64,
             ..request
         };

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use protocol::{
+    harm,
     swarm::{RolloutStep, rollout_step::Action},
     wire::{CreateServiceRequest, RemoveServiceRequest, Service, UpdateServiceRequest},
 };
@@ -80,10 +81,15 @@ async fn write_service(
         }
         Action::Create => {
             let request = CreateServiceRequest { spec: planner.change(&step.name, None) };
-            Ok(client.control.create_service(request).await?.into_inner().service)
+            Ok(client.control.create_service(checked_before(request)).await?.into_inner().service)
         }
         Action::Update => update_service(client, planner, step, operation).await,
     }
+}
+
+/// Returns a call whose harms the plan of the deployment has already judged.
+fn checked_before<T>(message: T) -> tonic::Request<T> {
+    harm::accepting(message, &harm::names(harm::CODES))
 }
 
 /// Gives a service its new spec, or only takes away the ports that move to other services.
@@ -111,5 +117,5 @@ async fn update_service(
         spec: changed_spec,
         ..Default::default()
     };
-    Ok(client.control.update_service(request).await?.into_inner().service)
+    Ok(client.control.update_service(checked_before(request)).await?.into_inner().service)
 }

@@ -44,6 +44,7 @@ pub(crate) use self::{
 };
 use self::{deploy::DeployStack, files::ComposeFiles, remove::TaskWait};
 use crate::{
+    accept::Acceptance,
     connection::Connection,
     logs::{self, LogFlags},
     output::{self, FORMAT_HELP, Format, Listing, json},
@@ -124,7 +125,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         to: Option<u64>,
         #[command(flatten)]
-        acceptance: options::Acceptance,
+        acceptance: Acceptance,
         #[command(flatten)]
         manner: service::ApplyOptions,
     },

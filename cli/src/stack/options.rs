@@ -7,7 +7,7 @@ use protocol::swarm::CreateVerb;
 use swarm_client::Client;
 
 use super::images::ImageResolution;
-use crate::{accept::AcceptedHarms, service::ApplyOptions};
+use crate::{accept::Acceptance, service::ApplyOptions};
 
 /// The flags that `stack deploy` and `up` share.
 #[derive(Args, Default)]
@@ -119,23 +119,5 @@ impl MountFlags {
     pub(super) fn local_node<'c>(&self, client: &'c Client) -> Option<&'c str> {
         let is_node = client.is_local() && !client.node_id.is_empty();
         (is_node && !self.send_files).then_some(&client.node_id)
-    }
-}
-
-/// The flags with which a deployment goes on although it does harm.
-#[derive(Args, Clone, Default)]
-pub(crate) struct Acceptance {
-    /// Let this service start without its earlier data. The data is not deleted
-    #[arg(long, value_name = "SERVICE")]
-    leave_data: Vec<String>,
-    #[command(flatten)]
-    pub(super) harms: AcceptedHarms,
-}
-
-impl Acceptance {
-    /// Returns the names that the values can stand for. Each is a full name, or a key in the files.
-    pub(super) fn service_names(&self, project: &str) -> Vec<String> {
-        let of_keys = self.leave_data.iter().map(|key| compose::project_service_name(project, key));
-        of_keys.chain(self.leave_data.clone()).collect()
     }
 }

@@ -1,14 +1,10 @@
 //! `stack history`, `inspect` and `rollback`.
 
-use protocol::{
-    finding::Finding,
-    http::restriction,
-    swarm::{
-        GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
-        ServiceDifference, StackRevision, StackService,
-    },
+use protocol::swarm::{
+    GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
+    ServiceDifference, StackRevision, StackService,
 };
-use rollout::{plan::data::left_by_update, planner::is_change};
+use rollout::planner::is_change;
 use serde_json::json;
 use swarm_client::{Client, Error};
 use tonic::Code;
@@ -17,10 +13,10 @@ use super::{
     changes::{ChangeAction, ObjectChange},
     follow::{OnFailure, RolloutView, SubmittedRevision, pending_services},
     objects,
-    options::Acceptance,
     report::Report,
 };
 use crate::{
+    accept::Acceptance,
     output::{Format, json},
     service::ApplyOptions,
     text::{
@@ -220,6 +216,7 @@ pub(super) async fn roll_back(
         revision: number.unwrap_or_default(),
         dry_run: true,
         leaving_services: acceptance.service_names(name),
+        accepted: acceptance.harms.codes.clone(),
     };
     let answer = client.stacks.rollback(dry_run.clone()).await?.into_inner();
     let planned = answer.stack.unwrap_or_default();
@@ -229,7 +226,7 @@ pub(super) async fn roll_back(
     let change = |step: &RolloutStep| rollback_change(step, &differences).with_cause(step.cause());
     let report = Report {
         changes: Some(planned.steps.iter().map(change).collect()),
-        findings: answer.plan.map_or_else(|| consequences(&differences), |plan| plan.findings),
+        findings: answer.plan.unwrap_or_default().findings,
         is_verbose: false,
     };
 
@@ -246,21 +243,6 @@ pub(super) async fn roll_back(
 
     let printed = report.print(manner, outcome.is_ok());
     outcome.and(printed)
-}
-
-/// Names the restrictions that a rollback removes and the data that it leaves, for a leader that returns no plan.
-fn consequences(differences: &[ServiceDifference]) -> Vec<Finding> {
-    let running = Vec::from_iter(differences.iter().flat_map(|difference| &difference.running));
-    let restored = Vec::from_iter(differences.iter().flat_map(|difference| &difference.deployed));
-
-    let mut findings = restriction::removed(&running, &restored);
-
-    for difference in differences {
-        if let ServiceDifference { deployed: Some(restored), running: Some(running) } = difference {
-            findings.extend(left_by_update(running, restored));
-        }
-    }
-    findings
 }
 
 /// Describes what a step of a rollback does to its service: the change from the `running` spec back to the spec

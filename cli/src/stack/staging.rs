@@ -4,6 +4,7 @@
 use compose::Stack;
 use protocol::{
     finding::{Finding, FindingCode},
+    harm,
     swarm::DeployStackRequest,
     wire::ServiceSpec,
 };
@@ -31,6 +32,10 @@ const SHOWN_CODES: [FindingCode; 13] = [
     FindingCode::ProjectNamesake,
     FindingCode::VolumeEmpty,
 ];
+
+/// The harms that arise only when a service is deployed with its spec.
+const HARMS_OF_DEPLOYED_SERVICES: [FindingCode; 2] =
+    [FindingCode::SecondWriter, FindingCode::VariableUnset];
 
 /// Returns the specs that the services would get from `up`, but without ports, routes and schedules.
 pub(super) async fn stage(
@@ -78,6 +83,7 @@ async fn write_inputs(
         ticket: stored.ticket,
         places: prepared.places,
         facts: Some(prepared.facts),
+        accepted: harm::names(&HARMS_OF_DEPLOYED_SERVICES),
         ..Default::default()
     };
     let deployment =

@@ -34,9 +34,16 @@ pub(crate) struct Query {
     pub(crate) replicas: Option<u64>,
     /// The version or revision that a dry run was made for.
     pub(crate) version: Option<u64>,
+    /// The codes of the harms that a dry run has shown, with commas between them.
+    pub(crate) accept: Option<String>,
 }
 
 impl Query {
+    /// Returns the codes of the harms that the user has confirmed.
+    pub(crate) fn accepted(&self) -> Vec<String> {
+        self.accept.iter().flat_map(|codes| codes.split(',')).map(str::to_owned).collect()
+    }
+
     /// Whether each word of the search is in one of the texts.
     pub(crate) fn matches(&self, texts: &[&str]) -> bool {
         has_words(self.search.as_deref().unwrap_or_default(), texts)

@@ -1,13 +1,18 @@
 //! Finds the services that would go on writing to data which a deployment gives to another service, as
 //! after a rename. Services to which the same files give the same data share it on purpose.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use protocol::{
     cluster_image,
     finding::{Finding, FindingCode},
     image::ImageReference,
-    wire::{ServiceSpec, Task},
+    local_volume::is_system_path,
+    swarm::ImagePaths,
+    wire::{Mount, ServiceSpec, Task, mount::Type},
     writers::{Writer, WrittenData},
 };
 
@@ -148,18 +153,80 @@ impl<'s> WriterChange<'s> {
     }
 }
 
-/// Names the services that begin to write to the data of others.
-pub fn sharing_findings(writers: &[SecondWriter<'_>]) -> Vec<Finding> {
-    let describe = |SecondWriter { new, old, data, .. }: &SecondWriter<'_>| {
-        let message = format!(
-            "service {}: {} also writes to {data}, and two writers on one node corrupt a database",
-            new.name(),
-            old.name()
-        );
-        FindingCode::SecondWriter.about(new.name(), message)
+impl SecondWriter<'_> {
+    /// Whether the two services would damage their files, and do not merely share them. `images` says what the images
+    /// of deployed services declare.
+    fn is_harm(&self, images: &BTreeMap<String, ImagePaths>) -> bool {
+        let Self { new, old, data, .. } = self;
+
+        let homes = new.pins().last().zip(old.pins().last());
+        if homes.is_some_and(|(new_home, old_home)| new_home != old_home) {
+            return false;
+        }
+
+        let is_old_store = |mount: &Mount| WrittenData::named_by(mount) == *data;
+        let runs_same_database =
+            has_same_image(old, new) && stores(old, images.get(old.name())).any(is_old_store);
+
+        // A service that mounts a folder further up, as a file manager does, need not write to this one.
+        let has_foreign_folder = old.label(NAMESPACE_LABEL) != new.label(NAMESPACE_LABEL)
+            && continuously_written(old).iter().any(|written| is_within_folder(written, data));
+
+        runs_same_database || has_foreign_folder
+    }
+}
+
+fn is_within_folder(inner: &WrittenData, outer: &WrittenData) -> bool {
+    matches!(
+        (inner, outer),
+        (WrittenData::Folder(inner), WrittenData::Folder(outer)) if Path::new(inner).starts_with(outer)
+    )
+}
+
+/// Returns the *stores* of a service: its lasting, writable mounts at the paths that its image declares as volumes.
+/// That is where a database keeps its files.
+pub fn stores<'s>(
+    spec: &'s ServiceSpec,
+    image: Option<&'s ImagePaths>,
+) -> impl Iterator<Item = &'s Mount> {
+    let is_declared = move |mount: &&Mount| {
+        let mut paths = image.into_iter().flat_map(|image| &image.paths);
+        paths.any(|path| Path::new(path) == Path::new(&mount.target))
+    };
+    let lasts = |mount: &&Mount| {
+        let is_folder = mount.r#type() == Type::Bind && !is_system_path(&mount.source);
+        is_folder || mount.binds() || mount.is_network_volume()
     };
 
-    writers.iter().take(FINDINGS_MAX).map(describe).collect()
+    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| !mount.readonly).filter(lasts).filter(is_declared)
+}
+
+/// Names the services that begin to write to the data of others. `images` says what the images of deployed services
+/// declare.
+pub fn sharing_findings(
+    writers: &[SecondWriter<'_>],
+    images: &BTreeMap<String, ImagePaths>,
+) -> Vec<Finding> {
+    let describe = |writer: &SecondWriter<'_>| {
+        let new = writer.new.name();
+        let old = writer.old.name();
+        let message = format!(
+            "service {new}: {old} also writes to {}, and two writers on one node corrupt a database",
+            writer.data
+        );
+
+        let finding = FindingCode::SecondWriter.about(new, message);
+        if !writer.is_harm(images) {
+            return finding;
+        }
+        finding.with_remedy(format!("give {new} other data, or first stop {old}")).as_harm()
+    };
+
+    let mut findings = Vec::from_iter(writers.iter().map(describe));
+    findings.sort_by_key(|finding| !finding.is_harm);
+    findings.truncate(FINDINGS_MAX);
+    findings
 }
 
 /// Returns the data that a service keeps open. A job, such as a backup, is meant to run beside a server.
@@ -177,13 +244,21 @@ fn name_in_files(spec: &ServiceSpec) -> Option<&str> {
 
 /// Whether two services run the same command in any version of the same image.
 fn runs_same_program(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let has_same_command = one
+        .container()
+        .zip(other.container())
+        .is_some_and(|(one, other)| one.command == other.command && one.args == other.args);
+
+    has_same_command && has_same_image(one, other)
+}
+
+/// Whether two services run any version of the same image.
+fn has_same_image(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let Some((one, other)) = one.container().zip(other.container()) else { return false };
 
     // An image that a project builds is named after the project, so the names say nothing.
     let are_built = [one, other].iter().all(|spec| spec.image.starts_with(cluster_image::PREFIX));
-    let is_same_image =
-        ImageReference::of(&one.image).name == ImageReference::of(&other.image).name;
-    (are_built || is_same_image) && one.command == other.command && one.args == other.args
+    are_built || ImageReference::of(&one.image).name == ImageReference::of(&other.image).name
 }
 
 /// Whether the image of a task declares a volume that the next task of the slot gets.
@@ -197,9 +272,12 @@ pub(crate) fn keeps_declared_volumes(task: &Task) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::{
-        Annotations, ContainerSpec, Mount, ReplicatedService, TaskSpec, mount::Type,
-        service_spec::Mode, task_spec::Runtime,
+    use protocol::{
+        wire::{
+            Annotations, ContainerSpec, ReplicatedService, TaskSpec, service_spec::Mode,
+            task_spec::Runtime,
+        },
+        writers::COMPOSE_LABEL,
     };
 
     use super::*;
@@ -269,6 +347,44 @@ mod tests {
         ] {
             assert_eq!(relations(&[&new], &[&writer("shop", "db")]), [expected]);
         }
+    }
+
+    /// Whether it is a harm that `new` begins to write beside `old`, whose image declares these paths.
+    fn is_harm(new: &ServiceSpec, old: &ServiceSpec, declared: &[&str]) -> bool {
+        let paths = declared.iter().map(ToString::to_string).collect();
+        let images = [(old.name().to_owned(), ImagePaths { paths })].into();
+
+        sharing_findings(&change(&[new], &[old]).second_writers(), &images)[0].is_harm
+    }
+
+    /// Returns a service of a project that writes to a folder of its node.
+    fn folder_writer(stack: &str, folder: &str) -> ServiceSpec {
+        let mut spec = writer(stack, stack);
+        spec.annotations.as_mut().unwrap().labels.insert(COMPOSE_LABEL.into(), "true".into());
+        spec.container_mut().unwrap().mounts =
+            vec![Mount { r#type: Type::Bind.into(), source: folder.into(), ..Mount::default() }];
+        spec
+    }
+
+    #[test]
+    fn shared_volume_is_a_harm_only_for_the_same_database() {
+        let mut old = writer("shop", "db");
+        old.container_mut().unwrap().mounts[0].target = "/state".into();
+        let mut new = writer("tools", "backup");
+
+        assert!(is_harm(&new, &old, &["/state"]));
+        assert!(!is_harm(&new, &old, &["/other"]));
+
+        new.container_mut().unwrap().image = "restic".into();
+        assert!(!is_harm(&new, &old, &["/state"]));
+    }
+
+    #[test]
+    fn folder_of_another_project_is_a_harm_unless_that_only_mounts_a_parent() {
+        let new = folder_writer("store", "/srv/shop/pg");
+
+        assert!(is_harm(&new, &folder_writer("shop", "/srv/shop/pg"), &[]));
+        assert!(!is_harm(&new, &folder_writer("files", "/srv"), &[]));
     }
 
     #[test]

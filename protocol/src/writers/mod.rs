@@ -157,10 +157,15 @@ impl<'s> Writer<'s> {
     }
 }
 
+/// Whether a path is named like a file that programs only read, such as `nginx.conf`.
+pub fn is_named_like_configuration(path: &str) -> bool {
+    CONFIGURATION_ENDINGS.split(' ').any(|ending| path.ends_with(ending))
+}
+
 impl Mount {
-    /// Whether the target is named like a file that programs only read, such as `nginx.conf`.
+    /// Whether the target is named like a file that programs only read.
     pub fn is_named_like_configuration(&self) -> bool {
-        CONFIGURATION_ENDINGS.split(' ').any(|ending| self.target.ends_with(ending))
+        is_named_like_configuration(&self.target)
     }
 }
 

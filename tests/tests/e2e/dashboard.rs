@@ -190,7 +190,7 @@ fn earlier_versions_can_be_restored(ui: &Ui) {
 /// submission succeeds and redirects (303). The second is refused (409), because the plan is then
 /// outdated.
 #[track_caller]
-fn confirm_action(ui: &Ui, path: &str) {
+pub(crate) fn confirm_action(ui: &Ui, path: &str) {
     let plan = ui.await_text(path, "Confirm").replace("&amp;", "&");
     let (_, rest) = plan.split_once("action=\"").expect("a form");
     let (target, _) = rest.split_once('"').expect("the end of the attribute");

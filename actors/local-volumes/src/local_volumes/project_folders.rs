@@ -10,7 +10,10 @@ use futures_util::future::join_all;
 use protocol::{
     image_volume::VolumeOwner,
     project_path::volume_of,
-    swarm::{FolderState, MarkCopyRequest, MountPlace, ProjectPath, StackPlaces, VolumeBinding},
+    swarm::{
+        FolderState, LocalVolume, MarkCopyRequest, MountPlace, ProjectPath, StackPlaces,
+        VolumeBinding,
+    },
 };
 
 use super::{
@@ -49,6 +52,21 @@ impl VolumeCalls {
 
         let answers = join_all(asked).await.into_iter().flatten().flatten();
         answers.map(|found| (found.path.clone(), found.state())).collect()
+    }
+
+    /// Lists those of these paths that exist, with the containers that use them. A node that does not answer lists none.
+    pub async fn find_folder_users(
+        &self,
+        paths_by_node: &BTreeMap<String, Vec<ProjectPath>>,
+    ) -> Vec<LocalVolume> {
+        let view = self.store.view();
+        let calls = self.nodes();
+
+        let asked = paths_by_node.iter().map(|(node, paths)| {
+            let questions = &paths[..paths.len().min(PATHS_MAX)];
+            calls.find_project_paths(&view, node, questions, ANSWER_TIMEOUT)
+        });
+        join_all(asked).await.into_iter().flatten().flatten().collect()
     }
 
     /// Returns the places for the volumes that may stand for folders of a project, although its record does not say so. A place is

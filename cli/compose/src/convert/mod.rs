@@ -23,6 +23,7 @@ mod scope;
 mod service;
 mod settings;
 mod shared_network;
+mod unset_variables;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,6 +82,7 @@ pub struct Stack {
     /// The relative paths by which a Compose project names the sources of bind mounts, by their absolute paths.
     pub relative_sources: BTreeMap<String, String>,
     pub data: data_settings::DataSettings,
+    pub unset_variables: Vec<protocol::swarm::UnsetVariable>,
 }
 
 /// A value, and the place that defines it.
@@ -143,8 +145,11 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let services = section("services").required(&root, "services")?;
     let jobs = order::awaited_jobs(services.map()?.values().chain(inactive.values()));
     let mut converted = BTreeMap::new();
+    let mut unset_variables = Vec::new();
     for (key, node) in services.map()? {
         let spec = service::convert(key, node, jobs.contains(&**key), &mut scope)?;
+        let name = scope.service_name(key);
+        unset_variables.extend(unset_variables::of_service(&name, node, &scope.context));
         converted.insert(&**key, spec);
     }
     ports::check_conflicts(services, &converted, &mut scope);
@@ -176,6 +181,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         inactive_writes: mounts::written_sources(&inactive),
         external_volumes: scope.external_volumes,
         data,
+        unset_variables,
         project_folder,
         builds: scope.builds,
         pulled_always: scope.pulled_always,

@@ -108,6 +108,8 @@ impl Interpolation<'_, '_> {
         (self.lookup)(name).unwrap_or_else(|| {
             self.context
                 .warn(self.place, format!("the variable {name} is not set, so it is empty"));
+            let unset = self.context.unset_variables.entry(self.place.clone()).or_default();
+            unset.insert(name.to_owned());
             String::new()
         })
     }

@@ -38,6 +38,7 @@ use self::{
     references::{ChangedReferences, NewReferences},
 };
 use super::change::ApplyOptions;
+use crate::accept::{Acceptance, AcceptedHarms};
 
 /// The mode of a service.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -58,6 +59,8 @@ pub(crate) struct CreateService {
     changes: ServiceChanges,
     #[command(flatten)]
     references: NewReferences,
+    #[command(flatten)]
+    pub(super) harms: AcceptedHarms,
     #[command(flatten)]
     pub(super) manner: ApplyOptions,
     /// Image, followed by the arguments of its command; replaces --image and --args
@@ -166,6 +169,8 @@ pub(crate) struct UpdateService {
     no_args: bool,
     #[command(flatten)]
     references: ChangedReferences,
+    #[command(flatten)]
+    pub(super) acceptance: Acceptance,
     #[command(flatten)]
     pub(super) manner: ApplyOptions,
 }

@@ -5,11 +5,12 @@ use swarm_client::Error;
 
 use super::target::DeployedProject;
 use crate::{
+    accept::Acceptance,
     connection::Connection,
     explain,
     output::Format,
     service::ApplyOptions,
-    stack::{files::ProjectFiles, options::Acceptance, revisions},
+    stack::{files::ProjectFiles, revisions},
     status::{self, StatusArguments},
 };
 

@@ -1,10 +1,11 @@
 //! Checks that external volumes exist, because an engine would create them empty. An absent one stops a project, as in
-//! Compose. A stack is deployed all the same, as in Docker, but with a warning.
+//! Compose. For a stack it is a harm, which the user can accept.
 
 use compose::Stack;
 use protocol::{
     finding::{Finding, FindingCode},
     remedy,
+    wire::Service,
 };
 use swarm_client::{
     Client, Error,
@@ -43,33 +44,44 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Warns of the external volumes of a stack that may start empty. A search that fails or hangs stops no deployment.
-pub(super) async fn search(client: &Client, stack: &Stack, findings: &mut Vec<Finding>) {
+/// Names the external volumes of a stack that may start empty. A search that fails or hangs stops no deployment.
+pub(super) async fn search(client: &Client, stack: &Stack, running: &[Service]) -> Vec<Finding> {
     if stack.external_volumes.is_empty() {
-        return;
+        return Vec::new();
     }
     let names = stack.external_volumes.keys().cloned().collect();
 
-    match within(POLL_TIMEOUT, client.search_local_volumes(names)).await {
-        Ok(answer) => {
-            for name in &answer.absent_names {
-                let message = format!(
-                    "the external volume {name} was not found, so its tasks may start with an \
-                     empty one"
-                );
-                let remedy = format!(
-                    "if it should have data, correct its name, or fill it with {}",
-                    remedy::import_over_volume_anywhere(name)
-                );
-                findings.push(FindingCode::VolumeEmpty.about(name, message).with_remedy(remedy));
-            }
-            findings.extend(
-                answer.warnings.iter().map(|text| FindingCode::CheckIncomplete.general(text)),
-            );
-        }
+    let answer = match within(POLL_TIMEOUT, client.search_local_volumes(names)).await {
+        Ok(answer) => answer,
         Err(error) => {
             let message = format!("cannot check the external volumes: {error}");
-            findings.push(FindingCode::CheckIncomplete.general(message));
+            return vec![FindingCode::CheckIncomplete.general(message)];
         }
+    };
+
+    let mut findings = Vec::new();
+    for name in &answer.absent_names {
+        let finding = describe_absent(name);
+        let is_harm = answer.has_all_answers() && !is_mounted(name, running);
+        findings.push(if is_harm { finding.as_harm() } else { finding });
     }
+    findings.extend(FindingCode::CheckIncomplete.for_each_of(&answer.warnings));
+    findings
+}
+
+fn describe_absent(volume: &str) -> Finding {
+    let message = format!(
+        "the external volume {volume} was not found, so its tasks may start with an empty one"
+    );
+    let remedy = format!(
+        "if it should have data, correct its name, or fill it with {}",
+        remedy::import_over_volume_anywhere(volume)
+    );
+
+    FindingCode::VolumeEmpty.about(volume, message).with_remedy(remedy)
+}
+
+fn is_mounted(volume: &str, running: &[Service]) -> bool {
+    let containers = running.iter().filter_map(|service| service.spec.as_ref()?.container());
+    containers.flat_map(|container| &container.mounts).any(|mount| mount.source == volume)
 }

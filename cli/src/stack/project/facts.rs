@@ -33,6 +33,7 @@ pub(super) fn of_command(stack: &Stack, options: &DeployOptions) -> ProjectFacts
             .collect(),
         commit: stack.project_folder.as_deref().and_then(origin::commit).unwrap_or_default(),
         takes_routes: options.take_routes,
+        unset_variables: stack.unset_variables.clone(),
         pruning_command: command_with_pruning(env::args().skip(1)),
         ..Default::default()
     }

@@ -48,7 +48,7 @@ use super::{
     options::{DeployOptions, MountFlags},
     rights,
 };
-use crate::image::push::Pusher;
+use crate::{accept, image::push::Pusher};
 
 /// What remains to be done for a project with and after its rollout.
 #[derive(Default)]
@@ -92,7 +92,7 @@ pub(super) async fn prepare(
     findings: &mut Vec<Finding>,
 ) -> Result<PreparedProject, Error> {
     let Some(folder) = stack.project_folder.clone() else {
-        return prepare_plain_stack(client, stack, options, findings).await;
+        return prepare_plain_stack(client, stack, running, options, findings).await;
     };
 
     let pusher = Pusher::new(client, options.manner.quiet).await?;
@@ -159,6 +159,7 @@ pub(super) async fn prepare(
 async fn prepare_plain_stack(
     client: &mut Client,
     stack: &mut Stack,
+    running: &[Service],
     options: &DeployOptions,
     findings: &mut Vec<Finding>,
 ) -> Result<PreparedProject, Error> {
@@ -167,6 +168,13 @@ async fn prepare_plain_stack(
         return Err(Error::usage("--send-files, --reset-mounts and --overwrite need --compose"));
     }
     preparation::apply(client, stack, StackPlaces::default(), options, findings).await?;
-    external_volumes::search(client, stack, findings).await;
-    Ok(PreparedProject { facts: facts::of_command(stack, options), ..Default::default() })
+
+    let absent = external_volumes::search(client, stack, running).await;
+    accept::check(&absent, &options.acceptance.harms.codes)?;
+    findings.extend(absent);
+
+    let leaving_services = options.acceptance.service_names(&stack.name);
+    let data = Some(Box::new(DataFacts { leaving_services, ..Default::default() }));
+    let facts = ProjectFacts { data, ..facts::of_command(stack, options) };
+    Ok(PreparedProject { facts, ..Default::default() })
 }

@@ -81,12 +81,25 @@ pub(super) fn is_named_after(project: &str, folder: &str) -> bool {
     folder.rsplit('/').next().map(essence) == Some(essence(project))
 }
 
-/// Whether the `last` folder of a project is another one of its name, and still exists. CI jobs leave such folders.
+/// Whether the `last` folder of a project is an unrelated one of its name, and still exists. CI jobs leave such folders.
 pub(super) fn has_namesake(project: &str, last: &ProjectOrigin, present: &ProjectOrigin) -> bool {
     let exists = identity(Path::new(&last.folder)).as_ref() == Some(&last.folder_identity);
     let is_other = last.folder_identity != present.folder_identity;
 
-    exists && is_other && is_named_after(project, &last.folder) && !pipeline::is_ci()
+    let is_namesake = exists && is_other && is_named_after(project, &last.folder);
+    is_namesake && !pipeline::is_ci() && !are_clones(&last.folder, &present.folder)
+}
+
+/// Whether two folders have the same place in repositories with the same first commit.
+fn are_clones(one: &str, other: &str) -> bool {
+    let place_in_history = |folder: &str| {
+        let first_commits =
+            git_output(Path::new(folder), &["rev-list", "--max-parents=0", "HEAD"])?;
+        let path_in_repository = git_output(Path::new(folder), &["rev-parse", "--show-prefix"])?;
+        Some((first_commits, path_in_repository))
+    };
+
+    place_in_history(one).is_some_and(|place| Some(place) == place_in_history(other))
 }
 
 /// Returns the name under which the record has a compose file. Inside a repository, it is the same in every clone.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, iter, mem};
 use compose::Stack;
 use projects::deployment::{mount_plan, needs_preparation};
 use protocol::{
-    finding::Finding,
+    finding::{Finding, FindingCode},
     swarm::{
         FolderState, Preparation, PrepareRequest, StackPlaces, projects_client::ProjectsClient,
     },
@@ -32,7 +32,14 @@ pub(super) async fn apply(
     options: &DeployOptions,
     findings: &mut Vec<Finding>,
 ) -> Result<PlannedMounts, Error> {
+    // A dry run checks the files while Compose still runs the project.
+    let mut accepted = options.acceptance.harms.codes.clone();
+    if options.manner.dry_run {
+        accepted.push(FindingCode::SecondWriter.name().to_owned());
+    }
+
     let request = PrepareRequest {
+        accepted,
         places: Some(places),
         resets_places: options.mounts.reset_mounts,
         create: options.create,

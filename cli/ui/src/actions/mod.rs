@@ -4,6 +4,8 @@ pub(crate) mod node;
 pub(crate) mod service;
 pub(crate) mod stack;
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use protocol::finding::Finding;
 use swarm_client::Error;
@@ -34,11 +36,23 @@ fn unknown_action() -> Error {
     Status::not_found("There is no such action.").into()
 }
 
-/// Shows the findings of a dry run that need attention.
+/// Returns the codes of the harms among some findings, for [`Query::accept`](crate::visit::Query::accept).
+fn harm_codes(findings: &[Finding]) -> Option<String> {
+    let harms = findings.iter().filter(|finding| finding.is_harm);
+    let codes = BTreeSet::from_iter(harms.map(|harm| harm.code.as_str()));
+
+    (!codes.is_empty()).then(|| Vec::from_iter(codes).join(","))
+}
+
+/// Shows the findings of a dry run that need attention, the harms first.
 fn warnings_among(findings: &[Finding]) -> Markup {
-    let warnings = Vec::from_iter(findings.iter().filter(|finding| finding.is_warning()));
+    let mut warnings = Vec::from_iter(findings.iter().filter(|finding| finding.is_warning()));
+    warnings.sort_by_key(|finding| !finding.is_harm);
 
     html! {
+        @if findings.iter().any(|finding| finding.is_harm) {
+            p { strong { "This change does harm. If you confirm it, you accept the following." } }
+        }
         @for warning in warnings.iter().take(ROWS_MAX) { p { strong { "Warning: " } (warning) } }
         (more(warnings.len(), ROWS_MAX))
     }

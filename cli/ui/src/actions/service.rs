@@ -3,6 +3,8 @@
 
 use maud::{Markup, html};
 use protocol::{
+    finding::Finding,
+    harm,
     swarm::{
         HistoryRequest, PauseRequest, PlanRequest, PlannedTask, ResumeRequest, planned_task::Action,
     },
@@ -14,10 +16,10 @@ use swarm_client::{
         mode::{is_job, scale_spec},
         service::name,
     },
-    plans::force_new_tasks,
+    plans::{Occasion, force_new_tasks},
 };
 
-use super::{confirmation, unknown_action, warnings_among};
+use super::{confirmation, harm_codes, unknown_action, warnings_among};
 use crate::{
     visit::{Content, Query, Visit},
     widgets::{ROWS_MAX, change_table, counted, more, node_link, path, short, spec_changes, table},
@@ -85,6 +87,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     let (verb, action) = requested(&visit, &service).await?;
 
     let outdated = || visit.service().map(|summary| counted(summary.outdated, "task"));
+    let mut findings = Vec::new();
     let plan = match action {
         ServiceAction::Pause => html! {
             p { (outdated()?) " will keep the old spec. Replacements that have begun continue." }
@@ -94,41 +97,47 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
             html! { p { (outdated()?) " with the old spec will be replaced." } }
         }
         ServiceAction::Update(spec, rollback) => {
-            plan_update(&visit, &service, *spec, rollback).await?
+            plan_update(&visit, &service, *spec, rollback, &mut findings).await?
         }
     };
 
     let title = format!("{verb} {}", name(&service));
     let service_page = path("services", name(&service));
-    Ok(confirmation(title, plan, &confirmation_target(&visit, &service), &service_page))
+    let target = confirmation_target(&visit, &service, &findings);
+    Ok(confirmation(title, plan, &target, &service_page))
 }
 
 /// Returns the URL that applies the action, such as `/services/ID/scale?replicas=3&version=7`. The URL has the
-/// present version of the spec, so that [`apply`] notices changes since the dry run.
-fn confirmation_target(visit: &Visit, service: &Service) -> String {
+/// present version of the spec, so that [`apply`] notices changes since the dry run. It accepts the
+/// harms among the `findings` that the page shows.
+fn confirmation_target(visit: &Visit, service: &Service, findings: &[Finding]) -> String {
     let version = Some(service.spec_version.unwrap_or_default().index);
-    let query = Query { version, ..visit.query.clone() };
+    let query = Query { version, accept: harm_codes(findings), ..visit.query.clone() };
     let query = serde_urlencoded::to_string(query).expect("all values are plain");
 
     format!("{}/{}?{query}", path("services", &service.id), visit.action)
 }
 
-/// Shows the changes of the spec, and what the leader would do to the tasks.
+/// Shows the changes of the spec, and what the leader would do to the tasks. Adds what it shows to `findings`.
 async fn plan_update(
     visit: &Visit,
     service: &Service,
     spec: ServiceSpec,
     rollback: Rollback,
+    findings: &mut Vec<Finding>,
 ) -> Result<Markup, Error> {
     let before = service.spec.clone().unwrap_or_default();
-    let findings = visit.client()?.plan_spec_change(&before, &spec).await;
+    let is_return = rollback == Rollback::Previous || visit.action == "restore";
+    let occasion = if is_return { Occasion::Rollback } else { Occasion::Deployment };
+    findings.extend(visit.client()?.plan_spec_change(&before, &spec, occasion).await);
 
     let changes = spec_changes(&before, &spec);
     let settings = if rollback == Rollback::Previous { spec.rollback } else { spec.update };
 
     let service_version = service.meta.and_then(|meta| meta.version);
     let request = PlanRequest { spec: Some(spec), service_id: service.id.clone(), service_version };
-    let plan = visit.client()?.advisor.plan(request).await?.into_inner();
+    let mut plan = visit.client()?.advisor.plan(request).await?.into_inner();
+    findings.append(&mut plan.findings);
 
     // An update restarts an ordinary job, but not a scheduled or one-off job, which has `runs`.
     let runs_job_again = is_job(service) && service.runs().is_none() && !changes.is_empty();
@@ -149,7 +158,7 @@ async fn plan_update(
         @for note in &plan.notes { p { "Note: " (note) } }
         @if !plan.tasks.is_empty() { (planned_tasks(visit, &plan.tasks)) }
         (more(plan.tasks.len().saturating_add(plan.left_out as usize), ROWS_MAX))
-        (warnings_among(&findings))
+        (warnings_among(findings))
     })
 }
 
@@ -198,6 +207,7 @@ pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
                 spec: Some(*spec),
                 rollback: rollback.into(),
             };
+            let request = harm::accepting(request, &visit.query.accepted());
             let response = client.control.update_service(request).await?.into_inner();
             if visit.action == "restore"
                 && let Some(restored) = &response.service

@@ -1,12 +1,16 @@
 //! Restores a revision of a stack.
 
 use maud::{Markup, html};
-use protocol::swarm::{
-    DeploymentPlan, GetStackRequest, RollbackStackRequest, ServiceDifference, rollout_step::Action,
+use protocol::{
+    harm,
+    swarm::{
+        DeploymentPlan, GetStackRequest, RollbackStackRequest, ServiceDifference,
+        rollout_step::Action,
+    },
 };
 use swarm_client::Error;
 
-use super::{confirmation, unknown_action, warnings_among};
+use super::{confirmation, harm_codes, unknown_action, warnings_among};
 use crate::{
     visit::{Content, Visit},
     widgets::{ROWS_MAX, change_table, empty, more, path, spec_changes},
@@ -38,6 +42,7 @@ async fn prepare(visit: &Visit) -> Result<PreparedRollback, Error> {
         options: Some(Default::default()),
         dry_run: false,
         leaving_services: Vec::new(),
+        accepted: visit.query.accepted(),
     };
     Ok(PreparedRollback { request, differences: found.differences, newest_revision })
 }
@@ -61,13 +66,18 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     let title = format!("Restore revision {revision} of {}", visit.name);
     let stack_page = path("stacks", &visit.name);
     // `version` lets `apply` notice a deployment between this dry run and the confirmation.
-    let target = format!("{stack_page}/restore?to={revision}&version={newest_revision}");
+    let mut target = format!("{stack_page}/restore?to={revision}&version={newest_revision}");
+    if let Some(codes) = harm_codes(&findings) {
+        target = format!("{target}&accept={codes}");
+    }
     Ok(confirmation(title, plan, &target, &stack_page))
 }
 
 /// Asks the leader for a dry run, and keeps only the steps that change a service.
 async fn dry_run(visit: &Visit, request: RollbackStackRequest) -> Result<DeploymentPlan, Error> {
-    let dry_run = RollbackStackRequest { dry_run: true, ..request };
+    // The page shows the harms, and asks.
+    let accepted = harm::names(harm::CODES);
+    let dry_run = RollbackStackRequest { dry_run: true, accepted, ..request };
     let response = visit.client()?.stacks.rollback(dry_run).await?.into_inner();
 
     let mut steps = response.stack.unwrap_or_default().steps;

@@ -7,6 +7,7 @@ use actors_manager::control::{
     Error,
     logic::{explain, plan, viewer},
 };
+use actors_manager::stacks::logic::service_harms::ServiceChange;
 use actors_runtime::environment::Clock;
 use node_os::blocking::spawn_blocking;
 use protocol::operator::OperatorRole;
@@ -15,6 +16,7 @@ use protocol::swarm::{
     PlanResponse, advisor_server,
 };
 use rand::rngs::OsRng;
+use rollout::plan::consequences::Occasion;
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -64,7 +66,18 @@ impl advisor_server::Advisor for Advisor {
         let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
         let instant = tokio::time::Instant::now().into_std();
         let now = plan::PlanTime { wall: self.clock.now(), instant };
-        run_blocking(move || plan::answer(&view, request.into_inner(), now, &mut OsRng)).await
+        run_blocking(move || {
+            let request = request.into_inner();
+            let change = ServiceChange {
+                stored: view.service(&request.service_id.as_str().into()).map(|stored| &**stored),
+                wanted: &request.spec.clone().unwrap_or_default(),
+                occasion: Occasion::Deployment,
+            };
+
+            let plan = plan::answer(&view, request, now, &mut OsRng)?;
+            Ok(PlanResponse { findings: change.findings(&view), ..plan })
+        })
+        .await
     }
 
     async fn plan_drain(

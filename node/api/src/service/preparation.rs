@@ -3,7 +3,10 @@
 use std::{iter, mem};
 
 use actors_manager::{
-    project_commands::logic::preparation::{self, NodeAnswers, NodeQuestions},
+    project_commands::logic::{
+        outside_writers,
+        preparation::{self, NodeAnswers, NodeQuestions},
+    },
     stacks::logic::{rights::author, submit::unsupported_beyond},
 };
 use actors_state::api::Caller;
@@ -38,7 +41,8 @@ pub(super) async fn answer(
     let view = volumes.control.read().await?;
     let mut networks = preparation::possible_engine_networks(&view, &request);
     // A deployer must not learn which paths the nodes have, nor any network that no admin has recorded.
-    if checked(author(&view, &caller))?.is_deployer {
+    let is_deployer = checked(author(&view, &caller))?.is_deployer;
+    if is_deployer {
         questions.paths.clear();
         questions.folders.clear();
         networks.retain(|name| preparation::is_of_engine(&view, name));
@@ -63,11 +67,22 @@ pub(super) async fn answer(
     }
 
     let view = volumes.control.read().await?;
+    let accepted = request.accepted.clone();
+    let planning_view = view.clone();
     let planned = run_blocking(move || {
         let _turn = turn;
-        Ok(preparation::prepare(&view, request, answers))
+        let project = request.project.clone();
+        let prepared = preparation::prepare(&planning_view, request, answers);
+        let new_folders = outside_writers::new_folders(&planning_view, &project, &prepared);
+        Ok((prepared, new_folders))
     });
-    Ok(split(planned.await?.into_inner()))
+    let (prepared, new_folders) = planned.await?.into_inner();
+
+    let mut users = Vec::new();
+    if !is_deployer && !new_folders.is_empty() {
+        users = volumes.calls().await?.find_folder_users(&new_folders).await;
+    }
+    Ok(split(outside_writers::judge(&view, prepared, &users, &accepted)))
 }
 
 /// Joins the messages of a request. The limits are checked after each, so that a client cannot fill the memory.

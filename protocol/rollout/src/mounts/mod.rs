@@ -222,7 +222,6 @@ pub fn plan_with_path_facts(
         planner.add_service(spec).map_err(|reason| MountRefusal { service, reason })?;
 
         planner.find_unplaced_host_gateway(spec);
-        planner.find_bypassed_middlewares(spec);
     }
     planner.find_copies_of_direct_data();
     planner.find_sources_inside_volumes();

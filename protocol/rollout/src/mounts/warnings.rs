@@ -1,4 +1,4 @@
-//! Warns where services will not get what the user expects: their files, their machine, or the protection of Traefik.
+//! Warns where services will not get what the user expects: their files, their machine, or the requests from Traefik.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -18,22 +18,6 @@ impl MountPlanner<'_> {
             let remedy = "to reach a program on one machine, add a `node.hostname` constraint under \
                  deploy.placement";
             let finding = FindingCode::HostGateway.of_service(spec.name(), statement);
-            self.findings.push(finding.with_remedy(remedy));
-        }
-    }
-
-    /// Warns if a service has routes, and labels with which Traefik would check its requests.
-    pub(super) fn find_bypassed_middlewares(&mut self, spec: &ServiceSpec) {
-        let mut labels = spec.container().into_iter().flat_map(|container| container.labels.keys());
-        let has_middlewares =
-            labels.any(|key| key.starts_with("traefik.") && key.contains("middlewares"));
-
-        if has_middlewares && !spec.http.is_empty() {
-            let statement =
-                "its routes do not pass Traefik, so the middlewares in its labels have no effect";
-            let remedy = "set `auth` and `allow` on the routes that need them, and then delete the labels \
-                 for Traefik; or give the routes to a proxy of your own";
-            let finding = FindingCode::MiddlewareBypassed.of_service(spec.name(), statement);
             self.findings.push(finding.with_remedy(remedy));
         }
     }

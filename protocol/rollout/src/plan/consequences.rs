@@ -17,7 +17,7 @@ use crate::planner::Planner;
 
 /// What has led to a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Occasion {
+pub enum Occasion {
     /// The user has written the specs, and has asked for each removal.
     Deployment,
     Rollback,
@@ -56,11 +56,25 @@ pub(super) fn of_steps(
     }
 
     let before = Vec::from_iter(cluster.deployed_specs());
-    findings.extend(restriction::removed(&before, &after));
+    findings.extend(lifted_restrictions(&before, &after, occasion));
     if occasion == Occasion::Rollback {
         findings.extend(unserved_hosts(&before, &after));
     }
     findings
+}
+
+/// Names the routes that lose a restriction. That is a harm in a rollback, where the user has not asked for it.
+pub fn lifted_restrictions(
+    before: &[&ServiceSpec],
+    after: &[&ServiceSpec],
+    occasion: Occasion,
+) -> Vec<Finding> {
+    let lifted = restriction::removed(before, after);
+
+    match occasion {
+        Occasion::Deployment => lifted,
+        Occasion::Rollback => lifted.into_iter().map(Finding::as_harm).collect(),
+    }
 }
 
 /// Names the hosts that lose their last route. A route that was taken over does not return to its earlier project.

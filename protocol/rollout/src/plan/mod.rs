@@ -9,13 +9,16 @@ mod group_suggestions;
 mod groups;
 mod hand_changes;
 mod hooks;
+pub mod middlewares;
 mod mounted_files;
 mod replacements;
+pub mod replica_writers;
 mod snapshot;
 mod succession;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod unset_variables;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -105,7 +108,16 @@ impl Plan {
         findings.extend(hooks::stop_writers(&wanted, cluster, &mut chores, &mut causes));
         findings.extend(group_suggestions::find(&wanted, &facts));
         findings.extend(groups::shared_nodes(&wanted, |name| cluster.tasks_of(name)));
+        findings.extend(unset_variables::emptied_values(&wanted, &facts.unset_variables, cluster));
+
         let data_facts = facts.data.unwrap_or_default();
+        for spec in &wanted {
+            let deployed = cluster.deployed_spec(spec.name());
+            let image = data_facts.images.get(spec.name()).or(cluster.data.image_of(spec.name()));
+            findings.extend(replica_writers::of_change(deployed, spec, image));
+            findings.extend(middlewares::of_change(deployed, spec));
+        }
+
         let mut staying = request.inactive_services.clone();
         if !request.prune {
             staying.extend(data::services_of_other_files(
@@ -116,7 +128,6 @@ impl Plan {
         }
 
         let data = data::plan_data(&wanted, &staying, &data_facts, &cluster.running, &cluster.data);
-        data.check()?;
 
         let pruning = if request.prune {
             Pruning::AllExcept(request.inactive_services)
@@ -136,12 +147,28 @@ impl Plan {
         };
         let plan = plan.completed(request.options, cluster, consequences::Occasion::Deployment);
 
-        harm::check(&plan.findings, &request.accepted).map_err(|refusal| refusal.to_string())?;
+        plan.check_harms(request.accepted, data_facts.is_disposable)?;
         Ok(plan)
     }
 
-    /// Plans a rollback to the `restored` specs, which removes the services `added_since`. It is never refused here,
-    /// because it may be the only way back to a working state.
+    /// Fails if the plan has a harm that is not `accepted`. The data of a disposable project needs no acceptance.
+    /// `is_called_disposable` says whether the command has `--disposable`.
+    pub fn check_harms(
+        &self,
+        mut accepted: Vec<String>,
+        is_called_disposable: bool,
+    ) -> Result<(), String> {
+        let record = &self.data.record;
+        let is_disposable = is_called_disposable || !record.disposable_by.is_empty();
+        if is_disposable && !record.is_protected {
+            accepted.extend(harm::names(&harm::DATA_CODES));
+        }
+
+        harm::check(&self.findings, &accepted).map_err(|refusal| refusal.to_string())
+    }
+
+    /// Plans a rollback to the `restored` specs, which removes the services `added_since`. Only a rollback that a
+    /// user asks for goes through [`Self::check_harms`].
     pub fn of_rollback(
         restored: Vec<StackService>,
         added_since: Vec<String>,

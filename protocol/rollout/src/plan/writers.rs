@@ -63,7 +63,7 @@ pub(super) fn check(
     let found = change.second_writers();
     match found.iter().find(|writer| writer.relation != WriterRelation::Unrelated) {
         Some(conflict) => Err(refusal(conflict, &orphans, &pruning_command(request))),
-        None => Ok(sharing_findings(&found)),
+        None => Ok(sharing_findings(&found, &cluster.data.images)),
     }
 }
 

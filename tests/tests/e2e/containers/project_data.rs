@@ -16,7 +16,7 @@ fn data_of_a_project_stays_or_is_named() {
     renamed_folder_with_sent_data_stops(&machine);
     sidecar_reads_the_live_data(&machine);
     restart_waits_for_a_folder_that_has_moved(&machine);
-    up_names_a_deleted_folder_and_starts_without_it(&machine);
+    up_starts_without_a_deleted_folder_only_if_asked(&machine);
     protected_project_stops_for_a_renamed_volume(&machine);
     down_of_another_file_keeps_the_database(&machine);
     deployer_deletes_only_the_volumes_of_its_preview(&machine);
@@ -60,7 +60,7 @@ fn renamed_folder_with_sent_data_stops(machine: &Machine) {
     let refusal =
         machine.try_run("-f gallery/c.yml up --send-files").expect_err("it would be empty");
 
-    assert_has(&refusal, "add `name: album`");
+    assert_has(&refusal, "write `name: album`");
     machine.run("-f gallery/c.yml up --send-files --leave-data web --dry-run");
 }
 
@@ -100,11 +100,14 @@ fn restart_waits_for_a_folder_that_has_moved(machine: &Machine) {
     assert_eq!(machine.shell("db", "cat /pg/table"), "rows");
 }
 
-fn up_names_a_deleted_folder_and_starts_without_it(machine: &Machine) {
+fn up_starts_without_a_deleted_folder_only_if_asked(machine: &Machine) {
     machine.run("-p shop stop");
     fs::remove_dir_all(machine.folder.path().join("second/pg")).expect("it exists");
 
-    assert_has(&machine.run("-f second/c.yml up"), "second/pg was deleted or replaced");
+    let refusal = machine.try_run("-f second/c.yml up").expect_err("it would start empty");
+    assert_has(&refusal, "second/pg was deleted or replaced");
+
+    machine.run("-f second/c.yml up --leave-data db");
     assert!(!machine.run("-f second/c.yml up").contains("Warning"));
 }
 

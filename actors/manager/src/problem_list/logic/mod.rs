@@ -2,6 +2,7 @@
 //! leader knows. Times are seconds since 1970.
 
 mod cluster;
+mod deployed_harms;
 mod deployments;
 mod http;
 mod machines;
@@ -60,6 +61,7 @@ pub fn find(facts: &ProblemFacts<'_>) -> ProblemList {
     found.extend(deployments::stuck_projects(facts, &found));
     found.extend(http::problems(facts, &found));
     found.extend(cluster::problems(facts));
+    found.extend(deployed_harms::problems(facts));
 
     let found = problems::attribute_to_nodes(found, facts.summary, |service| {
         facts.node_without_engine(service)

@@ -1,18 +1,19 @@
 //! Reads from the store what is known about the data of a project.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use actors_loops::orchestrator::task::is_wanted;
 use actors_placement::bindings::{image_volumes::report, of_volume};
 use actors_state::store::View;
 use protocol::{
-    objects::Service,
+    objects::{Service, Task},
     project_path::volume_of,
     swarm::{
         DeployStackRequest, ImagePaths, ProjectData, ProjectOrigin, ServiceImages, StackPlaces,
         VolumeBinding,
     },
     wire::ServiceSpec,
+    writers::Writer,
 };
 use rollout::{
     NAMESPACE_LABEL,
@@ -38,11 +39,48 @@ pub(super) fn take(view: &View, project: &str) -> DataSnapshot {
     snapshot
 }
 
+/// Returns what is known about the data of one service, without the record of its project.
+pub(super) fn of_service(view: &View, service: &Service) -> DataSnapshot {
+    let mut snapshot = DataSnapshot::default();
+
+    add_bindings(&mut snapshot, view, sources(&service.spec));
+    let of_image = view.states::<VolumeBinding>(&format!("{}.", service.name()));
+    add_bindings(&mut snapshot, view, of_image.filter_map(|(key, _)| key.split('/').next()));
+    add_image(&mut snapshot, view, service);
+    snapshot
+}
+
+/// Adds the images of the services that mount one of the sources of these specs.
+pub(super) fn add_images_of_sharers<'s>(
+    snapshot: &mut DataSnapshot,
+    view: &View,
+    specs: impl Iterator<Item = &'s ServiceSpec>,
+) {
+    let wanted = BTreeSet::from_iter(specs.flat_map(written_sources));
+    if wanted.is_empty() {
+        return;
+    }
+
+    for service in view.services() {
+        if written_sources(&service.spec).any(|source| wanted.contains(source))
+            && let Some(image) = declared_paths(view, service)
+        {
+            snapshot.images.insert(service.name().to_owned(), image);
+        }
+    }
+}
+
+fn written_sources(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let mounts = Writer::of_service(spec).into_iter().flat_map(Writer::mounts);
+    mounts.map(|mount| mount.source.as_str())
+}
+
 /// Adds what the volumes and the folder of a deployment have to do with other projects.
 pub(super) fn add_request(snapshot: &mut DataSnapshot, view: &View, request: &DeployStackRequest) {
     let project = request.name.as_str();
     let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
-    add_bindings(snapshot, view, specs.flat_map(sources));
+    add_bindings(snapshot, view, specs.clone().flat_map(sources));
+    add_images_of_sharers(snapshot, view, specs);
     if let Some(places) = &request.places {
         add_sent_volumes(snapshot, places);
     }
@@ -91,22 +129,34 @@ fn add_other_projects(snapshot: &mut DataSnapshot, view: &View, origin: &Project
     snapshot.unclaimed_volumes = unclaimed.into_iter().map(str::to_owned).collect();
 }
 
-/// Adds what the image of a service declares. A stopped service may have no task left to report it.
+/// Adds what the image of a service declares, and the slot that has those volumes.
 fn add_image(snapshot: &mut DataSnapshot, view: &View, service: &Service) {
     let name = service.name();
-    let tasks = view.tasks_of_service(&service.id).filter(|task| report(task).is_some());
-    let newest = tasks.max_by_key(|task| (is_wanted(task), task.created_index));
 
-    if let Some(task) = newest.filter(|task| task.slot != 1 && service.spec.replicas() == Some(1)) {
+    let reporter = newest_reporter(view, service);
+    if let Some(task) = reporter.filter(|task| task.slot != 1 && service.spec.replicas() == Some(1))
+    {
         snapshot.slots.insert(name.to_owned(), task.slot);
     }
+    if let Some(image) = declared_paths(view, service) {
+        snapshot.images.insert(name.to_owned(), image);
+    }
+}
 
-    let reported = newest.and_then(|task| report(task)).map(|declared| declared.paths.clone());
+/// Returns what the image of a service declares. A stopped service may have no task left to report it.
+pub fn declared_paths(view: &View, service: &Service) -> Option<ImagePaths> {
+    let reported = newest_reporter(view, service).and_then(|task| report(task));
     let stored =
         || Some(view.state::<ServiceImages>(service.id.as_str())?.images.first()?.paths.clone());
-    if let Some(paths) = reported.or_else(stored) {
-        snapshot.images.insert(name.to_owned(), ImagePaths { paths });
-    }
+
+    let paths = reported.map(|declared| declared.paths.clone()).or_else(stored)?;
+    Some(ImagePaths { paths })
+}
+
+/// Returns the newest task of a service that has reported the volumes of its image.
+fn newest_reporter<'v>(view: &'v View, service: &Service) -> Option<&'v Arc<Task>> {
+    let tasks = view.tasks_of_service(&service.id).filter(|task| report(task).is_some());
+    tasks.max_by_key(|task| (is_wanted(task), task.created_index))
 }
 
 fn add_sent_volumes(snapshot: &mut DataSnapshot, places: &StackPlaces) {

@@ -194,7 +194,8 @@ impl FollowedRollout {
         if revision.kind() == RevisionKind::AutomaticRollback
             && let Some(failed) = stack.revisions.get(1)
         {
-            restored_specs::keep_restrictions(view, &stack.name, failed, &mut content.services);
+            let volumes = &revision.kept_volumes;
+            restored_specs::keep_safe(view, &stack.name, failed, volumes, &mut content.services);
         }
 
         Ok(Self {

@@ -16,7 +16,7 @@ use rollout::{
 };
 
 use super::{
-    chores, cluster_snapshot, observe, restored_specs,
+    chores, cluster_snapshot, kept_volumes, observe, restored_specs,
     revisions::{self, Restoration},
 };
 
@@ -102,7 +102,7 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
     }
 
     let target = revisions::automatic_rollback_target(stack)?;
-    let plan = plan_back_to(view, stack, target, now)?;
+    let (plan, kept_volumes) = plan_back_to(view, stack, target, now)?;
     let steps = plan.steps(&observe::running(view, &stack.name));
 
     let failed = &stack.revisions[0];
@@ -113,6 +113,7 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
         is_written: steps.iter().all(|step| step.is_done),
         created_at: Some(now),
         restores: target.number,
+        kept_volumes,
         kind: RevisionKind::AutomaticRollback.into(),
         ..Default::default()
     };
@@ -125,13 +126,13 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
 }
 
 /// Plans an automatic rollback. It spares the services that the failed revision has
-/// left alone, because those may have been changed by hand.
+/// left alone, because those may have been changed by hand. Also returns the volumes that it keeps.
 fn plan_back_to(
     view: &View,
     stack: &Stack,
     target: &StackRevision,
     now: Timestamp,
-) -> Result<Plan, String> {
+) -> Result<(Plan, Vec<String>), String> {
     let deployed: BTreeSet<_> = stack
         .steps
         .iter()
@@ -142,12 +143,13 @@ fn plan_back_to(
     let Restoration { mut services, added_since, findings } =
         revisions::restoration(view, stack, target, |name| deployed.contains(name))
             .map_err(|error| error.to_string())?;
-    let kept =
-        restored_specs::keep_restrictions(view, &stack.name, &stack.revisions[0], &mut services);
+    let volumes = kept_volumes::choose(view, &services);
+    let failed = &stack.revisions[0];
+    let kept = restored_specs::keep_safe(view, &stack.name, failed, &volumes, &mut services);
 
     let cluster = cluster_snapshot::take(view, &stack.name, now);
     let mut plan = Plan::of_rollback(services, added_since, Vec::new(), None, &cluster);
     plan.findings.extend(findings);
     plan.findings.extend(kept);
-    Ok(plan)
+    Ok((plan, volumes))
 }

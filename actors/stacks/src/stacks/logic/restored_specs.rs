@@ -24,7 +24,7 @@ use rollout::{
     plan::data::follow_moves,
 };
 
-use super::content;
+use super::{content, kept_volumes};
 
 /// Changes the specs of a revision into those that a rollback to it writes. Returns a finding for each route that is left out.
 pub(super) fn adapt(view: &View, content: &mut StackContent) -> Vec<Finding> {
@@ -98,20 +98,34 @@ fn leave_out_routes(spec: &mut ServiceSpec, holders: &RouteHolders<'_>) -> Vec<F
     findings
 }
 
-/// Gives the specs of an automatic rollback the restrictions of the stack's routes. Those of the `failed` revision count
-/// too, because a new leader may find its services removed already.
-pub(super) fn keep_restrictions(
+/// Gives the specs of an automatic rollback what the stack must not lose: the restrictions of its routes, and the
+/// `volumes` that the `failed` revision has added. Returns a finding for each.
+pub(super) fn keep_safe(
     view: &View,
     stack: &str,
     failed: &StackRevision,
+    volumes: &[String],
     restored: &mut [StackService],
 ) -> Vec<Finding> {
     let failed_content = content::load(view, stack, failed).unwrap_or_default();
+
+    let mut findings = keep_restrictions(view, stack, &failed_content, restored);
+    findings.extend(kept_volumes::mount(volumes, &failed_content, restored));
+    findings
+}
+
+/// The routes of the failed revision count too, because a new leader may find its services removed already.
+fn keep_restrictions(
+    view: &View,
+    stack: &str,
+    failed_content: &StackContent,
+    restored: &mut [StackService],
+) -> Vec<Finding> {
     let deployed = view
         .services()
         .map(|service| &*service.spec)
         .filter(|spec| spec.label(NAMESPACE_LABEL) == Some(stack));
-    let present = deployed.chain(content::specs(&failed_content));
+    let present = deployed.chain(content::specs(failed_content));
     let routes = Vec::from_iter(present.flat_map(|spec| spec.http.clone()));
 
     let mut specs = Vec::from_iter(restored.iter_mut().filter_map(|service| service.spec.as_mut()));

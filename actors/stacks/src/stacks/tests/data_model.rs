@@ -65,7 +65,7 @@ enum DataStep {
 enum DisabledPart {
     RecordAfterDown,
     Moves,
-    Protection,
+    Refusals,
     ReportsOfImages,
 }
 
@@ -175,10 +175,12 @@ impl DataModel {
     }
 
     fn up(&mut self, mut facts: DataFacts) -> TestCaseResult {
-        facts.protects = Some(self.is_protected && self.disabled != Some(DisabledPart::Protection));
+        facts.protects = Some(self.is_protected);
+        if self.disabled == Some(DisabledPart::Refusals) {
+            facts.leaving_services.push(self.file.service.to_owned());
+        }
 
         let has_stopped = self.prepare(&facts).is_err();
-        prop_assert!(self.is_protected || !has_stopped, "a project without protection is refused");
         if has_stopped {
             facts.leaving_services.push(self.file.service.to_owned());
         }
@@ -189,15 +191,15 @@ impl DataModel {
 
         let is_unchanged = self.deployed.replace(self.file) == Some(self.file);
         prop_assert!(
-            !is_unchanged || (findings.is_empty() && rows == self.rows),
+            !is_unchanged || (!has_stopped && findings.is_empty() && rows == self.rows),
             "a false alarm: {:?}",
             findings
         );
 
-        let could_know = self.is_protected && !facts.images.is_empty() && rows.is_some();
+        let could_know = !facts.images.is_empty() && rows.is_some();
         prop_assert!(
             !could_know || has_stopped || rows == self.rows,
-            "a protected project has lost its rows"
+            "a deployment has lost the rows without a refusal"
         );
         Ok(())
     }
@@ -206,6 +208,7 @@ impl DataModel {
         let request = RollbackStackRequest {
             name: STACK.into(),
             ticket: Some(self.rig.ticket()),
+            leaving_services: SERVICES.map(str::to_owned).into(),
             ..Default::default()
         };
         let Ok(submission) = Submission::rollback(&self.rig.view, request, admin(), NOW) else {
@@ -327,9 +330,9 @@ fn no_sequence_leaves_data_without_a_word() {
 
 #[test]
 fn model_fails_without_any_one_part() {
-    use DisabledPart::{Moves, Protection, RecordAfterDown, ReportsOfImages};
+    use DisabledPart::{Moves, RecordAfterDown, Refusals, ReportsOfImages};
 
-    for disabled in [RecordAfterDown, Moves, Protection, ReportsOfImages] {
+    for disabled in [RecordAfterDown, Moves, Refusals, ReportsOfImages] {
         let config = Config { max_shrink_iters: 0, ..Config::with_cases(500) };
         assert!(search(Some(disabled), config).is_err(), "{disabled:?}");
     }

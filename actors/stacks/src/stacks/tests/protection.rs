@@ -42,11 +42,11 @@ fn only_an_admin_who_says_so_lifts_the_protection() {
 }
 
 #[test]
-fn other_repository_stops_a_protected_project_until_it_is_named() {
+fn other_repository_is_refused_until_it_names_the_project() {
     let from = |remote: &'static str, is_named_after_folder| DataFacts {
         origin: Some(ProjectOrigin { remote_hash: remote.into(), ..Default::default() }),
         is_named_after_folder,
-        ..protecting(Some(true))
+        ..Default::default()
     };
     let mut rig = StackRig::new();
     rig.up(from("shop", true), &admin()).unwrap();

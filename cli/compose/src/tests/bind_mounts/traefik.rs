@@ -28,16 +28,3 @@ fn service_in_several_networks_must_name_that_of_traefik() {
         assert_eq!(planned.plan.warnings.concat().contains("several networks"), expected);
     }
 }
-
-#[test]
-fn route_beside_a_middleware_of_traefik_gets_a_warning() {
-    let folder =
-        checkout("labels: [traefik.http.routers.a.middlewares=sso], x-swarm: {http: a.test}");
-
-    let warnings = Cluster::default().plan(folder.path(), N1).unwrap().plan.warnings;
-
-    assert!(
-        matches!(&warnings[..], [only] if only.contains("middlewares in its labels have no effect")),
-        "{warnings:?}"
-    );
-}

@@ -20,9 +20,10 @@ use super::{
     up::PullPolicy,
 };
 use crate::{
+    accept::Acceptance,
     connection::Connection,
     service::runs::{self, RunFlags},
-    stack::{files::ProjectFiles, objects::spec_of, options::Acceptance},
+    stack::{files::ProjectFiles, objects::spec_of},
     task::exec::StreamFlags,
     text, value,
 };

@@ -19,16 +19,19 @@ use actors_manager::control::{
     },
     validate::{self, ValidCluster, ValidService},
 };
+use actors_manager::stacks::logic::service_harms::ServiceChange;
 use actors_runtime::environment::Clock;
 use actors_state::store::{Store, Transaction, View};
 use node_transport::identity::RootSigner;
 use prost_types::Timestamp;
 use protocol::{
+    harm,
     id::{ExtensionId, ResourceId, ServiceId},
     settings,
     wire::{self, control_server, update_service_request::Rollback},
 };
 use rand::rngs::OsRng;
+use rollout::plan::consequences::Occasion;
 use tonic::{Request, Response, Status};
 
 use self::delegated::delegated_calls;
@@ -232,6 +235,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::CreateServiceRequest>,
     ) -> ControlResult<wire::CreateServiceResponse> {
+        let accepted = harm::accepted_by(&request);
         let valid = checked(ValidService::try_from(request.into_inner().spec))?;
         let (id, now) = (ServiceId::random(&mut OsRng), self.now());
         checked(task_payloads::check(&self.leadership.store.view(), id.as_str(), &valid))?;
@@ -241,7 +245,14 @@ impl control_server::Control for Control {
             // The client's level decides which stored settings stay, and a new service has none.
             let any_level = 0;
             let valid = valid.with_settings(transaction, id.as_str(), any_level)?;
-            service::create(transaction, id, &valid, now)
+            service::create(transaction, id, &valid, now)?;
+
+            let change = ServiceChange {
+                stored: None,
+                wanted: valid.spec(),
+                occasion: Occasion::Deployment,
+            };
+            change.check(transaction, accepted.as_deref())
         };
         let view = self.write(change).await?;
         let found = service::get(&view, created.as_str());
@@ -290,9 +301,10 @@ impl control_server::Control for Control {
         request: Request<wire::UpdateServiceRequest>,
     ) -> ControlResult<wire::UpdateServiceResponse> {
         let level = settings_level(&request);
-        let direction = match request.get_ref().rollback() {
-            Rollback::None => UpdateKind::Update,
-            Rollback::Previous => UpdateKind::Rollback,
+        let accepted = harm::accepted_by(&request);
+        let (direction, occasion) = match request.get_ref().rollback() {
+            Rollback::None => (UpdateKind::Update, Occasion::Deployment),
+            Rollback::Previous => (UpdateKind::Rollback, Occasion::Rollback),
         };
         let wire::UpdateServiceRequest { service_id: id, service_version, spec, .. } =
             request.into_inner();
@@ -305,7 +317,16 @@ impl control_server::Control for Control {
         let (updated, now) = (id.clone(), self.now());
         let change = move |transaction: &mut Transaction| {
             let valid = valid.with_settings(transaction, &id, level)?;
-            service::update(transaction, &id, version, &valid, direction, now)
+            let stored = service::get(transaction, &id)?.clone();
+            service::update(transaction, &id, version, &valid, direction, now)?;
+
+            // Only the update knows which spec a rollback restores. An error discards its write.
+            let change = ServiceChange {
+                stored: Some(&stored),
+                wanted: &service::get(transaction, &id)?.spec,
+                occasion,
+            };
+            change.check(transaction, accepted.as_deref())
         };
         let view = self.write(change).await?;
         let found = service::get(&view, &updated);

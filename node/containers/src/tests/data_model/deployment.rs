@@ -8,6 +8,7 @@ use projects::{
 };
 use protocol::{
     finding::Finding,
+    harm,
     swarm::{CreateVerb, DataFacts, FolderState, FolderUpload, Preparation},
     wire::{self, TaskState, node_status::State},
 };
@@ -55,7 +56,7 @@ impl ModelCluster {
         staying.extend(command.selection.left_out().map(str::to_owned));
 
         let plan = plan_data(&specs, &staying, &facts, &self.running(), &self.snapshot(&places));
-        plan.check()?;
+        harm::check(&plan.findings, &[]).map_err(|refusal| refusal.to_string())?;
 
         let volumes = self.with_sent_folders(&preparation.folders, checkout)?;
         let findings = [preparation.findings.clone(), plan.findings].concat();

@@ -10,6 +10,7 @@ use protocol::{
     project_path::FILE_NAME,
     remedy,
     swarm::{DataUse, ImagePaths, ProjectData, data_use::Kind},
+    writers::is_named_like_configuration,
 };
 
 use super::{
@@ -152,6 +153,12 @@ impl<'d> LeftData<'d> {
 
     pub(super) fn is_due_to_image(&self) -> bool {
         [self.old].into_iter().chain(self.new).any(|one| one.kind() == Kind::ImageVolume)
+    }
+
+    /// Whether the old place is a mounted file with settings, such as `nginx.conf`, that merely lacks `:ro`.
+    pub(super) fn is_configuration(&self) -> bool {
+        matches!(self.old.kind(), Kind::NodePath | Kind::SentFolder)
+            && is_named_like_configuration(&self.old.target)
     }
 
     /// Names the place that has the data.

@@ -11,7 +11,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     swarm::{DataFacts, DataUse, ImagePaths, ProjectData, data_use::Kind},
-    wire::ServiceSpec,
+    wire::{Service, ServiceSpec},
 };
 
 pub use self::uses::location_of;
@@ -44,6 +44,13 @@ pub struct DataSnapshot {
     pub unclaimed_volumes: Vec<String>,
 }
 
+impl DataSnapshot {
+    /// Returns what the image of a service declares, as far as its tasks or an earlier deployment have told.
+    pub fn image_of(&self, service: &str) -> Option<&ImagePaths> {
+        self.images.get(service).or(self.record.images.get(service))
+    }
+}
+
 /// Another project with data.
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -62,35 +69,17 @@ pub struct DataPlan {
     /// The record after the change.
     pub record: ProjectData,
     pub findings: Vec<Finding>,
-    /// Why a user's command must stop, with the choices.
-    pub stops: Vec<String>,
 }
 
 impl DataPlan {
-    /// Fails if a user's command must stop. An automatic rollback goes on, because it has no user to ask.
-    pub fn check(&self) -> Result<(), String> {
-        self.stops
-            .first()
-            .map_or(Ok(()), |stop| Err(format!("nothing was changed, because {stop}")))
-    }
-
     fn add_left_data(&mut self, left: &LeftData<'_>, facts: &DataFacts, cluster: &DataSnapshot) {
         let finding = left.finding(cluster);
-        let service = left.service.name;
 
         let is_reset =
             facts.resets_mounts && matches!(left.old.kind(), Kind::NodePath | Kind::SentFolder);
-        let is_asked_for = is_reset || facts.leaving_services.iter().any(|name| name == service);
-        if self.record.is_protected && left.service.is_compose && !is_asked_for {
-            self.stops.push(format!(
-                "the project is protected, and {} of {service} would lose its data in {}: {}; to \
-                 start without that data, add --leave-data {service}",
-                left.path,
-                left.place(cluster),
-                finding.remedy
-            ));
-        }
-        self.findings.push(finding);
+        let is_asked_for = is_reset || facts.leaving_services.contains(&finding.subject);
+        let is_harm = !is_asked_for && !left.is_configuration();
+        self.findings.push(if is_harm { finding.as_harm() } else { finding });
     }
 }
 
@@ -198,11 +187,7 @@ pub fn review_data(running: &Running, cluster: &DataSnapshot) -> DataPlan {
     };
     record.uses.retain(|one| running.contains_key(&one.service) || !is_handed_on(one));
 
-    DataPlan {
-        record,
-        findings: left.iter().map(|one| one.finding(cluster)).collect(),
-        stops: Vec::new(),
-    }
+    DataPlan { record, findings: left.iter().map(|one| one.finding(cluster)).collect() }
 }
 
 /// Returns the record of a project whose services are removed; `None` if nothing is left to remember.
@@ -222,12 +207,15 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     is_needed.then_some(record)
 }
 
-/// Names the data that one service leaves with a new spec, as far as the two specs tell.
-pub fn left_by_update(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Finding> {
-    let service = protocol::wire::Service { spec: Some(before.clone()), ..Default::default() };
-    let running = Running::from([(before.name().to_owned(), service)]);
+/// Names the data that one deployed service leaves with a new spec.
+pub fn left_by_update(
+    deployed: &Service,
+    wanted: &ServiceSpec,
+    cluster: &DataSnapshot,
+) -> Vec<Finding> {
+    let running = Running::from([(wanted.name().to_owned(), deployed.clone())]);
 
-    plan_data(&[after], &[], &DataFacts::default(), &running, &DataSnapshot::default()).findings
+    plan_data(&[wanted], &[], &DataFacts::default(), &running, cluster).findings
 }
 
 /// Returns the record with the services as they are deployed, which a failed rollout or another client may have made

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use protocol::{
-    finding::FindingCode,
+    finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     remedy,
     swarm::{DataFacts, DataUse, ProjectData, ProjectOrigin, data_use::Kind},
@@ -27,7 +27,7 @@ pub(super) fn check(plan: &mut DataPlan, facts: &DataFacts, cluster: &DataSnapsh
     name_unclaimed_volumes(plan, cluster);
 }
 
-/// Warns if a deployment may replace an unrelated project of the same name.
+/// Stops a deployment that may replace an unrelated project of the same name.
 fn check_namesake(
     plan: &mut DataPlan,
     facts: &DataFacts,
@@ -41,24 +41,23 @@ fn check_namesake(
     let are_remotes_known = !last.remote_hash.is_empty() && !origin.remote_hash.is_empty();
     let source = if are_remotes_known && last.remote_hash != origin.remote_hash {
         "another Git repository"
-    } else if facts.has_namesake_folder {
+    } else if !are_remotes_known && facts.has_namesake_folder {
         &last.folder
     } else {
         return;
     };
 
     let project = &cluster.project;
-    let doubt = format!("the project {project} was last deployed from {source}");
-    if cluster.record.is_protected {
-        plan.stops.push(format!(
-            "{doubt}, and is protected: confirm its name with -p {project}, or choose another"
-        ));
-    }
-
-    let message = format!("{doubt}, and this deployment replaces it and takes over its volumes");
-    let remedy = "if the folders are separate projects, rename this project with `name:` or -p, \
-                  and run `up` in the other folder again";
-    plan.findings.push(FindingCode::ProjectNamesake.about(project, message).with_remedy(remedy));
+    let message = format!(
+        "the project {project} was last deployed from {source}, and this deployment replaces it and \
+         takes over its volumes"
+    );
+    let remedy = format!(
+        "if the folders are separate projects, give this one another name with `name:` or -p; if \
+         they are the same project, confirm its name with -p {project}"
+    );
+    let finding = FindingCode::ProjectNamesake.about(project, message).with_remedy(remedy);
+    plan.findings.push(finding.as_harm());
 }
 
 /// Deals with a new project whose folder has had another project.
@@ -81,12 +80,15 @@ fn check_predecessor(
         && writes_to_folder(&earlier.record)
         && writes_to_folder(&plan.record)
     {
-        plan.stops.push(format!(
-            "this folder was the project {name}, which still writes to its files: add `name: \
-             {name}` to the compose file, or first run {}",
-            remedy::project_down(&earlier.name),
-            name = earlier.name
-        ));
+        let name = &earlier.name;
+        let message =
+            format!("this folder was the project {name}, which still writes to its files");
+        let remedy = format!(
+            "add `name: {name}` to the compose file, or first run {}",
+            remedy::project_down(name)
+        );
+        let finding = FindingCode::SecondWriter.about(&cluster.project, message);
+        plan.findings.push(finding.with_remedy(remedy).as_harm());
     }
 
     // One folder can have several projects at once, such as staging and production.
@@ -99,33 +101,38 @@ fn check_predecessor(
     for new in &plan.record.uses {
         let Some(old) = counterpart(new, earlier, cluster) else { continue };
 
-        // Under Compose, the data of a folder moves with that folder.
-        let must_stop = old.kind() == Kind::SentFolder
-            || earlier.record.is_protected
-            || plan.record.is_protected;
-        let needs_choice = (is_in_doubt && must_stop) || may_replace_protected(facts, earlier);
-        if needs_choice && !facts.leaving_services.contains(&new.service) {
-            plan.stops.push(format!(
-                "this folder was the project {name}, whose data of {} is in volume {}: to keep it, \
-                 add `name: {name}` to the compose file; to start without it, add --leave-data {}",
-                old.target, old.location, new.service
-            ));
-        }
-
         let statement = format!(
             "{} starts empty, and the project {name} of this folder has its data in volume {}",
             new.target, old.location
         );
-        let remedy =
-            format!("to use that data, run `swarmctl down`, and deploy with `name: {name}`");
-        plan.findings
-            .push(FindingCode::VolumeEmpty.of_service(&new.service, statement).with_remedy(remedy));
+        let may_be_renamed = is_in_doubt || may_replace(facts, earlier);
+        plan.findings.push(empty_start(new, statement, name, may_be_renamed, facts));
     }
 }
 
-/// Whether a new project may be a removed, protected one under another name. A name from `-p` is meant for another project.
-fn may_replace_protected(facts: &DataFacts, earlier: &EarlierProject) -> bool {
-    earlier.record.is_protected && !earlier.is_deployed && !facts.is_named_by_caller
+/// Whether a new project may be a removed one under another name. A name from `-p` is meant for another project.
+fn may_replace(facts: &DataFacts, earlier: &EarlierProject) -> bool {
+    !earlier.is_deployed && !facts.is_named_by_caller
+}
+
+/// Names a path that lacks the data of the `earlier` project. That is a harm if the new project may be the earlier one
+/// under another name.
+fn empty_start(
+    new: &DataUse,
+    statement: String,
+    earlier: &str,
+    may_be_renamed: bool,
+    facts: &DataFacts,
+) -> Finding {
+    let finding = FindingCode::VolumeEmpty.of_service(&new.service, statement);
+
+    if may_be_renamed && !facts.leaving_services.contains(&new.service) {
+        let remedy = format!("to keep that data, write `name: {earlier}` in the compose file");
+        return finding.with_remedy(remedy).as_harm();
+    }
+    finding.with_remedy(format!(
+        "to use that data, run `swarmctl down`, and deploy with `name: {earlier}`"
+    ))
 }
 
 /// Deals with a new project whose repository has had another project, which is removed.
@@ -161,18 +168,7 @@ fn check_other_clone(
             "{} lacks the data that the project {name} of the same Git repository had in {noun}{}",
             new.target, old.location
         );
-        if may_replace_protected(facts, earlier) && !facts.leaving_services.contains(&new.service) {
-            plan.stops.push(format!(
-                "{loss}: to keep it, write `name: {name}` in the compose file; to start without it, \
-                 add --leave-data {}",
-                new.service
-            ));
-        }
-
-        let remedy =
-            format!("to use that data, run `swarmctl down`, and deploy with `name: {name}`");
-        plan.findings
-            .push(FindingCode::VolumeEmpty.of_service(&new.service, loss).with_remedy(remedy));
+        plan.findings.push(empty_start(new, loss, name, may_replace(facts, earlier), facts));
     }
 }
 

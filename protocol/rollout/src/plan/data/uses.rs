@@ -21,7 +21,6 @@ use crate::{
 /// All that one service mounts.
 pub(super) struct ServiceMounts<'s> {
     pub(super) name: &'s str,
-    pub(super) is_compose: bool,
     /// The places that can get data. A volume of an image has no location until its service exists.
     pub(super) written: Vec<DataUse>,
     /// The places that it only reads, or whose content is disposable.
@@ -38,9 +37,8 @@ pub fn location_of(mount: &Mount) -> &str {
 impl<'s> ServiceMounts<'s> {
     pub(super) fn deployed(service: &'s Service, cluster: &DataSnapshot) -> Option<Self> {
         let spec = service.spec.as_ref()?;
-        let image = cluster.images.get(spec.name()).or(cluster.record.images.get(spec.name()));
 
-        Some(Self::new(spec, Some(service), image, cluster))
+        Some(Self::new(spec, Some(service), cluster.image_of(spec.name()), cluster))
     }
 
     /// An unknown image is taken to declare the same as the last one of its service.
@@ -63,7 +61,6 @@ impl<'s> ServiceMounts<'s> {
     ) -> Self {
         let mut mounts = Self {
             name: spec.name(),
-            is_compose: spec.is_of_project(),
             written: Vec::new(),
             others: Vec::new(),
             image: image.cloned(),

@@ -66,7 +66,7 @@ pub fn answer(
     });
     let left_out = (all.len() - tasks.len()) as u64;
     let notes = super::workloads::notes(service);
-    Ok(PlanResponse { kept: kept.count() as u64, tasks, left_out, notes })
+    Ok(PlanResponse { kept: kept.count() as u64, tasks, left_out, notes, findings: Vec::new() })
 }
 
 /// Writes the spec of a dry run into `tx`, which is never committed, with the checks of the real call. A request

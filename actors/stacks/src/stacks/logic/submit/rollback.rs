@@ -46,7 +46,9 @@ impl Submission {
         );
         submission.plan.findings.extend(restoration.findings);
 
-        submission.plan.data.check().map_err(Error::FailedPrecondition)?;
+        let is_called_disposable = false;
+        let checked = submission.plan.check_harms(request.accepted, is_called_disposable);
+        checked.map_err(Error::FailedPrecondition)?;
 
         // A rollback only returns to volumes, so it makes the project the owner of none.
         submission.plan.data.record.own_volumes = cluster.data.record.own_volumes;

@@ -1,0 +1,100 @@
+//! Keeps a deployment from mounting a folder to which a container outside the cluster writes, as when Compose still
+//! runs the same database.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors_state::store::View;
+use protocol::{
+    finding::{Finding, FindingCode},
+    harm, remedy,
+    swarm::{LocalVolume, Preparation, PreparationRefusal, ProjectPath},
+    wire::ServiceSpec,
+    writers::WrittenData,
+};
+use rollout::{NAMESPACE_LABEL, second_writer::continuously_written};
+
+/// Returns the folders to which the prepared services of a project begin to write, by the ID of their node.
+pub fn new_folders(
+    view: &View,
+    project: &str,
+    preparation: &Preparation,
+) -> BTreeMap<String, Vec<ProjectPath>> {
+    let deployed = view.services().map(|service| &*service.spec);
+    let own = deployed.filter(|spec| spec.label(NAMESPACE_LABEL) == Some(project));
+    let mut known = BTreeSet::from_iter(own.flat_map(folders_of));
+
+    let mut by_node = BTreeMap::<String, Vec<ProjectPath>>::new();
+    for spec in preparation.services.iter().filter_map(|service| service.spec.as_ref()) {
+        if spec.task.as_ref().is_some_and(|task| task.allows_overlap()) {
+            continue;
+        }
+
+        for folder in folders_of(spec) {
+            if known.insert(folder.clone()) {
+                let NodeFolder { node_id, path } = folder;
+                by_node.entry(node_id).or_default().push(question_for(project, path));
+            }
+        }
+    }
+    by_node
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct NodeFolder {
+    node_id: String,
+    path: String,
+}
+
+/// Returns the folders to which a service writes. A stopped service counts, because `start` checks nothing.
+fn folders_of(spec: &ServiceSpec) -> Vec<NodeFolder> {
+    let Some(node_id) = spec.pins().last() else { return Vec::new() };
+    let mut started = spec.clone();
+    started.start();
+
+    let as_folder = |data| match data {
+        WrittenData::Folder(path) => Some(NodeFolder { node_id: node_id.to_owned(), path }),
+        _ => None,
+    };
+    continuously_written(&started).into_iter().filter_map(as_folder).collect()
+}
+
+fn question_for(project: &str, path: String) -> ProjectPath {
+    ProjectPath {
+        project: project.to_owned(),
+        key: path.clone(),
+        path,
+        is_written: true,
+        ..Default::default()
+    }
+}
+
+/// Adds the containers that the nodes have `found` on the new folders to a preparation, which becomes a refusal unless
+/// that harm is `accepted`.
+pub fn judge(
+    view: &View,
+    mut preparation: Preparation,
+    found: &[LocalVolume],
+    accepted: &[String],
+) -> Preparation {
+    preparation.findings.extend(found.iter().filter_map(|folder| describe(view, folder)));
+
+    let Err(refusal) = harm::check(&preparation.findings, accepted) else { return preparation };
+    let refusal = PreparationRefusal { reason: refusal.to_string(), ..Default::default() };
+    Preparation { refusal: Some(refusal), ..Default::default() }
+}
+
+fn describe(view: &View, folder: &LocalVolume) -> Option<Finding> {
+    let container = folder.outside_containers.first()?;
+    let path = &folder.project_path.as_ref()?.path;
+
+    let message = format!(
+        "container {container}, which is outside the cluster, writes to {path} on {}, and a second \
+         writer corrupts a database",
+        view.node_name(&folder.node_id)
+    );
+    let remedy = format!(
+        "first stop it there, with `docker compose down` or {}",
+        remedy::docker_stop(container)
+    );
+    Some(FindingCode::SecondWriter.about(path, message).with_remedy(remedy).as_harm())
+}

@@ -1,0 +1,124 @@
+//! Judges the creation or the change of a single service by the rules of a deployment
+//! (`docs/internals/design/harms.md`).
+
+use actors_placement::succession::is_required_by_default;
+use actors_state::store::View;
+use protocol::{finding::Finding, harm, objects::Service, swarm::ProjectData, wire::ServiceSpec};
+use rollout::{
+    NAMESPACE_LABEL,
+    plan::{
+        consequences::{Occasion, lifted_restrictions},
+        data::{DataSnapshot, left_by_update},
+        middlewares, replica_writers,
+    },
+    second_writer::{WriterChange, continuously_written, sharing_findings},
+};
+
+use super::data_snapshot;
+use crate::control::Error;
+
+/// A write of one service through the control API.
+pub struct ServiceChange<'c> {
+    /// `None` for a new service.
+    pub stored: Option<&'c Service>,
+    pub wanted: &'c ServiceSpec,
+    pub occasion: Occasion,
+}
+
+impl ServiceChange<'_> {
+    /// Fails if the change has a harm that is not `accepted`. A client that cannot accept harms, such as Docker's, is
+    /// refused only for the services of a project.
+    pub fn check(&self, view: &View, accepted: Option<&[String]>) -> Result<(), Error> {
+        let is_of_project = self.stored.is_some_and(|stored| stored.spec.is_of_project());
+        if accepted.is_none() && !is_of_project {
+            return Ok(());
+        }
+
+        let Err(refusal) = harm::check(&self.findings(view), accepted.unwrap_or_default()) else {
+            return Ok(());
+        };
+        Err(Error::FailedPrecondition(match accepted {
+            Some(_) => refusal.to_string(),
+            None => format!(
+                "{} To go on all the same, make this change with {}, and add {}",
+                refusal.reasons(),
+                self.own_command(),
+                refusal.flags()
+            ),
+        }))
+    }
+
+    /// Returns the command of `swarmctl` that makes such a change.
+    fn own_command(&self) -> String {
+        let name = self.wanted.name();
+
+        match self.occasion {
+            Occasion::Deployment => format!("`swarmctl service update` for {name}"),
+            Occasion::Rollback => format!("`swarmctl service rollback` for {name}"),
+        }
+    }
+
+    /// Returns the harms of the change.
+    pub fn findings(&self, view: &View) -> Vec<Finding> {
+        let deployed = self.stored.map(|stored| &*stored.spec);
+
+        let mut findings = Vec::from_iter(middlewares::of_change(deployed, self.wanted));
+        findings.extend(lifted_restrictions(deployed.as_slice(), &[self.wanted], self.occasion));
+        if self.may_concern_data() && !is_disposable(view, self.wanted) {
+            findings.extend(self.data_findings(view));
+        }
+
+        findings.retain(|finding| finding.is_harm);
+        findings
+    }
+
+    /// Most writes concern no data, and must not pay for reading tasks and other services.
+    fn may_concern_data(&self) -> bool {
+        let deployed = self.stored.map(|stored| &*stored.spec);
+        let has_mounts = |spec: &ServiceSpec| {
+            spec.container().is_some_and(|container| !container.mounts.is_empty())
+        };
+
+        has_mounts(self.wanted) || deployed.is_some_and(has_mounts)
+    }
+
+    fn data_findings(&self, view: &View) -> Vec<Finding> {
+        let deployed = self.stored.map(|stored| &*stored.spec);
+        let mut findings = Vec::new();
+
+        let mut data = DataSnapshot::default();
+        if let Some(stored) = self.stored {
+            data = data_snapshot::of_service(view, stored);
+            findings.extend(left_by_update(&stored.to_wire_without_history(), self.wanted, &data));
+        }
+
+        let image = data.image_of(self.wanted.name());
+        findings.extend(replica_writers::of_change(deployed, self.wanted, image));
+
+        let written_before = deployed.map(continuously_written).unwrap_or_default();
+        if !continuously_written(self.wanted).is_subset(&written_before) {
+            data_snapshot::add_images_of_sharers(&mut data, view, [self.wanted].into_iter());
+            findings.extend(self.other_writers(view, &data));
+        }
+        findings
+    }
+
+    /// Names the services to whose data this one begins to write.
+    fn other_writers(&self, view: &View, data: &DataSnapshot) -> Vec<Finding> {
+        let mut change = WriterChange::default();
+        change.wanted.insert(self.wanted.name(), self.wanted);
+        change.is_required_by_default = is_required_by_default(view);
+
+        // The view may have the change already.
+        let others = view.services().filter(|other| other.name() != self.wanted.name());
+        change.deployed.extend(others.map(|other| &*other.spec));
+        change.deployed.extend(self.stored.map(|stored| &*stored.spec));
+
+        sharing_findings(&change.second_writers(), &data.images)
+    }
+}
+
+fn is_disposable(view: &View, spec: &ServiceSpec) -> bool {
+    let record = spec.label(NAMESPACE_LABEL).and_then(|project| view.state::<ProjectData>(project));
+    record.is_some_and(|record| !record.disposable_by.is_empty() && !record.is_protected)
+}

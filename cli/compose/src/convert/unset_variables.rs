@@ -1,0 +1,48 @@
+//! Lists the settings of a service that lack the value of a variable, so that the leader can compare them with the
+//! deployed ones.
+
+use std::collections::BTreeSet;
+
+use protocol::swarm::{UnsetVariable, unset_variable::Setting};
+
+use crate::{context::Context, tree::Node};
+
+/// Returns the unset variables in the definition of the service with this full name.
+pub(super) fn of_service(name: &str, service: &Node, context: &Context<'_>) -> Vec<UnsetVariable> {
+    let mut found = Vec::new();
+    let mut add = |setting: Setting, key: &str, variables: BTreeSet<String>| {
+        found.extend(variables.into_iter().map(|variable| UnsetVariable {
+            service: name.to_owned(),
+            variable,
+            setting: setting.into(),
+            key: key.to_owned(),
+        }));
+    };
+
+    for (key, value) in entries(service, "environment") {
+        // An entry without a value passes on the variable of its name.
+        let variables = if value.is_null() { [key.clone()].into() } else { unset(value, context) };
+        add(Setting::Environment, key, variables);
+    }
+    for (key, value) in entries(service, "labels") {
+        add(Setting::Label, key, unset(value, context));
+    }
+
+    for words in ["entrypoint", "command"].into_iter().filter_map(|key| service.get(key)) {
+        add(Setting::Command, "", unset(words, context));
+    }
+    if let Some(test) = service.get("healthcheck").and_then(|check| check.get("test")) {
+        add(Setting::HealthCheck, "", unset(test, context));
+    }
+    found
+}
+
+fn entries<'n>(service: &'n Node, key: &str) -> impl Iterator<Item = (&'n String, &'n Node)> {
+    service.get(key).and_then(Node::as_map).into_iter().flatten()
+}
+
+/// Returns the unset variables in a text, or in a list of texts.
+fn unset(value: &Node, context: &Context<'_>) -> BTreeSet<String> {
+    let texts = value.one_or_more().iter();
+    texts.filter_map(|text| context.unset_variables.get(&text.place)).flatten().cloned().collect()
+}
