@@ -1,6 +1,6 @@
 //! Collects what this machine, the files and the flags say about the data of a project.
 
-use std::{collections::BTreeMap, env, path::Path, time::SystemTime};
+use std::{collections::BTreeMap, env, fs, path::Path, time::SystemTime};
 
 use compose::{Stack, is_empty_folder};
 use protocol::{
@@ -37,6 +37,8 @@ pub(super) struct LocalData {
     changes: PathChanges,
     /// The paths on which tasks may start without their data.
     lost_paths: Vec<String>,
+    /// The recorded folders of this machine that have no entry.
+    empty_paths: Vec<String>,
 }
 
 impl LocalData {
@@ -55,7 +57,17 @@ impl LocalData {
         let changes =
             node_id.as_ref().map(|node| PathChanges::follow(places, node, &origin, exists));
 
-        Self { origin, node_id, changes: changes.unwrap_or_default(), lost_paths: Vec::new() }
+        let is_empty = |path: &String| fs::read_dir(path).is_ok_and(|mut all| all.next().is_none());
+        let local = places.paths.values().filter(|place| Some(&place.node_id) == node_id.as_ref());
+        let empty_paths = local.map(|place| place.path.clone()).filter(is_empty).collect();
+
+        Self {
+            origin,
+            node_id,
+            changes: changes.unwrap_or_default(),
+            lost_paths: Vec::new(),
+            empty_paths,
+        }
     }
 
     /// Fails in a copy of the folder of a stopped project, because the user may mean either of the two.
@@ -147,6 +159,7 @@ impl LocalData {
             images: Default::default(),
             moved_folders: self.changes.moved_folders,
             replaced_paths: self.lost_paths,
+            empty_paths: self.empty_paths,
             keeps_origin: options.is_for_run,
             is_named_by_caller: is_named,
             external_volumes: stack.external_volumes.keys().cloned().collect(),

@@ -89,7 +89,7 @@ fn replaced_folder_and_namesake_are_noticed(machine: &Machine) {
         machine.write(&format!("{folder}/site/page"), "");
         let file = format!("{folder}/compose.yml");
         machine.write_project(&file, &format!("image: '{IMAGE}', volumes: [./site:/site:{mode}]"));
-        machine.run(&format!("-f {file} up --remove-orphans"))
+        machine.run(&format!("-f {file} up --remove-orphans --accept project-namesake"))
     };
     clone_and_deploy("a/shop", "ro");
 
@@ -156,7 +156,7 @@ fn new_folder_belongs_to_the_user_of_the_container(machine: &Machine) {
 
 /// The previous step has added the mount.
 fn rollback_names_the_folder_that_it_leaves(machine: &Machine) {
-    let output = machine.run("stack rollback shop --dry-run");
+    let output = machine.try_run("stack rollback shop --dry-run").expect_err("it leaves data");
 
     assert_has(&output, "/storage no longer has its data, which stays behind in /");
 }

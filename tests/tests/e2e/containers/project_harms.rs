@@ -197,3 +197,15 @@ fn automatic_rollback_keeps_a_volume_that_has_got_data() {
         if seen.trim() == "1 row" { Ok(()) } else { Err(seen) }
     });
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn empty_folder_and_file_with_settings_are_unmounted_without_a_flag() {
+    let machine = Machine::start();
+    machine.write("db.conf", "setting");
+
+    for mounts in ["[./typo:/d, ./db.conf:/db.conf]", "[./data:/d]"] {
+        machine.write_services(&format!("db: {{<<: *quick, volumes: {mounts}}}"));
+        machine.run("up");
+    }
+}

@@ -112,12 +112,14 @@ fn folder_that_no_task_has_had_is_no_loss() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn run_names_a_deleted_folder_and_starts_without_it() {
+fn run_starts_without_a_deleted_folder_only_if_asked() {
     let machine = deploy_with_rows("up", "name: shop");
     machine.run("-f shop/c.yml down");
     run_in_folder(&machine, "rm -r shop/data");
 
-    assert_has(&machine.run("-f shop/c.yml run --rm -T db true"), "was deleted or replaced");
+    assert_has(&refusal(&machine, "-f shop/c.yml run --rm -T db true"), "was deleted or replaced");
+
+    machine.run("-f shop/c.yml run --rm -T --leave-data db db true");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     project_path::FILE_NAME,
     remedy,
-    swarm::{DataUse, ImagePaths, ProjectData, data_use::Kind},
+    swarm::{DataFacts, DataUse, ImagePaths, ProjectData, data_use::Kind},
     writers::is_named_like_configuration,
 };
 
@@ -159,6 +159,11 @@ impl<'d> LeftData<'d> {
     pub(super) fn is_configuration(&self) -> bool {
         matches!(self.old.kind(), Kind::NodePath | Kind::SentFolder)
             && is_named_like_configuration(&self.old.target)
+    }
+
+    /// Whether the path gives up a folder in which the client has found nothing.
+    pub(super) fn is_empty(&self, facts: &DataFacts) -> bool {
+        self.cause != LossCause::ReplacedFolder && facts.empty_paths.contains(&self.old.location)
     }
 
     /// Names the place that has the data.

@@ -78,7 +78,7 @@ impl DataPlan {
         let is_reset =
             facts.resets_mounts && matches!(left.old.kind(), Kind::NodePath | Kind::SentFolder);
         let is_asked_for = is_reset || facts.leaving_services.contains(&finding.subject);
-        let is_harm = !is_asked_for && !left.is_configuration();
+        let is_harm = !is_asked_for && !left.is_configuration() && !left.is_empty(facts);
         self.findings.push(if is_harm { finding.as_harm() } else { finding });
     }
 }
