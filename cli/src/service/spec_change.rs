@@ -255,6 +255,10 @@ async fn write(
         return Err(Error::usage("no changes detected"));
     }
 
+    if let Some(notice) = client.enforce_singleton(Some(&before), &mut spec).await {
+        let message = format!("service {}: {notice}", spec.name());
+        text::findings::print(&[FindingCode::Singleton.general(message)]);
+    }
     let notice = client.enforce_stop_first(Some(&before), &mut spec).await;
     if let Some(notice) = &notice {
         let message = format!("service {}: {notice}", spec.name());

@@ -52,7 +52,7 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         },
     },
     Setting {
-        name: "singleton",
+        name: crate::writers::SINGLETON_FEATURE,
         aliases: &[],
         heading: "Placement",
         help: "Start a task only when the previous one is known to have ended, \

@@ -2,13 +2,17 @@
 //! second writer. Clients, managers and agents share these answers. See
 //! `docs/internals/design/one-writer.md`.
 
+mod file_server;
 mod order;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeSet, fmt, path::Path};
 
-pub use self::order::{StopFirstNotice, enforce_stop_first};
+pub use self::{
+    file_server::{SINGLETON_FEATURE, SingletonNotice, enforce_singleton},
+    order::{StopFirstNotice, enforce_stop_first},
+};
 pub use crate::released::labels::COMPOSE_LABEL;
 use crate::{
     local_volume::is_system_path,

@@ -124,3 +124,53 @@ fn service_outside_a_project_follows_the_default_of_the_cluster() {
     assert!(enforce_stop_first(None, &mut spec, false).is_none());
     assert!(enforce_stop_first(None, &mut spec, true).is_some());
 }
+
+/// Returns a service that asks for start-first, and writes to a volume on NFS.
+fn on_nfs(replicas: u64, source: &str) -> ServiceSpec {
+    let options = [("type".to_owned(), "nfs".to_owned())].into();
+    let mut mount = volume(source);
+    mount.volume_options.get_or_insert_default().driver_config =
+        Some(wire::Driver { name: String::new(), options });
+
+    service(replicas, mount)
+}
+
+fn becomes_singleton(deployed: Option<&ServiceSpec>, mut new: ServiceSpec) -> bool {
+    let notice = enforce_singleton(deployed, &mut new);
+
+    assert_eq!(notice.is_none(), new.has_start_first_order());
+    new.task.unwrap().is_singleton()
+}
+
+#[test]
+fn new_only_writer_on_nfs_is_a_singleton() {
+    assert!(becomes_singleton(None, on_nfs(1, "data")));
+    assert!(becomes_singleton(None, on_nfs(3, "data-{{.Task.Slot}}")));
+    assert!(becomes_singleton(Some(&database()), on_nfs(1, "data")));
+}
+
+#[test]
+fn readers_and_sharing_replicas_on_nfs_keep_their_failover() {
+    let mut reader = on_nfs(1, "data");
+    reader.container_mut().unwrap().mounts[0].readonly = true;
+
+    assert!(!becomes_singleton(None, reader));
+    assert!(!becomes_singleton(None, on_nfs(2, "data")));
+    assert!(!becomes_singleton(None, database()));
+}
+
+#[test]
+fn deployed_writer_on_nfs_keeps_its_failover() {
+    assert!(!becomes_singleton(Some(&on_nfs(1, "data")), on_nfs(1, "data")));
+}
+
+#[test]
+fn singleton_on_nfs_stays_one_until_it_allows_an_overlap() {
+    let mut deployed = on_nfs(1, "data");
+    enforce_singleton(None, &mut deployed);
+    let mut overlapping = on_nfs(1, "data");
+    overlapping.task.as_mut().unwrap().placement.get_or_insert_default().allow_overlap = true;
+
+    assert!(becomes_singleton(Some(&deployed), on_nfs(1, "data")));
+    assert!(!becomes_singleton(Some(&deployed), overlapping));
+}

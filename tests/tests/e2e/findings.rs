@@ -3,13 +3,15 @@
 use crate::{
     daemon::{Daemon, binary, swarmctl},
     dashboard::Ui,
+    printed_remedy::printed,
     volume_data::{assert_has, said},
+    volumes::await_output,
 };
 
 #[test]
 fn node_change_names_the_service_that_it_stops() {
     let manager = Daemon::start();
-    crate::volumes::await_output(&manager, "node ls", "node-1");
+    await_output(&manager, "node ls", "node-1");
     manager.swarmctl("node update node-1 --label-add disk=ssd");
     manager.swarmctl(
         "service create --name db --constraint node.labels.disk==ssd --wait host sleep 1000",
@@ -67,19 +69,57 @@ fn automatic_rollback_names_the_restriction_that_it_keeps() {
 }
 
 #[test]
-fn writer_on_nfs_is_told_to_be_a_singleton() {
+fn new_writer_on_nfs_is_a_singleton() {
     let manager = Daemon::start();
-    let warns_with = |options: &str| {
+    let becomes_singleton = |name: &str, options: &str| {
         let mount = "source=data,target=/data,volume-opt=type=nfs";
-        let command = format!("service create --dry-run --name db --mount {mount}{options} db");
-        said(&manager, &command).contains("add --singleton")
+        let output =
+            said(&manager, &format!("service create --name {name} --mount {mount}{options} db"));
+
+        assert_eq!(output.contains("it is a singleton"), is_singleton(&manager, name), "{output}");
+        is_singleton(&manager, name)
     };
 
-    assert!(warns_with(""));
+    assert!(becomes_singleton("db", ""));
 
-    assert!(!warns_with(",readonly"));
-    assert!(!warns_with(" --singleton"));
-    assert!(!warns_with(" --replicas 2"));
+    assert!(!becomes_singleton("reader", ",readonly"));
+    assert!(!becomes_singleton("uploads", " --allow-overlap"));
+    assert!(!becomes_singleton("web", " --replicas 2"));
+}
+
+fn is_singleton(manager: &Daemon, service: &str) -> bool {
+    let shown = manager.swarmctl(&format!("service inspect {service} --format json"));
+    shown.replace(' ', "").contains(r#""singleton":true"#)
+}
+
+#[test]
+fn deployed_writer_on_nfs_keeps_its_setting_and_is_listed_without_one() {
+    let manager = Daemon::start();
+    let file = manager.state().with_file_name("stack.yml");
+    let deploy = |stack: &str, replicas: u32| {
+        let db = format!("{{image: db, volumes: ['data:/d'], deploy: {{replicas: {replicas}}}}}");
+        let text = format!(
+            "{{services: {{db: {db}}}, volumes: {{data: {{driver_opts: {{type: nfs}}}}}}}}"
+        );
+        std::fs::write(&file, text).expect("a file");
+        manager
+            .swarmctl(&format!("stack deploy {stack} --resolve-image never -c {}", file.display()));
+        await_output(&manager, "service ls", &format!("{stack}_db"));
+        manager.await_replicas(&format!("{stack}_db"), &format!("0/{replicas}"));
+    };
+
+    // Two replicas are no singleton, like a service of an earlier release.
+    for (stack, first_replicas) in [("new", 1), ("old", 2)] {
+        deploy(stack, first_replicas);
+        deploy(stack, 0);
+    }
+
+    assert!(is_singleton(&manager, "new_db") && !is_singleton(&manager, "old_db"));
+    let status = String::from_utf8_lossy(&manager.run("cluster status").stdout).into_owned();
+    assert!(!status.contains("update new_db"), "{status}");
+
+    manager.swarmctl(printed(&status, "--singleton").trim_start_matches("swarmctl "));
+    assert!(is_singleton(&manager, "old_db"));
 }
 
 #[test]

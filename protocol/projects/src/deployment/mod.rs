@@ -10,8 +10,9 @@ use protocol::{
     features::PROJECT_COMMANDS,
     swarm::{Preparation, PreparationRefusal, PrepareRequest, StackService},
     wire::ServiceSpec,
+    writers::SINGLETON_FEATURE,
 };
-use rollout::plan::keep_one_writer;
+use rollout::plan::{keep_one_writer, keep_one_writer_on_file_server};
 
 pub use self::{mounts::mount_plan, questions::NodeQuestions, rollback::restore_sent_folders};
 use crate::{DeployedProject, deployed::spec_of};
@@ -40,6 +41,10 @@ fn run_steps(
     // Whether a service has data, and so must stop before its successor starts, depends on its final mounts.
     for spec in specs_mut(&mut request.services) {
         let deployed = project.service(spec.name()).map(spec_of);
+        // The client of a project goes on to decide about the order, which a singleton settles.
+        if spec.is_of_project() && !project.has_manager_without(SINGLETON_FEATURE) {
+            preparation.findings.extend(keep_one_writer_on_file_server(deployed, spec));
+        }
         preparation.findings.extend(keep_one_writer(
             deployed,
             spec,

@@ -38,7 +38,7 @@ pub use self::{
     snapshot::{ClusterFacts, Executor},
     succession::without_routes_of,
     takeover::without_taken_routes,
-    writers::keep_one_writer,
+    writers::{keep_one_writer, keep_one_writer_on_file_server},
 };
 use crate::{
     compare,
@@ -92,6 +92,9 @@ impl Plan {
 
         for spec in request.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
             let deployed = cluster.deployed_spec(spec.name());
+            if cluster.can_store_singletons() {
+                findings.extend(keep_one_writer_on_file_server(deployed, spec));
+            }
             findings.extend(keep_one_writer(deployed, spec, cluster.is_required_by_default));
         }
 

@@ -8,6 +8,7 @@ use protocol::{
     objects::Node,
     swarm::{DeployStackRequest, MountedFiles},
     wire::{NodeRole, ServiceSpec, Task},
+    writers::SINGLETON_FEATURE,
 };
 
 use super::data::DataSnapshot;
@@ -71,6 +72,13 @@ impl ClusterFacts<'_> {
 
     pub(super) fn deployed_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.running.values().filter_map(|service| service.spec.as_ref())
+    }
+
+    pub(super) fn can_store_singletons(&self) -> bool {
+        let managers = self.nodes.iter().filter(|node| node.role == NodeRole::Manager as i32);
+        let mut descriptions = managers.filter_map(|node| node.description.as_ref());
+
+        descriptions.all(|manager| features::contains(manager.features(), SINGLETON_FEATURE))
     }
 
     pub(super) fn tasks_of(&self, service: &str) -> &[Task] {

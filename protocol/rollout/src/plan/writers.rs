@@ -6,7 +6,7 @@ use protocol::{
     remedy,
     swarm::DeployStackRequest,
     wire::ServiceSpec,
-    writers::enforce_stop_first,
+    writers::{enforce_singleton, enforce_stop_first},
 };
 
 use super::snapshot::{ClusterFacts, pruning_command};
@@ -28,6 +28,20 @@ pub fn keep_one_writer(
 
     let name = spec.name();
     Some(FindingCode::StopFirst.about(name, format!("service {name}: {notice}")))
+}
+
+/// Makes the only writer of a volume on a file server a singleton, and says so. All managers must know that setting.
+pub fn keep_one_writer_on_file_server(
+    deployed: Option<&ServiceSpec>,
+    spec: &mut ServiceSpec,
+) -> Option<Finding> {
+    let notice = enforce_singleton(deployed, spec)?;
+    if spec.is_of_project() {
+        keep_image_volumes(spec);
+    }
+
+    let name = spec.name();
+    Some(FindingCode::Singleton.about(name, format!("service {name}: {notice}")))
 }
 
 /// Fails if a service would write beside its predecessor. Otherwise names the services outside the files whose data

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use actors_loops::orchestrator::replicated::REPLICAS_MAX;
 use actors_placement::{
+    singleton::can_store_singletons,
     spec::{SPEC_BYTES_MAX, spec_bytes},
     succession::is_required_by_default,
 };
@@ -14,7 +15,7 @@ use protocol::{
     image::is_host,
     settings,
     wire::{ServiceSpec, UpdateConfig, service_spec::Mode},
-    writers::enforce_stop_first,
+    writers::{enforce_singleton, enforce_stop_first},
 };
 
 use super::{
@@ -40,11 +41,15 @@ impl ValidService {
 
     /// Completes the spec, and checks its settings again. Settings that are given as labels become fields. `level` says
     /// which settings the client knows; newer settings are copied from the stored service `id`, so that an older client
-    /// does not reset them. The only writer of a volume gets the order stop-first.
+    /// does not reset them. The only writer of a volume gets the order stop-first, and on a file server it becomes a
+    /// singleton.
     pub fn with_settings(mut self, view: &View, id: &str, level: u32) -> Result<Self, Error> {
         let stored = view.service(&id.into()).map(|service| &*service.spec);
         let spec = Arc::make_mut(&mut self.spec);
         settings::resolve(stored, spec, level).map_err(Error::invalid)?;
+        if can_store_singletons(view) {
+            enforce_singleton(stored, spec);
+        }
         enforce_stop_first(stored, spec, is_required_by_default(view));
 
         service_settings::check(&self.spec)?;

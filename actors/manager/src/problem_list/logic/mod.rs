@@ -6,6 +6,7 @@ mod deployed_harms;
 mod deployments;
 mod http;
 mod machines;
+mod network_volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +63,7 @@ pub fn find(facts: &ProblemFacts<'_>) -> ProblemList {
     found.extend(http::problems(facts, &found));
     found.extend(cluster::problems(facts));
     found.extend(deployed_harms::problems(facts));
+    found.extend(network_volumes::problems(facts));
 
     let found = problems::attribute_to_nodes(found, facts.summary, |service| {
         facts.node_without_engine(service)
