@@ -169,10 +169,6 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let wait =
                 if detach == Some(true) { TaskWait::Detached } else { TaskWait::UntilStopped };
             let client = &mut client.await?;
-            for stack in &stacks {
-                let services = objects::services(client, stack).await?;
-                text::findings::print(&project::left_by_removal(client, &services).await);
-            }
             remove::remove(client, &stacks, &wait).await
         }
         Command::Services { stack, listing } => {

@@ -35,7 +35,6 @@ use crate::{
         command_runner::{self, CommandProgress},
         files::ProjectFiles,
         objects,
-        project::left_by_removal,
     },
     text,
 };
@@ -122,8 +121,6 @@ pub(super) async fn remove_stopped(
     if flags.volumes {
         request.files = files_for_anonymous_volumes(&files, &services)?;
         add_volumes(&mut project.client, &mut request, verb, &progress, flags.force).await?;
-    } else {
-        progress.show_findings(&left_by_removal(&mut project.client, &services).await);
     }
     command_runner::run(&mut project.client, &request, &progress).await.map(drop)
 }
@@ -185,8 +182,6 @@ pub(super) async fn run(
     if flags.volumes {
         request.files = files_for_volumes(&files, part.as_deref())?;
         add_volumes(&mut project.client, &mut request, verb, &progress, flags.yes).await?;
-    } else {
-        progress.show_findings(&left_by_removal(&mut project.client, &removed).await);
     }
 
     let completed = command_runner::run(&mut project.client, &request, &progress).await?;

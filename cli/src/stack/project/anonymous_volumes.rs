@@ -2,7 +2,10 @@
 
 use compose::StackService;
 use protocol::{
-    container_option::volume_name, image_volume::VolumeOwner, swarm::LocalVolume, wire::Service,
+    container_option::volume_name,
+    image_volume::{VolumeOwner, is_generated_name},
+    swarm::LocalVolume,
+    wire::Service,
 };
 use swarm_client::{Client, Error};
 
@@ -31,7 +34,8 @@ pub(super) fn of_service(
 ) -> Vec<LocalVolume> {
     let is_own = |copy: &&LocalVolume| {
         is_anonymous_in(service, stack, &copy.name)
-            || deployed.is_some_and(|deployed| is_of_image(deployed, &copy.name))
+            || is_of_image(service.spec.name(), deployed, &copy.name)
+            || is_adopted_by(service, copy)
     };
     let identity = |LocalVolume { node_id, name, executor, .. }| LocalVolume {
         node_id,
@@ -55,8 +59,22 @@ fn is_anonymous_in(service: &StackService, stack: &str, volume: &str) -> bool {
     })
 }
 
-fn is_of_image(service: &Service, volume: &str) -> bool {
-    let is_owner =
-        VolumeOwner::of_volume(volume).is_some_and(|owner| owner.service_id == service.id);
+/// Whether a volume is one that the image of a service declares. For a service that is not deployed, the leader picks
+/// those that it will get.
+fn is_of_image(name: &str, deployed: Option<&Service>, volume: &str) -> bool {
+    let is_owner = VolumeOwner::of_volume(volume).is_some_and(|owner| {
+        owner.service == name && deployed.is_none_or(|service| owner.service_id == service.id)
+    });
     is_owner && !volume.contains(ASIDE_MARK)
+}
+
+/// Whether a slot of a service has kept a volume of a container that `stack deploy` has started.
+fn is_adopted_by(service: &StackService, copy: &LocalVolume) -> bool {
+    let mut mounts = service.spec.container().into_iter().flat_map(|container| &container.mounts);
+    let is_own_slot =
+        |user: &String| user.rsplit_once('.').is_some_and(|(name, _)| name == service.spec.name());
+
+    is_generated_name(&copy.name)
+        && copy.users.iter().any(is_own_slot)
+        && mounts.all(|mount| mount.source != copy.name)
 }

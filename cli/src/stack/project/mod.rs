@@ -35,7 +35,7 @@ pub(super) use self::{
     builds::ProjectImages,
     certificates::check_served,
     failures::examine_failures,
-    image_volumes::{ImageVolumes, left_by_removal},
+    image_volumes::ImageVolumes,
     origin::{file_key, is_last_checkout},
     pulled::PulledServices,
 };

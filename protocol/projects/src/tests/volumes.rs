@@ -156,3 +156,13 @@ fn protected_project_protects_the_volumes_that_it_has_created_or_writes_to() {
     record.is_protected = true;
     assert_eq!(protected_volumes(&record), ["external", "data"]);
 }
+
+#[test]
+fn image_volume_that_the_next_up_would_mount_is_deleted() {
+    let left_by_down = VolumeOwner::new("shop_db", 1, "s0").volume_at("/var");
+    let mut project = shop_with(&[&left_by_down]);
+    project.services.clear();
+    project.record.reserved_service_ids.insert("shop_db".into(), "s0".into());
+
+    assert_eq!(deleted(&down(Scope::WholeProject, &[]), &project), [left_by_down]);
+}

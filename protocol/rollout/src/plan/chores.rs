@@ -3,6 +3,7 @@
 
 use protocol::{
     finding::{Finding, FindingCode},
+    image_volume::VolumeOwner,
     local_volume::ArchiveChecksum,
     remedy,
     swarm::{
@@ -38,20 +39,29 @@ pub(super) fn plan(
         if let Some(order) = &facts.deferred_order {
             chores.deferred_orders.push(DeferredOrder { service: service.clone(), ..*order });
         }
-        if facts.renewed_volumes.is_empty() {
+        let mut volumes = facts.renewed_volumes.clone();
+        volumes.retain(|volume| !is_of_earlier_service(&volume.name, &service, cluster));
+        if volumes.is_empty() {
             continue;
         }
 
         check_renewal(&service, cluster)?;
-        for volume in &facts.renewed_volumes {
+        for volume in &volumes {
             let statement = format!("volume {} is emptied", volume.name);
             findings.push(FindingCode::VolumeRenewed.of_service(&service, statement));
         }
-        chores.renewals.push(VolumeRenewal { service, volumes: facts.renewed_volumes.clone() });
+        chores.renewals.push(VolumeRenewal { service, volumes });
     }
 
     chores.is_preparing = !chores.renewals.is_empty() || !chores.overwrites.is_empty();
     Ok(chores)
+}
+
+/// Whether a volume of an image is one that a new service does not get, although it is named after that service.
+fn is_of_earlier_service(volume: &str, service: &str, cluster: &ClusterFacts<'_>) -> bool {
+    VolumeOwner::of_volume(volume).is_some()
+        && !cluster.running.contains_key(service)
+        && !cluster.data.record.returns_volume_to(service, volume)
 }
 
 /// Fails unless a service can be stopped while its volumes are emptied. Otherwise its old image would fill them.

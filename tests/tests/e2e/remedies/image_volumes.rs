@@ -1,6 +1,6 @@
-//! The data of a database is in a volume that only its image declares, and its next task does not get that volume.
+//! The data of a database is in a volume that only its image declares, and its next task does not find that data by itself.
 
-use super::servers::{in_database, run_on, three_empty_servers, write_database};
+use super::servers::{await_explanation, in_database, run_on, three_empty_servers, write_database};
 use crate::{
     containers::{await_containers, project_machine::Machine},
     printed_remedy::printed,
@@ -15,7 +15,7 @@ fn data_in_the_volume_of_an_image_reaches_the_next_task() {
     }
 
     anonymous_volume_is_saved_and_imported(&servers);
-    volume_that_down_has_left_is_copied_to_another_node(&servers);
+    volume_that_down_has_left_draws_the_next_task(&servers);
 }
 
 /// Replicas that are updated start-first have anonymous volumes, and the last one keeps its own until `up` replaces it.
@@ -40,16 +40,14 @@ fn anonymous_volume_is_saved_and_imported(servers: &[Machine; 3]) {
     assert_eq!(in_database(servers, "cat /state/rows"), "row");
 }
 
-fn volume_that_down_has_left_is_copied_to_another_node(servers: &[Machine; 3]) {
+/// The new service may only run on another node, so it waits until the printed command has moved its data there.
+fn volume_that_down_has_left_draws_the_next_task(servers: &[Machine; 3]) {
     let [operator, new_home, _] = servers;
-    let warning = operator.run("down");
+    operator.run("down");
 
     write_database(operator, "m2", "image: database, network_mode: none");
-    operator.run("up --resolve-image never");
-    assert_eq!(new_home.shell("db", "echo /state/*"), "/state/*");
-
-    let copy = printed(&warning, "NEW_VOLUME").replace("NEW_NODE", "m2");
-    run_on(operator, &copy.replace("NEW_VOLUME", &volume_of_database(new_home)));
+    operator.try_run("up --detach --resolve-image never").ok();
+    run_on(operator, &printed(&await_explanation(operator, "volume move"), "volume move"));
 
     assert_eq!(new_home.shell("db", "cat /state/rows"), "row");
 }

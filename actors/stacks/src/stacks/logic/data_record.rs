@@ -8,6 +8,7 @@ use projects::protection::protected_volumes;
 use prost::Message;
 use protocol::{
     finding::FindingCode,
+    image_volume::VolumeOwner,
     swarm::{DataUse, ProjectData, Stack},
     wire::ServiceSpec,
 };
@@ -153,9 +154,12 @@ pub(super) fn note_removal(tx: &mut Transaction, project: &str) -> Result<(), st
 pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::Error> {
     forget_left_volume(tx, volume)?;
 
+    let owner = VolumeOwner::of_volume(volume);
+    let is_named_after = |id: &str| owner.is_some_and(|owner| owner.service_id == id);
     let is_concerned = |project: &&str| {
         let record = tx.state(project).unwrap_or_default();
-        let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume);
+        let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume)
+            || record.reserved_service_ids.values().any(|id| is_named_after(id));
         has_volume
             && tx.state_version::<Stack>(project).is_none()
             && !data_snapshot::is_deployed(tx, project)
@@ -163,6 +167,10 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
 
     let projects = tx.states::<ProjectData>("").map(|(project, _)| project).filter(is_concerned);
     for project in Vec::from_iter(projects.take(SHARERS_MAX).map(str::to_owned)) {
+        let mut record: ProjectData = tx.state(&project).unwrap_or_default();
+        record.reserved_service_ids.retain(|_, id| !is_named_after(id));
+        write_if_changed(tx, &project, &record)?;
+
         store_remains(tx, &project, &Running::new())?;
     }
     Ok(())

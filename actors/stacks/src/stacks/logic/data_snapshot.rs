@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use actors_loops::orchestrator::task::is_wanted;
-use actors_placement::bindings::{image_volumes::report, of_volume};
+use actors_placement::bindings::{
+    image_volumes::{self, report},
+    of_volume,
+};
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task},
@@ -35,6 +38,7 @@ pub(super) fn take(view: &View, project: &str) -> DataSnapshot {
     for service in view.services().filter(|service| is_of(&service.spec, project)) {
         add_bindings(&mut snapshot, view, sources(&service.spec));
         add_image(&mut snapshot, view, service);
+        add_image_volumes(&mut snapshot, view, service);
     }
     snapshot
 }
@@ -157,6 +161,17 @@ pub fn declared_paths(view: &View, service: &Service) -> Option<ImagePaths> {
 fn newest_reporter<'v>(view: &'v View, service: &Service) -> Option<&'v Arc<Task>> {
     let tasks = view.tasks_of_service(&service.id).filter(|task| report(task).is_some());
     tasks.max_by_key(|task| (is_wanted(task), task.created_index))
+}
+
+fn add_image_volumes(snapshot: &mut DataSnapshot, view: &View, service: &Service) {
+    let kept = image_volumes::kept_by_service(view, service);
+    if kept.is_empty() {
+        return;
+    }
+
+    add_bindings(snapshot, view, kept.iter().map(|volume| volume.name.as_str()));
+    let names = kept.into_iter().map(|volume| (volume.path, volume.name)).collect();
+    snapshot.image_volumes.insert(service.name().to_owned(), names);
 }
 
 fn add_sent_volumes(snapshot: &mut DataSnapshot, places: &StackPlaces) {

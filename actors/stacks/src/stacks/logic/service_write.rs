@@ -6,7 +6,6 @@ use actors_state::store::{Transaction, View};
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
-    id::ServiceId,
     objects::Service,
     swarm::{ReplaceCause, RolloutStep, Stack, StackRevision, rollout_step::Action},
     wire::{self, ServiceSpec},
@@ -98,8 +97,7 @@ impl ServiceWrite {
         reserved_ids::reserve_for_hook(tx, valid.spec(), random)?;
 
         let Some(before) = observe::service(tx, step).cloned() else {
-            let reserved = reserved_ids::take(tx, valid.spec())?;
-            let id = reserved.unwrap_or_else(|| ServiceId::random(random));
+            let id = reserved_ids::take(tx, valid.spec(), random)?;
             return service::create(tx, id, &valid, now);
         };
         service::update(

@@ -281,7 +281,10 @@ impl DataModel {
         if self.disabled != Some(DisabledPart::ReportsOfImages) {
             self.rig
                 .write(|tx, _| {
-                    tx.put_state(service.id.as_str(), &ServiceImages { images: vec![report] })
+                    tx.put_state(
+                        service.id.as_str(),
+                        &ServiceImages { images: vec![report], ..Default::default() },
+                    )
                 })
                 .unwrap();
         }
@@ -326,6 +329,29 @@ fn no_sequence_leaves_data_without_a_word() {
     let cases = env::var("SWARM_MODEL_SEQUENCES").map_or(200, |text| text.parse().unwrap());
 
     assert_eq!(search(None, Config::with_cases(cases)), Ok(()));
+}
+
+#[test]
+fn volume_of_an_image_outlasts_down() {
+    let file =
+        ModelFile { service: SERVICES[0], image: IMAGES[0].0, storage: ModelStorage::OfImage };
+    let mut model = DataModel {
+        rig: StackRig::new(),
+        disabled: None,
+        is_protected: true,
+        file,
+        deployed: None,
+        folder_number: 0,
+        rows: None,
+    };
+    model.run(DataStep::Up).unwrap();
+    let first_place = model.rows.clone();
+
+    for step in [DataStep::Down, DataStep::Down, DataStep::UpFromLaptop] {
+        model.run(step).unwrap();
+    }
+
+    assert_eq!(model.rows, first_place);
 }
 
 #[test]

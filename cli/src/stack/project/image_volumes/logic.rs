@@ -5,7 +5,6 @@ use protocol::{
     compose_project::keep_image_volumes,
     finding::{Finding, FindingCode},
     image::is_host,
-    image_volume::VolumeOwner,
     remedy,
     swarm::Sticky,
     wire::{Service, ServiceSpec, Task, TaskSpec, mount::Type, update_config::UpdateOrder},
@@ -16,7 +15,6 @@ use swarm_client::object::task::{created, image, is_running, is_wanted};
 /// A service that the cluster has.
 #[derive(Clone)]
 pub(super) struct DeployedService {
-    pub(super) id: String,
     pub(super) spec: ServiceSpec,
     /// The newest report from its lowest slot.
     pub(super) report: Option<TaskReport>,
@@ -67,24 +65,7 @@ impl DeployedService {
                 place: TaskPlace::of(task),
             })
         });
-        Self {
-            id: service.id.clone(),
-            spec: service.spec.clone().unwrap_or_default(),
-            report,
-            running_task,
-        }
-    }
-
-    /// Returns the path and the name of each volume of the image to which the service is bound.
-    fn bound_volumes(&self) -> Vec<(&String, String)> {
-        let Some(report) = &self.report else { return Vec::new() };
-        if !would_be_bound(&self.spec) || !report.anonymous_paths.is_empty() {
-            return Vec::new();
-        }
-
-        let owner = VolumeOwner::new(self.spec.name(), report.place.slot, &self.id);
-        let paths = unmounted(&self.spec, &report.paths);
-        paths.into_iter().map(|path| (path, owner.volume_at(path))).collect()
+        Self { spec: service.spec.clone().unwrap_or_default(), report, running_task }
     }
 
     /// Returns the present task, and the paths of its anonymous volumes. Its image declares `paths`.
@@ -97,8 +78,12 @@ impl DeployedService {
             return Some((&report.place, report.anonymous_paths.iter().collect()));
         }
 
-        // The tasks of `stack deploy` report nothing, and all volumes of their image are anonymous.
-        Some((self.running_task.as_ref()?, unmounted(&self.spec, paths)))
+        // The slot adopts the anonymous volumes that a task of `stack deploy` reports. Older nodes report nothing.
+        let running = self.running_task.as_ref()?;
+        if self.report.as_ref().is_some_and(|report| report.place.task_id == running.task_id) {
+            return None;
+        }
+        Some((running, unmounted(&self.spec, paths)))
     }
 
     /// Warns of each anonymous volume of the present task. The engine keeps it for as long as the ended task is listed.
@@ -136,30 +121,6 @@ impl DeployedService {
         let remedy = "upgrade its node and the managers";
         Some(FindingCode::DataAtRisk.of_service(self.spec.name(), statement).with_remedy(remedy))
     }
-
-    /// Warns of each bound volume that a later service does not get, even with the same name.
-    pub(super) fn left_by_removal(&self) -> Vec<Finding> {
-        let name = self.spec.name();
-        let describe = |(path, volume): (&String, String)| {
-            let statement = format!(
-                "the data of {path} stays in volume {volume}, but a service that `up` creates \
-                 starts without it, because only the image declares that volume"
-            );
-            FindingCode::DataLeftBehind
-                .of_service(name, statement)
-                .with_remedy(later_copy_advice(&volume))
-        };
-
-        self.bound_volumes().into_iter().map(describe).collect()
-    }
-}
-
-/// Says how the data of `source` gets to a service that does not exist yet, and whose volume has no name so far.
-fn later_copy_advice(source: &str) -> String {
-    format!(
-        "after `up`, find the new volume in `swarmctl volume ls`, and fill it with {}",
-        remedy::copy_into_new_volume(source)
-    )
 }
 
 /// Whether a service is a single replica, and has no setting that accepts empty volumes or overlapping tasks.
@@ -238,7 +199,7 @@ pub(super) fn describe(spec: &ServiceSpec, paths: &[String]) -> Vec<Finding> {
         if let Some(outer) = outer.filter(|mount| mount.r#type() != Type::Tmpfs) {
             let statement = format!(
                 "{} at {} does not contain {path}, because the image declares that path as a \
-                 separate volume, which starts empty after `down`",
+                 separate volume",
                 outer.source, outer.target
             );
             let remedy = format!(

@@ -176,18 +176,6 @@ impl ImageVolumes {
     }
 }
 
-/// Warns before services are removed that their successors will not get the volumes of their images.
-pub(crate) async fn left_by_removal(client: &mut Client, services: &[Service]) -> Vec<Finding> {
-    let mut specs = services.iter().filter_map(|service| service.spec.as_ref());
-    if specs.all(|spec| !spec.is_of_project()) {
-        return Vec::new();
-    }
-
-    // A failed request must not keep the services from being removed.
-    let deployed = deployed(client, services).await.unwrap_or_default();
-    deployed.values().flat_map(DeployedService::left_by_removal).collect()
-}
-
 /// Returns services by their names, each with what its tasks have reported.
 async fn deployed(
     client: &mut Client,

@@ -56,7 +56,7 @@ fn running(spec: ServiceSpec) -> DeployedService {
     let report =
         TaskReport { paths: vec![PATH.into()], anonymous_paths, place, ..Default::default() };
 
-    DeployedService { id: "id".into(), spec, report: Some(report), running_task }
+    DeployedService { spec, report: Some(report), running_task }
 }
 
 #[track_caller]
@@ -95,8 +95,10 @@ fn anonymous_volume_of_a_stack_is_named_although_its_task_reports_nothing() {
     let mut of_stack = spec(1);
     of_stack.container_mut().unwrap().options.clear();
 
-    // The report is that of an earlier task, which `up` had deployed.
-    let deployed = running(of_stack);
+    // The volumes of a task that reports them are adopted.
+    let mut deployed = running(of_stack);
+    assert_eq!(deployed.lost_with_task(&[PATH.into()]), []);
+    deployed.running_task.as_mut().unwrap().task_id = "unreported".into();
 
     assert_says(&deployed.lost_with_task(&[PATH.into()]), "docker cp shop_db.1.");
 }
@@ -117,17 +119,6 @@ fn unknown_image_defers_start_first() {
 
     assert!(!wanted.has_start_first_order());
     assert!(volumes.deferred_orders.contains_key("shop_db"));
-}
-
-#[test]
-fn removal_warns_only_of_bound_volumes() {
-    assert_eq!(running(spec(1)).left_by_removal().len(), 1);
-    assert!(running(spec(3)).left_by_removal().is_empty());
-}
-
-#[test]
-fn removal_says_how_to_get_the_data_back() {
-    assert!(running(spec(1)).left_by_removal()[0].remedy.contains("volume export shop_db.1."));
 }
 
 #[test]

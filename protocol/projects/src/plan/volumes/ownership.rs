@@ -156,11 +156,17 @@ impl<'p> Ownership<'p> {
         let is_of_image =
             image_owner.is_some_and(|id| self.removed.iter().any(|service| service.id == id));
 
+        // The next `up` would mount these again, also if an earlier command has removed their service.
+        let deployed_names = self.removed.iter().map(|service| name(service));
+        let mut names = self.removed_in_files.iter().map(|user| user.name).chain(deployed_names);
+        let would_return =
+            names.any(|service| self.project.record.returns_volume_to(service, volume));
+
         // After `up --scale`, a deployed service can have more replicas than the files give it.
         let mut deployed = self.removed.iter().map(|service| VolumeUser::deployed(service));
         let is_of_replica = deployed.any(|user| user.mounts_in_a_slot(volume));
 
-        is_in_files || is_of_image || is_of_replica
+        is_in_files || is_of_image || would_return || is_of_replica
     }
 
     /// Returns a service that stays, or a container outside the cluster, that uses a copy.

@@ -30,6 +30,8 @@ pub struct DataSnapshot {
     pub record: ProjectData,
     /// What the tasks of each deployed service have reported about its image.
     pub images: BTreeMap<String, ImagePaths>,
+    /// For each deployed service that keeps the volumes of its image: their names, by their paths.
+    pub image_volumes: BTreeMap<String, BTreeMap<String, String>>,
     /// The slot of each single replica that is not in slot 1.
     pub slots: BTreeMap<String, u64>,
     /// The name of the node of each volume that has data.
@@ -200,10 +202,10 @@ pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option
     record.moved_folders.clear();
     record.relocations.clear();
     record.restarts.clear();
-    record.reserved_service_ids.clear();
+    uses::reserve_ids_of_removed(&mut record, running, cluster);
 
-    let is_needed =
-        record.is_protected || !record.uses.is_empty() || !record.own_volumes.is_empty();
+    let has_volumes = !record.own_volumes.is_empty() || !record.reserved_service_ids.is_empty();
+    let is_needed = record.is_protected || !record.uses.is_empty() || has_volumes;
     is_needed.then_some(record)
 }
 
@@ -225,8 +227,10 @@ fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
     record.uses.retain(|one| has_data(one, cluster));
     record.left_uses.retain(|one| has_data(one, cluster));
     record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
+    uses::reserve_ids_of_uses(&mut record, running);
 
-    let users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
+    let mut users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
+    users.extend(record.reserved_service_ids.keys());
     record.images.retain(|service, _| users.contains(service));
     record.service_files.retain(|service, _| running.contains_key(service));
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use protocol::{
-    image_volume::VolumeOwner,
+    image_volume::{VolumeOwner, is_generated_name},
     local_volume::{SLOT_SUFFIX, is_system_path},
     swarm::{DataFacts, DataUse, ImagePaths, ProjectData, Sticky, data_use::Kind},
     wire::{Mount, Service, ServiceSpec, mount::Type},
@@ -21,12 +21,49 @@ use crate::{
 /// All that one service mounts.
 pub(super) struct ServiceMounts<'s> {
     pub(super) name: &'s str,
-    /// The places that can get data. A volume of an image has no location until its service exists.
+    /// The places that can get data. A volume of an image has no location until the ID of its service is known.
     pub(super) written: Vec<DataUse>,
     /// The places that it only reads, or whose content is disposable.
     others: Vec<DataUse>,
     /// `None` while no image of the service is known.
     pub(super) image: Option<ImagePaths>,
+}
+
+/// How the volumes of a service's image are named.
+struct ImageVolumeNames<'n> {
+    /// `None` while the ID of the service is unknown.
+    owner: Option<VolumeOwner<'n>>,
+    /// The names that the service is known to have, by their paths.
+    known: BTreeMap<&'n Path, &'n str>,
+}
+
+impl<'n> ImageVolumeNames<'n> {
+    fn deployed(name: &'n str, service: &'n Service, cluster: &'n DataSnapshot) -> Self {
+        let slot = cluster.slots.get(name).copied().unwrap_or(1);
+        let present = cluster.image_volumes.get(name).into_iter().flatten();
+
+        Self {
+            owner: Some(VolumeOwner::new(name, slot, &service.id)),
+            known: present.map(|(path, volume)| (Path::new(path), volume.as_str())).collect(),
+        }
+    }
+
+    /// A service that is created again gets the ID and the adopted volumes that it has had.
+    fn returning(name: &'n str, record: &'n ProjectData) -> Self {
+        let adopted = record.image_uses(name).filter(|one| is_generated_name(&one.location));
+
+        Self {
+            owner: record.next_service_id(name).map(|id| VolumeOwner::new(name, 1, id)),
+            known: adopted.map(|one| (Path::new(&one.target), one.location.as_str())).collect(),
+        }
+    }
+
+    fn at(&self, path: &str) -> String {
+        match self.known.get(Path::new(path)) {
+            Some(name) => (*name).to_owned(),
+            None => self.owner.map(|owner| owner.volume_at(path)).unwrap_or_default(),
+        }
+    }
 }
 
 /// Returns the volume or the path of a mount. Of the volumes of several slots, the first stands for all.
@@ -37,8 +74,9 @@ pub fn location_of(mount: &Mount) -> &str {
 impl<'s> ServiceMounts<'s> {
     pub(super) fn deployed(service: &'s Service, cluster: &DataSnapshot) -> Option<Self> {
         let spec = service.spec.as_ref()?;
+        let names = ImageVolumeNames::deployed(spec.name(), service, cluster);
 
-        Some(Self::new(spec, Some(service), cluster.image_of(spec.name()), cluster))
+        Some(Self::new(spec, &names, cluster.image_of(spec.name()), cluster))
     }
 
     /// An unknown image is taken to declare the same as the last one of its service.
@@ -50,12 +88,16 @@ impl<'s> ServiceMounts<'s> {
         cluster: &DataSnapshot,
     ) -> Self {
         let image = facts.images.get(spec.name()).or(before.images.get(spec.name()));
-        Self::new(spec, running.get(spec.name()), image, cluster)
+        let names = match running.get(spec.name()) {
+            Some(service) => ImageVolumeNames::deployed(spec.name(), service, cluster),
+            None => ImageVolumeNames::returning(spec.name(), before),
+        };
+        Self::new(spec, &names, image, cluster)
     }
 
     fn new(
         spec: &'s ServiceSpec,
-        deployed: Option<&Service>,
+        names: &ImageVolumeNames<'_>,
         image: Option<&ImagePaths>,
         cluster: &DataSnapshot,
     ) -> Self {
@@ -70,10 +112,12 @@ impl<'s> ServiceMounts<'s> {
             mounts.add_mount(mount, cluster);
         }
 
-        let slot = cluster.slots.get(spec.name()).copied().unwrap_or(1);
-        let owner = deployed.map(|service| VolumeOwner::new(spec.name(), slot, &service.id));
-        for path in image.into_iter().flat_map(|image| &image.paths) {
-            mounts.add_image_volume(spec, path, owner);
+        // Outside a project, the leader decides whether these volumes are kept.
+        let is_kept =
+            spec.task.as_ref().is_some_and(|task| task.instructions().keeps_image_volumes())
+                || (!spec.is_of_project() && cluster.image_volumes.contains_key(spec.name()));
+        for path in image.into_iter().filter(|_| is_kept).flat_map(|image| &image.paths) {
+            mounts.add_image_volume(spec, path, &names.at(path));
         }
         mounts
     }
@@ -100,14 +144,13 @@ impl<'s> ServiceMounts<'s> {
         }
     }
 
-    fn add_image_volume(&mut self, spec: &ServiceSpec, path: &str, owner: Option<VolumeOwner<'_>>) {
+    fn add_image_volume(&mut self, spec: &ServiceSpec, path: &str, location: &str) {
         let Some(task) = &spec.task else { return };
-        if !task.instructions().keeps_image_volumes() || task.has_mount_at(path) {
+        if task.has_mount_at(path) {
             return;
         }
 
-        let location = owner.map(|owner| owner.volume_at(path)).unwrap_or_default();
-        let data_use = self.use_of(Kind::ImageVolume, path, &location);
+        let data_use = self.use_of(Kind::ImageVolume, path, location);
 
         if spec.binds_image_volumes() && task.sticky() != Sticky::Prefer {
             self.written.push(data_use);
@@ -176,4 +219,38 @@ pub(super) fn follow_recorded_moves(record: &mut ProjectData) {
     for one in &mut record.uses {
         follow_moves(&mut one.location, &record.moved_folders);
     }
+}
+
+/// Reserves the IDs after which the recorded volumes of removed services are named. A plan may replace those uses.
+pub(super) fn reserve_ids_of_uses(record: &mut ProjectData, running: &Running) {
+    let of_removed = record.uses.iter().filter(|one| !running.contains_key(&one.service));
+
+    for one in of_removed.filter(|one| one.kind() == Kind::ImageVolume) {
+        if let Some(owner) = VolumeOwner::of_volume(&one.location) {
+            record.reserved_service_ids.insert(one.service.clone(), owner.service_id.to_owned());
+        }
+    }
+}
+
+/// Reserves the IDs of the services that are about to be removed, and have volumes of their image which no use records,
+/// as with several replicas. A preview leaves no such reservation, because its deployer could never end it.
+pub(super) fn reserve_ids_of_removed(
+    record: &mut ProjectData,
+    running: &Running,
+    cluster: &DataSnapshot,
+) {
+    let has_volumes = |service: &str| {
+        record.images.get(service).is_some_and(|image| !image.paths.is_empty())
+            && record.image_uses(service).next().is_none()
+            && record.disposable_by.is_empty()
+    };
+
+    let mut reserved = record.reserved_service_ids.clone();
+    for (name, service) in running {
+        if cluster.image_volumes.contains_key(name) {
+            reserved.insert(name.clone(), service.id.clone());
+        }
+    }
+    reserved.retain(|service, _| has_volumes(service));
+    record.reserved_service_ids = reserved;
 }
