@@ -116,6 +116,7 @@ const HASHABLE_MESSAGES: &[&str] = &[
     ".swarm.v1.BackupPart",
     ".swarm.v1.CompareFolderRequest",
     ".swarm.v1.ContainerRestarts",
+    ".swarm.v1.DeclaredVolumes",
     ".swarm.v1.ExecInput",
     ".swarm.v1.FolderRules",
     ".swarm.v1.HostCertificate",
@@ -195,6 +196,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.Service.workload")
         .boxed(".docker.swarmkit.v1.ServiceSpec.compose")
         .boxed(".docker.swarmkit.v1.Task.compose_service")
+        .boxed(".docker.swarmkit.v1.Task.kept_volumes")
         .boxed(".docker.swarmkit.v1.Task.restart_permit")
         .boxed(".swarm.v1.StartRunRequest.options")
         .boxed(".swarm.v1.CompareFolderRequest.rules")

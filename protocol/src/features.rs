@@ -12,7 +12,7 @@ use crate::{
     exec, sent_folder,
     settings::{CLUSTER, RELEASED_LEVEL, SERVICE, SERVICE_PARTS, Setting},
     swarm::RunStreams,
-    wire::{ContainerSpec, Node, NodeDescription, ServiceSpec, TaskSpec},
+    wire::{ContainerSpec, Node, NodeDescription, NodeRole, ServiceSpec, TaskSpec},
 };
 
 /// The metadata key with the features of a manager that joins. It may have no description yet.
@@ -33,6 +33,9 @@ pub const PROJECT_COMMANDS: &str = "project-commands";
 /// The feature of nodes that record the directly mounted folders of projects, and check them before each start.
 pub const FOLDER_PLACES: &str = "folder-places";
 
+/// The feature of nodes that keep the anonymous volumes of a slot if the assignment of its task says so.
+pub const KEPT_VOLUMES: &str = "kept-volumes";
+
 /// The feature of nodes that can copy volumes while their writers are paused.
 pub const PAUSED_BACKUPS: &str = "paused-backups";
 
@@ -46,11 +49,12 @@ pub(crate) const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
 
 /// The features that are no settings.
-const OTHERS: [&str; 17] = [
+const OTHERS: [&str; 18] = [
     cluster_image::FEATURE,
     COMPOSE_COMMANDS,
     exec::SETTINGS_FEATURE,
     FOLDER_PLACES,
+    KEPT_VOLUMES,
     LASTING_CONTAINERS,
     NETWORK_OF,
     NODE_OBJECTS,
@@ -129,6 +133,12 @@ impl Node {
         self.description
             .as_ref()
             .is_some_and(|description| !contains(description.features(), feature))
+    }
+
+    /// Whether this node is a manager that runs Docker or SwarmKit, and so knows none of our settings.
+    pub fn is_docker_manager(&self) -> bool {
+        self.role() == NodeRole::Manager
+            && self.description.as_ref().is_some_and(NodeDescription::is_engine)
     }
 
     /// Whether this node can connect a run to its client, as the leader or as the node of the task.

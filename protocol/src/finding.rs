@@ -73,8 +73,8 @@ finding_codes! {
     FolderMoved = "folder-moved", Change;
     /// An anonymous volume is emptied, and its files are set aside.
     VolumeRenewed = "volume-renewed", Change;
-    /// A new service has a volume whose data needs a thought.
-    VolumeHint = "volume-hint", Change;
+    /// A service that writes to a file server is a singleton, although its definition does not say so.
+    Singleton = "singleton", Change;
     /// The URL of a route, with its restrictions.
     RouteAddress = "route-address", Address;
     /// The next run of a job, or canaries that wait.

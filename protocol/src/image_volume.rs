@@ -7,15 +7,28 @@ use std::path::Path;
 
 use crate::{
     container_option::volume_name,
-    swarm::{DeclaredVolumes, Sticky},
-    wire::{Mount, ServiceSpec, Task, TaskSpec, task_status::RuntimeStatus},
+    swarm::{DataUse, DeclaredVolumes, ProjectData, ServiceImages, Sticky, data_use::Kind},
+    wire::{Mount, ServiceSpec, Task, TaskSpec, mount::Type, task_status::RuntimeStatus},
 };
 
 /// How many volumes of one image are reported and stored.
-const PATHS_MAX: usize = 32;
+pub const PATHS_MAX: usize = 32;
 
 /// The longest path that is reported and stored.
 const PATH_BYTES_MAX: usize = 512;
+
+/// The length of the name that an engine gives to an anonymous volume.
+const GENERATED_NAME_BYTES: usize = 64;
+
+/// Whether a volume has the kind of name that an engine gives to an anonymous one.
+pub fn is_generated_name(name: &str) -> bool {
+    name.len() == GENERATED_NAME_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Whether the path of a volume can be reported and stored.
+pub fn is_usable_path(path: &str) -> bool {
+    path.starts_with('/') && path.len() <= PATH_BYTES_MAX
+}
 
 /// The slot to which a volume of an image belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +38,7 @@ pub struct VolumeOwner<'a> {
     pub service: &'a str,
     /// Each slot has volumes of its own.
     pub slot: u64,
-    /// The ID keeps a later service with the same name from getting the data.
+    /// A later service with the same name gets the data only if it gets this ID too, as in a Compose project.
     pub service_id: &'a str,
 }
 
@@ -59,14 +72,69 @@ impl<'a> VolumeOwner<'a> {
 impl DeclaredVolumes {
     /// Collects the usable paths of an image, each once, up to a limit.
     pub fn new<'p>(declared: impl IntoIterator<Item = &'p String>) -> Self {
-        let is_usable = |path: &&String| path.starts_with('/') && path.len() <= PATH_BYTES_MAX;
-        let usable = declared.into_iter().filter(is_usable).take(PATHS_MAX);
+        let usable = declared.into_iter().filter(|path| is_usable_path(path)).take(PATHS_MAX);
 
         let mut paths: Vec<String> = usable.cloned().collect();
         // As paths, `/data` and `/data/` are equal.
         paths.sort_by(|one, other| Path::new(one).cmp(Path::new(other)));
         paths.dedup_by(|one, other| Path::new(one) == Path::new(other));
-        Self { paths, anonymous_paths: Vec::new() }
+        Self { paths, ..Self::default() }
+    }
+
+    /// Returns the name that an engine has generated for the volume at a path.
+    pub fn generated_name_at(&self, path: &str) -> Option<&String> {
+        let mut names = self.generated_names.iter();
+        names.find(|(own, _)| Path::new(own) == Path::new(path)).map(|(_, name)| name)
+    }
+}
+
+impl ServiceImages {
+    /// Returns the name of the volume that a slot has at a path.
+    pub fn volume_at(&self, owner: VolumeOwner<'_>, path: &str) -> String {
+        let mut of_slot = self.adopted_volumes.iter().filter(|volume| volume.slot == owner.slot);
+
+        match of_slot.find(|volume| Path::new(&volume.path) == Path::new(path)) {
+            Some(adopted) => adopted.name.clone(),
+            None => owner.volume_at(path),
+        }
+    }
+}
+
+impl ProjectData {
+    /// Returns the uses of the volumes that the image of a service declares. They outlast the service.
+    pub fn image_uses<'r>(&'r self, service: &'r str) -> impl Iterator<Item = &'r DataUse> {
+        self.uses
+            .iter()
+            .filter(move |one| one.service == service && one.kind() == Kind::ImageVolume)
+    }
+
+    /// Returns the ID that a service gets when it is created, because volumes of its image are named after that ID.
+    pub fn next_service_id<'r>(&'r self, service: &'r str) -> Option<&'r str> {
+        let mut owners =
+            self.image_uses(service).filter_map(|one| VolumeOwner::of_volume(&one.location));
+
+        match owners.next() {
+            Some(owner) => Some(owner.service_id),
+            None => self.reserved_service_ids.get(service).map(String::as_str),
+        }
+    }
+
+    /// Whether a service has the volume for its image when it is created again.
+    pub fn returns_volume_to(&self, service: &str, volume: &str) -> bool {
+        match VolumeOwner::of_volume(volume) {
+            Some(owner) => self.next_service_id(service) == Some(owner.service_id),
+            None => self.image_uses(service).any(|one| one.location == volume),
+        }
+    }
+}
+
+impl Mount {
+    /// Whether the engine creates a plain local volume for this mount in each container.
+    pub fn is_anonymous_volume(&self) -> bool {
+        let options = self.volume_options.as_ref();
+        let has_driver = options.is_some_and(|options| options.driver_config.is_some());
+
+        self.r#type() == Type::Volume && self.source.is_empty() && !has_driver
     }
 }
 
@@ -79,7 +147,7 @@ impl Task {
 }
 
 impl TaskSpec {
-    /// Whether the spec has local volumes, or keeps those that its image may declare.
+    /// Whether the spec has local volumes, or asks to keep those that its image may declare.
     pub fn may_have_local_volumes(&self) -> bool {
         self.binding_mounts().next().is_some() || self.instructions().keeps_image_volumes()
     }
@@ -97,6 +165,12 @@ impl TaskSpec {
     /// Whether a mount of the spec takes the place of a volume that the image declares at this path.
     pub fn has_mount_at(&self, path: &str) -> bool {
         self.mount_around(path).is_some_and(|mount| Path::new(&mount.target) == Path::new(path))
+    }
+
+    /// Returns the targets of the mounts that are anonymous volumes.
+    pub fn anonymous_targets(&self) -> impl Iterator<Item = &String> {
+        let mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+        mounts.filter(|mount| mount.is_anonymous_volume()).map(|mount| &mount.target)
     }
 
     /// Returns the innermost mount whose target is this path or lies above it.

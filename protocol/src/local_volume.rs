@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::{
     swarm::{ArchivePart, Sticky},
-    wire::{Driver, Mount, TaskSpec, mount::Type},
+    wire::{ClusterSpec, Driver, Mount, TaskSpec, mount::Type},
 };
 
 /// The metadata key of a warning in the response to `RemoveLocalVolume`, in UTF-8. The message itself was released as
@@ -143,6 +143,14 @@ impl TaskSpec {
     /// Whether a task may start only when the previous one is known to have ended.
     pub fn is_singleton(&self) -> bool {
         self.placement.as_ref().is_some_and(|placement| placement.singleton)
+    }
+}
+
+impl ClusterSpec {
+    /// Whether `sticky: require` is the default of services. Unless an operator has decided, it is, except while Docker
+    /// is a manager: that would not keep tasks with their data, and no service could be given `prefer`.
+    pub fn is_required_by_default(&self, has_docker_manager: impl FnOnce() -> bool) -> bool {
+        self.require_volumes.unwrap_or_else(|| !has_docker_manager())
     }
 }
 

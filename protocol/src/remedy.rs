@@ -63,8 +63,6 @@ commands! {
     import_over_volume(volume, node) = "swarmctl volume import {volume} --node {node} --input FILE --replace";
     copy_volume(source, target) =
         "swarmctl volume export {source} --stop | swarmctl volume import {target} --replace";
-    copy_into_new_volume(source) =
-        "swarmctl volume export {source} --stop | swarmctl volume import NEW_VOLUME --node NEW_NODE --replace";
     restore_volume(volume) = "swarmctl volume restore --passphrase-file PATH BACKUP {volume}";
     restore_over_volume(volume) = "swarmctl volume restore --passphrase-file PATH BACKUP {volume} --replace";
     restore_over_volume_from(volume, node) =
@@ -90,6 +88,7 @@ commands! {
     scale_service(service, replicas) = "swarmctl service scale {service}={replicas}";
     replace_tasks(service) = "swarmctl service update --force {service}";
     replace_tasks_and_wait(service) = "swarmctl service update {service} --force --wait";
+    make_singleton(service) = "swarmctl service update {service} --singleton --update-order stop-first --rollback-order stop-first";
     run_job(service) = "swarmctl service run {service}";
     stop_run(service) = "swarmctl service stop-run {service}";
     pause_schedule(service) = "swarmctl service update {service} --schedule-paused";

@@ -10,6 +10,7 @@ use actors_state::store::View;
 use protocol::{
     id::NodeId,
     objects::{Task, TaskState},
+    wire::{ClusterSpec, NodeRole},
     writers::{Writer, WrittenData},
 };
 
@@ -37,7 +38,15 @@ impl fmt::Display for EarlierWriter<'_> {
 
 /// Whether the cluster makes `sticky: require` the default of its services.
 pub fn is_required_by_default(view: &View) -> bool {
-    view.default_cluster().is_some_and(|cluster| cluster.spec.require_volumes == Some(true))
+    let has_docker_manager = || {
+        let managers = view.nodes().filter(|node| node.role == i32::from(NodeRole::Manager));
+        managers.filter_map(|node| node.description.as_ref()).any(|manager| manager.is_engine())
+    };
+
+    match view.default_cluster() {
+        Some(cluster) => cluster.spec.is_required_by_default(has_docker_manager),
+        None => ClusterSpec::default().is_required_by_default(has_docker_manager),
+    }
 }
 
 /// Returns the predecessor that keeps a pending task from a node.

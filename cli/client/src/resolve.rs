@@ -151,12 +151,6 @@ impl Client {
         warnings
     }
 
-    /// Returns advice about the volumes of a new service.
-    pub async fn volume_hint(&self, service_id: &str) -> Option<String> {
-        let hint = self.volume_warnings(service_id).await.hint;
-        if hint.is_empty() { None } else { Some(format!("Hint: {hint}")) }
-    }
-
     /// Asks the leader about the volumes of a service. An error or a timeout gives an empty answer, because
     /// a command can do without warnings.
     async fn volume_warnings(&self, service_id: &str) -> ListVolumeWarningsResponse {

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 
 use protocol::{
     finding::Finding,
-    wire::{ListServicesRequest, Mount, ServiceSpec, update_config::UpdateOrder},
-    writers::{StopFirstNotice, Writer, WrittenData, enforce_stop_first},
+    wire::{ListServicesRequest, Mount, Node, ServiceSpec, update_config::UpdateOrder},
+    writers::{
+        SingletonNotice, StopFirstNotice, Writer, WrittenData, enforce_singleton,
+        enforce_stop_first,
+    },
 };
 use rollout::second_writer::{WriterChange, continuously_written, sharing_findings};
 
@@ -16,7 +19,31 @@ impl Client {
     /// Whether the cluster makes `sticky: require` the default. False if its settings cannot be read.
     pub async fn is_required_by_default(&mut self) -> bool {
         let spec = self.cluster("default").await.ok().and_then(|cluster| cluster.spec);
-        spec.is_some_and(|spec| spec.require_volumes == Some(true))
+        let has_docker_manager = self.has_docker_manager().await;
+
+        spec.is_some_and(|spec| spec.is_required_by_default(|| has_docker_manager))
+    }
+
+    /// True if the nodes cannot be read, so that no spec gets a setting which its leader might refuse.
+    async fn has_docker_manager(&mut self) -> bool {
+        let nodes = self.all_nodes().await.ok();
+        nodes.is_none_or(|nodes| nodes.iter().any(Node::is_docker_manager))
+    }
+
+    /// Makes a spec a singleton if the leader will store it as one, so that plans and warnings are true.
+    pub async fn enforce_singleton(
+        &mut self,
+        deployed: Option<&ServiceSpec>,
+        new: &mut ServiceSpec,
+    ) -> Option<SingletonNotice> {
+        let mut as_stored = new.clone();
+        let notice = enforce_singleton(deployed, &mut as_stored)?;
+        if self.has_docker_manager().await {
+            return None;
+        }
+
+        *new = as_stored;
+        Some(notice)
     }
 
     /// Gives a spec the order that the leader will store for it, so that plans and warnings are true.
@@ -113,23 +140,5 @@ fn replicas_warning(spec: &ServiceSpec) -> Option<String> {
         "{replicas} on different nodes have separate data in volume {source}, and replicas on the \
          same node share their data: to give each replica its own volume, name it \
          {source}-{{{{.Task.Slot}}}}"
-    ))
-}
-
-/// Warns if the only task of a service can be replaced while it still writes to a file server.
-pub(crate) fn network_volume_warning(spec: &ServiceSpec) -> Option<String> {
-    let task = spec.task.as_ref()?;
-    if spec.replicas_max() != Some(1) || task.is_singleton() || task.allows_overlap() {
-        return None;
-    }
-
-    let mut written = task.container()?.mounts.iter().filter(|mount| !mount.readonly);
-    let volume = written.find(|mount| mount.is_network_volume())?;
-
-    Some(format!(
-        "if its node becomes unreachable, a second task starts while the first may still write to \
-         volume {}: for a database, use the order stop-first and add --singleton, or \
-         singleton: true under x-swarm",
-        volume.source
     ))
 }

@@ -77,7 +77,7 @@ pub(crate) struct UpdateCluster {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     publish_ipv6: Option<bool>,
     /// Default of --sticky for services with one replica, jobs, and services with a volume per replica
-    /// [default: prefer]
+    /// [default: require; prefer while Docker is a manager]
     #[arg(long, value_parser = ["prefer", "require"])]
     sticky: Option<String>,
     /// Give new tasks that mount docker.sock the Docker API of swarmd instead of the engine's socket [default: true]

@@ -31,6 +31,9 @@ pub(super) async fn create(
 
     let before = ServiceSpec::default();
     let mut warnings = warnings(changes, &before, &spec);
+    if let Some(notice) = client.enforce_singleton(None, &mut spec).await {
+        warnings.push(format!("service {}: {notice}", spec.name()));
+    }
     if let Some(notice) = client.enforce_stop_first(None, &mut spec).await {
         warnings.push(format!("service {}: {notice}", spec.name()));
     }
@@ -52,9 +55,6 @@ pub(super) async fn create(
     text::findings::print_all(&FindingCode::Spec.for_each_of(&warnings));
     let service = service.unwrap_or_default();
     manner.print_id(&service.id)?;
-    if let Some(hint) = client.volume_hint(&service.id).await {
-        text::report_line(hint);
-    }
 
     manner.await_tasks(client, &service.id, super::name(&service), service.spec_version).await
 }

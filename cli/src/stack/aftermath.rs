@@ -109,7 +109,6 @@ impl EndedDeployment<'_> {
                     .map(|text| FindingCode::Outlook.about(name(service), text)),
             );
         }
-        findings.extend(self.volume_hint(client, &services).await);
 
         let examined = stream::iter(services.iter().filter(|service| can_have_problems(service)));
         let mut answers = examined
@@ -134,19 +133,6 @@ impl EndedDeployment<'_> {
             .routes
             .retain(|route| services.iter().any(|service| name(service) == route.service));
         routes::findings(&overview, self.has_succeeded)
-    }
-
-    /// Returns the leader's hint about volumes for the first new service that has one.
-    async fn volume_hint(&self, client: &mut Client, services: &[Service]) -> Option<Finding> {
-        for service in
-            services.iter().filter(|service| service.spec.as_ref().is_some_and(has_named_volumes))
-        {
-            let is_new = self.before.iter().all(|earlier| earlier.id != service.id);
-            if is_new && let Some(hint) = client.volume_hint(&service.id).await {
-                return Some(FindingCode::VolumeHint.about(name(service), hint));
-            }
-        }
-        None
     }
 }
 

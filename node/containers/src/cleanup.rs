@@ -14,7 +14,7 @@ use super::{
     NodeEngine,
     engine::answers::{self, text},
     engine::{Engine, EngineError},
-    observed_container::ObservedContainer,
+    observed_container::{AnonymousVolumes, ObservedContainer},
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read,
 };
@@ -43,9 +43,13 @@ pub(super) async fn containers_of_task(
 }
 
 /// Removes a container by its ID.
-pub(super) async fn remove_container(engine: &Engine, id: &str) -> Result<(), EngineError> {
+pub(super) async fn remove_container(
+    engine: &Engine,
+    id: &str,
+    volumes: AnonymousVolumes,
+) -> Result<(), EngineError> {
     match ObservedContainer::look(engine, id).await? {
-        Some(container) => container.remove(engine).await,
+        Some(container) => container.remove(engine, volumes).await,
         None => Ok(()),
     }
 }
@@ -136,7 +140,8 @@ async fn remove_unknown_containers(
     let unknown = listed?;
 
     // Concurrently, because each container may use its whole grace period.
-    let removals = join_all(unknown.iter().map(|id| remove_container(engine, id))).await;
+    let remove = |id| remove_container(engine, id, AnonymousVolumes::Delete);
+    let removals = join_all(unknown.iter().map(String::as_str).map(remove)).await;
     let unused = networks.remove_unused(engine, &config.node_id, &[]).await;
     removals.into_iter().chain([unused]).collect::<Result<(), _>>()?;
     recorded.iter().filter(|task| !is_known(task)).try_for_each(|task| records.remove(task))

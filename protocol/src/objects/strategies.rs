@@ -211,6 +211,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             must_move: own.5,
             restart_permit: None,
             compose_service: None,
+            kept_volumes: None,
             copy_checks: Vec::new(),
         })
 }

@@ -304,6 +304,7 @@ impl From<&Task> for wire::Task {
             copy_checks: Vec::new(),
             restart_permit: None,
             compose_service: None,
+            kept_volumes: None,
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
             created_index: task.created_index,

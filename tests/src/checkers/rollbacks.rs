@@ -55,8 +55,10 @@ impl Rollbacks {
 
 /// Returns a stable spec as a rollback writes it: with the present replicas, and without a second writer.
 fn as_restored(view: &View, service: &Service, stable: &ServiceSpec) -> ServiceSpec {
-    let is_required_by_default =
-        view.default_cluster().is_some_and(|cluster| cluster.spec.require_volumes == Some(true));
+    let has_docker_manager = || false;
+    let is_required_by_default = view
+        .default_cluster()
+        .is_none_or(|cluster| cluster.spec.is_required_by_default(has_docker_manager));
 
     let mut spec = ServiceSpec { mode: service.spec.mode, ..stable.clone() };
     protocol::writers::enforce_stop_first(Some(&*service.spec), &mut spec, is_required_by_default);

@@ -2,11 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use actors::store::View;
-use protocol::{
-    objects::{Service, TaskState},
-    swarm::Sticky,
-};
+use actors::{bindings::VolumeUser, store::View};
+use protocol::objects::{Service, TaskState};
 use tokio::time::Instant;
 
 use crate::{application::POLL_INTERVAL, services::is_wanted, world::World};
@@ -151,11 +148,11 @@ fn find_obstacle(world: &World, view: &View, service: &Service, impact: &Impact)
 
 /// Names the setting that keeps a working leader from replacing the lost tasks of a service.
 fn why_not_replaced(view: &View, service: &Service) -> String {
-    if let Some(task) = &service.spec.task
-        && task.sticky() == Sticky::Require
-        && let Some(mount) = task.binding_mounts().next()
+    let wanted = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
+    if let Some(user) =
+        wanted.filter_map(|task| VolumeUser::of(view, task)).find(|user| user.is_required)
     {
-        return format!("it waits for the node of its volume {}", mount.source);
+        return format!("it waits for the node of its volume {}", user.volumes[0].name);
     }
 
     let is_constrained =

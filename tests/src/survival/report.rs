@@ -101,14 +101,21 @@ impl SurvivalReport<'_> {
         let is_held_on_its_node = self.results.iter().any(|result| {
             result.trial.kind == TrialKind::Lose && result.impacts[service].obstacle.is_some()
         });
-        if is_global || task.sticky() == Sticky::Require || is_held_on_its_node {
+        let has_own_data =
+            spec.replicas_max().is_none_or(|replicas| replicas <= 1) || mount.is_per_slot();
+        let stays_with_data = match task.sticky() {
+            Sticky::Require => true,
+            Sticky::Prefer => false,
+            Sticky::Default => has_own_data,
+        };
+        if is_global || stays_with_data || is_held_on_its_node {
             return Ok(());
         }
 
         writeln!(
             out,
-            "  data: volume {} stays behind if a task moves; with `sticky: require`, as under \
-             `swarmctl up` (--compose), the task waits for its node",
+            "  data: volume {} stays behind if a task moves; with `sticky: require`, the task \
+             waits for its node",
             mount.source.escape_debug()
         )
     }

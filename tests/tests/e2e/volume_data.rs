@@ -214,7 +214,7 @@ fn data_that_stays_behind_is_reported_everywhere() {
     let folder = tempfile::tempdir().expect("a folder");
     let manager = &swarm.managers[0];
 
-    new_service_with_a_volume_gets_one_hint(manager, folder.path());
+    create_service_that_prefers_its_volume(manager, folder.path());
     let _worker = swarm.worker(Place::here("w1"));
     let ui = Ui::start(swarmctl(&manager.socket(), &["ui"]));
     ui.await_text("/volumes", "db.1");
@@ -224,20 +224,17 @@ fn data_that_stays_behind_is_reported_everywhere() {
     sticky_task_waits_for_its_drained_node(manager);
 }
 
-/// By default a task may move away from its data, so `service create` suggests `--sticky require`.
-/// Waiting for the service must not repeat that hint.
-fn new_service_with_a_volume_gets_one_hint(manager: &Daemon, mount_point: &Path) {
+fn create_service_that_prefers_its_volume(manager: &Daemon, mount_point: &Path) {
     let top = mount_point.display();
     let line = format!(
-        "service create --name db --wait --mount source=data,target={top} \
+        "service create --name db --wait --sticky prefer --mount source=data,target={top} \
          host sleep {SLEEP_ARGUMENT}"
     );
 
-    let output = said(manager, &line);
-    assert_eq!(output.matches("--sticky require").count(), 1, "{output}");
+    manager.swarmctl(&line);
 }
 
-/// Drains `m1`, where `db` runs. The service is not sticky, so its task moves without the volume.
+/// Drains `m1`, where `db` runs. The service only prefers its volume, so its task moves without the volume.
 fn drain_warns_in_commands_dashboard_and_metrics(manager: &Daemon, ui: &Ui) {
     assert_has(&said(manager, "node drain m1 --wait"), "db.1 starts elsewhere without its data");
 
@@ -260,10 +257,10 @@ fn return_to_the_data_ends_the_warning(manager: &Daemon) {
     await_left_behind_metric(manager, 0);
 }
 
-/// `db` runs with its data on `m1`. Once `require` is the cluster's default, a drain leaves the
+/// `db` runs with its data on `m1`. Without its setting `sticky`, a drain leaves the
 /// task waiting instead of starting it on the worker with an empty volume.
 fn sticky_task_waits_for_its_drained_node(manager: &Daemon) {
-    manager.swarmctl("cluster update default --sticky require");
+    manager.swarmctl("service update db --sticky default");
     manager.swarmctl("node drain m1");
 
     let reason = "volume data is on m1, which is drained; move the data";

@@ -85,8 +85,10 @@ const DATABASE: &str =
     "{name: p, services: {db: {image: db, volumes: [data:/data]}}, volumes: {data: {}}}";
 
 #[test]
-fn database_of_a_stack_is_said_to_leave_its_data() {
-    assert_reports(DATABASE, "--trial update", "data: volume p_data stays behind");
+fn database_that_only_prefers_its_data_is_said_to_leave_it() {
+    let preferring = DATABASE.replace("image: db", "image: db, x-swarm: {sticky: prefer}");
+
+    assert_reports(&preferring, "--trial update", "data: volume p_data stays behind");
 }
 
 #[test]

@@ -334,8 +334,7 @@ impl VolumeCalls {
         warnings.extend(outside_users);
         warnings.extend(image_warnings::of_service(&view, service));
 
-        let hint = volume_warnings::hint(&view, service).unwrap_or_default();
-        Ok(ListVolumeWarningsResponse { warnings, hint })
+        Ok(ListVolumeWarningsResponse { warnings })
     }
 
     /// Returns a warning if the Docker engine of a node has a volume with other driver options than

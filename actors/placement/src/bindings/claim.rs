@@ -9,6 +9,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use actors_state::store::View;
 use protocol::{
+    features::{self, KEPT_VOLUMES},
     id::NodeId,
     objects::Task,
     reason::DATA_AWAITED,
@@ -22,6 +23,7 @@ use super::{
     pinned::pinned_service,
     project_paths, record,
     remedies::{self, node_argument},
+    user::{has_implied_sticky, is_docker_node},
     users_on,
 };
 use crate::{group, spec::satisfies_constraints};
@@ -196,7 +198,7 @@ impl RankedHomes {
         task: &Task,
         user: &VolumeUser,
         volume: &UsedVolume,
-        record: VolumeRecord,
+        mut record: VolumeRecord,
     ) -> ControlFlow<Claim> {
         let name = &volume.name;
         // No old copy is wanted if an admin has given up the data with `swarmctl volume release`. Nor is one
@@ -210,6 +212,10 @@ impl RankedHomes {
         let answered_at = view.state_version::<VolumeRecord>(name);
         if answered_at.is_none_or(|index| index <= task.created_index) {
             return Break(Claim::Search);
+        }
+
+        if has_implied_sticky(view, &user.service) && !user.service.spec.is_of_project() {
+            record.unasked_node_ids.retain(|node_id| !is_docker_node(view, node_id));
         }
 
         // If the right copy is unclear, a task that requires its data waits for an operator. For
@@ -233,8 +239,16 @@ impl RankedHomes {
 /// remedies, so its copy is not judged.
 pub fn describe_unfit_copy(view: &View, user: &VolumeUser, home: &VolumeHome) -> Option<String> {
     let volume = user.volumes.iter().find(|volume| volume.name == home.volume)?;
-    if view.node(&home.node_id.as_str().into())?.status.state() != State::Ready {
+    let node = view.node(&home.node_id.as_str().into())?;
+    if node.status.state() != State::Ready {
         return None;
+    }
+
+    let lacks_feature = |own: &str| !features::contains(own, KEPT_VOLUMES);
+    let is_too_old = node.description.as_ref().is_some_and(|node| lacks_feature(node.features()));
+    if volume.is_in_assignment && user.is_required && is_too_old {
+        let node = view.node_name(&home.node_id);
+        return Some(format!("{node} is too old to mount volume {}: upgrade it", home.volume));
     }
 
     match copies::fault(view, user, volume, &home.node_id) {

@@ -3,6 +3,8 @@
 use actors_state::store::View;
 use protocol::{id::NodeId, objects::Task};
 
+use super::image_volumes;
+
 /// Whether the slot of a task has volumes on a node that its image declares. With several replicas, no
 /// binding records them.
 pub(crate) fn has_image_volumes(view: &View, task: &Task, node: &NodeId) -> bool {
@@ -11,6 +13,5 @@ pub(crate) fn has_image_volumes(view: &View, task: &Task, node: &NodeId) -> bool
         .filter(|other| other.node_id == *node)
         .filter_map(|other| other.status.container.as_ref()?.image_volumes.as_ref());
 
-    task.spec.instructions().keeps_image_volumes()
-        && reports.any(|volumes| !volumes.paths.is_empty())
+    reports.any(|volumes| !volumes.paths.is_empty()) && image_volumes::may_inherit(view, task)
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use actors_state::store::View;
 use protocol::{
     image::is_host,
+    image_volume::is_generated_name,
     local_volume::{DOCKER, PROCESS, is_name},
     objects::{Service, Task},
     swarm::Sticky,
@@ -16,7 +17,8 @@ use protocol::{
     wire::{Annotations, Mount, TaskSpec, service_spec::Mode},
 };
 
-use super::{image_volumes, record};
+use super::{MAIN, binding, image_volumes, record};
+use crate::succession::is_required_by_default;
 
 /// The slot that gets the main copy of a volume which the replicas of a service do not share.
 const FIRST_SLOT: u64 = 1;
@@ -44,16 +46,13 @@ pub struct UsedVolume {
     pub is_device: bool,
     /// Whether the user goes to the main copy. Further replicas get separate data.
     pub follows_main: bool,
+    /// Whether only the assignment of a task tells its node to mount the volume.
+    pub is_in_assignment: bool,
 }
 
 impl VolumeUser {
     /// Returns the user that a task belongs to, with the volumes in the task's own spec.
     pub fn of(view: &View, task: &Task) -> Option<Self> {
-        // Most tasks mount no local volume, so this check comes before the lookup of the service.
-        if !task.spec.may_have_local_volumes() {
-            return None;
-        }
-
         let service = view.service(&task.service_id)?;
         Self::new(view, service, &task.spec, &task.service_annotations, task.slot)
     }
@@ -83,25 +82,31 @@ impl VolumeUser {
         annotations: &Annotations,
         slot: u64,
     ) -> Option<Self> {
-        if !image_volumes::has_local_volumes(view, &service.id, spec) {
+        // Global tasks never change their node.
+        if matches!(service.spec.mode?, Mode::Global(_) | Mode::GlobalJob(_)) {
             return None;
         }
-        let name = match service.spec.mode? {
-            Mode::Replicated(_) => format!("{}.{slot}", service.name()),
-            Mode::ReplicatedJob(_) => service.name().to_owned(),
-            // Global tasks never change their node.
-            Mode::Global(_) | Mode::GlobalJob(_) => return None,
-        };
 
         let mut volumes = local_volumes(view, service, spec, annotations, slot);
         let of_image = image_volumes::bound(view, service, spec, slot);
-        let has_image_volumes = !of_image.is_empty();
+        let keeps_by_spec = !of_image.is_empty() && spec.instructions().keeps_image_volumes();
         for volume in of_image {
-            volumes.push(UsedVolume { name: volume.name, is_device: false, follows_main: true });
+            volumes.push(UsedVolume {
+                is_in_assignment: !keeps_by_spec || is_generated_name(&volume.name),
+                name: volume.name,
+                is_device: false,
+                follows_main: true,
+            });
         }
         if volumes.is_empty() {
             return None;
         }
+
+        let name = if service.spec.is_job() {
+            service.name().to_owned()
+        } else {
+            format!("{}.{slot}", service.name())
+        };
 
         // `sticky` is read from the service and not from `spec`: a change of the setting replaces
         // no task, so the spec of a task may have an old value.
@@ -109,8 +114,13 @@ impl VolumeUser {
             Sticky::Require => true,
             Sticky::Prefer => false,
             // `swarmctl up` sets `require` only for the volumes in the file.
-            Sticky::Default if has_image_volumes => true,
-            Sticky::Default => is_required_by_cluster(view, service, spec),
+            Sticky::Default if keeps_by_spec => true,
+            Sticky::Default if has_implied_sticky(view, service) => {
+                let may_grow = service.spec.replicas_max().is_some_and(|replicas| replicas > 1);
+                is_required_by_cluster(view, spec, may_grow)
+                    && !volumes.iter().any(|volume| is_on_docker(view, volume, &name))
+            }
+            Sticky::Default => is_required_by_cluster(view, spec, has_several_replicas(service)),
         };
         Some(Self { name, service: service.clone(), slot, volumes, is_required })
     }
@@ -177,6 +187,11 @@ fn local_volumes(
     annotations: &Annotations,
     slot: u64,
 ) -> Vec<UsedVolume> {
+    // Most specs have no such mount, and need no context.
+    if spec.binding_mounts().next().is_none() {
+        return Vec::new();
+    }
+
     let context = slot_context(service, annotations, slot);
     // Each replica but the first gets separate data under the same volume name, unless the spec
     // tells the replicas to share their volumes.
@@ -193,22 +208,42 @@ fn local_volumes(
             // A volume such as `db-{{.Task.Slot}}` belongs to one slot, whose copy is the main
             // copy.
             let follows_main = !gets_separate_data || mount.is_per_slot();
-            volumes.push(UsedVolume { name, is_device: mount.is_device_volume(), follows_main });
+            let is_device = mount.is_device_volume();
+            volumes.push(UsedVolume { name, is_device, follows_main, is_in_assignment: false });
         }
     }
     volumes
 }
 
-/// Whether the cluster setting `require_volumes` makes the tasks of a service wait for the node
-/// with their data. The setting does not apply to several replicas that all mount the same volume
-/// names, because no such replica has a volume of its own.
-fn is_required_by_cluster(view: &View, service: &Service, spec: &TaskSpec) -> bool {
-    let require_volumes = view.default_cluster().and_then(|cluster| cluster.spec.require_volumes);
-    if require_volumes != Some(true) {
-        return false;
-    }
+/// Whether the default of the cluster makes the tasks of a service wait for the node with their
+/// data. It does not apply to several replicas that all mount the same volume names, because no
+/// such replica has a volume of its own.
+fn is_required_by_cluster(view: &View, spec: &TaskSpec, has_several_replicas: bool) -> bool {
+    let has_own_data =
+        !has_several_replicas || spec.binding_mounts().any(|mount| mount.is_per_slot());
 
-    !has_several_replicas(service) || spec.binding_mounts().any(|mount| mount.is_per_slot())
+    has_own_data && is_required_by_default(view)
+}
+
+/// Whether no operator has set `sticky`, neither for a service nor for the cluster. Docker's workers then behave as
+/// under SwarmKit, because they can neither list nor move their volumes.
+pub(super) fn has_implied_sticky(view: &View, service: &Service) -> bool {
+    let is_set_for_cluster =
+        view.default_cluster().is_some_and(|cluster| cluster.spec.require_volumes.is_some());
+
+    !is_set_for_cluster && service.task_spec().is_some_and(|spec| spec.sticky() == Sticky::Default)
+}
+
+/// Whether a node runs Docker or SwarmKit in place of `swarmd`.
+pub(super) fn is_docker_node(view: &View, node_id: &str) -> bool {
+    let description = view.node(&node_id.into()).and_then(|node| node.description.as_ref());
+    description.is_some_and(|description| description.is_engine())
+}
+
+/// Whether the data that a user has in a volume is on one of Docker's workers.
+fn is_on_docker(view: &View, volume: &UsedVolume, user: &str) -> bool {
+    let home = binding(view, &volume.name, user).or_else(|| binding(view, &volume.name, MAIN));
+    home.is_some_and(|home| is_docker_node(view, &home.node_id))
 }
 
 #[cfg(test)]

@@ -14,10 +14,7 @@ pub use self::{
     file_targets::taken_targets,
     lost_settings::{check_route_options, lost_setting},
 };
-use crate::{
-    Client,
-    writers::{network_volume_warning, overlap_warning},
-};
+use crate::{Client, writers::overlap_warning};
 
 /// Returns the warnings that a spec has and the one before it had not.
 pub fn new_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
@@ -32,7 +29,6 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = faults::warnings(container);
     warnings.extend(file_targets::shared_target(spec));
     warnings.extend(overlap_warning(spec));
-    warnings.extend(network_volume_warning(spec));
     warnings.extend(workloads::warnings(spec));
     warnings.extend(exposure::warnings(spec));
     warnings

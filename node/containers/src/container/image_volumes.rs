@@ -1,20 +1,56 @@
 //! Gives names to the volumes that an image declares with `VOLUME`, so that the next task of the slot finds their data.
 
-use std::path::Path;
+use std::{cell::RefCell, path::Path};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{Mount, MountType, MountVolumeOptions};
 use protocol::{
-    image_volume::VolumeOwner, swarm::HookVolumes, wire::ContainerStatus, writers::Writer,
+    image_volume::VolumeOwner,
+    swarm::{DeclaredVolumes, HookVolumes, KeptVolumes},
+    wire::{self, ContainerStatus, TaskSpec},
+    writers::Writer,
 };
 
 use super::TaskContainer;
 use crate::{
     engine::answers,
-    observed_container::ContainerPhase,
+    observed_container::{AnonymousVolumes, ContainerPhase},
     plan::{ContainerPlan, OWNER, OWNER_LABEL, local_name},
     read,
 };
+
+/// What the assignments of a task have said about the volumes of its slot.
+#[derive(Default)]
+pub(super) struct SlotVolumes(RefCell<Option<KeptVolumes>>);
+
+impl SlotVolumes {
+    pub(super) fn new(task: &wire::Task) -> Self {
+        let volumes = Self::default();
+        volumes.update(task);
+        volumes
+    }
+
+    /// An assignment that says nothing, as from an older leader, does not give the volumes up.
+    pub(super) fn update(&self, task: &wire::Task) {
+        if let Some(kept) = task.kept_volumes.as_deref() {
+            self.0.replace(Some(kept.clone()));
+        }
+    }
+
+    fn are_kept(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    fn name_at(&self, owner: VolumeOwner<'_>, path: &str) -> String {
+        let kept = self.0.borrow();
+        let mut adopted = kept.iter().flat_map(|kept| &kept.adopted_names);
+
+        match adopted.find(|(own, _)| Path::new(own) == Path::new(path)) {
+            Some((_, name)) => name.clone(),
+            None => owner.volume_at(path),
+        }
+    }
+}
 
 impl TaskContainer {
     /// Creates the container and what it needs, and makes sure that no volume to keep is anonymous.
@@ -24,7 +60,7 @@ impl TaskContainer {
     pub(super) async fn prepare_own_container(&self) -> Result<(), ExecutorError> {
         let prepared = self.prepare_container(&[]).await;
         let exists = matches!(prepared, Ok(()) | Err(ExecutorError::AlreadyPrepared));
-        if !exists || !self.task.instructions().keeps_image_volumes() {
+        if !exists || !self.keeps_image_volumes() {
             return prepared;
         }
 
@@ -36,22 +72,42 @@ impl TaskContainer {
         }
 
         self.observation.last.take();
-        container.remove(&self.node.engine).await?;
+        container.remove(&self.node.engine, AnonymousVolumes::Delete).await?;
         self.prepare_container(&declared.paths).await
     }
 
-    /// Returns the status of the container. Only the tasks of Compose projects report the volumes of their image,
-    /// so that other statuses stay small.
+    /// Returns the status of the container. A task without volumes reports that only if it would keep them, so that
+    /// other statuses stay small.
     pub(crate) fn container_status(&self) -> Option<ContainerStatus> {
         let mut status = self.observation.last.borrow().as_ref()?.status.clone();
         status.is_unhealthy = self.unhealthy.remark().is_some();
         status.set_stop_reason(self.own_stop.reason());
 
+        if let Some((declared, spec)) = status.image_volumes.as_mut().zip(self.task.spec.as_ref()) {
+            complete_report(declared, spec);
+        }
+
         let is_of_project = Writer::of_assignment(&self.task).is_some_and(Writer::is_of_project);
-        if !is_of_project && !self.task.instructions().keeps_image_volumes() {
-            status.image_volumes = None;
+        if !is_of_project && !self.keeps_image_volumes() {
+            status.image_volumes.take_if(|declared| declared.anonymous_paths.is_empty());
         }
         Some(status)
+    }
+
+    fn keeps_image_volumes(&self) -> bool {
+        self.task.instructions().keeps_image_volumes() || self.slot_volumes.are_kept()
+    }
+
+    /// Decides whether the anonymous volumes of the container outlast it. If it was not seen, they may have been adopted.
+    pub(super) fn fate_of_anonymous_volumes(&self) -> AnonymousVolumes {
+        let report = self.container_status().and_then(|status| status.image_volumes);
+        let may_be_adopted = report.is_none_or(|declared| !declared.generated_names.is_empty());
+
+        if may_be_adopted && self.slot_volumes.are_kept() {
+            AnonymousVolumes::Keep
+        } else {
+            AnonymousVolumes::Delete
+        }
     }
 
     /// Mounts a named volume at each path where the image would get an anonymous one. `known_paths` count even if
@@ -81,7 +137,20 @@ impl TaskContainer {
                 mounts.iter().filter_map(|mount| mount.target.as_ref()).chain(&in_memory);
             let is_mounted = targets.any(|target| Path::new(target) == Path::new(path));
             if path.starts_with('/') && !is_mounted {
-                mounts.push(image_volume_mount(owner, path));
+                mounts.push(image_volume_mount(self.slot_volumes.name_at(owner, path), path));
+            }
+        }
+
+        // `swarmctl up` has named the anonymous volumes of a project's files.
+        let spec = self.task.spec.iter().filter(|spec| !spec.instructions().keeps_image_volumes());
+        for path in
+            spec.filter(|_| self.slot_volumes.are_kept()).flat_map(TaskSpec::anonymous_targets)
+        {
+            for mount in mounts.iter_mut().filter(|mount| mount.target.as_ref() == Some(path)) {
+                mount.source = Some(self.slot_volumes.name_at(owner, path));
+                let labels =
+                    mount.volume_options.get_or_insert_default().labels.get_or_insert_default();
+                labels.insert(OWNER_LABEL.to_owned(), OWNER.to_owned());
             }
         }
         Ok(())
@@ -89,7 +158,7 @@ impl TaskContainer {
 
     /// Returns the slot whose volumes the container gets: its own, or for a `pre_start` hook that of its service.
     fn owner_of_image_volumes(&self) -> Option<VolumeOwner<'_>> {
-        if self.task.instructions().keeps_image_volumes() {
+        if self.keeps_image_volumes() {
             return Some(VolumeOwner::of_task(&self.task));
         }
 
@@ -104,12 +173,24 @@ impl TaskContainer {
     }
 }
 
+/// Adds the anonymous volumes of a spec to a report, and takes out the names of the spec's other mounts.
+fn complete_report(declared: &mut DeclaredVolumes, spec: &TaskSpec) {
+    let is_anonymous_mount =
+        |path: &str| spec.anonymous_targets().any(|target| Path::new(target) == Path::new(path));
+    declared.generated_names.retain(|path, _| !spec.has_mount_at(path) || is_anonymous_mount(path));
+
+    if !spec.instructions().keeps_image_volumes() {
+        let of_spec = declared.generated_names.keys().filter(|path| is_anonymous_mount(path));
+        declared.anonymous_paths.extend(of_spec.cloned());
+    }
+}
+
 /// Returns the mount of a slot's volume for a path that the image declares.
-fn image_volume_mount(owner: VolumeOwner<'_>, path: &str) -> Mount {
+fn image_volume_mount(name: String, path: &str) -> Mount {
     let labels = Some([(OWNER_LABEL.to_owned(), OWNER.to_owned())].into());
     Mount {
         typ: Some(MountType::VOLUME),
-        source: Some(owner.volume_at(path)),
+        source: Some(name),
         target: Some(path.to_owned()),
         volume_options: Some(MountVolumeOptions { labels, ..Default::default() }),
         ..Default::default()

@@ -82,6 +82,7 @@ pub(super) struct TaskContainer {
     // The steps of a start.
     handover: takeover::Handover,
     preparation: preparation::PreparationState,
+    slot_volumes: image_volumes::SlotVolumes,
     project_folders: project_folders::ProjectFolders,
     early_checks: early_checks::EarlyChecks,
     last_hooks: hooks::LastHooks,
@@ -115,6 +116,7 @@ impl TaskContainer {
 
             handover: takeover::Handover::new(&task),
             preparation: Default::default(),
+            slot_volumes: image_volumes::SlotVolumes::new(&task),
             project_folders: project_folders::ProjectFolders::new(&task),
             early_checks: Default::default(),
             last_hooks: Default::default(),
@@ -290,7 +292,7 @@ impl TaskContainer {
             attached.map(|network| network.id.as_str()).chain([GATEWAY]).collect();
         let remove = async || {
             for id in containers_of_task(&self.node, &self.task.id).await? {
-                remove_container(engine, &id).await?;
+                remove_container(engine, &id, self.fate_of_anonymous_volumes()).await?;
             }
             networks.remove_unused(engine, &config.node_id, &attached_ids).await
         };

@@ -31,6 +31,7 @@ impl TaskContainer {
         self.runs.has_permit.set(task.restart_permit.is_some());
         self.unhealthy.update(task);
         self.handover.update(task);
+        self.slot_volumes.update(task);
         self.boot_policy.update(task);
         self.project_folders.update(task);
     }

@@ -5,7 +5,12 @@ pub(crate) mod health_history;
 pub(crate) mod manual_changes;
 pub(crate) mod process;
 
-use std::{collections::BTreeSet, ops::RangeInclusive, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+    path::Path,
+    time::Duration,
+};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::{
@@ -16,6 +21,7 @@ use bollard::{
 use node_task_inputs::values::out_of_memory;
 use protocol::{
     defaults,
+    image_volume::is_generated_name,
     swarm::DeclaredVolumes,
     wire::{
         self,
@@ -175,10 +181,17 @@ impl ObservedContainer {
     }
 
     /// Stops the container, and removes it with its anonymous volumes.
-    pub(crate) async fn remove(&self, engine: &Engine) -> Result<(), EngineError> {
+    pub(crate) async fn remove(
+        &self,
+        engine: &Engine,
+        volumes: AnonymousVolumes,
+    ) -> Result<(), EngineError> {
         self.stop(engine).await?;
         let id = &self.status.container_id;
-        let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
+        let options = RemoveContainerOptionsBuilder::new()
+            .v(volumes == AnonymousVolumes::Delete)
+            .force(true)
+            .build();
         let remove =
             |docker: Docker| async move { docker.remove_container(id, Some(options)).await };
         ignore_missing(engine.call(REMOVE_TIMEOUT, remove).await)
@@ -231,6 +244,14 @@ impl ObservedContainer {
     }
 }
 
+/// What the removal of a container does with its anonymous volumes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AnonymousVolumes {
+    Delete,
+    /// Its slot has adopted them.
+    Keep,
+}
+
 /// Returns the volumes of a container's image, which the engine has copied into the container's configuration.
 fn declared_volumes(container: &Value) -> DeclaredVolumes {
     let paths = DeclaredVolumes::new(answers::keys(&container["Config"]["Volumes"])).paths;
@@ -242,7 +263,15 @@ fn declared_volumes(container: &Value) -> DeclaredVolumes {
     };
 
     let anonymous_paths = paths.iter().filter(|path| !is_mounted(path)).cloned().collect();
-    DeclaredVolumes { paths, anonymous_paths }
+
+    let mut generated_names = BTreeMap::new();
+    for mount in items(&container["Mounts"]) {
+        let name = text(&mount["Name"]);
+        if is_generated_name(name) {
+            generated_names.insert(text(&mount["Destination"]).to_owned(), name.to_owned());
+        }
+    }
+    DeclaredVolumes { paths, anonymous_paths, generated_names }
 }
 
 /// Returns the targets of the mounts that a container has in the notations of `--volume` and `--tmpfs`.

@@ -9,12 +9,13 @@ use protocol::{
     id::Id,
     settings,
     wire::{
-        ContainerSpec, CreateServiceRequest, GetServiceRequest, ListServiceStatusesRequest,
-        ListServiceStatusesResponse, ListServicesRequest, Node, RemoveServiceRequest, Service,
-        ServiceSpec, UpdateServiceRequest, container_spec::PullOptions, list_services_request,
-        task_spec::Runtime, update_service_request::Rollback,
+        ContainerSpec, CreateServiceRequest, GetServiceRequest, ListNodesRequest,
+        ListServiceStatusesRequest, ListServiceStatusesResponse, ListServicesRequest, Node,
+        RemoveServiceRequest, Service, ServiceSpec, UpdateServiceRequest,
+        container_spec::PullOptions, list_services_request, task_spec::Runtime,
+        update_service_request::Rollback,
     },
-    writers::enforce_stop_first,
+    writers::{enforce_singleton, enforce_stop_first},
 };
 use rand::rngs::OsRng;
 use serde_json::json;
@@ -104,18 +105,41 @@ fn set_credentials(call: &Call, spec: &mut ServiceSpec, earlier: Option<&Service
     };
 }
 
+/// Changes a spec as the leader does to keep a second writer from its data, and returns the notices about that.
+async fn keep_one_writer(
+    control: &ControlApi,
+    before: &ServiceSpec,
+    spec: &mut ServiceSpec,
+) -> Result<Vec<String>> {
+    let mut notices = Vec::new();
+    if !spec.has_start_first_order() && spec.unguarded_network_volume().is_none() {
+        return Ok(notices);
+    }
+
+    let has_docker_manager = control
+        .list::<Node>(ListNodesRequest::default())
+        .await?
+        .any(|node| node.is_docker_manager());
+    let cluster = control.cluster().await?.spec.unwrap_or_default();
+
+    if !has_docker_manager {
+        notices.extend(enforce_singleton(Some(before), spec).map(|notice| notice.to_string()));
+    }
+    let is_required = cluster.is_required_by_default(|| has_docker_manager);
+    notices.extend(
+        enforce_stop_first(Some(before), spec, is_required).map(|notice| notice.to_string()),
+    );
+    Ok(notices)
+}
+
 /// Returns the warnings for the answer to a client that changes a service from `before` to `after`: about new
 /// problems of the spec, an ignored number of replicas, and settings that a manager would drop.
 async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
-    // The leader may change the order of updates. Only it applies the cluster's default for `sticky`.
-    let is_required_by_default = false;
     let mut as_stored = after.clone();
-    let notice = enforce_stop_first(Some(before), &mut as_stored, is_required_by_default);
+    let notices = keep_one_writer(control, before, &mut as_stored).await.unwrap_or_default();
 
     let mut warnings = spec_warnings::new_warnings(before, &as_stored);
-    if let Some(notice) = notice {
-        warnings.push(format!("service {}: {notice}", after.name()));
-    }
+    warnings.extend(notices.iter().map(|notice| format!("service {}: {notice}", after.name())));
 
     // A new number of replicas is ignored for an autoscaled service. That is only a warning, because
     // `docker service scale` sends the same request as `docker stack deploy`, which must not fail.

@@ -6,6 +6,7 @@ mod exec;
 mod faults;
 mod image_volumes;
 mod images;
+mod kept_volumes;
 mod logs;
 mod machine_check;
 mod manual_changes;

@@ -233,7 +233,11 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
                   volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=size=1m";
     let others = "--volume /scratch --tmpfs /memory:size=1m,mode=700 \
                   --mount type=cluster,source=data,target=/cluster";
-    create(&manager, &format!("--name web {bind} {named} {driven} {others}"), &[IMAGE]);
+    create(
+        &manager,
+        &format!("--name web --sticky prefer {bind} {named} {driven} {others}"),
+        &[IMAGE],
+    );
     let name = &await_containers(&manager, &engine, "web", 1)[0];
     assert_eq!(engine.shell(name, "cat /given/greeting"), "hello");
     engine.try_shell(name, ">/given/new").expect_err("it is read-only");

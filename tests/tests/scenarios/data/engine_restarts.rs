@@ -3,7 +3,7 @@
 use actors::agent::simulated::EngineFault;
 use tests::data::{DataWorld, NODES};
 
-use super::{DEFAULTS, NOWHERE, assert_complains, deploy, settle, settled_host, with_world};
+use super::{NOWHERE, PREFER, assert_complains, deploy, settle, settled_host, with_world};
 
 /// Stops the engine of `db` for half a minute, and checks that the next task waits.
 async fn stop_engine(world: &mut DataWorld, node: &str) {
@@ -20,7 +20,7 @@ async fn stop_engine(world: &mut DataWorld, node: &str) {
 #[test]
 fn task_stays_with_its_data_through_each_restart_of_the_engine() {
     with_world(1, async |world| {
-        let home = deploy(world, &[("db", DEFAULTS)]).await;
+        let home = deploy(world, &[("db", PREFER)]).await;
 
         for _ in 0..2 {
             stop_engine(world, &home).await;
@@ -33,7 +33,7 @@ fn task_stays_with_its_data_through_each_restart_of_the_engine() {
 #[test]
 fn task_leaves_an_engine_that_stays_stopped() {
     with_world(1, async |world| {
-        let home = deploy(world, &[("db", DEFAULTS)]).await;
+        let home = deploy(world, &[("db", PREFER)]).await;
         stop_engine(world, &home).await;
         settle(world).await;
 

@@ -12,9 +12,8 @@ use tests::{data::DataWorld, stories::Story};
 use tokio::sync::mpsc;
 
 use super::{
-    DEFAULTS, NOWHERE, REQUIRE, VOLUME, assert_complains, assert_no_complaints, bind_to,
-    complaints, crash_leader, deploy, node_constraint, seeds, settle, settled_host, volume_calls,
-    with_world,
+    NOWHERE, PREFER, REQUIRE, VOLUME, assert_complains, assert_no_complaints, bind_to, complaints,
+    crash_leader, deploy, node_constraint, seeds, settle, settled_host, volume_calls, with_world,
 };
 use crate::assert_refused;
 
@@ -121,7 +120,7 @@ fn recreated_copy_cannot_become_the_newest_by_a_move() {
 
 #[test]
 fn task_that_only_prefers_its_data_starts_with_a_warning() {
-    with_database(DEFAULTS, async |world| {
+    with_database(PREFER, async |world| {
         prune(world, "w1");
 
         assert_eq!(settled_host(world).await, "w1");
@@ -132,7 +131,7 @@ fn task_that_only_prefers_its_data_starts_with_a_warning() {
 
 #[test]
 fn restored_manager_follows_later_moves() {
-    for keys in [REQUIRE, DEFAULTS] {
+    for keys in [REQUIRE, PREFER] {
         with_database(keys, async |world| {
             let backup = world.view();
             move_to(world, "w3").await;

@@ -19,16 +19,16 @@ use super::{
 };
 use crate::assert_refused;
 
-const SINGLETON: &str = "x-swarm: {singleton: true}";
+const SINGLETON: &str = "x-swarm: {singleton: true, sticky: prefer}";
 
-/// Makes `sticky: require` the default of the cluster.
-async fn require_volumes(world: &DataWorld) {
-    let require = |tx: &mut Transaction| {
+/// Makes `sticky: prefer` the default of the cluster.
+async fn prefer_volumes(world: &DataWorld) {
+    let prefer = |tx: &mut Transaction| {
         let mut cluster = Cluster::clone(tx.default_cluster().expect("it was created"));
-        Arc::make_mut(&mut cluster.spec).require_volumes = Some(true);
+        Arc::make_mut(&mut cluster.spec).require_volumes = Some(false);
         Ok(tx.update(cluster)?)
     };
-    world.write(require).await.expect("a manager leads");
+    world.write(prefer).await.expect("a manager leads");
 }
 
 /// Returns the request with which an operator gives up the data of the volume.
@@ -42,7 +42,6 @@ fn release_request() -> BindVolumeRequest {
 fn volume_in_use_cannot_be_released() {
     with_world(4, async |world| {
         deploy(world, &[("db", DEFAULTS)]).await;
-        require_volumes(world).await;
 
         assert!(volume_calls(world).release(release_request()).await.is_err());
     });
@@ -52,7 +51,6 @@ fn volume_in_use_cannot_be_released() {
 fn required_task_waits_for_its_node_until_the_data_is_given_up() {
     with_world(4, async |world| {
         let home = deploy(world, &[("db", DEFAULTS)]).await;
-        require_volumes(world).await;
 
         // While the node is down, its process keeps running and gets no replacement.
         world.kill(&home);
@@ -72,6 +70,20 @@ fn required_task_waits_for_its_node_until_the_data_is_given_up() {
     });
 }
 
+#[test]
+fn waiting_task_leaves_a_lost_node_once_the_cluster_only_prefers_volumes() {
+    with_world(4, async |world| {
+        let home = deploy(world, &[("db", DEFAULTS)]).await;
+        world.kill(&home);
+        world.crash_tasks(&home);
+        assert_eq!(settled_host(world).await, NOWHERE);
+
+        prefer_volumes(world).await;
+
+        assert_ne!(settled_host(world).await, NOWHERE);
+    });
+}
+
 /// Start-first runs the new task beside the old one, which a singleton must never do.
 #[test]
 fn singleton_cannot_be_updated_start_first() {
@@ -86,8 +98,8 @@ fn singleton_cannot_be_updated_start_first() {
 #[test]
 fn singleton_cannot_be_global() {
     with_world(8, async |world| {
-        let keys = format!("{SINGLETON}, deploy: {{mode: global}}");
-        assert_refused(world.apply(&file(&[("db", &keys)])).await, "no effect");
+        let keys = "x-swarm: {singleton: true}, deploy: {mode: global}";
+        assert_refused(world.apply(&file(&[("db", keys)])).await, "no effect");
     });
 }
 

@@ -35,6 +35,9 @@ const DEFAULTS: &str = "";
 /// The keys of a service that never leaves its data.
 const REQUIRE: &str = "x-swarm: {sticky: require}";
 
+/// The keys of a service that starts elsewhere if the node with its data cannot run it.
+const PREFER: &str = "x-swarm: {sticky: prefer}";
+
 /// The hosts of a slot that has no process.
 const NOWHERE: &str = "";
 

@@ -11,20 +11,24 @@ use tests::data::{DataWorld, NODES};
 use tokio::sync::mpsc;
 
 use super::{
-    DEFAULTS, assert_no_complaints, bind_to, crash_leader, deploy, file, node_constraint, settle,
-    settled_host, volume_calls, with_world,
+    DEFAULTS, PREFER, assert_no_complaints, bind_to, crash_leader, deploy, file, node_constraint,
+    settle, settled_host, volume_calls, with_world,
 };
 use crate::assert_refused;
 
 /// Reserves three of the four processors of a worker, so that it has room for only one such task.
 const LARGE: &str = "resources: {reservations: {cpus: '3'}}";
 
+/// Keeps the order start-first.
+const OVERLAP: &str = "x-swarm: {allow_overlap: true}";
+
 const THREE_REPLICAS: &str = "deploy: {replicas: 3}";
 
 /// Deploys a version of `db` that fills a worker, and returns where it runs.
 async fn deploy_large(world: &mut DataWorld, version: &str, order: &str) -> String {
-    let keys =
-        format!("command: [{version}], deploy: {{update_config: {{order: {order}}}, {LARGE}}}");
+    let keys = format!(
+        "command: [{version}], deploy: {{update_config: {{order: {order}}}, {LARGE}}}, {OVERLAP}"
+    );
     deploy(world, &[("db", &keys)]).await
 }
 
@@ -157,7 +161,7 @@ fn slots_keep_their_nodes_through_scaling_down_and_removal() {
 /// agent is stopped meanwhile, because it would start the task instead.
 async fn reject_task_on(world: &mut DataWorld, node: &str) {
     world.kill(node);
-    let pinned = node_constraint(&format!("== {node}"));
+    let pinned = format!("{PREFER}, {}", node_constraint(&format!("== {node}")));
     world.apply(&file(&[("db", &pinned)])).await.expect("it is valid");
     world.watch(1).await;
 

@@ -9,14 +9,15 @@ use protocol::wire::node_spec::Availability;
 use tests::data::DataWorld;
 
 use super::{
-    DEFAULTS, NOWHERE, REQUIRE, assert_complains, assert_no_complaints, bind_to, complaints,
-    deploy, node_constraint, settle, settled_host, volume_calls, with_world,
+    NOWHERE, PREFER, REQUIRE, assert_complains, assert_no_complaints, bind_to, complaints, deploy,
+    node_constraint, settle, settled_host, volume_calls, with_world,
 };
 
 #[test]
 fn users_of_one_volume_start_leave_and_return_together() {
     with_world(2, async |world| {
-        let users = [("db", DEFAULTS), ("web", DEFAULTS), ("cron", &node_constraint("!= w1"))];
+        let cron = format!("{PREFER}, {}", node_constraint("!= w1"));
+        let users = [("db", PREFER), ("web", PREFER), ("cron", &cron)];
         let home = deploy(world, &users).await;
         assert_other_users_run_on(world, &home);
 
@@ -33,7 +34,7 @@ fn assert_other_users_run_on(world: &DataWorld, node: &str) {
     assert_eq!(world.hosts("a_cron.1"), node);
 }
 
-/// None of the services has `sticky: require`, so they leave the drained node without their data.
+/// All services have `sticky: prefer`, so they leave the drained node without their data.
 /// They must still end on one node, to share the new, empty volume.
 async fn drain_moves_all_users_and_warns_of_their_data(world: &mut DataWorld, home: &str) {
     world.set_availability(home, Availability::Drain).await.expect("a manager leads");

@@ -25,9 +25,9 @@ use protocol::{
     objects::{Service, Task},
     reason::StatusReason,
     restore::RESTORED_NODE_MESSAGE,
-    swarm::{LocalVolume, Sticky},
+    swarm::LocalVolume,
     template::{Context, expand},
-    wire::{Driver, Mount, TaskSpec, node_status::State},
+    wire::{Driver, Mount, node_status::State},
 };
 
 /// The most warnings about one service.
@@ -235,40 +235,6 @@ pub(super) fn consequence_of_leaving(
         "{name} cannot start elsewhere, because volume {volume} is on {node}; {}",
         remedies_for_node(view, user, &home)
     )
-}
-
-/// Suggests `sticky: require` for a service whose only replica could move away from its data. There is no hint if the
-/// operator has set `sticky` to any value.
-pub fn hint(view: &View, service: &Arc<Service>) -> Option<String> {
-    let user = VolumeUser::in_slot(view, service, 1)?;
-    let spec = service.task_spec()?;
-
-    let is_single = service.spec.replicas() == Some(1);
-    let has_chosen = spec.sticky() != Sticky::Default;
-    let stays_with_data = user.is_required || is_pinned(view, spec, user.constraints());
-    if !is_single || has_chosen || stays_with_data {
-        return None;
-    }
-
-    Some(format!(
-        "if its node is lost or drained, {} starts elsewhere with an empty volume {}; to make it \
-         wait instead, use --sticky require, or `sticky: require` under x-swarm",
-        service.name(),
-        user.volumes[0].name
-    ))
-}
-
-/// Whether the constraints already keep the tasks of a spec on one node: they name a node, or allow only one of the
-/// present nodes. A single node without constraints does not count, because the task could move once another joins.
-fn is_pinned(view: &View, spec: &TaskSpec, constraints: &[String]) -> bool {
-    if constraints.is_empty() {
-        return false;
-    }
-
-    let mut equalities = constraints.iter().filter_map(|constraint| constraint.split_once("=="));
-    let names_node = equalities.any(|(key, _)| matches!(key.trim(), "node.id" | "node.hostname"));
-    let allowed_nodes = view.nodes().filter(|node| satisfies_constraints(spec, node));
-    names_node || allowed_nodes.count() == 1
 }
 
 /// Returns the volumes to check for outdated driver options: a volume that exists keeps its options when the spec

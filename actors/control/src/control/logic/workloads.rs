@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use actors_loops::orchestrator::{task::is_wanted, updater::has_same_tasks};
-use actors_placement::bindings::VolumeUser;
+use actors_placement::bindings::{VolumeUser, image_volumes};
 use actors_runtime::injected_bug;
 use actors_state::store::View;
 use protocol::{
@@ -17,6 +17,7 @@ use protocol::{
         ReplicatedService, ServiceSpec, TaskSpec, port_config::PublishMode, service_spec::Mode,
     },
     workload::{GROUPS, RolloutPhase, TaskRole, TrialStage},
+    writers::Writer,
 };
 
 use crate::control::Error;
@@ -102,11 +103,17 @@ fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<
         return Ok(());
     }
 
-    // The cluster setting `require_volumes` can act like `sticky: require`. `is_required` includes that setting, and
-    // slot 1 stands for all slots.
+    // The default of the cluster can act like `sticky: require`, but refuses nothing that is deployed or only reads.
+    // Slot 1 stands for all slots.
+    let has_canaries = view.service(&service.id).is_some_and(|stored| stored.spec.uses_canaries());
+    let writes_data = Writer::of_service(&service.spec)
+        .is_some_and(|writer| writer.mounts().next().is_some())
+        || !image_volumes::kept_by_service(view, service).is_empty();
     let first_slot = || VolumeUser::in_slot(view, &Arc::new(service.clone()), 1);
-    let requires_data =
-        task.sticky() == Sticky::Require || first_slot().is_some_and(|user| user.is_required);
+    let is_required_by_default =
+        writes_data && !has_canaries && first_slot().is_some_and(|user| user.is_required);
+
+    let requires_data = task.sticky() == Sticky::Require || is_required_by_default;
     let needs_one_writer = requires_data && !task.allows_overlap();
     if task.is_singleton() || needs_one_writer {
         return Err(Error::invalid(

@@ -12,13 +12,28 @@ use protocol::{objects::Service, remedy, swarm::Sticky};
 
 /// Returns the warnings about the volumes of a service's image. The first slot stands for all.
 pub(crate) fn of_service(view: &View, service: &Service) -> Vec<String> {
-    if !service.spec.binds_image_volumes() {
-        return Vec::from_iter(unbound_by_scaling(view, service));
+    let mut warnings = Vec::from_iter(changed_order(view, service));
+    if service.spec.binds_image_volumes() {
+        warnings.extend(dropped_by_update(view, service));
+        warnings.extend(lost_with_task(view, service));
+    } else {
+        warnings.extend(unbound_by_scaling(view, service));
+    }
+    warnings
+}
+
+/// Says why a service does not get the order start-first that its spec has.
+fn changed_order(view: &View, service: &Service) -> Option<String> {
+    if !image_volumes::forbid_overlap(view, service) {
+        return None;
     }
 
-    let mut warnings = dropped_by_update(view, service);
-    warnings.extend(lost_with_task(view, service));
-    warnings
+    let volume = image_volumes::kept_by_service(view, service).into_iter().next()?;
+    Some(format!(
+        "it is updated stop-first, because with start-first two tasks would write to the volume \
+         at {}; if that is safe, use --allow-overlap, or allow_overlap: true under x-swarm",
+        volume.path
+    ))
 }
 
 /// Warns if the last update has added replicas, and so has freed the first one from the volumes of its image.
@@ -66,7 +81,8 @@ fn lost_with_task(view: &View, service: &Service) -> Option<String> {
 
     let task = view.tasks_of_service(&service.id).find(|task| is_wanted(task))?;
     let paths = &report(task)?.anonymous_paths;
-    if paths.is_empty() {
+    let is_adopted = !image_volumes::kept(view, service, &task.spec, task.slot).is_empty();
+    if paths.is_empty() || is_adopted {
         return None;
     }
 

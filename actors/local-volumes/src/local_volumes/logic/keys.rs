@@ -61,6 +61,8 @@ impl BinderKey {
                 removal::end_hold(tx, volume, id)?;
             }
             Self::Unused { volume } => removal::prune(tx, volume)?,
+            // A project may have created the service again, with the same ID.
+            Self::RemovedService { id } if tx.service(&id.as_str().into()).is_some() => {}
             Self::RemovedService { id } => tx.remove_state::<ServiceImages>(id)?,
         }
         Ok(())
@@ -88,16 +90,14 @@ pub(crate) fn all_image_keys(view: &View) -> impl Iterator<Item = BinderKey> {
     view.states::<ServiceImages>("").flat_map(|(id, _)| image_keys(view, id))
 }
 
-/// Returns the keys of a service, if its images have declared volumes.
+/// Returns the keys of a service that may be bound to the volumes of its images, or was removed with such volumes.
 fn image_keys(view: &View, id: &str) -> Vec<BinderKey> {
-    if view.state_version::<ServiceImages>(id).is_none() {
-        return Vec::new();
-    }
-
     match view.service(&id.into()) {
-        None => vec![BinderKey::RemovedService { id: id.to_owned() }],
         Some(service) if service.spec.binds_image_volumes() => slots_of_service(view, &service.id),
-        Some(_) => Vec::new(),
+        None if view.state_version::<ServiceImages>(id).is_some() => {
+            vec![BinderKey::RemovedService { id: id.to_owned() }]
+        }
+        Some(_) | None => Vec::new(),
     }
 }
 
@@ -124,9 +124,9 @@ pub(crate) fn all_holds(view: &View) -> impl Iterator<Item = BinderKey> {
 
 /// Returns the slots of a service with local volumes. The tasks of other services are not read.
 pub(crate) fn slots_of_service(view: &View, id: &ServiceId) -> Vec<BinderKey> {
-    let spec = view.service(id).and_then(|service| service.task_spec());
-    let has_volumes = spec.is_some_and(|spec| spec.may_have_local_volumes());
-    if !has_volumes {
+    let Some(service) = view.service(id) else { return Vec::new() };
+    let has_volumes = service.task_spec().is_some_and(|spec| spec.may_have_local_volumes());
+    if !has_volumes && !service.spec.binds_image_volumes() {
         return Vec::new();
     }
 
@@ -135,7 +135,9 @@ pub(crate) fn slots_of_service(view: &View, id: &ServiceId) -> Vec<BinderKey> {
 
 /// Returns the key for the slot of a task, if the task has local volumes.
 fn slot_key(view: &View, task: &Task) -> Option<BinderKey> {
-    let reports_volumes = report(task).is_some_and(|declared| !declared.paths.is_empty());
+    let reports_volumes = report(task).is_some_and(|declared| {
+        !declared.paths.is_empty() || task.spec.anonymous_targets().next().is_some()
+    });
     let has_volumes = reports_volumes || has_local_volumes(view, &task.service_id, &task.spec);
     has_volumes.then(|| BinderKey::Slot { service: task.service_id.clone(), slot: task.slot })
 }

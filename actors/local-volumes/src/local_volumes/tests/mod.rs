@@ -13,6 +13,7 @@ mod group;
 mod image_volumes;
 mod listing;
 mod moves;
+mod plain_services;
 mod project_paths;
 mod requests;
 

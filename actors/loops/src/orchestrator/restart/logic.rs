@@ -314,7 +314,8 @@ impl<'s> LeavingSettings<'s> {
     /// and after a change of the service.
     fn of(service: &'s Service) -> Self {
         let spec = service.task_spec();
-        let has_local_volumes = spec.is_some_and(TaskSpec::may_have_local_volumes);
+        let has_local_volumes = spec.is_some_and(TaskSpec::may_have_local_volumes)
+            || service.spec.binds_image_volumes();
 
         Self {
             constraints: service.spec_for(TaskRole::Regular).spec.constraints(),

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     bindings::{
         Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, has_image_volumes,
-        shared_constraints,
+        image_volumes, shared_constraints,
     },
     group, singleton, succession,
 };
@@ -148,7 +148,7 @@ impl SchedulerState {
     /// image declares with `VOLUME`. This serves the slots that are not bound to such volumes: those of
     /// several replicas, and those on nodes that are too old to report them.
     fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'static>> {
-        if !task.spec.instructions().keeps_image_volumes() {
+        if !image_volumes::may_inherit(&self.view, task) {
             return None;
         }
 

@@ -10,15 +10,21 @@ use std::{
     sync::Arc,
 };
 
+use actors_state::store::View;
 use protocol::{id::TaskId, objects::Task};
 
-use crate::group;
+use crate::{bindings::image_volumes, group};
 
 /// Whether a pending task belongs in the [`BoundQueue`], because its slot decides where or when it can run. A
 /// singleton waits for the slot's previous task, and a member of a group avoids the other members.
 /// The others return to the slot's data, which is in local
 /// volumes or in volumes that the image declares.
-pub(super) fn is_placed_alone(task: &Task) -> bool {
+pub(super) fn is_placed_alone(view: &View, task: &Task) -> bool {
+    is_always_placed_alone(task) || image_volumes::may_inherit(view, task)
+}
+
+/// Whether the task itself shows that it belongs in the [`BoundQueue`], whatever other tasks report later.
+pub(super) fn is_always_placed_alone(task: &Task) -> bool {
     task.spec.is_singleton()
         || group::is_member(task)
         || task.spec.may_have_local_volumes()

@@ -11,7 +11,11 @@ use protocol::{
     wire::{GenericResource, VolumeAttachment, VolumePublishStatus, volume_publish_status::State},
 };
 
-use super::{bound_queue::is_placed_alone, filter::is_ready, volumes::is_active};
+use super::{
+    bound_queue::{is_always_placed_alone, is_placed_alone},
+    filter::is_ready,
+    volumes::is_active,
+};
 use crate::{
     bindings::{self, BindingChange, claim},
     singleton,
@@ -123,8 +127,11 @@ pub(crate) fn write(
         // A singleton or a task with local volumes is checked again, and its bindings are written
         // in the same transaction as its assignment.
         let mut new_bindings = Vec::new();
-        if result.status.state == TaskState::ASSIGNED && is_placed_alone(&result) {
-            if !is_bound_placement_current(tx, basis, &decision.task) {
+        if result.status.state == TaskState::ASSIGNED && is_placed_alone(tx, &result) {
+            // The volumes of its slot may have become known while the task waited in the queue of its class.
+            let misses_data = !is_always_placed_alone(&result)
+                && !claim(tx, &decision.task).admits(&result.node_id);
+            if misses_data || !is_bound_placement_current(tx, basis, &decision.task) {
                 failed.push(position);
                 continue;
             }

@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use actors_state::reconciler::{encoded_bytes, weight};
+use actors_state::{
+    reconciler::{encoded_bytes, weight},
+    store::View,
+};
 use protocol::{
     id::{NodeId, TaskId},
     objects::{Task, TaskState},
@@ -190,8 +193,8 @@ impl SchedulingQueue {
     }
 
     /// Adds a task if it is pending.
-    pub(crate) fn insert(&mut self, task: &Arc<Task>) {
-        if is_pending(task) && is_placed_alone(task) {
+    pub(crate) fn insert(&mut self, view: &View, task: &Arc<Task>) {
+        if is_pending(task) && is_placed_alone(view, task) {
             self.bound.insert(task);
         } else if is_pending(task) {
             let kind = self.classes.of(task);

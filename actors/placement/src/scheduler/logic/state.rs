@@ -251,7 +251,7 @@ impl SchedulerState {
             unwanted.insert(task.id.clone(), task.clone());
             return;
         }
-        queue.insert(task);
+        queue.insert(view, task);
         // The error says that no node has room beside the running tasks.
         if let Some(old) = predecessor(view, task)
             && is_pending(task)

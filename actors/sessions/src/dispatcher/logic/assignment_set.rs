@@ -7,7 +7,7 @@ use std::{
 };
 
 use actors_placement::{
-    bindings::{copies, hook_volumes},
+    bindings::{copies, hook_volumes, image_volumes},
     lasting,
     permit::permit,
 };
@@ -16,7 +16,7 @@ use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{Task, TaskState},
     reason::StatusReason,
-    swarm::{ComposeService, RestartPermit},
+    swarm::{ComposeService, KeptVolumes, RestartPermit},
     wire::{
         self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     },
@@ -191,20 +191,25 @@ impl AssignmentSet {
 struct TaskAdditions {
     permit: Option<RestartPermit>,
     compose_service: Option<Box<ComposeService>>,
+    kept_volumes: Option<KeptVolumes>,
 }
 
 impl TaskAdditions {
     /// Returns `None` for a task without any.
     fn of(view: &View, task: &Task) -> Option<Self> {
-        let is_live = task.status.state <= TaskState::RUNNING;
-        let service = view.service(&task.service_id).filter(|_| is_live)?;
+        let service = view.service(&task.service_id)?;
 
-        let mut compose_service = service.spec.compose.clone();
-        if let Some(compose) = &mut compose_service {
+        // The node needs this until it removes the container.
+        let kept_volumes = image_volumes::for_assignment(view, task);
+        let mut additions = Self { kept_volumes, ..Self::default() };
+
+        if task.status.state <= TaskState::RUNNING {
+            additions.permit = permit(view, task);
+            additions.compose_service.clone_from(&service.spec.compose);
+        }
+        if let Some(compose) = &mut additions.compose_service {
             compose.hook_volumes = hook_volumes::of_hook(view, service);
         }
-
-        let additions = Self { permit: permit(view, task), compose_service };
         (additions != Self::default()).then_some(additions)
     }
 }
@@ -272,11 +277,13 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
 
 /// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
 fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::AssignmentChange {
-    let TaskAdditions { permit, compose_service } = additions.cloned().unwrap_or_default();
+    let TaskAdditions { permit, compose_service, kept_volumes } =
+        additions.cloned().unwrap_or_default();
     let assigned = wire::Task {
         copy_checks: copies::checks(view, task),
         restart_permit: permit.map(Box::new),
         compose_service,
+        kept_volumes: kept_volumes.map(Box::new),
         ..task.into()
     };
     change(AssignmentAction::Update, Item::Task(assigned))

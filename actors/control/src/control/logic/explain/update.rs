@@ -68,7 +68,7 @@ fn waits(view: &View, service: &Service) -> Vec<String> {
 
 /// What an update waits for while no new task starts.
 fn between_steps(view: &View, service: &Service) -> String {
-    let policy = UpdatePolicy::of(service);
+    let policy = UpdatePolicy::in_effect(view, service);
     let stopping = view.tasks_of_service(&service.id).find(|task| is_stopping(view, task));
     match stopping.filter(|_| policy.order == UpdateOrder::StartFirst) {
         Some(task) => format!("waits until task {} has stopped", task.id),

@@ -46,7 +46,7 @@ pub(super) fn placed<'c>(
     let mut plan = PlacementPlan::new(view, service);
     // Outdated tasks that find no room in the present state do not get what the update frees.
     plan.schedule(now)?;
-    let UpdatePolicy { parallelism, order, .. } = UpdatePolicy::of(service);
+    let UpdatePolicy { parallelism, order, .. } = UpdatePolicy::in_effect(view, service);
     let mut later = Vec::new();
     for &(instance, action) in changes {
         if *action == Action::Replace && !is_job(service) {

@@ -21,9 +21,11 @@ pub(super) fn of_service(view: &View, service: &Service) -> Vec<BackupOmission> 
         source: source.to_owned(),
     };
 
+    let kept = image_volumes::kept_by_service(view, service);
     let mut omissions = Vec::new();
     for mount in service.spec.container().into_iter().flat_map(|container| &container.mounts) {
-        if let Some(place) = describe_mount(view, service, mount) {
+        let is_kept = kept.iter().any(|volume| volume.path == mount.target);
+        if let Some(place) = describe_mount(view, service, mount).filter(|_| !is_kept) {
             let is_dispensable = mount.readonly || mount.source.is_empty();
             omissions.push(omission(place, &mount.source, is_dispensable));
         }
@@ -42,8 +44,10 @@ pub(super) fn of_service(view: &View, service: &Service) -> Vec<BackupOmission> 
 fn temporary_places(view: &View, service: &Service) -> BTreeSet<String> {
     let mut places = BTreeSet::new();
 
-    for report in view.tasks_of_service(&service.id).filter_map(|task| image_volumes::report(task))
-    {
+    let tasks = view.tasks_of_service(&service.id);
+    let unkept =
+        tasks.filter(|task| image_volumes::kept(view, service, &task.spec, task.slot).is_empty());
+    for report in unkept.filter_map(|task| image_volumes::report(task)) {
         places.extend(report.anonymous_paths.iter().map(|path| format!("anonymous volume {path}")));
     }
 

@@ -136,7 +136,7 @@ fn replace(
         return Ok(true);
     };
     let mut created = 0;
-    let policy = UpdatePolicy::of(service);
+    let policy = UpdatePolicy::in_effect(tx, service);
     let (changes, written_before) = (instances.iter(), tx.len());
     let changes = changes.filter_map(|instance| change(tx, service, &policy, instance));
     let changes: Vec<_> = changes

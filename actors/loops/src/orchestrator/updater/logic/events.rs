@@ -76,7 +76,7 @@ pub(crate) fn needs_update(view: &View, task: &Task) -> bool {
     }
     let instance = Instance::of(service, task);
     let tasks = instance.tasks(view, &service.id);
-    let state = classify(view, service, &UpdatePolicy::of(service), &instance, &tasks);
+    let state = classify(view, service, &UpdatePolicy::in_effect(view, service), &instance, &tasks);
     state.is_some_and(|state| match state.phase {
         UpdatePhase::Outdated(_) => !is_paused(service),
         UpdatePhase::Overlapping { .. } => true,

@@ -303,7 +303,8 @@ pub fn outdated_state(
     instance: &Instance,
 ) -> Option<OutdatedState> {
     let tasks = instance.tasks(view, &service.id);
-    match classify(view, service, &UpdatePolicy::of(service), instance, &tasks)?.phase {
+    match classify(view, service, &UpdatePolicy::in_effect(view, service), instance, &tasks)?.phase
+    {
         UpdatePhase::Outdated(state) => Some(state),
         UpdatePhase::Starting { .. } | UpdatePhase::Overlapping { .. } | UpdatePhase::Replaced => {
             None

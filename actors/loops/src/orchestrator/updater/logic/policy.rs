@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use actors_placement::bindings::image_volumes;
+use actors_state::store::View;
 use protocol::{
     defaults,
     objects::Service,
@@ -40,6 +42,16 @@ impl UpdatePolicy {
     pub fn of(service: &Service) -> Self {
         let spec = &service.spec;
         Self::with(if is_rollback(service) { spec.rollback } else { spec.update })
+    }
+
+    /// The settings that an update follows. Only the nodes learn that an image declares volumes, so the order in the
+    /// spec cannot take them into account.
+    pub fn in_effect(view: &View, service: &Service) -> Self {
+        let mut policy = Self::of(service);
+        if image_volumes::forbid_overlap(view, service) {
+            policy.order = UpdateOrder::StopFirst;
+        }
+        policy
     }
 
     /// The settings for moves. They are those for updates, also after a rollback.

@@ -172,7 +172,8 @@ impl ServiceUpdate {
             self.next_room_check = now.uptime.saturating_add(nanoseconds(ROOM_CHECK_INTERVAL));
             self.touched.extend(self.progress.unplaced().iter().cloned());
         }
-        let (policy, move_policy) = (UpdatePolicy::of(service), UpdatePolicy::of_moves(service));
+        let policy = UpdatePolicy::in_effect(view, service);
+        let move_policy = UpdatePolicy::of_moves(service);
         while *reads_left > 0 {
             let touched = self.touched.pop_first();
             let Some(instance) = touched.or_else(|| self.scan_next(view, service)) else {

@@ -12,10 +12,10 @@ use protocol::{
     container_option::{self, admin_option_in},
     http::{ROUTES_MAX, read_routes},
     image::is_host,
-    image_volume::VolumeOwner,
+    image_volume::{VolumeOwner, is_generated_name},
     objects::{Kind, Service},
     remedy,
-    swarm::HttpRoute,
+    swarm::{HttpRoute, ServiceImages},
     wire::{
         self, ContainerSpec, Mount, Privileges, ServiceSpec, TaskSpec,
         config_reference::Target,
@@ -119,8 +119,17 @@ fn has_node_access(spec: &ServiceSpec, view: &View) -> bool {
 
 /// Returns the service whose image has declared the volume `name` with `VOLUME`. No spec lists such
 /// a volume, so the service ID is read from the name: `db.1.x7k_data` is `/data` in slot 1 of the
-/// service `db`, whose ID is `x7k`.
+/// service `db`, whose ID is `x7k`. An adopted volume has the name that an engine has generated.
 fn owner_of_image_volume<'v>(name: &str, view: &'v View) -> Option<&'v Service> {
+    if is_generated_name(name) {
+        let has_adopted = |id: &&str| {
+            let known: ServiceImages = view.state(id).unwrap_or_default();
+            known.adopted_volumes.iter().any(|volume| volume.name == name)
+        };
+        let id = view.states::<ServiceImages>("").map(|(id, _)| id).find(has_adopted)?;
+        return view.service(&id.into()).map(AsRef::as_ref);
+    }
+
     let owner = VolumeOwner::of_volume(name)?;
     view.service(&owner.service_id.into()).map(AsRef::as_ref)
 }
