@@ -95,6 +95,11 @@ impl Controller for DockerController {
         })
     }
 
+    fn kill(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.kill().await })
+    }
+
     fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
         Box::pin(async move { container.remove().await })

@@ -1,10 +1,14 @@
 //! Connects the program of a task to a client: its input directly, and its output through the task's shim.
 
-use std::{future::pending, io, os::fd::OwnedFd};
+use std::{future::pending, io, os::fd::OwnedFd, rc::Rc};
 
 use actors_agent::agent::traits::{ExecControl, ExecStreams, ExecutorError, StreamCopy};
 use futures_util::{FutureExt, future::join};
-use node_shim::{AttachedStreams, FrameKind};
+use nix::{
+    sys::signal::{Signal, kill, killpg},
+    unistd::Pid,
+};
+use node_shim::{AttachedStreams, FrameKind, Started};
 use protocol::swarm::{ExecOutput, TerminalSize, exec_output::Output};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, BufReader},
@@ -20,7 +24,7 @@ use super::{
 
 /// Creates the streams with which `process` will start.
 pub(super) fn attach(
-    process: &TaskProcess,
+    process: &Rc<TaskProcess>,
     terminal: Option<TerminalSize>,
     client: ExecStreams,
 ) -> Result<StreamCopy, ExecutorError> {
@@ -30,7 +34,40 @@ pub(super) fn attach(
 
     let (own, inherited) = TaskStreams::create(terminal).map_err(|error| unable(&error))?;
     process.attached.replace(Some(inherited));
-    Ok(Box::pin(own.copy(client)))
+    Ok(Box::pin(own.copy(client, process.clone())))
+}
+
+/// Kills the main process and its group. The shim then records the exit, and kills all other processes.
+pub(super) fn kill_program(process: &TaskProcess) -> io::Result<()> {
+    let started = process.directory.read::<Started>().map_err(io::Error::other)?;
+    let Some(main) = started.and_then(|started| started.main) else { return Ok(()) };
+
+    if main.open()?.is_some() {
+        // A process that has only just started has no group of its own yet.
+        let pid = Pid::from_raw(main.pid);
+        killpg(pid, Signal::SIGKILL).or_else(|_| kill(pid, Signal::SIGKILL))?;
+    }
+    Ok(())
+}
+
+/// Kills a program whose input would otherwise end early, as it does when the daemon stops.
+struct InputGuard {
+    /// `None` if the program may run on.
+    reader: Option<Rc<TaskProcess>>,
+}
+
+impl InputGuard {
+    fn spare(mut self) {
+        self.reader = None;
+    }
+}
+
+impl Drop for InputGuard {
+    fn drop(&mut self) {
+        if let Some(process) = &self.reader {
+            kill_program(process).ok();
+        }
+    }
 }
 
 /// The daemon's ends of the streams of a task.
@@ -62,11 +99,19 @@ impl TaskStreams {
         Ok((own, AttachedStreams { input: input_end.into(), frames: frames_end, terminal: None }))
     }
 
-    async fn copy(self, client: ExecStreams) -> Result<(), ExecutorError> {
+    async fn copy(
+        self,
+        client: ExecStreams,
+        process: Rc<TaskProcess>,
+    ) -> Result<(), ExecutorError> {
         let Self { mut input, frames, terminal } = self;
         let ExecStreams { stdin, mut controls, output } = client;
+        let reader = terminal.is_none().then_some(process);
         let written = async move {
+            // A local value is dropped before the captured `input`.
+            let guard = InputGuard { reader };
             copy_input(stdin, &mut input).await;
+            guard.spare();
             drop(input);
         };
         let resized = async {

@@ -12,7 +12,10 @@ use protocol::{
 };
 
 use super::{
-    attach::attach, exec::TaskExec, forwarding::TaskForwarding, logs::TaskLogs,
+    attach::{attach, kill_program},
+    exec::TaskExec,
+    forwarding::TaskForwarding,
+    logs::TaskLogs,
     task_process::TaskProcess,
 };
 
@@ -90,6 +93,11 @@ impl Controller for ProcessController {
     fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
         self.after_drain(self.logs.wake_after(async move { process.shutdown().await }))
+    }
+
+    fn kill(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let killed = kill_program(&self.process);
+        Box::pin(ready(killed.map_err(|error| ExecutorError::Temporary(error.to_string()))))
     }
 
     fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

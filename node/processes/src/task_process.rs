@@ -50,7 +50,7 @@ enum ClaimOwner {
 
 /// One task as a process.
 pub(super) struct TaskProcess {
-    directory: TaskDirectory,
+    pub(super) directory: TaskDirectory,
     instructions: ProcessSpec,
     task: wire::Task,
     payloads: Payloads,

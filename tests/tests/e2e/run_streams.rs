@@ -1,6 +1,14 @@
 //! The input, the output and the terminal of `service run`, for processes and for containers.
 
-use std::{io::Read, process::Stdio};
+use std::{
+    io::Read,
+    process::{Child, ChildStdin, Stdio},
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 use crate::{
     daemon::{Daemon, Place, swarmctl},
@@ -13,7 +21,7 @@ use crate::{
 
 #[test]
 fn run_of_a_process_has_exact_streams() {
-    check_runs(&Daemon::start(), "host");
+    check_runs(&mut Daemon::start(), "host");
 }
 
 #[test]
@@ -26,34 +34,88 @@ fn run_of_a_container_has_exact_streams() {
     // With this name, the pull fails at once, in the network of the engine.
     let image = "127.0.0.1:1/run:1";
     engine.docker(&format!("tag {IMAGE} {image}"));
-    check_runs(&manager, image);
+    check_runs(&mut manager, image);
 }
 
-fn check_runs(manager: &Daemon, image: &str) {
+fn check_runs(manager: &mut Daemon, image: &str) {
     manager.swarmctl(&format!("service create --name app --replicas 0 {image} sleep 1000"));
 
-    run_outlasts_its_client_and_fails_for_its_input(manager);
+    lost_client_kills_a_run_that_reads_its_input(manager);
+    run_with_its_whole_input_outlasts_its_client(manager);
+    end_of_the_input_after_ctrl_c_is_not_passed_on(manager);
     binary_data_returns_unchanged(manager);
     slow_reader_gets_the_end(manager);
     absent_program_is_named(manager);
     shell_has_a_terminal(manager);
+    daemon_that_stops_kills_a_run_that_reads_its_input(manager);
 }
 
-fn run_outlasts_its_client_and_fails_for_its_input(manager: &Daemon) {
-    let script = "echo started; cat; echo survived";
-    let words = ["service", "run", "-i", "app", "sh", "-c", script];
-    let mut command = swarmctl(&manager.socket(), &words);
-    let mut client =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
+/// Stands for a program that commits what it has read when its input ends.
+const IMPORT: &str = "echo started; cat; echo committed";
 
-    let _open_input = client.stdin.take();
-    client.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the command starts");
-    client.kill().expect("it runs");
-    client.wait().expect("it ends");
+/// A run whose script has written its first output.
+struct StartedRun {
+    client: Child,
+    input: Option<ChildStdin>,
+    job: String,
+}
 
-    let job = shell(manager, "swarmctl service ls | grep -o 'app-run-[a-z0-9]*'");
-    await_output(manager, &format!("service logs --raw {job}"), "started survived");
-    await_output(manager, "task ls --all --format json", "the input was cut off");
+impl StartedRun {
+    fn of(manager: &Daemon, script: &str, input: Stdio) -> Self {
+        let words = ["service", "run", "-i", "app", "sh", "-c", script];
+        let mut command = swarmctl(&manager.socket(), &words);
+        let mut client = command.stdin(input).stdout(Stdio::piped()).spawn().expect("it starts");
+        client.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the command starts");
+
+        let job = shell(manager, "swarmctl service ls | grep -o 'app-run-[a-z0-9]*'");
+        Self { input: client.stdin.take(), client, job: job.trim().to_owned() }
+    }
+
+    /// Waits until the task has this text in its status. Returns its log, and removes the job.
+    fn finish(mut self, manager: &Daemon, status: &str) -> String {
+        self.client.wait().expect("it ends");
+        await_output(manager, &format!("service ps --format json {}", self.job), status);
+
+        let log = manager.swarmctl(&format!("service logs --raw {}", self.job));
+        manager.swarmctl(&format!("service rm {}", self.job));
+        log
+    }
+}
+
+fn lost_client_kills_a_run_that_reads_its_input(manager: &Daemon) {
+    let mut run = StartedRun::of(manager, IMPORT, Stdio::piped());
+
+    run.client.kill().expect("it runs");
+
+    assert_eq!(run.finish(manager, "the input was cut off"), "started\n");
+}
+
+fn run_with_its_whole_input_outlasts_its_client(manager: &Daemon) {
+    let mut run = StartedRun::of(manager, "cat; echo read; sleep 2; echo survived", Stdio::null());
+
+    run.client.kill().expect("it runs");
+
+    assert_eq!(run.finish(manager, "finished"), "read\nsurvived\n");
+}
+
+/// In a pipeline, Ctrl-C also ends the program that writes the input.
+fn end_of_the_input_after_ctrl_c_is_not_passed_on(manager: &Daemon) {
+    manager.swarmctl("service update app --stop-grace-period 1s");
+    let mut run = StartedRun::of(manager, &format!("trap '' TERM; {IMPORT}"), Stdio::piped());
+
+    kill(Pid::from_raw(run.client.id().cast_signed()), Signal::SIGINT).expect("it runs");
+    run.input = None;
+
+    assert_eq!(run.finish(manager, "SHUTDOWN"), "started\n");
+}
+
+fn daemon_that_stops_kills_a_run_that_reads_its_input(manager: &mut Daemon) {
+    let run = StartedRun::of(manager, IMPORT, Stdio::piped());
+
+    manager.end(Signal::SIGTERM);
+    manager.launch();
+
+    assert_eq!(run.finish(manager, "non-zero exit (137)"), "started\n");
 }
 
 fn binary_data_returns_unchanged(manager: &Daemon) {

@@ -320,6 +320,11 @@ pub trait Controller: 'static {
     /// Asks the task to stop, and kills it after its grace period. Succeeds if nothing runs.
     fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
+    /// Kills the task without a grace period. `wait` reports the end. Succeeds if nothing runs.
+    fn kill(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        self.shutdown()
+    }
+
     /// Stops the task if it runs, and removes everything that belongs to it.
     fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
@@ -364,7 +369,7 @@ pub trait Controller: 'static {
 }
 
 /// Copies the standard streams of a task until its output ends. Succeeds only if the output is complete. Dropping it
-/// ends the input of the task, which runs on.
+/// kills a task whose piped input has not ended, because the task would take that input for complete. Any other runs on.
 pub type StreamCopy = LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
 /// Connects a command in a task with its client.

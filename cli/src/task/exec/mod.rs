@@ -173,6 +173,8 @@ struct ExecSession {
     credits: Semaphore,
     /// Whether the node has answered.
     attached: Cell<bool>,
+    /// Whether a signal has asked for the end of a run.
+    is_interrupted: Cell<bool>,
 }
 
 impl ExecSession {
@@ -180,7 +182,14 @@ impl ExecSession {
     fn new(flags: StreamFlags, start: ExecStart) -> (Self, mpsc::Receiver<ExecInput>) {
         let (sender, requests) = mpsc::channel(4);
         sender.try_send(Input::Start(start).into()).expect("a new channel has room");
-        (Self { flags, sender, credits: Semaphore::new(0), attached: false.into() }, requests)
+        let session = Self {
+            flags,
+            sender,
+            credits: Semaphore::new(0),
+            attached: false.into(),
+            is_interrupted: false.into(),
+        };
+        (session, requests)
     }
 
     /// Writes the output of the command until its end. The terminal is in raw mode only while this
@@ -241,6 +250,11 @@ impl ExecSession {
                 true => parts.get_or_insert_with(read_stdin).recv().await,
                 false => None,
             };
+            // Ctrl-C also ends the writer of a pipe, so the end that follows is not that of the whole input.
+            if self.flags.interactive && self.is_interrupted.get() {
+                return pending().await;
+            }
+
             let failed = |error| Error::Failed(format!("reading standard input: {error}"));
             let data = part.transpose().map_err(failed)?.unwrap_or_default();
             let is_end = data.is_empty();
@@ -270,11 +284,15 @@ impl ExecSession {
         }
     }
 
-    /// Passes on sizes of the terminal, and no signals.
+    /// Passes on sizes of the terminal, and only notes signals.
     async fn send_sizes(&self, mut signals: Signals) -> Infallible {
         loop {
-            if matches!(signals.next().await, CaughtSignal::Resized) && self.flags.tty {
-                self.send(Input::Resize(terminal::size())).await;
+            match signals.next().await {
+                CaughtSignal::Resized if self.flags.tty => {
+                    self.send(Input::Resize(terminal::size())).await;
+                }
+                CaughtSignal::Resized => {}
+                CaughtSignal::Ending(_) => self.is_interrupted.set(true),
             }
         }
     }

@@ -74,6 +74,16 @@ impl TaskContainer {
         self.run_pre_stop().await
     }
 
+    /// Kills the container. No failure is final, because the container would run on.
+    pub(crate) async fn kill(&self) -> Result<(), ExecutorError> {
+        let Err(error) = self.send_signal("KILL".to_owned()).await else { return Ok(()) };
+
+        match self.look().await {
+            Ok(found) if !found.as_ref().is_some_and(ObservedContainer::is_running) => Ok(()),
+            Ok(_) | Err(_) => Err(ExecutorError::Temporary(error.to_string())),
+        }
+    }
+
     /// Stops the container. No failure is final, because the container would run on.
     pub(super) async fn stop(&self) -> Result<(), ExecutorError> {
         let stop = async || {

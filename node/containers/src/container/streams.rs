@@ -24,7 +24,7 @@ use crate::{
     read,
     streams::attach_connection::AttachConnection,
     streams::exact_output::copy_output,
-    streams::exec::{copy_input, run_command},
+    streams::exec::{ExecProcesses, copy_input, run_command},
 };
 
 impl TaskContainer {
@@ -117,8 +117,15 @@ impl TaskContainer {
                 .ok();
             if let Some(size) = terminal {
                 self.resize(id, size).await;
+                copy_input(stdin, &mut input, true).await;
+                return;
             }
-            copy_input(stdin, &mut input, terminal.is_some()).await;
+
+            // The engine ends the input when this connection closes. So a daemon that stops kills the program first.
+            let pid = self.container_status().map_or(0, |status| status.pid);
+            let readers = ExecProcesses::of_program(id, pid);
+            copy_input(stdin, &mut input, false).await;
+            readers.spare();
         };
 
         let is_running = async || self.is_running(id).await;

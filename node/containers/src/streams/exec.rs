@@ -221,13 +221,23 @@ fn says_not_found(output: &[u8]) -> bool {
 }
 
 /// The processes of a command: those in the session that it leads. Dropping this value kills them.
-struct ExecProcesses {
+pub(crate) struct ExecProcesses {
     /// The PID that the engine names; 0 if the command did not start.
     session: i32,
     container: String,
 }
 
 impl ExecProcesses {
+    /// The processes of the container's own program, whose main process also leads a session.
+    pub(crate) fn of_program(container_id: &str, pid: i32) -> Self {
+        Self { session: pid, container: container_id.to_owned() }
+    }
+
+    /// Lets the processes run on.
+    pub(crate) fn spare(mut self) {
+        self.session = 0;
+    }
+
     /// Returns whether a process has received the signal.
     fn signal(&self, signal: Signal) -> bool {
         let mut is_delivered = false;

@@ -1,6 +1,6 @@
 //! The controller of a run whose standard streams are connected to a client (`docs/internals/design/runs.md`).
 //!
-//! It wraps the controller of the executor. It delays the start until the client has attached, and fails a task whose
+//! It wraps the controller of the executor. It delays the start until the client has attached, and kills a task whose
 //! input was cut off.
 
 mod relay;
@@ -38,12 +38,12 @@ enum StartPhase {
 }
 
 /// What is known about the input of the program.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum InputState {
     /// The input came from an earlier daemon, or over a connection that broke.
     Unknown,
     Intact,
-    /// The program was given an end of its input that the client had not sent.
+    /// The client was lost before it had sent the end. The input stays open until the program is killed.
     CutOff,
 }
 
@@ -52,7 +52,7 @@ struct RunState {
     inner: Rc<dyn Controller>,
     streams: RunStreams,
     phase: watch::Sender<StartPhase>,
-    input: Cell<InputState>,
+    input: watch::Sender<InputState>,
 }
 
 impl RunState {
@@ -79,17 +79,35 @@ impl RunState {
 
     /// Waits for the end of the program, whose success counts only if its input was intact.
     async fn wait(&self) -> Result<(), ExecutorError> {
-        self.inner.wait().await?;
-        if !self.streams.has_piped_input() {
-            return Ok(());
+        tokio::select! {
+            biased;
+            () = self.await_cut() => return Err(self.kill_after_cut().await),
+            ended = self.inner.wait() => ended?,
         }
 
-        match self.input.get() {
-            InputState::Intact => Ok(()),
-            InputState::CutOff => Err(failed("the input was cut off: the client was lost")),
-            InputState::Unknown => {
-                Err(failed("the input may be cut off: swarmd lost its connection to the task"))
+        if self.streams.has_piped_input() && *self.input.borrow() != InputState::Intact {
+            return Err(failed("the input may be cut off: swarmd lost its connection to the task"));
+        }
+        Ok(())
+    }
+
+    async fn await_cut(&self) {
+        let mut inputs = self.input.subscribe();
+        let is_cut = |input: &InputState| *input == InputState::CutOff;
+        inputs.wait_for(is_cut).await.expect("this value holds the sender");
+    }
+
+    /// Kills the program. Returns the error of its task, or an error after which the agent calls `wait` again.
+    async fn kill_after_cut(&self) -> ExecutorError {
+        if let Err(error) = self.inner.kill().await {
+            return error;
+        }
+
+        match self.inner.wait().await {
+            Ok(()) | Err(ExecutorError::Exit { .. }) => {
+                failed("the input was cut off: the client was lost, so the command was killed")
             }
+            Err(error) => error,
         }
     }
 
@@ -116,7 +134,7 @@ impl AttachedRun {
             inner,
             streams,
             phase: watch::Sender::new(StartPhase::NotRequested),
-            input: Cell::new(InputState::Unknown),
+            input: watch::Sender::new(InputState::Unknown),
         });
         let (arrival, client) = oneshot::channel();
 

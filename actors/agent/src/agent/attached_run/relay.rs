@@ -1,7 +1,7 @@
-//! Copies the streams between a run and its client. When the client is lost, it discards the output and ends the
-//! input, so that the run never waits for that client.
+//! Copies the streams between a run and its client. When the client is lost, it discards the output and reports an
+//! incomplete input, so that the run never waits for that client.
 
-use std::{rc::Rc, time::Duration};
+use std::{future::pending, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
@@ -86,7 +86,7 @@ async fn connect(state: &Rc<RunState>, client: RunClient) {
             return;
         }
     };
-    state.input.set(InputState::Intact);
+    state.input.send_replace(InputState::Intact);
     state.phase.send_replace(StartPhase::Allowed);
 
     // A lost client is answered at once, which frees its session.
@@ -118,7 +118,7 @@ async fn connect(state: &Rc<RunState>, client: RunClient) {
 
 /// Records that the input has ended with the connection, and keeps a repeated start from running without streams.
 async fn handle_broken_copy(state: &RunState, error: &ExecutorError) {
-    state.input.set(InputState::Unknown);
+    state.input.send_replace(InputState::Unknown);
 
     if *state.phase.borrow() == StartPhase::Allowed {
         state.phase.send_replace(phase_after(error));
@@ -152,7 +152,8 @@ async fn pass_output(from: &mut mpsc::Receiver<ExecOutput>, to: mpsc::Sender<Exe
     true
 }
 
-/// Returns the input of the program: that of the client, and an end once `lost` has resolved.
+/// Returns the input of the program. Once `lost` has resolved, a terminal gets the keys that end a shell. Piped input
+/// gets no end that the client has not sent, because the program would take it for complete.
 fn task_input(
     state: &Rc<RunState>,
     stdin: LocalBoxStream<'static, Bytes>,
@@ -163,6 +164,9 @@ fn task_input(
             stream::repeat(()).then(|()| sleep(END_KEYS_INTERVAL)).map(|()| END_KEYS.into());
         return stdin.chain(stream::pending()).take_until(lost).chain(end_keys).boxed_local();
     }
+    if !state.streams.input {
+        return stream::empty().boxed_local();
+    }
 
     let parts =
         stream::unfold((state.clone(), stdin, lost), |(state, mut stdin, mut lost)| async move {
@@ -171,8 +175,8 @@ fn task_input(
                 biased;
                 part = stdin.next() => part?,
                 _ = &mut lost => {
-                    state.input.set(InputState::CutOff);
-                    return None;
+                    state.input.send_replace(InputState::CutOff);
+                    return pending().await;
                 }
             };
             Some((part, (state, stdin, lost)))

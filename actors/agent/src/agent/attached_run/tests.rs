@@ -19,6 +19,7 @@ const PARTS: usize = 100;
 #[derive(Default)]
 struct Echo {
     has_ended: watch::Sender<bool>,
+    has_read_end: Rc<Cell<bool>>,
 }
 
 fn done() -> RunOperation {
@@ -50,6 +51,11 @@ impl Controller for Echo {
         done()
     }
 
+    fn kill(&self) -> RunOperation {
+        self.has_ended.send_replace(true);
+        done()
+    }
+
     fn remove(&self) -> RunOperation {
         done()
     }
@@ -68,11 +74,21 @@ impl Controller for Echo {
         mut streams: ExecStreams,
     ) -> LocalBoxFuture<'static, Result<StreamCopy, ExecutorError>> {
         let has_ended = self.has_ended.clone();
-        let copy = async move {
+        let has_read_end = self.has_read_end.clone();
+        let mut end = self.has_ended.subscribe();
+        let echo = async move {
             while let Some(part) = streams.stdin.next().await.filter(|part| part != END_KEYS) {
                 streams.output.send(Output::Stdout(part).into()).await.unwrap();
             }
+            has_read_end.set(true);
             has_ended.send_replace(true);
+        };
+        let copy = async move {
+            tokio::select! {
+                biased;
+                () = echo => {}
+                _ = end.wait_for(|has_ended| *has_ended) => {}
+            }
             Ok(())
         };
         Box::pin(ready(Ok(copy.boxed_local())))
@@ -150,16 +166,18 @@ async fn unread_output_of_a_lost_client_does_not_block_the_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn input_that_is_cut_off_fails_the_task() {
-    let (run, relay) = echo(PIPED);
+async fn input_that_is_cut_off_has_no_end_and_kills_the_task() {
+    let program = Rc::new(Echo::default());
+    let (run, relay) = AttachedRun::wrap(program.clone(), PIPED);
     let (result, ()) = join(finish(&run, relay), lose_later(attach(&run, false))).await;
 
     assert!(result.unwrap_err().to_string().contains("was cut off"));
+    assert!(!program.has_read_end.get());
 }
 
 #[tokio::test(start_paused = true)]
 async fn input_from_an_earlier_daemon_fails_the_task() {
-    let ended = Echo { has_ended: watch::Sender::new(true) };
+    let ended = Echo { has_ended: watch::Sender::new(true), ..Echo::default() };
     let (run, _relay) = AttachedRun::wrap(Rc::new(ended), PIPED);
 
     assert!(run.wait().await.unwrap_err().to_string().contains("may be cut off"));
