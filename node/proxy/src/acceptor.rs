@@ -91,7 +91,7 @@ impl ConnectionAcceptor {
                 detach(self.clone().admit_through_balancer(socket, ip, scheme, queue.clone()));
                 continue;
             } else {
-                self.admit_client(ip, ip, scheme)
+                self.admit_client(ip, ip, &socket, scheme)
             };
 
             if let Some(peer) = admitted
@@ -112,12 +112,12 @@ impl ConnectionAcceptor {
         queue: mpsc::Sender<AcceptedConnection>,
     ) -> Option<()> {
         // Until the client is known, the connection counts as one of the balancer.
-        let of_balancer = self.admit_client(balancer, balancer, scheme)?;
+        let of_balancer = self.admit_client(balancer, balancer, &socket, scheme)?;
         let client =
             timeout(HEAD_TIMEOUT, read_client(&mut socket, balancer, self.state)).await.ok()??;
         drop(of_balancer);
 
-        let peer = self.admit_client(client, balancer, scheme)?;
+        let peer = self.admit_client(client, balancer, &socket, scheme)?;
         queue.send(AcceptedConnection { socket: socket.into_std().ok()?, peer }).await.ok()
     }
 
@@ -133,7 +133,13 @@ impl ConnectionAcceptor {
     /// Admits a client if its source has room. The source's connections count twice, alone and
     /// within `all_connections`, so a source gets at most half of what the other sources leave of
     /// the limit.
-    fn admit_client(&self, ip: IpAddr, peer: IpAddr, scheme: ClientScheme) -> Option<AcceptedPeer> {
+    fn admit_client(
+        &self,
+        ip: IpAddr,
+        peer: IpAddr,
+        socket: &TcpStream,
+        scheme: ClientScheme,
+    ) -> Option<AcceptedPeer> {
         self.forget_unused_sources();
 
         let source = self.source_usage(ip);
@@ -141,7 +147,16 @@ impl ConnectionAcceptor {
         if source.connections.get() + all_connections.get() >= self.state.limit {
             return None;
         }
-        Some(AcceptedPeer::Client(HttpClient::new(ip, peer, scheme, source, all_connections)))
+
+        let local = socket.local_addr().ok()?.ip();
+        Some(AcceptedPeer::Client(HttpClient::new(
+            ip,
+            peer,
+            local,
+            scheme,
+            source,
+            all_connections,
+        )))
     }
 
     /// Returns what the source of a client has in use. A trusted proxy, such as a load balancer in

@@ -40,6 +40,8 @@ pub(crate) struct HttpClient {
     pub(crate) ip: IpAddr,
     /// The other end of the socket. It differs from `ip` if a balancer has named the client with the PROXY protocol.
     pub(crate) peer: IpAddr,
+    /// The address of this machine that the peer has called.
+    pub(crate) local: IpAddr,
     /// The IP as the value of `X-Forwarded-For`.
     pub(crate) address: HeaderValue,
     pub(crate) scheme: ClientScheme,
@@ -67,6 +69,7 @@ impl HttpClient {
     pub(crate) fn new(
         ip: IpAddr,
         peer: IpAddr,
+        local: IpAddr,
         scheme: ClientScheme,
         source: SourceUsage,
         all_connections: &Gauge,
@@ -75,6 +78,7 @@ impl HttpClient {
             _counted: [all_connections.add(), source.connections.add()],
             ip,
             peer,
+            local,
             address: ip.to_string().try_into().expect("an IP is ASCII"),
             scheme,
             source,

@@ -3,17 +3,20 @@
 use std::{rc::Rc, sync::Arc};
 
 use http::{HeaderValue, Method, Response, StatusCode, request::Parts, uri::Scheme};
-use protocol::{http::PROBE_PATH, swarm::HttpRoute};
+use protocol::{
+    http::{PROBE_PATH, is_under_localhost},
+    swarm::HttpRoute,
+};
 
 use crate::{
     body::AnswerBody,
     client::HttpClient,
     exchange::HttpExchange,
     logic::{
-        answers::{BAD_HOST, BAD_PATH, NO_ROUTE, OVERLOADED, ProxyAnswer},
+        answers::{BAD_HOST, BAD_PATH, NO_ROUTE, NOT_OWN_NODE, OVERLOADED, ProxyAnswer},
         headers::{self, ClientScheme, FORWARDED_PREFIX, RequestOrigin},
         matching::{RouteMatch, has_dot_segment, host_name},
-        origin::real_client,
+        origin::{is_from_this_machine, real_client},
         restrictions::MatchedRequest,
         rewriting::{self, BodyPresence},
         visitors::Visitor,
@@ -79,13 +82,7 @@ pub(crate) fn plan(
     };
     let scheme =
         if origin.is_secure(&head.headers) { ClientScheme::Https } else { ClientScheme::Http };
-    let admission = if route.guards.is_empty() {
-        Ok(Admission::default())
-    } else {
-        let request = MatchedRequest::new(&route.spec, &host, head.uri.path(), rest);
-        request.and_then(|request| check_address(&route.guards, &request, exchange.real_client))
-    };
-    let admission = match admission {
+    let admission = match admit(&exchange, &host, head.uri.path(), rest) {
         Ok(admission) => admission,
         Err(refusal) => {
             return Ok(RequestPlan::Answer(exchange.record_response(response::error(refusal))));
@@ -111,6 +108,28 @@ pub(crate) fn plan(
     headers::forward(&mut head.headers, authority, &origin);
     rewrite_target(head, &exchange.route.spec, prefix_length, body)?;
     Ok(RequestPlan::Forward(exchange, admission.password_files))
+}
+
+/// Checks the address of the client with the restrictions of its route's service. `rest` is the path after the prefix of
+/// the route.
+fn admit(
+    exchange: &HttpExchange,
+    host: &str,
+    path: &str,
+    rest: &str,
+) -> Result<Admission, ProxyAnswer> {
+    let HttpExchange { route, client, real_client, .. } = exchange;
+    let is_stranger =
+        is_under_localhost(host) && !is_from_this_machine(client.peer, *real_client, client.local);
+    if route.guards.is_empty() && !is_stranger {
+        return Ok(Admission::default());
+    }
+
+    let request = MatchedRequest::new(&route.spec, host, path, rest)?;
+    if is_stranger && route.own_node_routes.iter().any(|own| request.falls_under(own)) {
+        return Err(NOT_OWN_NODE);
+    }
+    check_address(&route.guards, &request, *real_client)
 }
 
 /// Returns the redirect to HTTPS or to another host, if the route asks for one. `scheme` is that of the original client.

@@ -23,6 +23,7 @@ use tokio::{
 use crate::{
     control::ALL_CALLERS,
     handshake::{ADMISSION_TIMEOUT, RelayProtocol},
+    logic::origin::is_this_machine,
     traffic::{Gauge, GaugeUnit},
     transport::reset_on_close,
     tunnel::tunnel,
@@ -107,8 +108,9 @@ impl TaskRelay {
     /// `ALL_CALLERS` admits every peer.
     pub(crate) fn admits(&self, peer: IpAddr, local: IpAddr) -> bool {
         let callers = self.callers.load();
-        let is_this_machine = peer.is_loopback() || peer == local.to_canonical();
-        is_this_machine || callers.contains(ALL_CALLERS) || callers.contains(&peer.to_string())
+        is_this_machine(peer, local)
+            || callers.contains(ALL_CALLERS)
+            || callers.contains(&peer.to_string())
     }
 
     /// Connects to a process on any node. `ConnectionRefused` means that the process does not

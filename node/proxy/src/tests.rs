@@ -88,6 +88,7 @@ async fn serve_one_client(state: &'static ProxyState, listener: TcpListener) {
     let client = HttpClient::new(
         peer.ip(),
         peer.ip(),
+        peer.ip(),
         ClientScheme::Http,
         SourceUsage::default(),
         &state.connections,

@@ -12,7 +12,7 @@ mod tests;
 mod traffic;
 
 pub use self::{
-    route::{ROUTES_MAX, read_routes},
+    route::{ROUTES_MAX, is_under_localhost, read_routes},
     table::{PROXY_SUBNET, proxy_address},
     traffic::BUCKETS_MS,
 };

@@ -22,11 +22,13 @@ impl HttpRoute {
         if self.password_secret().is_some() {
             parts.push("password".to_owned());
         }
-        if !self.allow.is_empty() {
+        if self.admits_only_own_node() {
+            parts.push("only from the node itself".to_owned());
+        } else if !self.allow.is_empty() {
             parts.push(format!("only {}", self.allow.join(" ")));
         }
 
-        self.is_restricted().then(|| parts.join(", "))
+        (!parts.is_empty()).then(|| parts.join(", "))
     }
 
     /// Whether this route matches all requests of another one.
@@ -43,7 +45,7 @@ impl HttpRoute {
 
     /// Whether this route admits every client that `earlier` admits, and further ones.
     fn admits_more_than(&self, earlier: &Self) -> bool {
-        self.admits_all_of(earlier) && !earlier.admits_all_of(self)
+        !self.admits_only_own_node() && self.admits_all_of(earlier) && !earlier.admits_all_of(self)
     }
 
     fn admits_all_of(&self, other: &Self) -> bool {
@@ -211,6 +213,13 @@ mod tests {
         assert_eq!(removal_count(limited_to("10.1.0.0/16"), public("")), 1);
         assert_eq!(removal_count(limited_to("10.1.0.0/16"), limited_to("10.0.0.0/8")), 1);
         assert_eq!(removal_count(limited_to("10.0.0.0/8"), limited_to("10.1.0.0/16")), 0);
+    }
+
+    #[test]
+    fn name_under_localhost_is_not_opened_by_the_removal_of_its_allow_list() {
+        let local = |route| HttpRoute { host: "a.localhost".into(), ..route };
+
+        assert_eq!(removal_count(local(limited_to("10.1.0.0/16")), local(public(""))), 0);
     }
 
     #[test]

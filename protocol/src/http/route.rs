@@ -23,6 +23,11 @@ const SECRET_NAME_BYTES_MAX: usize = 64;
 const ALLOWED_SUBNETS_MAX: usize = 256;
 
 const DEFAULT_TARGET: u32 = 80;
+
+/// Whether a host is `localhost`, or a name or a wildcard that ends in `.localhost`.
+pub fn is_under_localhost(host: &str) -> bool {
+    host.rsplit('.').next() == Some("localhost")
+}
 const DEFAULT_TIMEOUT_MS: u32 = 60_000;
 
 /// Why a route is refused. The text continues a sentence that begins with the name of the setting.
@@ -276,6 +281,12 @@ impl HttpRoute {
     /// Whether only some clients may use the route.
     pub fn is_restricted(&self) -> bool {
         !self.allow.is_empty() || !self.auth_secret.is_empty()
+    }
+
+    /// Whether only clients on the node that gets the request may use the route. A name under `localhost` promises that,
+    /// unless `allow` names the clients.
+    pub fn admits_only_own_node(&self) -> bool {
+        is_under_localhost(&self.host) && self.allow.is_empty()
     }
 
     /// Whether the route needs the feature [`OPTIONS_FEATURE`](super::OPTIONS_FEATURE).

@@ -73,8 +73,7 @@ impl HttpSettings {
     /// public authority.
     pub fn directory_for(&self, host: &str) -> Option<&str> {
         let is_wildcard = host.starts_with('*');
-        let is_local = host.rsplit('.').next() == Some("localhost");
-        if is_wildcard || is_local {
+        if is_wildcard || super::route::is_under_localhost(host) {
             return None;
         }
         directory(&self.acme).filter(|directory| !authority::refuses_private_name(directory, host))

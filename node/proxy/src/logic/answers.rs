@@ -31,6 +31,12 @@ pub(crate) const NO_PASSWORD: ProxyAnswer = ProxyAnswer {
 pub(crate) const NOT_ALLOWED: ProxyAnswer =
     ProxyAnswer { status: StatusCode::FORBIDDEN, text: "this route does not allow your address\n" };
 
+pub(crate) const NOT_OWN_NODE: ProxyAnswer = ProxyAnswer {
+    status: StatusCode::FORBIDDEN,
+    text: "a name under localhost admits only the node itself; to admit your address, list it in \
+           the option `allow` of the route\n",
+};
+
 pub(crate) const TOO_MANY_LOGINS: ProxyAnswer = ProxyAnswer {
     status: StatusCode::TOO_MANY_REQUESTS,
     text: "too many passwords wait to be checked; try again\n",

@@ -29,6 +29,17 @@ pub(crate) fn real_client(
     Some(client)
 }
 
+/// Whether a caller that has reached the address `local` is this machine.
+pub(crate) fn is_this_machine(caller: IpAddr, local: IpAddr) -> bool {
+    caller.is_loopback() || caller == local.to_canonical()
+}
+
+/// Whether a request comes from this machine. `peer` is the other end of the socket, and `client` the result of
+/// [`real_client`]. Both count: a proxy on this machine also serves others, and one elsewhere has a loopback of its own.
+pub(crate) fn is_from_this_machine(peer: IpAddr, client: Option<IpAddr>, local: IpAddr) -> bool {
+    is_this_machine(peer, local) && client.is_some_and(|client| is_this_machine(client, local))
+}
+
 /// Parses an address, to which some balancers add the port.
 fn parse_hop(hop: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(hop).ok()?;

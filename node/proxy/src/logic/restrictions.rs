@@ -81,7 +81,7 @@ fn decode_completely(path: &str) -> Result<String, ProxyAnswer> {
     Err(BAD_PATH)
 }
 
-/// A route with `allow` or `auth`.
+/// A route with `allow` or `auth`, or one that admits only its own node.
 pub(crate) struct RestrictedRoute {
     pub(crate) spec: HttpRoute,
     prefix: LoosePath,

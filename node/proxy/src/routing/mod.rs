@@ -30,6 +30,7 @@ use crate::{
     load::RecentLoads,
     logic::{
         matching::{RouteIndex, wildcard},
+        restrictions::RestrictedRoute,
         visitors::cookie_name,
     },
     passwords::PasswordFile,
@@ -120,6 +121,8 @@ impl Routing {
     /// route keeps its counters.
     fn add_routes(&mut self, service_id: &str, service: &HttpService, before: &Self) {
         let guards = self.add_guards(service, before);
+        let own_node_specs = service.routes.iter().filter(|spec| spec.admits_only_own_node());
+        let own_node_routes: Arc<[_]> = own_node_specs.map(RestrictedRoute::new).collect();
         let versions = BTreeSet::from_iter(service.tasks.values().map(|task| task.version));
 
         // Routes with the same target port and protocol share one list of backends. While targets
@@ -146,6 +149,7 @@ impl Routing {
                 backends: backends_of(self, spec),
                 counters: counters.unwrap_or_default(),
                 guards: guards.clone(),
+                own_node_routes: own_node_routes.clone(),
                 arriving_version: (versions.len() > 1).then_some(service.version),
                 for_websockets: None,
             };

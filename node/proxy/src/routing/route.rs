@@ -14,6 +14,7 @@ use crate::{
     canaries::CanaryCounters,
     load::ServiceActivity,
     logic::{
+        restrictions::RestrictedRoute,
         selection::TaskGroup,
         waiting::{SEARCH_TIMEOUT, WAKE_TIMEOUT},
     },
@@ -86,6 +87,9 @@ pub(crate) struct ServedRoute {
     pub(crate) counters: Arc<RouteCounters>,
     /// The restricted routes of the service, which may include this one.
     pub(crate) guards: Arc<[RouteGuard]>,
+    /// The routes of the service that admit only their own node. They are no guards, so that they cost the clients of
+    /// other hosts and those on this node nothing.
+    pub(crate) own_node_routes: Arc<[RestrictedRoute]>,
     /// The version of the service's spec, while its tasks have several versions.
     pub(crate) arriving_version: Option<u64>,
     /// For a route with `h2c`, the same route with HTTP/1.1, which a WebSocket needs.

@@ -11,7 +11,7 @@ use crate::docker_engine;
 /// The folder with the scripts and the template, from that of the package, in which tests run.
 pub(super) const FILES: &str = "tests/e2e/drill/files";
 
-pub(super) const ROUTE: &str = "drill.localhost";
+pub(super) const ROUTE: &str = "drill.test";
 
 pub(super) const EXTERNAL_VOLUME: &str = "records";
 

@@ -3,7 +3,8 @@
 use std::{fs, net::TcpListener};
 
 use super::{
-    END_OF_HEAD, OK, RoutedCluster, connect, read_head, read_until, receive, send, tls_client,
+    END_OF_HEAD, OK, RoutedCluster, connect, read_head, read_until, receive, respond_and_close,
+    send, tls_client,
 };
 use crate::{checks::require, daemon::eventually, volume_data::assert_has, volumes::await_output};
 
@@ -92,4 +93,35 @@ fn request_does_not_wait_for_a_node_that_is_down() {
     cluster.worker.kill();
 
     assert_has(&read_head(&mut client), " 502 ");
+}
+
+/// The balancer stands for other machines, which this test has not.
+#[test]
+fn name_under_localhost_admits_only_its_own_node() {
+    let cluster = RoutedCluster::start();
+    let backend = cluster.backend(
+        "--http host=admin.localhost,tls=off --http host=open.localhost,tls=off,allow=192.0.2.0/24 \
+         --http host=open.localhost,tls=off,path=/admin",
+    );
+    cluster
+        .manager
+        .swarmctl("cluster update default --http-trusted-proxies 127.0.0.1 --http-proxy-protocol");
+    let from_afar = |host: &str, path: &str| {
+        format!("GET {path} HTTP/1.1|Host: {host}|X-Forwarded-For: 192.0.2.7||")
+    };
+    // Only a trusted balancer may send this header, so the proxy has the setting when it answers.
+    cluster.await_head(&format!("{PROXY_HEADER}{PROBE}"), " 200 ");
+
+    for refused in [from_afar("Admin.Localhost.", "/"), from_afar("open.localhost", "/ADMIN")] {
+        let mut client = cluster.request(&refused);
+        assert_has(&read_head(&mut client), " 403 ");
+        read_until(&mut client, "`allow`").expect("the remedy");
+    }
+
+    for admitted in ["GET / HTTP/1.1|Host: admin.localhost||", &from_afar("open.localhost", "/")] {
+        let mut client = cluster.request(admitted);
+        respond_and_close(&backend, OK);
+        assert_has(&read_head(&mut client), " 200 ");
+    }
+    assert_has(&cluster.manager.swarmctl("http ls"), "only from the node itself");
 }

@@ -132,7 +132,7 @@ impl OverviewSources<'_> {
     /// Returns the problem to show for a host for which no ACME certificate is ordered. Names under `localhost` have no
     /// problem, because a local certificate is expected there.
     fn problem_without_acme(&self, stored: &HostCertificate, host: &str) -> Option<String> {
-        let cause = if host.rsplit('.').next() == Some("localhost") {
+        let cause = if protocol::http::is_under_localhost(host) {
             return None;
         } else if host.starts_with('*') {
             "a wildcard needs tls=secret:NAME"
