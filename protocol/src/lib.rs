@@ -7,6 +7,7 @@ pub mod address;
 pub mod backup_due;
 pub mod bulk;
 pub mod cluster_image;
+pub mod command_line;
 pub mod compose_project;
 pub mod condition;
 pub mod constraint;

@@ -14,6 +14,8 @@ use crate::{
     fleet::lasting,
     root_rotation::await_root,
     swarm::{self, Swarm},
+    volume_data::assert_has,
+    workloads::shell,
 };
 
 /// The credential file of an operator.
@@ -205,4 +207,34 @@ fn refused_command_of_a_deployer_changes_nothing() {
 
     assert_eq!(objects(), before);
     manager.await_replicas("blog_web", "0/0");
+}
+
+#[test]
+fn viewer_reads_programs_without_their_arguments_and_no_output_of_an_attached_run() {
+    let manager = Daemon::start();
+    let folder = tempfile::tempdir().expect("a folder");
+    let [deployer, viewer] =
+        ["deployer", "viewer"].map(|role| Context::create(&manager, folder.path(), role, ""));
+    let script = "
+        swarmctl service create --wait --name db --health-cmd 'test hunter2' --health-interval 100ms \
+            host sh -c 'echo ready; exec sleep 1000' hunter2
+        swarmctl service run db echo hunter2";
+    assert_has(&shell(&manager, script), "hunter2");
+    let job = shell(&manager, "swarmctl service ls | grep -o 'db-run-[a-z0-9]*'");
+
+    for line in ["service inspect db", "service ls", "task ls --all", "events --since 1h"] {
+        let shown = viewer.ok(&format!("{line} --format json"));
+        assert!(!shown.contains("hunter2"), "{line}: {shown}");
+    }
+    let service = viewer.ok("service inspect db --format json");
+    assert!(service.contains(r#""sh""#) && service.contains(r#""test""#), "{service}");
+
+    let logs = format!("service logs --raw db {job}");
+    assert_has(&deployer.ok(&logs), "hunter2");
+    let output = viewer.command(&logs).output().expect("swarmctl starts");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "ready\n");
+    assert_has(
+        &String::from_utf8_lossy(&output.stderr),
+        "cannot read the output of an attached run",
+    );
 }

@@ -6,7 +6,7 @@ use futures_util::{
     Stream, StreamExt,
     stream::{self, BoxStream},
 };
-use protocol::{id::NodeId, wire};
+use protocol::{id::NodeId, operator::OperatorRole, wire};
 use tokio::time::Instant;
 
 use super::{
@@ -20,12 +20,17 @@ pub type LogBrokerHandle = LeaderHandle<LogBroker>;
 
 impl LogBrokerHandle {
     /// Returns the log lines that a client selects. The stream of a client that follows ends only
-    /// with an error.
+    /// with an error. `role` is `None` if the client is no operator.
     pub async fn subscribe(
         &self,
         request: wire::SubscribeLogsRequest,
+        role: Option<OperatorRole>,
     ) -> Result<BoxStream<'static, Result<wire::SubscribeLogsMessage, Error>>, Error> {
-        Ok(self.send(SubscribeLogs(request)).await.ok_or(Error::Stopped)??.into_stream())
+        let mut lines = self.send(SubscribeLogs(request)).await.ok_or(Error::Stopped)??;
+        if role == Some(OperatorRole::Viewer) {
+            lines = lines.for_viewer();
+        }
+        Ok(lines.into_stream())
     }
 
     /// Tells the agent of `node` which logs are asked for: all open subscriptions at first, then

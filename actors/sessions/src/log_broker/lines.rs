@@ -22,6 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::{
     Error,
     logic::{AgentWarnings, ReceivedLines, ResumeTime, node_warnings},
+    viewer::ViewerFilter,
 };
 
 /// How many bytes of lines wait for one client. A larger message waits until there are no others.
@@ -97,6 +98,8 @@ pub(super) struct ClientLines {
     received: ReceivedLines,
     /// The warnings for the end. A client that follows has none, and gets each at once.
     warnings: Option<AgentWarnings>,
+    /// Set if the client has the role viewer.
+    filter: Option<ViewerFilter>,
     store: Store,
 }
 
@@ -112,7 +115,16 @@ impl ClientLines {
         let buffer = ClientBuffer { lines: sender, room, taken: Arc::default() };
         let (taken, received) = (buffer.taken.clone(), ReceivedLines::default());
         let warnings = (!follows).then(AgentWarnings::default);
-        (buffer, end, Self { lines, taken, ending, outcome: None, received, warnings, store })
+        (
+            buffer,
+            end,
+            Self { lines, taken, ending, outcome: None, received, warnings, filter: None, store },
+        )
+    }
+
+    /// Leaves out the lines that an operator with the role viewer may not read.
+    pub(super) fn for_viewer(self) -> Self {
+        Self { filter: Some(ViewerFilter::default()), ..self }
     }
 
     /// Returns the messages for the client, and the error if lines are missing.
@@ -138,6 +150,10 @@ impl ClientLines {
             self.received.prune(|task| view.task(task).is_some());
             if let Some(kept) = &mut self.warnings {
                 message.warnings.drain(..).for_each(|warning| kept.add(warning));
+            }
+            // Hidden lines are no failure, so their warning is not kept for the error at the end.
+            if let Some(filter) = &mut self.filter {
+                filter.apply(&mut message, &view);
             }
             if !message.messages.is_empty() || !message.warnings.is_empty() {
                 return Ok(Some(message));

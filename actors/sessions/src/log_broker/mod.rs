@@ -8,6 +8,7 @@ mod logic;
 mod subscription;
 #[cfg(test)]
 mod tests;
+mod viewer;
 
 use std::{
     collections::BTreeMap,

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     ShutdownSignal,
-    access::calling_node,
+    access::{calling_node, operator_role},
     status::stopping,
     streams::{ResponseStream, until_shutdown},
 };
@@ -71,7 +71,8 @@ impl logs_server::Logs for LogBroker {
         &self,
         request: Request<SubscribeLogsRequest>,
     ) -> Result<Response<Self::SubscribeLogsStream>, Status> {
-        let lines = self.handle.subscribe(request.into_inner()).await;
+        let role = operator_role(request.extensions());
+        let lines = self.handle.subscribe(request.into_inner(), role).await;
         Ok(self.stream(lines.map_err(|error| status(&error))?))
     }
 }

@@ -29,7 +29,7 @@ fn create(hosts: &Hosts, name: &str, host: usize, flags: &str) {
     hosts.nodes[0].docker(&format!(
         "service create --detach --no-resolve-image --name {name} --constraint node.hostname==h{host} \
          --restart-delay 0s --env PASSWORD=hunter2 {flags} \
-         --mount type=bind,src={},dst=/run/docker.sock {IMAGE}",
+         --mount type=bind,src={},dst=/run/docker.sock {IMAGE} busybox env KEY=hunter2 sleep 1000",
         source.display()
     ));
 }
@@ -138,6 +138,7 @@ fn check_viewer(hosts: &Hosts, viewer: &Path) {
         ("/swarm", "TrustRoot"),
         ("/info", r#""Nodes":2"#),
         (&container, r#""PASSWORD=""#),
+        ("/containers/json", r#""Command":"busybox""#),
     ] {
         let text = get(viewer, path).to_string();
         let leaks = ["hunter2", "aHVudGVyMg", "SWMTKN"].iter().any(|secret| text.contains(secret));

@@ -193,7 +193,7 @@ impl Rig {
     }
 
     async fn client(&self, options: LogSubscriptionOptions) -> Client {
-        self.broker.subscribe(request(options)).await.expect("a good request")
+        self.broker.subscribe(request(options), None).await.expect("a good request")
     }
 
     /// Sends lines in one call, a message for each. The call ends as `end` says.
@@ -423,7 +423,7 @@ fn number_of_subscriptions_is_limited() {
         for _ in 0..SUBSCRIPTIONS_MAX {
             clients.push(rig.client(following()).await);
         }
-        let refused = rig.broker.subscribe(request(following())).await.err();
+        let refused = rig.broker.subscribe(request(following()), None).await.err();
         assert_eq!(refused, Some(Error::TooManySubscriptions));
         drop(clients);
         sleep(2 * CHECK_INTERVAL).await;

@@ -2,17 +2,19 @@
 
 use super::filter::{
     AllowedKeys,
-    Rule::{EachValue, Emptied, Filtered, Keys, Names, Summary, WithoutCommand},
+    Rule::{Config, EachValue, Emptied, Filtered, Keys, Names, Program, Summary, WithoutCommand},
 };
 
 /// One container.
 pub(super) const CONTAINER: AllowedKeys = AllowedKeys {
-    shown: "Id Created Path Args Image ResolvConfPath HostnamePath HostsPath LogPath Name \
+    shown: "Id Created Image ResolvConfPath HostnamePath HostsPath LogPath Name \
         RestartCount Driver Platform ImageManifestDescriptor MountLabel ProcessLabel \
         AppArmorProfile ExecIDs GraphDriver Storage SizeRw SizeRootFs",
     restricted: &[
+        ("Path", Program),
+        ("Args", Emptied),
         ("State", Filtered(&STATE)),
-        ("Config", Filtered(&CONFIG)),
+        ("Config", Config(&CONFIG)),
         ("HostConfig", Filtered(&HOST_CONFIG)),
         ("Mounts", Filtered(&MOUNT_POINT)),
         ("NetworkSettings", Filtered(&NETWORK_SETTINGS)),
@@ -21,9 +23,10 @@ pub(super) const CONTAINER: AllowedKeys = AllowedKeys {
 
 /// A container in a list.
 pub(super) const LISTED_CONTAINER: AllowedKeys = AllowedKeys {
-    shown: "Id Names Image ImageID ImageManifestDescriptor Command Created Ports SizeRw SizeRootFs \
+    shown: "Id Names Image ImageID ImageManifestDescriptor Created Ports SizeRw SizeRootFs \
         Labels State Status",
     restricted: &[
+        ("Command", Program),
         ("Health", Filtered(&HEALTH)),
         ("HostConfig", Filtered(&HOST_CONFIG)),
         ("Mounts", Filtered(&MOUNT_POINT)),
@@ -42,9 +45,20 @@ const HEALTH: AllowedKeys =
 
 const CONFIG: AllowedKeys = AllowedKeys {
     shown: "Hostname Domainname User AttachStdin AttachStdout AttachStderr ExposedPorts Tty \
-        OpenStdin StdinOnce Cmd Healthcheck ArgsEscaped Image Volumes WorkingDir Entrypoint \
-        NetworkDisabled MacAddress OnBuild Labels StopSignal StopTimeout Shell",
-    restricted: &[("Env", Names)],
+        OpenStdin StdinOnce ArgsEscaped Image Volumes WorkingDir NetworkDisabled MacAddress Labels \
+        StopSignal StopTimeout Shell",
+    restricted: &[
+        ("Env", Names),
+        ("Entrypoint", Program),
+        ("Cmd", Program),
+        ("Healthcheck", Filtered(&HEALTH_CHECK)),
+        ("OnBuild", Emptied),
+    ],
+};
+
+const HEALTH_CHECK: AllowedKeys = AllowedKeys {
+    shown: "Interval Timeout Retries StartPeriod StartInterval",
+    restricted: &[("Test", Program)],
 };
 
 const HOST_CONFIG: AllowedKeys = AllowedKeys {

@@ -1,6 +1,9 @@
 //! Reduces the engine's JSON to allowed keys, so that a key of a newer engine stays hidden until it is listed.
 
-use protocol::reason::without_cause;
+use protocol::{
+    command_line::{program, without_arguments},
+    reason::without_cause,
+};
 use serde_json::Value;
 
 /// The allowed keys of an object.
@@ -14,6 +17,10 @@ pub(super) struct AllowedKeys {
 pub(super) enum Rule {
     /// The allowed keys of an object.
     Filtered(&'static AllowedKeys),
+    /// The same for the settings of a container. Behind an `Entrypoint`, all words of `Cmd` are arguments.
+    Config(&'static AllowedKeys),
+    /// A command without its arguments, as a list of words or as a line.
+    Program,
     /// The allowed keys of each object in a map.
     EachValue(&'static AllowedKeys),
     /// The keys of a map, with empty values.
@@ -54,6 +61,19 @@ impl Rule {
     fn apply(&self, value: &mut Value) {
         match (self, value) {
             (Self::Filtered(keys), value) => keys.apply(value),
+            (Self::Config(keys), value) => {
+                if value["Entrypoint"].get(0).is_some() {
+                    value["Cmd"] = Value::Array(Vec::new());
+                }
+                keys.apply(value);
+            }
+            (Self::Program, Value::Array(words)) => {
+                let texts = words.iter().map(|word| word.as_str().unwrap_or_default());
+                *words = without_arguments(texts).into_iter().map(Value::from).collect();
+            }
+            (Self::Program, Value::String(line)) => {
+                *line = program(line).unwrap_or_default().to_owned();
+            }
             (Self::Emptied, value) => *value = Value::Array(Vec::new()),
             (_, Value::Array(items)) => items.iter_mut().for_each(|item| self.apply(item)),
             (Self::EachValue(keys), Value::Object(map)) => {
@@ -90,6 +110,31 @@ mod tests {
         LISTED_CONTAINER.apply(&mut list);
 
         assert_eq!(list, json!([{ "HostConfig": { "Annotations": { "key": "" } } }]));
+    }
+
+    #[test]
+    fn commands_of_a_container_have_no_arguments() {
+        let mut container = json!({
+            "Path": "login",
+            "Args": ["ann", "hunter2"],
+            "Config": {
+                "Entrypoint": ["login", "ann"],
+                "Cmd": ["hunter2"],
+                "Healthcheck": { "Test": ["CMD-SHELL", "check hunter2"], "Retries": 3 },
+            },
+        });
+        let mut listed = json!({ "Command": "login ann hunter2" });
+
+        CONTAINER.apply(&mut container);
+        LISTED_CONTAINER.apply(&mut listed);
+
+        let config = json!({
+            "Entrypoint": ["login"],
+            "Cmd": [],
+            "Healthcheck": { "Test": ["CMD-SHELL", "check"], "Retries": 3 },
+        });
+        assert_eq!(container, json!({ "Path": "login", "Args": [], "Config": config }));
+        assert_eq!(listed, json!({ "Command": "login" }));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use prost::{
 };
 use prost_types::{DescriptorProto, FieldDescriptorProto};
 use protocol::{
+    command_line::without_arguments,
     container_option::{self, without_confidential_values},
     reason::without_cause,
 };
@@ -28,6 +29,8 @@ enum Treatment {
     Filter(MessageIndex),
     RewriteText(fn(&str) -> String),
     RewritePair(fn(&mut TextPair)),
+    /// It is a word of a command, whose other words decide whether it stays.
+    CommandWord,
 }
 
 /// An entry of a map of texts.
@@ -89,6 +92,7 @@ impl FieldFilter {
             },
             Rule::Summary => Some(Treatment::RewriteText(|error| without_cause(error).to_owned())),
             Rule::Names => Some(Treatment::RewriteText(without_value)),
+            Rule::Program => Some(Treatment::CommandWord),
             Rule::Options => Some(Treatment::RewriteText(without_confidential_values)),
             Rule::Keys => Some(Treatment::RewritePair(|pair| pair.value.clear())),
             Rule::Labels => Some(Treatment::RewritePair(hide_confidential_options)),
@@ -122,6 +126,7 @@ impl FieldFilter {
         mut encoded: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<(), DecodeError> {
+        let mut command = Vec::new();
         while !encoded.is_empty() {
             let field = EncodedField::take_from(&mut encoded)?;
 
@@ -142,9 +147,22 @@ impl FieldFilter {
                     rewrite(&mut pair);
                     encoding::message::encode(field.number, &pair, out);
                 }
+                Some(Treatment::CommandWord) => command.push(field),
             }
         }
+
+        append_program(command, out);
         Ok(())
+    }
+}
+
+/// Appends the words of a command up to its program.
+fn append_program(mut command: Vec<EncodedField<'_>>, out: &mut Vec<u8>) {
+    command.sort_by_key(|field| field.number);
+    let words = command.iter().map(|field| str::from_utf8(field.content).unwrap_or_default());
+
+    for (field, word) in command.iter().zip(without_arguments(words)) {
+        encoding::string::encode(field.number, &word.to_owned(), out);
     }
 }
 

@@ -15,6 +15,9 @@ pub(super) enum Rule {
     Keys,
     /// Each `NAME=value` up to the sign.
     Names,
+    /// A command without its arguments. All fields of a message with this rule form one command, in the order of their
+    /// numbers.
+    Program,
     /// A map of labels. The label that repeats the options of containers is treated like [`Self::Options`].
     Labels,
     /// The options of a container, without the values of hooks, annotations and storage options.
@@ -30,6 +33,7 @@ impl Rule {
             "summary" => Some(Self::Summary),
             "keys" => Some(Self::Keys),
             "names" => Some(Self::Names),
+            "program" => Some(Self::Program),
             "labels" => Some(Self::Labels),
             "options" => Some(Self::Options),
             "hidden" => Some(Self::Hidden),

@@ -49,7 +49,11 @@ fn driver() -> wire::Driver {
 
 fn task_spec() -> wire::TaskSpec {
     let volume_options = VolumeOptions { driver_config: Some(driver()), ..Default::default() };
+    let test = vec!["CMD-SHELL".into(), format!("redis-cli -a {SECRET}")];
     let container = wire::ContainerSpec {
+        command: vec!["redis-server".into()],
+        args: vec![SECRET.into()],
+        healthcheck: Some(wire::HealthConfig { test, ..Default::default() }),
         env: vec![format!("PASSWORD={SECRET}=="), "PLAIN".into()],
         options: vec![format!("annotation=a={SECRET}"), format!("storage-opt=a={SECRET}")],
         pull_options: Some(PullOptions { registry_auth: SECRET.into() }),
@@ -104,6 +108,16 @@ fn task_keeps_the_names_of_its_variables_and_the_summary_of_its_error() {
     for kept in ["PASSWORD=", "PLAIN", "unhealthy container"] {
         assert!(visible.contains(kept), "{kept}: {visible}");
     }
+}
+
+#[test]
+fn task_keeps_the_programs_of_its_command_and_its_health_check() {
+    let visible = visible_part("docker.swarmkit.v1.TaskSpec", &task_spec());
+    let container = visible.container().unwrap();
+
+    assert_eq!(container.command, ["redis-server"]);
+    assert_eq!(container.args, [""; 0]);
+    assert_eq!(container.healthcheck.as_ref().unwrap().test, ["CMD-SHELL", "redis-cli"]);
 }
 
 #[test]

@@ -82,7 +82,7 @@ fn every_rule_fits_a_field_that_a_viewer_can_reach() {
 
         let fits = match rule {
             Rule::Shown | Rule::Hidden => true,
-            Rule::Summary | Rule::Names | Rule::Options => is_text(field),
+            Rule::Summary | Rule::Names | Rule::Program | Rule::Options => is_text(field),
             Rule::Keys | Rule::Labels => message_in(field).is_some_and(|inner| {
                 let entry = &schema.messages[inner];
                 is_map_entry(entry) && entry.field.iter().all(is_text)
