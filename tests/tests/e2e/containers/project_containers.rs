@@ -1,6 +1,6 @@
 //! The containers of a project look like those of Compose: to users, to Traefik, and to Compose itself.
 
-use std::{env, process::Command};
+use std::{env, os::unix::fs::MetadataExt, process::Command};
 
 use super::project_machine::Machine;
 use crate::{
@@ -41,6 +41,21 @@ fn tmpfs_has_its_owner_and_a_command_its_user(machine: &Machine) {
 
     assert_eq!(machine.run("exec -u 7 -w /scratch -e A=1 web busybox cp /bin/busybox echo"), "");
     assert_eq!(machine.shell("web", "/scratch/echo runs; stat -c %u /scratch/echo"), "runs\n7");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn copy_out_of_a_container_keeps_setuid_bits_only_with_archive() {
+    let machine = Machine::start();
+    machine.write_services("web: {<<: *quick}");
+    machine.run("up");
+    machine.shell("web", ">/tool; busybox chmod 6755 /tool");
+
+    machine.run("cp web:/tool plain");
+    machine.run("cp -a web:/tool kept");
+
+    let mode = |name| machine.folder.path().join(name).metadata().expect("a copy").mode() & 0o7777;
+    assert_eq!([mode("plain"), mode("kept")], [0o755, 0o6755]);
 }
 
 fn service_follows_the_network_that_it_shares(machine: &Machine) {

@@ -11,6 +11,9 @@ use nix::{sys::stat::Mode, unistd::mkfifo};
 
 use crate::image::archive::scratch_file;
 
+/// The setuid and setgid bits.
+const SET_ID_BITS: u32 = 0o6000;
+
 /// Who owns unpacked files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Owners {
@@ -56,6 +59,10 @@ pub(super) fn unpack(mut file: File, target: &Path, owners: Owners) -> io::Resul
     let mut archive = tar::Archive::new(&file);
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(owners == Owners::OfArchive);
+    if owners == Owners::ThisUser {
+        // With these bits, a program of the container would run with the rights of this user.
+        archive.set_mask(SET_ID_BITS);
+    }
     // Where case is ignored, as on macOS, `A` would silently replace `a`.
     archive.set_overwrite(false);
     archive.unpack(&unpacked)?;
@@ -158,31 +165,43 @@ mod tests {
         assert_eq!(outside.metadata().unwrap().mtime(), 0);
     }
 
-    #[test]
-    fn fifo_and_setuid_bit_are_kept() {
+    /// Unpacks a folder with one empty entry of this user, and returns what the entry has become.
+    fn unpacked(kind: tar::EntryType, mode: u32, owners: Owners) -> fs::Metadata {
         let root = tempfile::tempdir().unwrap();
         let target = root.path().join("target");
 
+        let mut header = tar::Header::new_gnu();
+        header.set_metadata(&root.path().metadata().unwrap());
+        header.set_entry_type(kind);
+        header.set_mode(mode);
+        header.set_size(0);
         let mut archive = tar::Builder::new(scratch_file().unwrap());
         archive.append_dir("top", root.path()).unwrap();
-        for (name, kind, mode) in
-            [("top/pipe", tar::EntryType::Fifo, 0o640), ("top/su", tar::EntryType::Regular, 0o4755)]
-        {
-            let mut header = tar::Header::new_gnu();
-            header.set_entry_type(kind);
-            header.set_mode(mode);
-            header.set_size(0);
-            archive.append_data(&mut header, name, io::empty()).unwrap();
-        }
+        archive.append_data(&mut header, "top/entry", io::empty()).unwrap();
         let mut file = archive.into_inner().unwrap();
         file.rewind().unwrap();
 
-        unpack(file, &target, Owners::ThisUser).unwrap();
+        unpack(file, &target, owners).unwrap();
+        target.join("entry").metadata().unwrap()
+    }
 
-        let pipe = target.join("pipe").metadata().unwrap();
+    #[test]
+    fn fifo_is_kept() {
+        let pipe = unpacked(tar::EntryType::Fifo, 0o640, Owners::ThisUser);
+
         assert!(pipe.file_type().is_fifo());
         assert_eq!(pipe.mode() & 0o7777, 0o640);
-        assert_eq!(target.join("su").metadata().unwrap().mode() & 0o7777, 0o4755);
+    }
+
+    #[test]
+    fn setuid_and_setgid_bits_are_kept_only_with_the_owners() {
+        for (kind, mode, owners, expected) in [
+            (tar::EntryType::Regular, 0o6755, Owners::ThisUser, 0o755),
+            (tar::EntryType::Directory, 0o3777, Owners::ThisUser, 0o1777),
+            (tar::EntryType::Regular, 0o6755, Owners::OfArchive, 0o6755),
+        ] {
+            assert_eq!(unpacked(kind, mode, owners).mode() & 0o7777, expected, "{mode:o}");
+        }
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub(crate) struct CopyFiles {
     /// Also copy into the containers of runs
     #[arg(long)]
     all: bool,
-    /// Give copied files to the user of the container; out of a container, keep their owners, which needs root
+    /// Give copied files to the user of the container; out of a container, keep their owners and setuid bits, which needs root
     #[arg(short, long)]
     archive: bool,
     /// If the source is a symbolic link, copy what it leads to
