@@ -133,19 +133,22 @@ pub(crate) fn command() -> clap::Command {
         .mut_subcommands(|group| group.mut_subcommands(with_docker_forms))
 }
 
-/// Returns a warning for each value on the command line that is split at an ambiguous comma.
-pub(crate) fn split_warnings(matches: &ArgMatches) -> Vec<String> {
+/// Returns a warning for each value on the command line that is split at an ambiguous comma. Fails for one that
+/// is more likely a single value.
+pub(crate) fn check_splits(matches: &ArgMatches) -> Result<Vec<String>, Error> {
     if let Some((_, inner)) = matches.subcommand() {
-        return split_warnings(inner);
+        return check_splits(inner);
     }
     let mut warnings = Vec::new();
     for id in matches.ids() {
         // The values of other flags have other types.
         let Ok(Some(lists)) = matches.try_get_many::<List>(id.as_str()) else { continue };
         let flag = id.as_str().replace('_', "-");
-        warnings.extend(lists.filter_map(|list| list.split_warning(&flag)));
+        for list in lists {
+            warnings.extend(list.check_split(&flag)?);
+        }
     }
-    warnings
+    Ok(warnings)
 }
 
 /// Returns the completion script for a shell.
@@ -197,17 +200,39 @@ mod tests {
         assert_eq!(version.to_string(), concat!("swarmctl ", env!("SWARM_VERSION"), "\n"));
     }
 
-    fn warned(line: &str, value: &str) -> Vec<String> {
+    fn checked(line: &str, value: &str) -> Result<Vec<String>, Error> {
         let words = [NAME].into_iter().chain(line.split(' ')).chain([value]);
-        split_warnings(&command().try_get_matches_from(words).unwrap())
+        check_splits(&command().try_get_matches_from(words).unwrap())
+    }
+
+    fn warned(line: &str, value: &str) -> Vec<String> {
+        checked(line, value).unwrap()
+    }
+
+    #[test]
+    fn split_of_a_value_with_a_second_sign_is_refused_with_both_forms() {
+        assert_eq!(
+            checked("service create -e", "A=1,BASE=dc=a,dc=b c").unwrap_err().to_string(),
+            r#"--env would split a value at a comma: for one value write --env 'A=1,"BASE=dc=a,dc=b c"', for several write --env A=1 --env BASE=dc=a --env 'dc=b c'"#
+        );
+        for command in [
+            "service update a --env-add",
+            "service create --label",
+            "node update a --label-add",
+            "network create --opts",
+            "volume create a --opt",
+        ] {
+            checked(command, "o=addr=a,vers=4").unwrap_err();
+            assert_eq!(warned(command, "\"o=addr=a,vers=4\""), [""; 0], "{command}");
+        }
     }
 
     #[test]
     fn split_value_causes_a_warning_with_the_form_that_keeps_it_whole() {
         assert_eq!(
-            warned("service create -e", "BASE=dc=a,dc=b"),
+            warned("service create -e", "A=1,B=dc=b"),
             [
-                r#"--env is split at commas into ["BASE=dc=a", "dc=b"]: for one value write --env '"BASE=dc=a,dc=b"', for several repeat the flag"#
+                r#"--env is split at commas into ["A=1", "B=dc=b"]: for one value write --env '"A=1,B=dc=b"', for several repeat the flag"#
             ]
         );
         let warning = warned("service create --env", "A=it's,B=2").concat();
@@ -225,7 +250,7 @@ mod tests {
             ("node update a --label-add", "a=b,c=d"),
             ("network create --opts", "a=b,c=d"),
             ("secret create a --label", "a=b,c=d"),
-            ("volume create a --opt", "o=addr=a,vers=4"),
+            ("volume create a --opt", "a=b,c=d"),
         ] {
             let form = format!("{} '\"{value}\"'", command.rsplit(' ').next().unwrap());
             assert!(warned(command, value).concat().contains(&form), "{command}");
@@ -237,6 +262,7 @@ mod tests {
     fn comma_that_cannot_belong_to_a_value_causes_no_warning() {
         for (command, value) in [
             ("service create --env", "OPTS=-Xms1g,-Xmx2g"),
+            ("service create --env", "OPTS=-Da=1,-Db=2"),
             ("service create --command", "sh,-c,echo a"),
             ("service create --args", "-c,\"echo a b\",name"),
             ("service create --args", "--port=80,--verbose"),

@@ -49,7 +49,7 @@ mod wait;
 
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
+use clap::{ArgMatches, FromArgMatches};
 use protocol::finding::FindingCode;
 use swarm_client::Error;
 
@@ -60,16 +60,12 @@ const FAILED: u8 = 255;
 fn main() -> ExitCode {
     let mut command = arguments::command();
     let parsed = command.try_get_matches_from_mut(std::env::args_os());
-    let arguments = parsed.and_then(|matches| {
-        text::findings::print_all(
-            &FindingCode::ArgumentSplit.for_each_of(&arguments::split_warnings(&matches)),
-        );
-        Ok((Arguments::from_arg_matches(&matches)?, matches))
-    });
+    let arguments =
+        parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
     let (outcome, parser_error) = match arguments {
         Ok((arguments, matches)) => {
             arguments.connection.record_command(&matches);
-            (compose_flags::check(&matches).and_then(|()| run(arguments)), None)
+            (check_flags(&matches).and_then(|()| run(arguments)), None)
         }
         Err(error) => (usage_error::print_usage_error(&error, &mut command), Some(error)),
     };
@@ -80,6 +76,14 @@ fn main() -> ExitCode {
             ExitCode::from(FAILED)
         }
     }
+}
+
+/// Refuses what the parser has accepted but cannot be obeyed, and warns of values that it has split.
+fn check_flags(matches: &ArgMatches) -> Result<(), Error> {
+    let warnings = arguments::check_splits(matches)?;
+    text::findings::print_all(&FindingCode::ArgumentSplit.for_each_of(&warnings));
+
+    compose_flags::check(matches)
 }
 
 #[tokio::main(flavor = "current_thread")]

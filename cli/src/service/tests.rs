@@ -177,10 +177,10 @@ pub(super) fn updated(before: &ServiceSpec, flags: &str) -> ServiceSpec {
 #[test]
 fn mounts_are_added_and_other_lists_replaced() {
     let before = created("--bind /a:/b --env A=1,B=2 --ulimit nofile=5").unwrap();
-    let after = updated(&before, "--volume /c --env C=3 --ulimit core=0:9,cpu=-1");
+    let after = updated(&before, "--volume /c --env B=3,A=4 --ulimit core=0:9,cpu=-1");
     let targets: Vec<_> = container(&after).mounts.iter().map(|mount| &*mount.target).collect();
     assert_eq!(targets, ["/b", "/c"]);
-    assert_eq!(container(&after).env, ["C=3"]);
+    assert_eq!(container(&after).env, ["B=3", "A=4"]);
     let names: Vec<_> = container(&after).ulimits.iter().map(|limit| &*limit.name).collect();
     assert_eq!(names, ["core", "cpu"]);
 }
@@ -270,10 +270,11 @@ fn variable_without_a_value_gets_that_of_the_environment_or_causes_a_warning() {
 }
 
 #[test]
-fn option_in_a_bind_mount_causes_a_warning_with_our_form() {
-    let (before, flags) = (created("").unwrap(), "--bind /a:/b:ro --image nginx");
-    let warning = warnings(&changes(flags), &before, &updated(&before, flags)).concat();
-    assert!(warning.ends_with("use --mount type=bind,source=/a,target=/b,readonly"), "{warning}");
+fn commas_separate_bind_mounts_and_their_options() {
+    let long = "--mount type=bind,src=/a,dst=/b,readonly,bind-propagation=rslave \
+                --mount type=bind,src=/c,dst=/d";
+
+    assert_eq!(created("--bind /a:/b:ro,rslave,/c:/d:rw").unwrap(), created(long).unwrap());
 }
 
 #[test]

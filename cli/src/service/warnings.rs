@@ -40,7 +40,6 @@ pub(super) fn warnings(
     let mut warnings = changes.dropped_warnings(before, after);
     warnings.extend(idle_delays(before, after));
     warnings.extend(unset_variables(before, after));
-    warnings.extend(changes.has("bind").then(|| options_in_target(after)).flatten());
     for (flag, other) in OVERRIDDEN {
         if changes.has(flag) && changes.has(other) {
             warnings.push(format!("--{flag} has no effect together with --{other}"));
@@ -85,18 +84,6 @@ fn unset_variables(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> 
     (!names.is_empty()).then(|| {
         let names = names.join(", ");
         format!("the tasks do not get {names}, which swarmctl's environment lacks: use NAME=VALUE")
-    })
-}
-
-/// Warns of `--bind SOURCE:TARGET:ro`, which mounts a writable directory with `:ro` in its name.
-fn options_in_target(spec: &ServiceSpec) -> Option<String> {
-    let container = spec.task.as_ref().and_then(|task| task.container())?;
-    container.mounts.iter().find_map(|Mount { source, target, .. }| {
-        let path = target.strip_suffix(":ro")?;
-        Some(format!(
-            "--bind has no options, so {target} is a writable target: use --mount \
-             type=bind,source={source},target={path},readonly"
-        ))
     })
 }
 

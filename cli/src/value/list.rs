@@ -8,18 +8,45 @@ use super::Invalid;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct List {
     items: Vec<String>,
-    /// The record with quotes around each value that a comma may have split.
-    ambiguous: Option<String>,
+    split: Option<DoubtfulSplit>,
 }
+
+/// A comma has separated items that may be one value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct DoubtfulSplit {
+    /// The record with quotes around each value that a comma may have split.
+    whole: String,
+    /// Whether one value is so likely that the user has to choose.
+    is_refused: bool,
+}
+
+/// Whether the text after a comma may be the rest of the value before it.
+type Continues = fn(value: &str, next: &str) -> bool;
 
 impl List {
     fn of(items: Vec<String>) -> Self {
-        Self { items, ambiguous: None }
+        Self { items, split: None }
     }
 
-    /// Marks the list as ambiguous if `continues` says that an item may be the rest of the value before
-    /// it. A text with quotes is meant as a record.
-    fn marked(mut self, text: &str, continues: fn(&str, &str) -> bool) -> Self {
+    /// Marks the list for a warning if a value may have been split.
+    fn marked(mut self, text: &str, continues: Continues) -> Self {
+        let whole = self.rejoined(text, continues);
+        self.split = whole.map(|whole| DoubtfulSplit { whole, is_refused: false });
+        self
+    }
+
+    /// The same for items of the form `KEY=VALUE`. A value with another `=` is a list of pairs itself, such as
+    /// `BASE=dc=a,dc=b`, so a comma after it is refused.
+    fn marked_as_pairs(mut self, text: &str) -> Self {
+        let Some(whole) = self.rejoined(text, |value, _| value.matches('=').count() > 1) else {
+            return self.marked(text, |value, _| value.contains('='));
+        };
+        self.split = Some(DoubtfulSplit { whole, is_refused: true });
+        self
+    }
+
+    /// Returns the record that keeps the values whole, if it has fewer items. A text with quotes is meant as a record.
+    fn rejoined(&self, text: &str, continues: Continues) -> Option<String> {
         let mut values: Vec<String> = Vec::new();
         for item in text.split(',') {
             match values.last_mut() {
@@ -30,26 +57,51 @@ impl List {
         let quoted = |value: &String| {
             if value.contains(',') { format!("\"{value}\"") } else { value.clone() }
         };
-        if values.len() < self.items.len() && !text.contains('"') {
-            self.ambiguous = Some(values.iter().map(quoted).collect::<Vec<_>>().join(","));
-        }
-        self
+
+        let is_doubtful = values.len() < self.items.len() && !text.contains('"');
+        is_doubtful.then(|| values.iter().map(quoted).collect::<Vec<_>>().join(","))
     }
 
-    /// Returns the warning for a value of `flag` that was split, with the form that keeps it whole.
-    pub(crate) fn split_warning(&self, flag: &str) -> Option<String> {
-        let whole = self.ambiguous.as_ref()?.replace('\'', r"'\''");
-        Some(format!(
-            "--{flag} is split at commas into {:?}: for one value write --{flag} '{whole}', for \
-             several repeat the flag",
+    /// Returns the warning for a value of `flag` that was split, with the form that keeps it whole. Fails if the user has
+    /// to choose between both forms.
+    pub(crate) fn check_split(&self, flag: &str) -> Result<Option<String>, Invalid> {
+        let Some(split) = &self.split else { return Ok(None) };
+        let as_one = spelling(flag, [&split.whole]);
+
+        if split.is_refused {
+            let as_several = spelling(flag, &self.items);
+            return Err(Invalid::new(format!(
+                "--{flag} would split a value at a comma: for one value write {as_one}, for several \
+                 write {as_several}"
+            )));
+        }
+        Ok(Some(format!(
+            "--{flag} is split at commas into {:?}: for one value write {as_one}, for several \
+             repeat the flag",
             self.items
-        ))
+        )))
     }
 
     /// Joins all occurrences of a flag; `None` if it was not given.
     pub(crate) fn join(lists: Option<&[Self]>) -> Option<Vec<String>> {
         lists.map(|lists| lists.iter().flat_map(|list| list.items.clone()).collect())
     }
+}
+
+/// Returns a flag for each value, as a user types them in a shell.
+pub(crate) fn spelling(flag: &str, values: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let is_plain = |one: char| one.is_alphanumeric() || "=,.:/@_-".contains(one);
+
+    let mut words = Vec::new();
+    for value in values {
+        let value = value.as_ref();
+        if !value.is_empty() && value.chars().all(is_plain) {
+            words.push(format!("--{flag} {value}"));
+        } else {
+            words.push(format!("--{flag} '{}'", value.replace('\'', r"'\''")));
+        }
+    }
+    words.join(" ")
 }
 
 impl FromStr for List {
@@ -95,7 +147,7 @@ pub(crate) fn command(text: &str) -> Result<List, Invalid> {
 
 /// Parses the options of a driver, `KEY[=VALUE]`, which every comma separates.
 pub(crate) fn driver_options(text: &str) -> Result<List, Invalid> {
-    Ok(text.parse::<List>()?.marked(text, |item, _| item.contains('=')))
+    Ok(text.parse::<List>()?.marked_as_pairs(text))
 }
 
 /// Splits a command into words as a shell does: quotes and backslashes protect spaces.
@@ -132,7 +184,7 @@ pub(crate) fn pairs(text: &str) -> Result<List, Invalid> {
     // Without a value, every comma is a separator.
     let list = if first.contains('=') { separated(text, is_pair) } else { text.parse() }?;
     let list = List::of(list.items.iter().map(|item| item.trim_start().to_owned()).collect());
-    Ok(list.marked(text, |item, _| item.contains('=')))
+    Ok(list.marked_as_pairs(text))
 }
 
 /// Parses security options. The categories of an SELinux level also have commas: `label=level:s0:c1,c2`.
@@ -146,6 +198,20 @@ pub(crate) fn security_options(text: &str) -> Result<List, Invalid> {
 /// Parses tmpfs mounts, whose options are also separated by commas.
 pub(crate) fn file_systems(text: &str) -> Result<List, Invalid> {
     separated(text, |part| part.starts_with('/'))
+}
+
+/// Parses bind mounts, whose options are also separated by commas: `/a:/b:ro,rslave,/c:/d` has two.
+pub(crate) fn bind_mounts(text: &str) -> Result<List, Invalid> {
+    let has_options = |mount: &str| mount.matches(':').count() > 1;
+
+    let mut mounts: Vec<String> = Vec::new();
+    for part in text.parse::<List>()?.items {
+        match mounts.last_mut() {
+            Some(mount) if has_options(mount) && !part.contains(':') => mount.extend([",", &part]),
+            Some(_) | None => mounts.push(part),
+        }
+    }
+    Ok(List::of(mounts))
 }
 
 /// Parses a CSV record if each of its items is valid on its own. Otherwise the text is a single value,

@@ -24,8 +24,9 @@ pub(crate) use constraint::{constraints, platform, preference};
 pub(crate) use duration::{duration, heartbeat_period, seconds_or_span, span};
 pub(crate) use env_file::{env_files, variable};
 pub(crate) use list::{
-    List, arguments, command, driver_options, file_systems, has_field, labels, network_options,
-    node_labels, options, pairs, records, security_options, sysctls, words,
+    List, arguments, bind_mounts, command, driver_options, file_systems, has_field, labels,
+    network_options, node_labels, options, pairs, records, security_options, spelling, sysctls,
+    words,
 };
 pub(crate) use mount::{bind, mount, npipe, volume};
 pub(crate) use network::{address, attachment, host};

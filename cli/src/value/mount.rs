@@ -102,26 +102,41 @@ fn set_volume_option(
     Ok(())
 }
 
-/// Parses a mount of a host directory, `source:target`.
+/// Parses a mount of a host directory, `source:target[:options]`.
 pub(crate) fn bind(text: &str) -> Result<Mount, Invalid> {
     pair(Type::Bind, "bind", text)
 }
 
-/// Parses a mount of a named pipe of the host, `source:target`.
+/// Parses a mount of a named pipe of the host, `source:target[:options]`.
 pub(crate) fn npipe(text: &str) -> Result<Mount, Invalid> {
     pair(Type::Npipe, "npipe", text)
 }
 
 fn pair(kind: Type, name: &str, text: &str) -> Result<Mount, Invalid> {
-    match text.split_once(':') {
-        Some((source, target)) if !source.is_empty() && !target.is_empty() => Ok(Mount {
-            r#type: kind.into(),
-            source: source.to_owned(),
-            target: target.to_owned(),
-            ..Mount::default()
-        }),
-        Some(_) | None => Err(Invalid::new(format!("{name} format \"{text}\" not supported"))),
+    let mut sections = text.splitn(3, ':');
+    let source = sections.next().unwrap_or_default().to_owned();
+    let target = sections.next().unwrap_or_default().to_owned();
+    if source.is_empty() || target.is_empty() {
+        return Err(Invalid::new(format!("{name} format \"{text}\" not supported")));
     }
+
+    let mut mount = Mount { r#type: kind.into(), source, target, ..Mount::default() };
+    for option in sections.flat_map(|options| options.split(',')) {
+        match (option, Propagation::from_str_name(&option.to_uppercase())) {
+            ("ro", _) => mount.readonly = true,
+            ("rw", _) if !mount.readonly => {}
+            (_, Some(propagation)) if kind == Type::Bind => {
+                mount.bind_options.get_or_insert_default().propagation = propagation.into();
+            }
+            _ => {
+                return Err(Invalid::new(format!(
+                    "invalid option \"{option}\" in --{name} {text}: use ro or rw; --mount has more \
+                     options, and takes a path with a colon"
+                )));
+            }
+        }
+    }
+    Ok(mount)
 }
 
 /// Parses an anonymous volume, which is removed with its task.

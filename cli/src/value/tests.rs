@@ -207,8 +207,12 @@ fn limits_of_processes_are_soft_and_hard() {
 
 #[test]
 fn mounts_have_a_source_or_options() {
-    let read = bind("/a:/b:c").unwrap();
-    assert_eq!((read.r#type(), &*read.source, &*read.target), (Type::Bind, "/a", "/b:c"));
+    let read = bind("/a:/b:ro").unwrap();
+    assert_eq!((read.r#type(), &*read.source, &*read.target), (Type::Bind, "/a", "/b"));
+    assert!(read.readonly);
+    for text in ["/a:/b:c", "/a:/b:", "/a:/b:ro,rw", "/a:/b:ro:z"] {
+        assert!(bind(text).unwrap_err().to_string().starts_with("invalid option"), "{text}");
+    }
     let read = tmpfs("/t:size=10m,mode=700,ro,noexec").unwrap();
     let options = read.tmpfs_options.unwrap();
     assert!(read.readonly);

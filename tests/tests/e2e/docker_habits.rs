@@ -1,8 +1,8 @@
-//! Command lines that users of Docker type, and the warnings about input that would be lost.
+//! Command lines that users of Docker type, and the warnings and refusals for input that would be lost.
 
 use std::fs;
 
-use crate::daemon::Daemon;
+use crate::{daemon::Daemon, volume_data::assert_has};
 
 #[test]
 fn command_lines_of_docker_work() {
@@ -29,6 +29,7 @@ fn command_lines_of_docker_work() {
     }
     join_token_is_printed_and_rotated(&daemon);
     lost_input_causes_warnings(&daemon);
+    ambiguous_variables_are_refused(&daemon);
     assert_eq!(daemon.swarmctl("service delete web"), "web\n");
 }
 
@@ -45,15 +46,32 @@ fn join_token_is_printed_and_rotated(daemon: &Daemon) {
 
 fn lost_input_causes_warnings(daemon: &Daemon) {
     daemon.swarmctl("service update web --replicas 0 --env-add OLD=1 --network-add back");
-    let line = "service update web --env BASE=dc=a,dc=b --network= --secret-rm key";
+    let line = "service update web --env OLD=2,NEW=1 --network= --secret-rm key";
     let output = daemon.run_words(&line.split(' ').collect::<Vec<_>>());
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     for warning in [
-        "for one value write --env '\"BASE=dc=a,dc=b\"'",
-        "Warning: --env replaces the whole list and drops OLD: use --env-add",
+        "for one value write --env '\"OLD=2,NEW=1\"'",
         "Warning: --network replaces the whole list and drops back: use --network-add",
     ] {
         assert!(said.contains(warning), "{said}");
     }
+}
+
+/// Expects that `web` has the variables `OLD=2` and `NEW=1`.
+fn ambiguous_variables_are_refused(daemon: &Daemon) {
+    let variables =
+        || daemon.swarmctl("service inspect web --format {{.Spec.TaskTemplate.ContainerSpec.Env}}");
+
+    let dropping = daemon.refused("service update web --env NEW=2");
+    let splitting = daemon.refused("service update web --env-add BASE=dc=a,dc=b");
+    assert_has(&dropping, "write --env-add NEW=2, to drop them write --env-add NEW=2 --env-rm OLD");
+    assert_has(
+        &splitting,
+        "write --env-add '\"BASE=dc=a,dc=b\"', for several write --env-add BASE",
+    );
+    assert_eq!(variables(), "[OLD=2 NEW=1]\n");
+
+    daemon.swarmctl("service update web --env-add \"BASE=dc=a,dc=b\" --env-rm OLD");
+    assert_eq!(variables(), "[NEW=1 BASE=dc=a,dc=b]\n");
 }

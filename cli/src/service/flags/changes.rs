@@ -192,7 +192,10 @@ impl ServiceChanges {
 
     /// Applies the flags to a spec.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Error> {
-        self.change(spec, true)
+        let before = spec.clone();
+        self.change(spec, true)?;
+
+        flags().try_for_each(|flag| flag.check_drops(&self.given, &before, spec))
     }
 
     /// Refuses a flag for a single container option, such as `--ipc`, together with `--container-options`. The

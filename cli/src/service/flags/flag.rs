@@ -1,5 +1,7 @@
 //! One flag of `service create` and `service update`: how it is written, and what it changes.
 
+use std::ffi::OsStr;
+
 use clap::{Arg, ArgAction, ArgMatches, builder::ValueParser, value_parser};
 use prost_types::Duration;
 use protocol::{
@@ -64,11 +66,22 @@ pub(super) struct Flag {
     against: &'static [&'static str],
     /// The list that a flag other than a `Setter::List` replaces, and the flag that adds to it.
     replaces: Option<(KeyReader, Option<&'static str>)>,
+    /// Whether an update is refused if this `Setter::List` would drop items.
+    refuses_drops: bool,
 }
 
 impl Flag {
     pub(super) const fn new(name: &'static str, help: &'static str, setter: Setter) -> Self {
-        Self { name, help, setter, letter: None, aliases: &[], against: &[], replaces: None }
+        Self {
+            name,
+            help,
+            setter,
+            letter: None,
+            aliases: &[],
+            against: &[],
+            replaces: None,
+            refuses_drops: false,
+        }
     }
 
     pub(super) const fn letter(mut self, letter: char) -> Self {
@@ -88,6 +101,12 @@ impl Flag {
 
     pub(super) const fn replaces(mut self, keys: KeyReader, adder: Option<&'static str>) -> Self {
         self.replaces = Some((keys, adder));
+        self
+    }
+
+    /// For a list whose items are unrelated settings, so that a user who names one rarely means to drop the others.
+    pub(super) const fn refusing_drops(mut self) -> Self {
+        self.refuses_drops = true;
         self
     }
 
@@ -160,6 +179,38 @@ impl Flag {
             edit(spec, &Edit::Clear)?;
         }
         Ok(())
+    }
+
+    /// Fails if this flag has dropped items that the user may want to keep. The error has the flags for both meanings.
+    pub(super) fn check_drops(
+        &self,
+        given: &ArgMatches,
+        before: &ServiceSpec,
+        after: &ServiceSpec,
+    ) -> Result<(), Error> {
+        let Setter::List(_, edit) = self.setter else { return Ok(()) };
+        // An empty list can only be meant to drop all items.
+        let has_items = items(given, self.name).is_some_and(|items| !items.is_empty());
+        if !self.refuses_drops || !has_items {
+            return Ok(());
+        }
+
+        let kept = edit(&mut after.clone(), &Edit::Keep)?;
+        let mut dropped = edit(&mut before.clone(), &Edit::Keep)?;
+        dropped.retain(|key| !kept.contains(key));
+        if dropped.is_empty() {
+            return Ok(());
+        }
+
+        let name = self.name;
+        let values = given.get_raw(name).into_iter().flatten().map(OsStr::to_string_lossy);
+        let addition = value::spelling(&format!("{name}{ADD}"), values);
+        let removal = value::spelling(&format!("{name}{REMOVE}"), &dropped);
+        Err(Error::usage(format!(
+            "--{name} replaces the whole list and would drop {}: to keep the other items write \
+             {addition}, to drop them write {addition} {removal}",
+            dropped.join(", ")
+        )))
     }
 
     /// Returns the warning about the items that are lost if this flag has replaced their list.

@@ -29,6 +29,9 @@ const LISTS: &[(&str, &str, &str, &str)] = &[
     ("device", "/dev/a", "/dev/b", "/dev/a"),
 ];
 
+/// The lists whose flag is refused if it would drop items.
+const GUARDED: [&str; 5] = ["label", "env", "container-label", "mount", "sysctl"];
+
 fn refusal(before: &str, flags: &str) -> String {
     let (_, changes, _) = update(flags).changes().unwrap();
     changes.apply(&mut created(before).unwrap()).unwrap_err().to_string()
@@ -90,13 +93,32 @@ fn partial_name_removes_all_items_that_have_it() {
 }
 
 #[test]
+fn guarded_flag_that_would_drop_items_is_refused_with_the_flags_for_both_meanings() {
+    for (flag, first, second, key) in LISTS.iter().filter(|row| GUARDED.contains(&row.0)) {
+        let before = format!("--{flag} {first}");
+        let replacement = format!("--{flag} {second}");
+        let keeping = format!("--{flag}-add {second}");
+        let dropping = format!("{keeping} --{flag}-rm {key}");
+
+        let expected = format!(
+            "--{flag} replaces the whole list and would drop {key}: to keep the other items write \
+             {keeping}, to drop them write {dropping}"
+        );
+        assert_eq!(refusal(&before, &replacement), expected);
+        assert_eq!(updated(&created(&before).unwrap(), &dropping), created(&replacement).unwrap());
+    }
+}
+
+#[test]
 fn replacing_flag_names_the_dropped_items_and_the_flag_that_adds() {
     for (flag, first, second, key) in LISTS {
         let before = created(&format!("--{flag} {first}")).unwrap();
         let expected = format!(
             "--{flag} replaces the whole list and drops {key}: use --{flag}-add to keep the other items"
         );
-        assert_eq!(dropped(&before, &format!("--{flag} {second}")), [expected]);
+        if !GUARDED.contains(flag) {
+            assert_eq!(dropped(&before, &format!("--{flag} {second}")), [expected]);
+        }
         for kept in
             [format!("--{flag}-add {second}"), format!("--{flag} {second} --{flag} {first}")]
         {

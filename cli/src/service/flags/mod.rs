@@ -151,7 +151,7 @@ fn complete_job(job: &mut ReplicatedJob, has_total: bool) {
 /// `service update`.
 #[derive(Args)]
 #[command(
-    after_help = "A flag for a list, such as --env, replaces the whole list. Its -add and -rm flags change single items."
+    after_help = "A flag for a list, such as --env, replaces the whole list. Its -add and -rm flags change single items, and only -rm drops some of the variables, labels, sysctls or mounts."
 )]
 pub(crate) struct UpdateService {
     /// Service ID or name

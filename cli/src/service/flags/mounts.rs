@@ -13,8 +13,8 @@ use crate::value::{self, Invalid, List};
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "bind",
-        "Bind mounts (source:target)",
-        Setter::Items(str::parse::<List>, |spec, texts| add(spec, texts, value::bind)),
+        "Bind mounts (source:target[:ro])",
+        Setter::Items(value::bind_mounts, |spec, texts| add(spec, texts, value::bind)),
     ),
     Flag::new(
         "volume",
@@ -23,7 +23,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "npipe",
-        "Named pipes of the node (source:target)",
+        "Named pipes of the node (source:target[:ro])",
         Setter::Items(str::parse::<List>, |spec, texts| add(spec, texts, value::npipe)),
     ),
     Flag::new(
@@ -35,7 +35,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "mount",
         "Mounts (type=volume,source=data,target=/data)",
         Setter::List(value::records, |spec, edit| change(spec, edit, value::mount)),
-    ),
+    )
+    .refusing_drops(),
 ];
 
 fn add(

@@ -42,7 +42,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Setter::List(value::pairs, |spec, edit| {
             edit.apply_to_map(&mut container(spec)?.sysctls, value::sysctls)
         }),
-    ),
+    )
+    .refusing_drops(),
     Flag::new(
         "read-only",
         "Mount the root file system read-only",

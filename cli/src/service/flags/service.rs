@@ -22,7 +22,8 @@ pub(super) const FLAGS: &[Flag] = &[
             edit.apply_to_map(&mut annotations(spec).labels, value::labels)
         }),
     )
-    .letter('l'),
+    .letter('l')
+    .refusing_drops(),
     Flag::new(
         "replicas",
         "Number of tasks, or of completions of a job",

@@ -67,7 +67,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "Environment variables (NAME=VALUE, or NAME to copy yours); A=1,B=2 sets two, '\"A=1,B=2\"' sets one",
         Setter::List(value::pairs, change_environment),
     )
-    .letter('e'),
+    .letter('e')
+    .refusing_drops(),
     Flag::new(
         "hostname",
         "Hostname of the tasks; plain processes get only the variable HOSTNAME",
@@ -98,7 +99,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Setter::List(value::pairs, |spec, edit| {
             edit.apply_to_map(&mut container(spec)?.labels, value::labels)
         }),
-    ),
+    )
+    .refusing_drops(),
     Flag::new(
         "tty",
         "Allocate a terminal for each task",

@@ -212,8 +212,9 @@ const FIELDS_WITHOUT_ROW: &[(&str, &str)] = &[
 /// Flags of a new service and of an update, the path of a field, and its value afterwards.
 const EDITS: &[(&str, &str, &str, &str)] = &[
     ("--env A=1,B=2", "--env-rm A --env-add B=3,C=4", "task/container/env", r#"["B=3","C=4"]"#),
-    ("--env A=1", "--env B=2", "task/container/env", r#"["B=2"]"#),
-    ("--env A=1", "--env B=2 --env-add C=3", "task/container/env", r#"["B=2","C=3"]"#),
+    ("--env A=1", "--env A=2", "task/container/env", r#"["A=2"]"#),
+    ("--env A=1", "--env=", "task/container/env", "[]"),
+    ("--env C=1", "--env B=2 --env-add C=3", "task/container/env", r#"["B=2","C=3"]"#),
     ("--label a=1", "--label-rm a --label-add c=3", "annotations/labels", r#"{"c":"3"}"#),
     ("--sysctl a=1,b=2", "--sysctl-rm a", "task/container/sysctls", r#"{"b":"2"}"#),
     ("--env A=1,A=2", "--env-add A=3", "task/container/env", r#"["A=1","A=3"]"#),

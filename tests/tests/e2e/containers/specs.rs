@@ -224,7 +224,8 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     fs::create_dir(&given).expect("a folder");
     fs::write(given.join("greeting"), "hello").expect("a file");
     let bind = format!(
-        "--mount type=bind,source={},target=/given,readonly,bind-propagation=private",
+        "--mount type=bind,source={0},target=/given,readonly,bind-propagation=private \
+         --bind {0}:/short:ro",
         given.display()
     );
     let named = "--mount type=volume,source=data-{{.Task.Slot}},target=/seed,\
@@ -241,6 +242,8 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     let name = &await_containers(&manager, &engine, "web", 1)[0];
     assert_eq!(engine.shell(name, "cat /given/greeting"), "hello");
     engine.try_shell(name, ">/given/new").expect_err("it is read-only");
+    assert_eq!(engine.shell(name, "cat /short/greeting"), "hello");
+    engine.try_shell(name, ">/short/new").expect_err("it is read-only");
     let found = engine.inspect(name)["Mounts"].take();
     let is_private = |mount: &Value| mount["Type"] == "bind" && mount["Propagation"] == "private";
     assert!(found.as_array().is_some_and(|mounts| mounts.iter().any(is_private)), "{found}");
