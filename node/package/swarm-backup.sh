@@ -77,6 +77,9 @@ read_settings() {
     source_settings
     set +o allexport
 
+    # An empty list is how the settings ask for a backup that pauses and stops nothing.
+    [[ -n ${BACKUP_FLAGS[*]:-} ]] || BACKUP_FLAGS=(--live)
+
     # A default context of root may name another cluster.
     export SWARM_IGNORE_DEFAULT_CONTEXT=true
     settings_variables=$(export -p)

@@ -45,9 +45,13 @@ pub(crate) struct ExportVolume {
     /// Write to a file; an existing file is replaced only when the archive is complete [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Stop the tasks that use the volume during the export
+    /// Stop the tasks that use the volume during the export [default: pause them while their node copies the volume,
+    /// and stop only those that cannot be paused]
     #[arg(long)]
     stop: bool,
+    /// Neither pause nor stop the tasks; the archive of a database is then probably inconsistent
+    #[arg(long, conflicts_with = "stop")]
+    live: bool,
 }
 
 /// `volume import`.
@@ -82,12 +86,14 @@ fn named_file(flag: Option<PathBuf>) -> Option<PathBuf> {
 
 /// Writes the content of a local volume as a tar archive, to a file or to standard output.
 pub(super) async fn export(client: &mut Client, flags: ExportVolume) -> Result<(), Error> {
-    let ExportVolume { volume: name, node, executor, output, stop } = flags;
+    let ExportVolume { volume: name, node, executor, output, stop, live } = flags;
     let request = ExportVolumeRequest {
         node_id: node_id(client, node).await?,
         name,
         executor: executor.unwrap_or_default(),
-        stop,
+        // A leader that cannot pause for an export then stops the tasks.
+        stop: !live,
+        pause: !live && !stop,
     };
 
     match named_file(output) {

@@ -140,6 +140,21 @@ fn new_repository_gets_backups_with_a_pause() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
+fn empty_flags_ask_for_a_live_backup() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let program = backup_program(folder.path());
+    let daemon = Daemon::start();
+    write_settings(folder.path(), "BACKUP_FLAGS=(); swarmctl() { echo $*; }");
+    copy_empty_repository(folder.path());
+
+    shell(&daemon, &format!("{program} run"));
+
+    let fetched = shell(&daemon, &format!("cat $({program} fetch cluster.backup)"));
+    assert_has(&fetched, "--require-complete --live --passphrase-file");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs restic: --features engine")]
 fn set_up_neither_keeps_a_wrong_repository_nor_buries_earlier_backups() {
     let folder = tempfile::tempdir().expect("a folder");
     let top = folder.path().display();

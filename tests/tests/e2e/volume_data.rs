@@ -131,7 +131,7 @@ fn move_and_archive_keep_everything_and_overwrite_nothing() {
     move_to_a_small_disk_is_refused(manager);
     move_takes_the_task_and_all_its_volumes(manager, m1, &original);
     drain_moves_volumes_back_and_sets_older_copies_aside(manager, &worker);
-    export_warns_unless_it_stops_the_task(manager, &worker, folder.path());
+    export_stops_a_process_unless_it_is_live(manager, &worker, folder.path());
     import_takes_only_a_whole_archive_into_a_new_volume(manager, m1, folder.path(), &original);
 }
 
@@ -170,16 +170,20 @@ fn drain_moves_volumes_back_and_sets_older_copies_aside(manager: &Daemon, worker
     await_text(manager, &volume_path(worker, older_copy).join("runs"), "run\n");
 }
 
-/// Exports `data` while its task runs, and then with `--stop`. Leaves the archive `a.tar` in
+/// Exports `data` with `--live`, with `--stop`, and without a flag. Leaves the archive `a.tar` in
 /// `folder` for the import.
-fn export_warns_unless_it_stops_the_task(manager: &Daemon, worker: &Daemon, folder: &Path) {
+fn export_stops_a_process_unless_it_is_live(manager: &Daemon, worker: &Daemon, folder: &Path) {
     let top = folder.display();
-    let warning = said(manager, &format!("volume export data -o {top}/a.tar"));
+    let warning = said(manager, &format!("volume export data --live -o {top}/a.tar"));
     assert_has(&warning, "may be inconsistent");
 
     assert_eq!(said(manager, &format!("volume export data --stop -o {top}/a.tar")), "");
     // The stopped task starts again, after its first start and those of the two moves.
     await_starts(manager, worker, 4);
+
+    let notice = said(manager, &format!("volume export data -o {top}/a.tar"));
+    assert_has(&notice, "instead of pausing them: only containers can be paused");
+    await_starts(manager, worker, 5);
 }
 
 /// Imports `a.tar`, which the export has left in `folder`.

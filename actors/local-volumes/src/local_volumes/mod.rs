@@ -14,6 +14,7 @@ mod missing_paths;
 mod mover;
 mod moves;
 mod outside_users;
+mod pause;
 mod project_folders;
 mod sent_folders;
 mod stack_chores;

@@ -45,9 +45,13 @@ pub(crate) struct BackupArguments {
     /// Stop the tasks that use a volume while that volume is backed up
     #[arg(long, requires = "volumes")]
     stop: bool,
-    /// Pause the containers that write to a volume while their node copies it, and stop only those that cannot be paused
+    /// Pause the containers that write to a volume while their node copies it, and stop only those that cannot be paused;
+    /// this is the default
     #[arg(long, requires = "volumes", conflicts_with = "stop")]
     pause: bool,
+    /// Neither pause nor stop any task; the saved files of a database are then probably inconsistent
+    #[arg(long, requires = "volumes", conflicts_with_all = ["stop", "pause"])]
+    live: bool,
     /// Leave volumes and images unencrypted, for a program such as restic that encrypts and deduplicates them
     #[arg(long, requires = "volumes")]
     plain_data: bool,
@@ -63,12 +67,12 @@ pub(crate) struct BackupArguments {
 
 impl BackupArguments {
     fn writer_handling(&self) -> WriterHandling {
-        if self.pause {
-            WriterHandling::Pause
+        if self.live {
+            WriterHandling::KeepRunning
         } else if self.stop {
             WriterHandling::Stop
         } else {
-            WriterHandling::KeepRunning
+            WriterHandling::Pause
         }
     }
 }

@@ -185,6 +185,5 @@ fn inconsistency(volume: &SavedVolume) -> Option<Finding> {
 
     let name = &volume.name;
     let message = format!("volume {name} is in use, so its files may be inconsistent");
-    let finding = FindingCode::VolumeTransfer.about(name, message);
-    Some(finding.with_remedy("--pause or --stop holds its tasks meanwhile"))
+    Some(FindingCode::VolumeTransfer.about(name, message))
 }

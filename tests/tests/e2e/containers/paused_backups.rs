@@ -1,9 +1,9 @@
-//! `cluster backup --pause` saves the data of running containers, and never leaves them paused.
+//! `cluster backup` and `volume export` save the data of running containers in a pause, and never leave them paused.
 
 use std::{
     env, fs,
     os::unix::fs::PermissionsExt,
-    process::{Child, Stdio},
+    process::{Child, Command, Stdio},
     thread,
     time::Duration,
 };
@@ -16,11 +16,12 @@ use nix::{
 use super::project_machine::Machine;
 use crate::{
     daemon::{eventually, eventually_after, swarmctl},
+    docker_engine::IMAGE,
     volume_data::assert_has,
 };
 
-const BACKUP: &str =
-    "cluster backup --volumes --pause --require-complete --passphrase-file pass saved";
+const BACKUP: &str = "cluster backup --volumes --require-complete --passphrase-file pass saved";
+const EXPORT: &str = "volume export shop_data --output data.tar";
 const RESTORE: &str = "volume restore --replace --passphrase-file pass saved";
 
 /// After this time, `swarm-thaw` ends a pause.
@@ -71,6 +72,52 @@ fn pause_saves_volumes_folders_and_journals_without_a_restart() {
 
     assert_has(&machine.run(RESTORE), "the backup is from 20");
     assert_eq!(machine.shell("web", "cat /data/f /pg/f /app/db-wal"), "abc");
+}
+
+/// Returns the number in a file of the archive `data.tar`.
+fn exported_number(machine: &Machine, file: &str) -> u64 {
+    let mut tar = Command::new("tar");
+    tar.args(["-xOf", "data.tar", "--wildcards", &format!("*{file}")]);
+    let output = tar.current_dir(machine.folder.path()).output().expect("tar starts");
+
+    String::from_utf8_lossy(&output.stdout).trim().parse().expect("a number")
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn export_has_the_files_of_one_moment_without_a_restart() {
+    let machine = deploy("volumes: [data:/data]");
+    let started = start_time(&machine);
+    let container = machine.container("web");
+    let writer = "while :; do n=$((n+1)); echo $n 1<>/data/first; echo $n 1<>/data/second; done";
+    machine.engine.try_words(&["exec", "--detach", &container, "sh", "-c", writer]).expect("exec");
+    eventually("a commit", || machine.engine.try_shell(&container, "test -s /data/second"));
+
+    assert_eq!(machine.run(EXPORT).trim(), "");
+
+    let second = exported_number(&machine, "second");
+    assert!([second, second + 1].contains(&exported_number(&machine, "first")));
+    assert_eq!(start_time(&machine), started);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn volume_of_an_outside_container_is_copied_only_with_live() {
+    let machine = deploy("volumes: [data:/data]");
+    let started = start_time(&machine);
+    machine.engine.docker(&format!(
+        "run --detach --network none --stop-signal KILL --volume shop_data:/data {IMAGE}"
+    ));
+
+    for command in [BACKUP, EXPORT] {
+        assert_has(&machine.try_run(command).expect_err("it has another writer"), "use --live");
+        fs::remove_file(machine.folder.path().join("saved")).ok();
+
+        let report = machine.run(&format!("{command} --live"));
+        assert_has(&report, "may be inconsistent");
+        assert!(!report.contains("paused"), "{report}");
+    }
+    assert_eq!(start_time(&machine), started);
 }
 
 #[test]

@@ -2,6 +2,5 @@
 //! are mounted together, and ends with its client.
 
 mod parts;
-mod pause;
 mod restore;
 mod save;

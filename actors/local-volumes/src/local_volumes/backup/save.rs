@@ -20,10 +20,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    parts::{send, send_start},
-    pause::PauseOutcome,
-};
+use super::parts::{send, send_notice, send_start};
 use crate::{
     control::Error,
     local_volumes::{
@@ -32,9 +29,11 @@ use crate::{
         logic::{
             backup::{catalog, paths},
             group::{Reach, VolumeGroup},
+            pause::check_stoppable,
             refused,
             transfer::check_source,
         },
+        pause::{PauseOutcome, PausedCopies},
     },
 };
 
@@ -101,19 +100,54 @@ impl VolumeCalls {
         }
 
         let group = self.stopped_volumes(&request)?;
+        let mut stop_notice = None;
         if request.pause && copies.iter().any(|copy| copy.is_open) {
-            let attempt = self.save_in_pause(&group, &copies, &lease, &parts);
-            if self.while_leased(&lease, attempt).await? == PauseOutcome::Saved {
-                return Ok(());
+            match self.while_leased(&lease, self.copy_in_pause(&group, &copies, &lease)).await? {
+                PauseOutcome::Copied(archives) => {
+                    let sending = self.send_paused_archives(&copies, archives, &lease, &parts);
+                    return self.while_leased(&lease, sending).await;
+                }
+                PauseOutcome::Impossible { notice } => stop_notice = Some(notice),
             }
         }
 
+        check_stoppable(&self.store.view(), &copies)?;
         if paths.has_lost_any && self.running_count(&group) > 0 {
             return Err(refused(
                 "its tasks are not stopped, because a folder that they need to start again is lost",
             ));
         }
+
+        if let Some(notice) = stop_notice {
+            self.while_leased(&lease, send_notice(&parts, notice)).await?;
+        }
         self.save_in_stop(&group, copies, &lease, &parts).await
+    }
+
+    async fn send_paused_archives(
+        &self,
+        copies: &[LocalVolume],
+        mut archives: PausedCopies,
+        lease: &HoldLease,
+        parts: &mpsc::Sender<VolumePart>,
+    ) -> Result<(), Error> {
+        let view = self.store.view();
+        let seconds = archives.pause.as_secs_f64();
+        send_notice(parts, format!("its containers were paused for {seconds:.1} s")).await?;
+
+        for (position, copy) in copies.iter().enumerate() {
+            send_start(parts, &view, copy, lease, position).await?;
+
+            let mut has_ended = false;
+            while !has_ended {
+                let part = archives.next_part(&copy.name).await?;
+
+                has_ended = part.checksum.is_some();
+                lease.renew();
+                send(parts, Content::Archive(part)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Stops the tasks of a group, sends the archives, and waits until the tasks run again.
@@ -179,7 +213,7 @@ impl VolumeCalls {
         }
 
         for copy in &copies {
-            check_source(&view, copy, mode)?;
+            check_source(&view, copy, SendMode::Live)?;
             if let Some(message) = catalog::describe_lost_data(&view, copy) {
                 let omission = BackupOmission { message, ..Default::default() };
                 send(parts, Content::Omission(omission)).await?;

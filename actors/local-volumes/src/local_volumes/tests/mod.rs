@@ -14,6 +14,7 @@ mod image_volumes;
 mod listing;
 mod moves;
 mod plain_services;
+mod pause;
 mod project_paths;
 mod requests;
 
