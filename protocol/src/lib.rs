@@ -35,6 +35,7 @@ pub mod operator;
 pub mod overlay;
 pub mod pem_file;
 pub mod project_path;
+pub mod public_address;
 pub mod raftpb;
 pub mod reason;
 mod released;

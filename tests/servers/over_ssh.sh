@@ -47,10 +47,9 @@ make_blank() {
 }
 
 add_server() {
-    swarmctl node add --use "${package_flags[@]}" $SERVER
+    swarmctl node add --use --encrypt-networks "${package_flags[@]}" $SERVER
     machine run 'systemctl is-enabled swarmd && systemctl is-active swarmd docker && command -v nft restic'
 
-    # 192.0.2.2 is no private address.
     prints '"encrypt_networks": true' swarmctl cluster inspect default --format json
 }
 

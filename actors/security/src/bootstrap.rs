@@ -88,6 +88,8 @@ pub struct InitialSettings {
     pub data_path_port: u32,
     /// The availability of the first manager.
     pub availability: node_spec::Availability,
+    /// Whether the data path address of the first manager is public. The cluster then encrypts its networks.
+    pub has_public_data_path: bool,
 }
 
 /// Why the default objects cannot be written.
@@ -168,6 +170,8 @@ fn cluster(founding: &BootstrapConfig) -> wire::Cluster {
                 node_cert_expiry: Some(proto(NODE_EXPIRY_DEFAULT)),
                 ..Default::default()
             }),
+            // Only an admin sets it to false, which admits public nodes without encryption.
+            encrypt_networks: founding.settings.has_public_data_path.then_some(true),
             ..Default::default()
         }),
         root_ca: Some(RootCa {
@@ -415,6 +419,18 @@ mod tests {
         let after = seeded(&view, "node1", Some(&founding()));
         assert_eq!(after.network(&network), None);
         assert_eq!(after.default_cluster(), view.default_cluster());
+    }
+
+    #[test]
+    fn public_data_path_encrypts_only_a_new_cluster() {
+        let encryption = |view: &View| view.default_cluster().expect("there").spec.encrypt_networks;
+        let mut public = founding();
+        public.settings.has_public_data_path = true;
+
+        assert_eq!(encryption(&seeded(&View::default(), "node1", Some(&public))), Some(true));
+
+        let stored = seeded(&View::default(), "node1", Some(&founding()));
+        assert_eq!(encryption(&seeded(&stored, "node1", Some(&public))), None);
     }
 
     #[test]

@@ -70,7 +70,8 @@ pub(crate) struct UpdateCluster {
     /// Default placement strategy: spread (fewest tasks) or binpack (most tasks)
     #[arg(long, value_parser = strategy)]
     strategy: Option<PlacementStrategy>,
-    /// Encrypt all overlay networks with WireGuard, ingress included [default: false]
+    /// Encrypt all overlay networks with WireGuard, ingress included; =false also admits nodes with public addresses
+    /// [default: true if the first manager had a public address]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     encrypt_networks: Option<bool>,
     /// Publish the ingress ports of containers on IPv6 too [default: false]

@@ -2,11 +2,13 @@
 
 use clap::{Args, ValueEnum};
 use protocol::{
+    defaults,
+    finding::FindingCode,
     swarm::{
         AddManagerAddressRequest, InitClusterRequest, JoinClusterRequest, LeaveClusterRequest,
         NodeAddresses, local_node_client::LocalNodeClient,
     },
-    wire::{NodeRole, node_spec::Availability},
+    wire::{Cluster, NodeRole, node_spec::Availability},
 };
 use swarm_client::{Client, Error};
 use tonic::{Code, Status};
@@ -95,7 +97,7 @@ fn failed(status: Status) -> Error {
     )
 }
 
-pub(super) async fn init(client: Client, flags: InitCluster) -> Result<(), Error> {
+pub(super) async fn init(mut client: Client, flags: InitCluster) -> Result<(), Error> {
     let (addresses, availability) = flags.node.split();
     let request = InitClusterRequest {
         addresses,
@@ -105,17 +107,55 @@ pub(super) async fn init(client: Client, flags: InitCluster) -> Result<(), Error
         subnet_size: flags.default_addr_pool_mask_length.unwrap_or_default(),
         force_new_cluster: flags.force_new_cluster,
     };
-    let answer =
-        LocalNodeClient::new(client.channel).init_cluster(request).await.map_err(failed)?;
+    let answer = LocalNodeClient::new(client.channel.clone()).init_cluster(request).await;
+    let node_id = answer.map_err(failed)?.into_inner().node_id;
 
     if flags.force_new_cluster {
         text::report_line("The cluster keeps its services and data, and has no other manager now.");
+    } else {
+        // The cluster exists, so a failed read must not fail the command.
+        report_encryption(&mut client, &node_id).await.ok();
     }
     text::print_line(format!(
-        "Cluster initialized: this node ({}) is a manager. `swarmctl cluster join-token worker` shows how \
-         others join.",
-        answer.into_inner().node_id
+        "Cluster initialized: this node ({node_id}) is a manager. `swarmctl cluster join-token worker` \
+         shows how others join."
     ))
+}
+
+/// Says so if a new cluster encrypts its networks, and warns if its first node cannot do that.
+async fn report_encryption(client: &mut Client, node_id: &str) -> Result<(), Error> {
+    let cluster = client.cluster("default").await?;
+    if cluster.spec.as_ref().and_then(|spec| spec.encrypt_networks) != Some(true) {
+        return Ok(());
+    }
+
+    text::report_line(format!(
+        "This node has a public address, so the cluster encrypts its networks. Its nodes need UDP \
+         port {}.",
+        wireguard_port(&cluster)
+    ));
+
+    let Some(description) = client.node(node_id).await?.description else { return Ok(()) };
+    if let Err(reason) = description.tunnel_key() {
+        let finding = FindingCode::ClusterSetting.general(format!(
+            "containers in overlay networks will not start here, because this node cannot encrypt: \
+             {reason}"
+        ));
+        text::findings::print(&[finding.with_remedy(
+            "use a kernel with WireGuard, or accept plain traffic with \
+             `swarmctl cluster update --encrypt-networks=false`",
+        )]);
+    }
+    Ok(())
+}
+
+/// Returns the port of encrypted networks: the one after the port of VXLAN.
+pub(super) fn wireguard_port(cluster: &Cluster) -> u32 {
+    let vxlan_port = match cluster.vxlanudp_port {
+        0 => defaults::DATA_PATH_PORT,
+        configured => configured,
+    };
+    vxlan_port + 1
 }
 
 pub(super) async fn join(mut client: Client, flags: JoinCluster) -> Result<(), Error> {

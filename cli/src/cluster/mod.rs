@@ -16,7 +16,7 @@ mod tests;
 
 use clap::Subcommand;
 use protocol::{
-    backup_due, defaults,
+    backup_due,
     finding::FindingCode,
     overlay::RELAY_WARNING,
     settings::CLUSTER,
@@ -267,14 +267,9 @@ fn report_changes(before: &ClusterSpec, after: &ClusterSpec) {
     }
 }
 
-/// Names the port that firewalls must allow for encrypted networks: the one after the port of VXLAN.
+/// Names the port that firewalls must allow for encrypted networks.
 fn wireguard_port_warning(cluster: &Cluster) -> String {
-    let vxlan_port = match cluster.vxlanudp_port {
-        0 => defaults::DATA_PATH_PORT,
-        configured => configured,
-    };
-
-    let port = vxlan_port + 1;
+    let port = membership::wireguard_port(cluster);
     format!("nodes now need UDP port {port}: test that with `swarmctl network check ingress`")
 }
 

@@ -252,14 +252,9 @@ async fn bring_in(
 
     let servers = Vec::from_iter(newcomers.iter().map(|newcomer| newcomer.server));
     let addresses = addresses::choose(&servers, &managers, tunnels).await?;
-    let encrypts = tunnels.encryption.applies_to(&addresses);
-    if encrypts {
+    let encryption = tunnels.encryption.setting_for(&addresses);
+    if encryption == Some(true) {
         check_can_encrypt(newcomers)?;
-    } else if flags.encryption().applies_to(&addresses) {
-        text::findings::print_all(&[FindingCode::NodeChange.general(
-            "a server has a public address, and the cluster does not encrypt its networks: see \
-             `swarmctl cluster update --encrypt-networks`",
-        )]);
     }
 
     let mut joining: Vec<(&Server, Ipv4Addr)> = servers.into_iter().zip(addresses).collect();
@@ -276,7 +271,7 @@ async fn bring_in(
 
     let TargetCluster { client, is_forming, .. } = cluster.as_mut().expect("it exists by now");
     if *is_forming {
-        formation::begin(client, encrypts).await?;
+        formation::begin(client, encryption).await?;
     }
 
     let root = formation::read_cluster(client).await?.root_ca.unwrap_or_default();
@@ -301,15 +296,18 @@ async fn tunnels_of(
     let stored = formation::read_cluster(&mut cluster.client).await?;
     let own_port = u16::try_from(stored.vxlanudp_port).ok().filter(|port| *port != 0);
 
-    let encryption = if stored.spec.is_some_and(|spec| spec.encrypt_networks == Some(true)) {
-        Encryption::On
-    } else if cluster.is_forming && !formation::has_services(&mut cluster.client).await? {
-        wanted.encryption
-    } else {
-        Encryption::Off
+    let is_new = cluster.is_forming && !formation::has_services(&mut cluster.client).await?;
+    let has_flag = wanted.encryption != Encryption::OnPublicAddresses;
+
+    let encryption = match stored.spec.and_then(|spec| spec.encrypt_networks) {
+        _ if is_new && has_flag => wanted.encryption,
+        Some(true) => Encryption::On,
+        Some(false) => Encryption::Off,
+        None if is_new => wanted.encryption,
+        None => Encryption::Unset,
     };
 
-    if ![encryption, Encryption::OnPublicAddresses].contains(&wanted.encryption) {
+    if has_flag && (encryption == Encryption::On) != (wanted.encryption == Encryption::On) {
         return Err(Error::usage(
             "the cluster has another setting than --encrypt-networks: drop the flag, or change \
              the setting with `swarmctl cluster update`",

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use protocol::id::Id;
+use protocol::{id::Id, public_address::is_public};
 use rand::rngs::OsRng;
 use swarm_client::{Error, error::reason, ssh::describe_failure};
 use tokio::{
@@ -43,6 +43,8 @@ pub(super) struct TunnelPorts {
 pub(super) enum Encryption {
     On,
     Off,
+    /// Off in an existing cluster whose admins have not decided.
+    Unset,
     OnPublicAddresses,
 }
 
@@ -50,18 +52,21 @@ impl Encryption {
     pub(super) fn applies_to(self, addresses: &[Ipv4Addr]) -> bool {
         match self {
             Self::On => true,
-            Self::Off => false,
+            Self::Off | Self::Unset => false,
             Self::OnPublicAddresses => addresses.iter().any(|address| is_public(*address)),
         }
     }
-}
 
-/// Carrier-grade NAT and mesh VPNs use 100.64.0.0/10.
-fn is_public(address: Ipv4Addr) -> bool {
-    let [first, second, ..] = address.octets();
-    let is_shared = first == 100 && (64..128).contains(&second);
-
-    !address.is_private() && !is_shared
+    /// Returns the setting `encrypt-networks` of a new cluster with these addresses. It is off only on request, because
+    /// such a cluster admits public nodes.
+    pub(super) fn setting_for(self, addresses: &[Ipv4Addr]) -> Option<bool> {
+        match self {
+            Self::On => Some(true),
+            Self::Off => Some(false),
+            Self::Unset => None,
+            Self::OnPublicAddresses => self.applies_to(addresses).then_some(true),
+        }
+    }
 }
 
 /// A server during the test.
@@ -296,7 +301,16 @@ mod tests {
             Encryption::OnPublicAddresses.applies_to(&addresses)
         };
 
-        assert!(encrypts(&[[10, 0, 0, 1], [203, 0, 113, 5]]));
+        assert!(encrypts(&[[10, 0, 0, 1], [11, 0, 0, 5]]));
         assert!(!encrypts(&[[10, 0, 0, 1], [100, 100, 0, 1]]));
+    }
+
+    #[test]
+    fn encryption_is_turned_off_only_on_request() {
+        let private = [Ipv4Addr::new(10, 0, 0, 1)];
+
+        assert_eq!(Encryption::OnPublicAddresses.setting_for(&private), None);
+        assert_eq!(Encryption::Unset.setting_for(&private), None);
+        assert_eq!(Encryption::Off.setting_for(&private), Some(false));
     }
 }

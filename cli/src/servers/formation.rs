@@ -81,15 +81,13 @@ pub(super) async fn has_services(client: &mut Client) -> Result<bool, Error> {
     Ok(!answer.get_ref().services.is_empty())
 }
 
-/// Marks a cluster as forming. It must have no container yet if `encrypts`.
-pub(super) async fn begin(client: &mut Client, encrypts: bool) -> Result<(), Error> {
+/// Marks a cluster as forming. It must have no container yet if `encryption` changes its setting.
+pub(super) async fn begin(client: &mut Client, encryption: Option<bool>) -> Result<(), Error> {
     change_spec(client, |spec| {
         let labels = &mut spec.annotations.get_or_insert_default().labels;
         labels.insert(FORMING_LABEL.to_owned(), true.to_string());
 
-        if encrypts {
-            spec.encrypt_networks = Some(true);
-        }
+        spec.encrypt_networks = encryption.or(spec.encrypt_networks);
     })
     .await
 }

@@ -91,7 +91,8 @@ fn node_with_a_wrong_token_cannot_join() {
 fn node_with_a_wrong_clock_cannot_join() {
     let manager = Daemon::start();
     let token = swarm::token(&manager, "worker").parse().expect("a token");
-    let invitation = JoinConfig { address: swarm::address(&manager), token, availability: 0 };
+    let invitation =
+        JoinConfig { address: swarm::address(&manager), token, availability: 0, data_path: None };
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let join = |seconds| {
         let folder = tempfile::tempdir().expect("a folder");

@@ -61,6 +61,7 @@ mod partition;
 mod payloads;
 mod printed_remedy;
 mod programs;
+mod public_addresses;
 mod recovery;
 mod refusals;
 mod released;

@@ -43,7 +43,10 @@ use protocol::{
     wire::{NodeRole, issuance_status::State},
 };
 use rand::{Rng, rngs::OsRng};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    net::lookup_host,
+    sync::{mpsc, watch},
+};
 
 use super::{
     NodeContext, on_lost,
@@ -303,7 +306,27 @@ async fn start_ingress(
 
 /// Returns the function that tells what the data path address depends on now.
 pub(super) fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources + use<> {
-    let (configuration, remotes) = (&node.configuration, node.remotes.clone());
+    let configured = configured_sources(&node.configuration);
+    let remotes = node.remotes.clone();
+
+    move || {
+        let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(|it| ip_of(it)));
+        managers.sort();
+        AddressSources { managers, ..configured.clone() }
+    }
+}
+
+/// Returns the data path address that this node will have after it has joined through a manager.
+pub(crate) async fn data_path_after_join(configuration: &Configuration, manager: &str) -> Ipv4Addr {
+    // The join itself reports a name that cannot be resolved.
+    let resolved = lookup_host(manager).await.into_iter().flatten();
+    let managers = resolved.map(|address| address.ip()).collect();
+
+    AddressSources { managers, ..configured_sources(configuration) }.address()
+}
+
+/// Returns what the data path address depends on, apart from the managers.
+fn configured_sources(configuration: &Configuration) -> AddressSources {
     let listens = configuration.listen_remote_api;
     let advertised_ip = ip_of(&configuration.advertised(listens));
     let advertised = match advertised_ip {
@@ -315,12 +338,7 @@ pub(super) fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources
     own.push(listens.ip());
     own.dedup();
 
-    let fixed = configuration.data_path_addr;
-    move || {
-        let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(|it| ip_of(it)));
-        managers.sort();
-        AddressSources { fixed, advertised, own: own.clone(), managers }
-    }
+    AddressSources { fixed: configuration.data_path_addr, advertised, own, managers: Vec::new() }
 }
 
 /// Returns the IP of an address with a port. Host names are not resolved.

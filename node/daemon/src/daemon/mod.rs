@@ -57,15 +57,15 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub(crate) use self::{
-    agent::check_local_addresses,
-    links::{ProcessLinks, RunningNode, SharedControl, read_unlock_keys},
-};
 pub use self::{agent::memory_folder, removal::Rejected};
 use self::{
     agent::{AgentHandles, start_agent},
     issuer_selector::IssuerSelector,
     manager::{ManagerExit, ManagerRuntime},
+};
+pub(crate) use self::{
+    agent::{check_local_addresses, data_path_after_join},
+    links::{ProcessLinks, RunningNode, SharedControl, read_unlock_keys},
 };
 use crate::{
     configuration::{Configuration, RaftTiming},

@@ -20,7 +20,9 @@ use protocol::wire::NodeRole;
 use tokio::sync::watch;
 
 use super::{
-    DaemonContext, NodeContext, former_log,
+    DaemonContext, NodeContext,
+    agent::data_path_after_join,
+    former_log,
     issuer_selector::IssuerSelector,
     links::ProcessLinks,
     removal::{self, ObservedIssuer},
@@ -67,7 +69,8 @@ async fn new_identity(
         "--join-addr requires --join-token; `swarmctl cluster inspect default` \
          shows it on a manager",
     )?;
-    let config = JoinConfig { address, token, availability: 0 };
+    let data_path = Some(data_path_after_join(configuration, &address).await);
+    let config = JoinConfig { address, token, availability: 0, data_path };
     Ok(join::join(folder, &config, clock).await?)
 }
 

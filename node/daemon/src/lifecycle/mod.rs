@@ -40,7 +40,9 @@ use self::{
 };
 use crate::{
     configuration::Configuration,
-    daemon::{Daemon, ProcessLinks, Rejected, check_local_addresses, removal},
+    daemon::{
+        Daemon, ProcessLinks, Rejected, check_local_addresses, data_path_after_join, removal,
+    },
     state_directory::{AUDIT, CERTIFICATES, RAFT},
 };
 
@@ -376,7 +378,10 @@ impl NodeLifecycle {
                 join::prefer_reachable(&mut managers, &SystemClock).await;
                 let mut joined = Err(anyhow!("no address of a manager is given"));
                 for address in managers {
+                    let data_path =
+                        data_path_after_join(&settings.apply(&self.flags), &address).await;
                     let config = JoinConfig {
+                        data_path: Some(data_path),
                         address,
                         token: token.clone(),
                         availability: request.availability,

@@ -294,6 +294,7 @@ impl ClusterSettings {
             ingress_subnet: network::ingress_subnet(&self.address_pools, self.subnet_size),
             data_path_port: self.data_path_port,
             availability: self.availability.try_into().unwrap_or_default(),
+            ..Default::default()
         }
     }
 

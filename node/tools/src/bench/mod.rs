@@ -188,7 +188,12 @@ impl Bench {
             [] => cluster.managers().await?,
             given => given.to_vec(),
         };
-        let invitation = |address| JoinConfig { address, token: token.clone(), availability: 0 };
+        let invitation = |address| JoinConfig {
+            address,
+            token: token.clone(),
+            availability: 0,
+            data_path: None,
+        };
         let mut pids = options.pids.clone();
         for socket in &options.sockets {
             pids.extend(process::owner(socket).await.filter(|pid| !pids.contains(pid)));

@@ -33,12 +33,19 @@ impl TrustedCluster {
         config: &JoinConfig,
         clock: &dyn Clock,
     ) -> Result<(NodeId, Arc<Credentials>), Error> {
-        let JoinConfig { address, token, availability } = config;
+        let JoinConfig { address, token, availability, data_path } = config;
         let connect = || connected(address, &self.roots);
         let pair = PendingIdentity::generate().map_err(Error::Identity)?;
         let (csr, token) = (pair.signing_request(), token.to_string());
         let (availability, now) = (*availability, clock.now());
-        let mut wanted = CertificateRequest { csr, token, availability, now, node_id: None };
+        let mut wanted = CertificateRequest {
+            csr,
+            token,
+            availability,
+            data_path: *data_path,
+            now,
+            node_id: None,
+        };
         let issued = remote_authority::request_certificate(address, connect, &mut wanted).await?;
         let received = pair.verify_issued(&self.root_pem, &issued, &clock.now());
         let (chain, key) = received.map_err(Error::Issued)?;

@@ -9,7 +9,7 @@ mod error;
 mod remote_authority;
 mod saved_response;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{net::Ipv4Addr, path::Path, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
 use actors_state::raft::GroupMember;
@@ -71,6 +71,8 @@ pub struct JoinConfig {
     pub token: JoinToken,
     /// Initial availability of the node, as the number of a `NodeSpec.Availability`.
     pub availability: i32,
+    /// The address that the node will use for overlay networks. A simulated node has none.
+    pub data_path: Option<Ipv4Addr>,
 }
 
 /// Requests an identity from the cluster of a manager, and writes it to `folder`.
@@ -79,7 +81,7 @@ pub async fn join(
     config: &JoinConfig,
     clock: &dyn Clock,
 ) -> Result<Identity, Error> {
-    let JoinConfig { address, token, availability } = config;
+    let JoinConfig { address, token, availability, data_path } = config;
     if token.fips == Some(true) {
         return Err(Error::Fips);
     }
@@ -92,7 +94,8 @@ pub async fn join(
     let pair = PendingIdentity::generate().map_err(Error::Identity)?;
     let (csr, token) = (pair.signing_request(), token.to_string());
     let (availability, now) = (*availability, clock.now());
-    let mut wanted = CertificateRequest { csr, token, availability, now, node_id: None };
+    let mut wanted =
+        CertificateRequest { csr, token, availability, data_path: *data_path, now, node_id: None };
     let mut tries = 0;
     let issued = loop {
         tries += 1;

@@ -1,6 +1,6 @@
 //! Certificate requests to the CA over the network.
 
-use std::{error::Error as _, sync::Arc, time::Duration};
+use std::{error::Error as _, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
 use bytes::Bytes;
@@ -44,6 +44,8 @@ pub(super) struct CertificateRequest {
     pub(super) token: String,
     /// Initial availability of a new node.
     pub(super) availability: i32,
+    /// The address that a new node will use for overlay networks.
+    pub(super) data_path: Option<Ipv4Addr>,
     /// The local time, with which the clock skew is determined.
     pub(super) now: Timestamp,
     /// The node of the certificate, once a manager has accepted the request. The request is then
@@ -146,6 +148,7 @@ async fn accepted(
         csr: wanted.csr.clone().into(),
         token: wanted.token.clone(),
         availability: wanted.availability,
+        data_path_addr: wanted.data_path.map(|address| address.to_string()).unwrap_or_default(),
         ..Default::default()
     };
     let asked = timeout(ACCEPT_TIMEOUT, authority.issue_node_certificate(request)).await;
@@ -193,8 +196,14 @@ impl RemoteAuthority {
 
     async fn ask(&self, csr: String) -> Result<Bytes, Error> {
         let now = self.clock.now();
-        let mut wanted =
-            CertificateRequest { csr, token: String::new(), availability: 0, now, node_id: None };
+        let mut wanted = CertificateRequest {
+            csr,
+            token: String::new(),
+            availability: 0,
+            data_path: None,
+            now,
+            node_id: None,
+        };
         let mut last = Error::NoManager;
         for address in (self.managers)() {
             let asked = request_certificate(&address, || self.connect(&address), &mut wanted).await;
@@ -315,6 +324,7 @@ mod tests {
             csr: CSR.to_owned(),
             token: String::new(),
             availability: 0,
+            data_path: None,
             now: SystemClock.now(),
             node_id: None,
         }

@@ -7,6 +7,7 @@ mod deployments;
 mod http;
 mod machines;
 mod network_volumes;
+mod plain_traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +65,7 @@ pub fn find(facts: &ProblemFacts<'_>) -> ProblemList {
     found.extend(cluster::problems(facts));
     found.extend(deployed_harms::problems(facts));
     found.extend(network_volumes::problems(facts));
+    found.extend(plain_traffic::problems(facts.view));
 
     let found = problems::attribute_to_nodes(found, facts.summary, |service| {
         facts.node_without_engine(service)

@@ -1,6 +1,6 @@
 //! The calls of the gRPC services `CA` and `NodeCA`: see `docs/internals/design/ca.md`.
 
-use std::sync::Arc;
+use std::{net::Ipv4Addr, sync::Arc};
 
 use actors_state::{
     api::{Caller, Error},
@@ -8,7 +8,8 @@ use actors_state::{
 };
 use protocol::{
     id::NodeId,
-    objects::Node,
+    objects::{Cluster, Node},
+    public_address::is_public,
     wire::{
         self, Certificate, GetRootCaCertificateResponse, GetUnlockKeyResponse, IssuanceStatus,
         IssueNodeCertificateRequest, IssueNodeCertificateResponse, JoinTokens,
@@ -107,6 +108,8 @@ fn join(
         let (id, node_membership) = (node.id.to_string(), node.spec.membership);
         return Ok(IssueNodeCertificateResponse { node_id: id, node_membership });
     }
+    check_data_path(tx, cluster, &request.data_path_addr)?;
+
     let mut ids = (0..DRAWS_MAX).map(|_| NodeId::random(random));
     let id = ids.find(|id| tx.node(id).is_none()).ok_or_else(|| {
         Error::Internal("the generator of ids draws what is taken, again and again".to_owned())
@@ -126,6 +129,25 @@ fn join(
         ..Default::default()
     }))?;
     Ok(IssueNodeCertificateResponse { node_id: id.to_string(), node_membership })
+}
+
+/// Refuses the node that would be the first to send the plain traffic of containers over the internet, unless an admin
+/// has turned encryption off. Docker engines name no address, and are admitted.
+fn check_data_path(view: &View, cluster: &Cluster, address: &str) -> Result<(), Error> {
+    let Ok(address) = address.parse::<Ipv4Addr>() else { return Ok(()) };
+
+    let is_decided = cluster.spec.encrypt_networks.is_some();
+    let has_public_node = || view.nodes().any(|node| node.public_data_path().is_some());
+    if !is_public(address) || is_decided || has_public_node() {
+        return Ok(());
+    }
+
+    Err(Error::FailedPrecondition(format!(
+        "the data path address {address} is public, and the cluster does not encrypt its networks: \
+         run `swarmctl cluster update --encrypt-networks` on a manager, or join with a private \
+         address as --data-path-addr. To accept plain traffic over the internet, run \
+         `swarmctl cluster update --encrypt-networks=false`"
+    )))
 }
 
 fn asked(

@@ -262,3 +262,36 @@ fn unlock_key_is_returned_while_autolock_is_on() {
         assert_eq!((&*answer.unlock_key, answer.version.expect("one").index), (expected, 2));
     }
 }
+
+/// Joins with a data path address. `present` is the address of a Docker engine that is a node already.
+fn join_from(address: &str, encryption: Option<bool>, present: &str) -> Result<(), Error> {
+    let mut tx = Transaction::begin(&view());
+    let mut cluster = Cluster::clone(tx.default_cluster().expect("there is one"));
+    std::sync::Arc::make_mut(&mut cluster.spec).encrypt_networks = encryption;
+    tx.update(cluster).expect("updated");
+
+    let mut engine = Node::clone(tx.node(&"w".into()).expect("there is one"));
+    engine.description = Some(wire::NodeDescription::default().into());
+    engine.status.addr = present.to_owned();
+    tx.update(engine).expect("updated");
+
+    let request =
+        IssueNodeCertificateRequest { data_path_addr: address.to_owned(), ..request("token-w") };
+    calls::issue(&mut tx, &Caller::Anonymous, &request, &mut StdRng::seed_from_u64(1)).map(drop)
+}
+
+#[test]
+fn first_public_node_joins_only_after_a_decision_on_encryption() {
+    let refusal = join_from("11.0.0.2", None, "10.0.0.1").expect_err("it would leak");
+    assert!(matches!(refusal, Error::FailedPrecondition(_)), "{refusal}");
+
+    assert_eq!(join_from("11.0.0.2", Some(true), "10.0.0.1"), Ok(()));
+    assert_eq!(join_from("11.0.0.2", Some(false), "10.0.0.1"), Ok(()));
+}
+
+#[test]
+fn node_that_brings_no_first_public_data_path_joins_without_encryption() {
+    assert_eq!(join_from("10.0.0.2", None, "10.0.0.1"), Ok(()));
+    assert_eq!(join_from("11.0.0.2", None, "11.0.0.1"), Ok(()));
+    assert_eq!(join_from("", None, "10.0.0.1"), Ok(()), "a Docker engine names no address");
+}

@@ -19,12 +19,12 @@ use node_transport::{
     identity::{DataKey, Identity, RootSigner, bootstrap::IdentityBootstrap},
     remote::RaftTransport,
 };
-use protocol::id::NodeId;
+use protocol::{id::NodeId, public_address::is_public};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     cipher::RotatingCipher,
-    daemon::{DaemonContext, NodeContext, damaged_log, on_lost},
+    daemon::{DaemonContext, NodeContext, agent::address_sources, damaged_log, on_lost},
     disk::FileDisk,
 };
 
@@ -64,7 +64,9 @@ pub(super) async fn start_core(
     identity: Identity,
 ) -> Result<((Store, Address<RaftNode>), ActorThread, ActorThread)> {
     let context = &node.context;
-    let initial_settings = node.initial_settings.clone();
+    let mut initial_settings = node.initial_settings.clone();
+    initial_settings.has_public_data_path = is_public(address_sources(node)().address());
+
     let on_fatal = on_fatal(node, identity.node_id(), wiring.on_removed.clone());
     let bound = roles::RaftClient::default();
     let dependencies = LeaderDependencies {

@@ -1,6 +1,6 @@
 //! Explains why a node cannot give a task its overlay networks.
 
-use actors_placement::scheduler::{NetworkSide, is_engine};
+use actors_placement::scheduler::{NetworkSide, encrypts_networks, is_engine};
 use actors_sessions::overlay::logic::{encryption_obstacle, obstacle};
 use actors_state::store::View;
 use protocol::{id::NodeId, overlay::SIDE_LABEL};
@@ -15,7 +15,14 @@ pub(super) fn lack(view: &View, node: &NodeId, side: &NetworkSide) -> (String, S
         (NetworkSide::Encrypted(name), node) => {
             let reason = node.and_then(|node| encryption_obstacle(node).or_else(|| obstacle(node)));
             let text = format!("network {name} is encrypted, and {}", reason.unwrap_or_default());
-            (text, "run swarmd 0.3.0 or newer as root, on a kernel with WireGuard".to_owned())
+
+            let mut remedy =
+                "run swarmd 0.3.0 or newer as root, on a kernel with WireGuard".to_owned();
+            if encrypts_networks(view) {
+                remedy += ", or accept plain traffic with \
+                           `swarmctl cluster update --encrypt-networks=false`";
+            }
+            (text, remedy)
         }
         (NetworkSide::Split(engines, swarmd), _) => (
             format!("network {engines} belongs to Docker engines, and {swarmd} to swarmd nodes"),
