@@ -25,6 +25,7 @@ use super::{
     folder_calls::announce as announce_folder,
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
+    new_images::{self, PullManner},
     older_leader::{OlderLeader, OwnRenewals},
     options::DeployOptions,
     plan, prune,
@@ -202,6 +203,14 @@ impl<'d> Deployment<'d> {
         leader: &mut impl Submitter,
     ) -> Result<Submission, Error> {
         let mut plan = self.checked_plan(client, leader).await?;
+
+        let limit = self.view.limit.unwrap_or(Duration::MAX);
+        let manner = PullManner { limit, is_quiet: self.flags.manner.quiet };
+        if let Err(error) = Box::pin(new_images::fetch(client, &plan, manner)).await {
+            // The report must not list changes, because none has been made.
+            self.report.changes = None;
+            return Err(error);
+        }
 
         for service in &plan.pruned {
             self.view.announce_removal(name(service))?;

@@ -3,7 +3,7 @@
 use protocol::{
     finding::{Finding, FindingCode},
     remedy,
-    swarm::{RolloutStep, rollout_step::Action},
+    swarm::{ExplainRequest, RolloutStep, rollout_step::Action},
 };
 use rollout::{
     convergence::{FirstStart, StartProgress},
@@ -78,16 +78,28 @@ impl StartingService<'_> {
 
         match self.wait.update(&seen, began.elapsed()) {
             StartProgress::Pending(status) => Ok(Some(status)),
+            StartProgress::Deferred(reason) if fits_no_node(client, service_id).await? => {
+                Err(failure(name, &format!("no node can ever run it: {reason}")))
+            }
             StartProgress::Deferred(reason) => {
                 let statement = format!("has not started yet: {reason}");
                 findings.push(FindingCode::TaskWaiting.of_service(name, statement));
                 Ok(None)
             }
-            StartProgress::Failed(why) => Err(Error::Failed(format!(
-                "service {name}: {why}; {} tells more",
-                remedy::explain_service(name)
-            ))),
+            StartProgress::Failed(why) => Err(failure(name, &why)),
             StartProgress::Started | _ => Ok(None),
         }
     }
+}
+
+fn failure(name: &str, why: &str) -> Error {
+    Error::Failed(format!("service {name}: {why}; {} tells more", remedy::explain_service(name)))
+}
+
+/// Whether a service would not start even if all nodes were available and empty.
+async fn fits_no_node(client: &mut Client, service_id: &str) -> Result<bool, Error> {
+    let request = ExplainRequest { service_id: service_id.to_owned(), ..Default::default() };
+    let explain = async |client: &mut Client| Ok(client.advisor.explain(request.clone()).await?);
+
+    Ok(client.until_answered(explain).await?.into_inner().fits_no_node)
 }

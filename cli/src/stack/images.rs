@@ -133,7 +133,8 @@ impl Lookups<'_> {
     }
 }
 
-/// Fails if no node has an image that its registry lacks. Without an answer, the nodes may have it.
+/// Fails if no node has an image that its registry lacks. Without an answer, the nodes may have it. This needs no pull, so
+/// a dry run finds a wrong name too.
 async fn check_on_nodes(client: &Client, failures: &[UnresolvedImage]) -> Result<(), Error> {
     let missing = failures.iter().filter(|failure| failure.missing_at.is_some());
     let names = Vec::from_iter(missing.take(ABSENT_IMAGES_MAX).map(|one| one.name.clone()));
@@ -151,8 +152,7 @@ async fn check_on_nodes(client: &Client, failures: &[UnresolvedImage]) -> Result
         {
             let text = format!(
                 "the image {name} is neither in its registry nor on a node, so nothing was \
-                 deployed: push the image or correct its name, or deploy all the same with \
-                 --resolve-image never"
+                 deployed: push the image or correct its name"
             );
             return Err(place.diagnostic(text).into());
         }

@@ -1,7 +1,11 @@
-//! Tells the leader which of some images, networks and containers the engine of this node has.
+//! Tells the leader which of some images, networks and containers the engine of this node has, and pulls the image
+//! of a service that is about to be deployed.
 
-use actors_agent::agent::traits::StorageError;
-use protocol::swarm::NodeObjects;
+use actors_agent::agent::traits::{ExecutorError, StorageError};
+use protocol::{
+    cluster_image,
+    swarm::{ImagePull, NodeObjects, WantedImage, image_pull::State},
+};
 
 use crate::{EngineVolumes, engine::EngineError, images::is_present, networks::external_names};
 
@@ -11,7 +15,9 @@ impl EngineVolumes {
         let mut task_ids = wanted.task_ids.clone();
         task_ids.retain(|id| self.has_container(id));
 
-        let needs_engine = !wanted.images.is_empty() || !wanted.networks.is_empty();
+        let needs_engine = !wanted.images.is_empty()
+            || !wanted.networks.is_empty()
+            || wanted.wanted_image.is_some();
         if !needs_engine || !self.is_available().await? {
             return Ok(NodeObjects { task_ids, ..Default::default() });
         }
@@ -42,7 +48,33 @@ impl EngineVolumes {
             found.networks.extend(external_names(engine).await?);
             found.networks.retain(|name| wanted.networks.contains(&name.replace('.', "-")));
         }
+
+        if let Some(image) = &wanted.wanted_image {
+            found.pull = Some(Box::pin(self.pull(image)).await?);
+        }
         Ok(found)
+    }
+
+    /// Pulls an image as a task would, and says how far that has come after some seconds.
+    async fn pull(&self, image: &WantedImage) -> Result<ImagePull, EngineError> {
+        let WantedImage { name, registry_auth } = image;
+        let report = |state: State, message| ImagePull { state: state.into(), message };
+
+        // Only a task entitles a node to an image of the cluster.
+        if !is_image_name(name) || name.starts_with(cluster_image::PREFIX) {
+            return Ok(report(State::Failed, "it is no name of an image in a registry".to_owned()));
+        }
+        if is_present(&self.node.engine, name).await? {
+            return Ok(report(State::Present, String::new()));
+        }
+
+        // The user may just have removed the cause of an earlier failure.
+        self.node.images.forget_failure(name, registry_auth);
+        Ok(match self.node.images.ensure(name, registry_auth).await {
+            Ok(()) => report(State::Present, String::new()),
+            Err(ExecutorError::InProgress(progress)) => report(State::Pulling, progress),
+            Err(error) => report(State::Failed, error.to_string()),
+        })
     }
 }
 

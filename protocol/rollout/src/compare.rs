@@ -26,6 +26,7 @@ pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<Service
     inherit(running, &mut wanted);
     postpone_compose_labels(running, &mut wanted);
     postpone_hook_volumes(running, &mut wanted);
+    postpone_default_restart(running, &mut wanted);
     if *running == wanted {
         return None;
     }
@@ -97,6 +98,19 @@ fn postpone_compose_labels(running: &ServiceSpec, wanted: &mut ServiceSpec) {
 fn postpone_hook_volumes(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     if wanted.hook_owner().is_some() && has_same_tasks(running, wanted) {
         wanted.compose.clone_from(&running.compose);
+    }
+}
+
+/// Leaves out that the files set no `restart` if a service was deployed without that fact. Its present version counts as
+/// having stayed up, so the fact matters only for the next one.
+fn postpone_default_restart(running: &ServiceSpec, wanted: &mut ServiceSpec) {
+    let has_default = |spec: &ServiceSpec| {
+        spec.compose.as_ref().is_some_and(|compose| compose.has_default_restart)
+    };
+
+    if has_default(wanted) && !has_default(running) && has_same_tasks(running, wanted) {
+        wanted.compose.get_or_insert_default().has_default_restart = false;
+        unset_empty(&mut wanted.compose);
     }
 }
 
@@ -195,6 +209,17 @@ mod tests {
     use protocol::{compose_project::PRE_START_LABEL, swarm::HookVolumes};
 
     use super::*;
+
+    #[test]
+    fn stored_service_is_tried_once_only_with_its_next_version() {
+        let stored = ServiceSpec { task: Some(TaskSpec::default()), ..Default::default() };
+        let mut wanted = stored.clone();
+        wanted.compose.get_or_insert_default().has_default_restart = true;
+        assert_eq!(updated(&stored, wanted.clone()), None);
+
+        wanted.task.get_or_insert_default().log_driver = Some(Default::default());
+        assert_eq!(updated(&stored, wanted.clone()).unwrap().compose, wanted.compose);
+    }
 
     #[test]
     fn hook_gets_the_volumes_of_its_service_only_with_its_next_run() {

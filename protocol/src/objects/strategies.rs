@@ -111,6 +111,7 @@ fn status() -> impl Strategy<Value = wire::TaskStatus> {
             is_unhealthy: false,
             stop_reason: 0,
             has_health_check: false,
+            is_ended_from_outside: false,
         };
         wire::task_status::RuntimeStatus::Container(container)
     });

@@ -167,6 +167,24 @@ fn failed_update_pauses_or_returns_to_the_earlier_spec() {
 }
 
 #[test]
+fn update_whose_tasks_all_crash_is_paused_by_default() {
+    let argument = 100_731;
+    let daemon = Daemon::start();
+    daemon.swarmctl(&format!(
+        "service create --name web --image host --command sleep --args {argument} --replicas 2"
+    ));
+    await_exactly(&daemon, "web", argument, 2);
+
+    daemon.swarmctl("service update web --args wrong");
+    await_update(&daemon, "web", "PAUSED");
+
+    daemon.swarmctl(
+        "service update web --args worse --update-on-failure continue --update-monitor 1s",
+    );
+    await_update(&daemon, "web", "COMPLETED");
+}
+
+#[test]
 fn start_first_update_never_leaves_a_service_without_a_task() {
     let [first, second, third] = [100_721, 100_722, 100_723];
     let daemon = Daemon::start();

@@ -9,6 +9,7 @@ pub mod global;
 pub mod instance;
 pub mod job;
 pub mod meter;
+mod only_try;
 pub mod reaper;
 pub mod rebalancer;
 pub mod replacement;

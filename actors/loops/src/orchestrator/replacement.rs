@@ -41,7 +41,7 @@ pub fn replace(
         return Ok(());
     }
 
-    let template = TaskTemplate::new(tx, service, tx.task(&task.id));
+    let template = TaskTemplate::new(tx, service, tx.task(&task.id), now);
     let instance = Instance::of(service, task);
     let successor = template.task(TaskId::random(random), &instance, started_state(service), now);
     tx.create(successor)

@@ -49,6 +49,9 @@ pub(super) fn should_restart_since<'t>(
     if is_rejected_by_unfit_node(task) {
         return true;
     }
+    if task.has_failed_only_try() {
+        return false;
+    }
 
     let ending = Ending::of(task.status.state == TaskState::COMPLETE);
     if !task.spec.restart_policy().restarts_after(ending) {

@@ -18,6 +18,7 @@ use protocol::{
 use super::{
     attempts::limited,
     instance::Instance,
+    only_try,
     task::{is_job, job_iteration},
 };
 
@@ -35,10 +36,15 @@ pub(super) struct TaskTemplate {
 impl TaskTemplate {
     /// Returns the template for tasks that are not canaries. It shares equal parts with an `existing` task,
     /// to save memory. Tests can inject the bug of using the canaries' spec, to check that they notice it.
-    pub(super) fn new(view: &View, service: &Arc<Service>, existing: Option<&Arc<Task>>) -> Self {
+    pub(super) fn new(
+        view: &View,
+        service: &Arc<Service>,
+        existing: Option<&Arc<Task>>,
+        now: Timestamp,
+    ) -> Self {
         let role =
             if injected_bug!(UnpromotedSpecUsed) { TaskRole::Canary } else { TaskRole::Regular };
-        Self::for_role(view, service, role, existing)
+        Self::for_role(view, service, role, existing, now)
     }
 
     /// Returns the template for canaries or for regular tasks, whose specs differ during a trial, completed
@@ -48,6 +54,7 @@ impl TaskTemplate {
         service: &Arc<Service>,
         role: TaskRole,
         existing: Option<&Arc<Task>>,
+        now: Timestamp,
     ) -> Self {
         let VersionedSpec { spec: source, version: spec_version, .. } = service.spec_for(role);
         let mut spec = source.task.clone().unwrap_or_default();
@@ -56,6 +63,10 @@ impl TaskTemplate {
         }
 
         let mut annotations = source.annotations.clone().unwrap_or_default();
+        if only_try::applies(view, &service.id, source, now) {
+            annotations.mark_as_tried_once();
+        }
+
         let cluster = view.default_cluster();
         if cluster.is_some_and(|cluster| cluster.spec.task_docker_api == Some(false)) {
             // The cluster does not replace a mounted Docker socket by its own API. This label tells the
@@ -189,7 +200,8 @@ mod tests {
             [(JOB, Instance::Slot(0), "0"), (GLOBAL_JOB, Instance::Node("n1".into()), "n1")]
         {
             let service = Arc::new(service_in(mode, &TaskSpec::default()));
-            let template = TaskTemplate::new(&View::default(), &service, None);
+            let template =
+                TaskTemplate::new(&View::default(), &service, None, Timestamp::default());
             let new = template.task("t".into(), &instance, TaskState::READY, Timestamp::default());
             let task = Task { node_id: "n1".into(), ..new };
             let context =
@@ -200,7 +212,8 @@ mod tests {
     }
 
     fn first_state(service: Service) -> TaskState {
-        let template = TaskTemplate::new(&View::default(), &Arc::new(service), None);
+        let template =
+            TaskTemplate::new(&View::default(), &Arc::new(service), None, Timestamp::default());
         let slot = Instance::Slot(1);
         template.task("t".into(), &slot, TaskState::RUNNING, Timestamp::default()).status.state
     }

@@ -5,6 +5,7 @@
 
 mod error;
 mod fan_out;
+mod images;
 mod local_volumes;
 mod objects;
 mod proxies;

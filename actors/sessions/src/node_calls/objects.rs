@@ -18,7 +18,7 @@ use protocol::{
 use super::{NodeCalls, NodeRequest, fan_out::Deadline};
 
 /// How long all nodes may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What the nodes that have answered have.
 type Answers = BTreeMap<NodeId, NodeObjects>;
@@ -129,7 +129,7 @@ fn knows_question(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|own| features::contains(own.features(), NODE_OBJECTS))
 }
 
-fn can_answer(node: &Node) -> bool {
+pub(super) fn can_answer(node: &Node) -> bool {
     is_ready(node) && knows_question(node)
 }
 

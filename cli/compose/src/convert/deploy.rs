@@ -98,7 +98,7 @@ fn update_config(config: &Node) -> Result<UpdateConfig> {
         ("rollback", FailureAction::Rollback),
     ];
     let orders = [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
-    Ok(UpdateConfig {
+    let mut settings = UpdateConfig {
         parallelism: parallelism.read(Node::number)?.unwrap_or(1),
         delay: delay.read(Node::duration)?,
         failure_action: failure_action.choice(&actions)?.into(),
@@ -107,7 +107,9 @@ fn update_config(config: &Node) -> Result<UpdateConfig> {
         max_failure_ratio: max_failure_ratio.read(ratio)?.unwrap_or_default(),
         order: order.choice(&orders)?.into(),
         progress_deadline: None,
-    })
+    };
+    settings.mark_as_chosen();
+    Ok(settings)
 }
 
 pub(super) fn restart_policy(

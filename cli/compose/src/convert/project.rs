@@ -173,17 +173,25 @@ fn has_volumes_without_policy(task: &TaskSpec) -> bool {
     task.binding_mounts().next().is_some() && task.sticky() == Sticky::Default
 }
 
-/// Sets the restart policy if the files have none. As under Compose, a container that succeeds stays stopped.
+/// Sets the restart policy if the files have none. As under Compose, a container that succeeds stays stopped. One that
+/// fails is restarted if its version has stayed up once.
 ///
 /// A scheduled job is not restarted at all, because a failing run would hold up later ones. Neither is a service that
 /// is a job only because others wait for its completion: a migration that has failed halfway may not be repeatable.
 fn set_default_restart(service: &Node, spec: &mut ServiceSpec) {
+    if spec.task.as_ref().is_some_and(|task| task.restart.is_some()) {
+        return;
+    }
+
     let has_mode = service.get("deploy").is_some_and(|deploy| deploy.get("mode").is_some());
     let runs_once = spec.has_schedule() || (spec.is_job() && !has_mode);
     let condition = if runs_once { RestartCondition::None } else { RestartCondition::OnFailure };
 
-    let task = spec.task.get_or_insert_default();
-    task.restart.get_or_insert(RestartPolicy { condition: condition.into(), ..Default::default() });
+    let policy = RestartPolicy { condition: condition.into(), ..Default::default() };
+    spec.task.get_or_insert_default().restart = Some(policy);
+    if !runs_once {
+        spec.compose.get_or_insert_default().has_default_restart = true;
+    }
 }
 
 /// Keeps `{{` literal in environment variables, as it is under Compose. Nodes expand variables as Go templates, so

@@ -224,8 +224,6 @@ impl ServiceChanges {
         if self.force_update {
             force_new_tasks(spec, &spec.clone());
         }
-        // By default, swarmctl's updates and rollbacks ignore failures. Any flag for them switches to the API's
-        // defaults.
         if self.has_prefix("update-") {
             rollout::make_explicit(&mut spec.update);
         }

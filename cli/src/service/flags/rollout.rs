@@ -21,6 +21,7 @@ macro_rules! rollout_flags {
                 "Number of tasks replaced at once, 0 for all",
                 Setter::Number(|spec, number| {
                     $config(spec)?.parallelism = number;
+                    $config(spec)?.mark_as_chosen();
                     Ok(())
                 }),
             ),
@@ -39,6 +40,7 @@ macro_rules! rollout_flags {
                 "Tolerated ratio of failed tasks (0 to 1)",
                 Setter::Text(|spec, text| {
                     $config(spec)?.max_failure_ratio = failure_ratio($prefix, text)?;
+                    $config(spec)?.mark_as_chosen();
                     Ok(())
                 }),
             ),
@@ -47,6 +49,7 @@ macro_rules! rollout_flags {
                 concat!("Action after too many failures: ", $actions),
                 Setter::Text(|spec, text| {
                     $config(spec)?.failure_action = failure_action($prefix, text)?.into();
+                    $config(spec)?.mark_as_chosen();
                     Ok(())
                 }),
             )
@@ -80,37 +83,20 @@ fn rollback_config(spec: &mut ServiceSpec) -> Result<&mut UpdateConfig, Error> {
     Ok(spec.rollback.get_or_insert_default())
 }
 
-/// The settings of a service whose updates or rollbacks no flag has changed: all tasks are replaced
-/// at once, whether or not they fail. The ratio has no effect beside CONTINUE. It tells these
-/// settings from those of a user who has only given `--update-on-failure continue`.
-pub(super) fn implicit() -> UpdateConfig {
-    UpdateConfig {
-        failure_action: FailureAction::Continue.into(),
-        max_failure_ratio: 1.0,
-        ..UpdateConfig::default()
-    }
-}
-
 /// Gives a new service swarmctl's default for updates and rollbacks: all tasks are replaced at once. The spec must
 /// say so, because managers otherwise replace one task at a time. Jobs cannot have these settings.
 pub(super) fn set_implicit(spec: &mut ServiceSpec) {
     if !spec.is_job() {
-        spec.update = Some(implicit());
-        spec.rollback = Some(implicit());
+        spec.update = Some(UpdateConfig::default());
+        spec.rollback = Some(UpdateConfig::default());
     }
 }
 
-/// Prepares the settings of updates or rollbacks for a flag that changes them. If the user has never chosen any,
-/// they are missing or are swarmctl's `implicit` ones, which ignore failures. They then become the defaults of the
-/// API, but keep the parallelism that was in effect.
+/// Prepares the settings of updates or rollbacks for a flag that changes them: writes out those that are in effect.
 pub(super) fn make_explicit(config: &mut Option<UpdateConfig>) {
-    let parallelism = match *config {
-        // Without settings, managers replace one task at a time.
-        None => 1,
-        Some(present) if present == implicit() => present.parallelism,
-        Some(_) => return,
-    };
-    *config = Some(UpdateConfig { parallelism, ..UpdateConfig::default() });
+    let without_settings = UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
+
+    *config = Some(config.map_or(without_settings, UpdateConfig::in_effect));
 }
 
 fn failure_ratio(prefix: &str, text: &str) -> Result<f32, Invalid> {

@@ -10,7 +10,7 @@ use protocol::wire::{
 };
 use serde_json::{Value, json};
 
-use super::{changes::flags, rollout::implicit, security::set_credentials};
+use super::{changes::flags, security::set_credentials};
 use crate::{
     output,
     service::tests::{created, update, updated},
@@ -433,8 +433,9 @@ fn mode_of_an_updated_service_decides_about_its_flags() {
 #[test]
 fn updates_replace_all_tasks_at_once_by_default() {
     let configs = |spec: &ServiceSpec| (spec.update, spec.rollback);
-    let (at_once, none) = ((Some(implicit()), Some(implicit())), (None, None));
-    assert_eq!((implicit().parallelism, implicit().failure_action()), (0, FailureAction::Continue));
+    let lockstep = UpdateConfig::default();
+    let (at_once, none) = ((Some(lockstep), Some(lockstep)), (None, None));
+    assert_eq!((lockstep.parallelism, lockstep.failure_action()), (0, FailureAction::Pause));
     assert_eq!(configs(&created("").unwrap()), at_once);
     assert_eq!(configs(&created("--mode global").unwrap()), at_once);
     assert_eq!(configs(&created("--mode replicated-job").unwrap()), none);
@@ -455,18 +456,21 @@ fn service_of_another_client_keeps_the_settings_that_no_flag_names() {
 
 #[test]
 fn first_flag_for_updates_begins_with_the_defaults() {
-    let before = created("").unwrap();
+    let stored = Some(UpdateConfig::unchosen_continue());
+    let before = ServiceSpec { update: stored, rollback: stored, ..created("").unwrap() };
     let two = Some(UpdateConfig { parallelism: 2, ..UpdateConfig::default() });
     let after = updated(&before, "--update-parallelism 2");
-    assert_eq!((after.update, after.rollback), (two, Some(implicit())), "a failure pauses it");
+    assert_eq!((after.update, after.rollback), (two, stored), "a failure pauses it");
     let after = updated(&before, "--rollback-parallelism 2");
-    assert_eq!((after.update, after.rollback), (Some(implicit()), two));
+    assert_eq!((after.update, after.rollback), (stored, two));
     let action = |flags: &[&str]| {
         let after = flags.iter().fold(before.clone(), |spec, flags| updated(&spec, flags));
-        after.update.unwrap().failure_action()
+        after.update.unwrap().in_effect().failure_action()
     };
     let both = "--update-on-failure continue --update-order start-first";
     assert_eq!(action(&[both]), FailureAction::Continue);
+    let like_stored = "--update-on-failure continue --update-max-failure-ratio 1";
+    assert_eq!(action(&[like_stored]), FailureAction::Continue);
     let one_by_one = ["--update-on-failure continue", "--update-delay 1s"];
     assert_eq!(action(&one_by_one), FailureAction::Continue, "a user has chosen it");
 }

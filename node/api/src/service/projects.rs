@@ -10,9 +10,9 @@ use protocol::{
     remedy,
     swarm::{
         CommandRequest, FindImagesRequest, FindImagesResponse, FindProtectedVolumesRequest,
-        FindProtectedVolumesResponse, GetCommandRequest, ListLocalVolumesRequest,
-        ListLocalVolumesResponse, PlacedTasks, Preparation, PrepareRequest, ProjectCommand,
-        projects_server::Projects,
+        FindProtectedVolumesResponse, GetCommandRequest, ImagePull, ListLocalVolumesRequest,
+        ListLocalVolumesResponse, LocateImageRequest, LocateImageResponse, PlacedTasks,
+        Preparation, PrepareRequest, ProjectCommand, PullImageRequest, projects_server::Projects,
     },
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -27,6 +27,7 @@ const IMAGES_MAX: usize = 256;
 const TASKS_MAX: usize = 10_000;
 
 const IMAGE_NAME_BYTES_MAX: usize = 1024;
+const CREDENTIAL_BYTES_MAX: usize = 64 * 1024;
 
 /// Serves the calls about the commands of projects on one listener.
 pub(super) struct ProjectCalls {
@@ -154,6 +155,33 @@ impl Projects for ProjectCalls {
         let view = self.volumes.control.read().await?;
         let absent_names = self.volumes.node_calls().find_absent_images(&view, names).await;
         Ok(Response::new(FindImagesResponse { absent_names }))
+    }
+
+    async fn locate_image(
+        &self,
+        request: Request<LocateImageRequest>,
+    ) -> Result<Response<LocateImageResponse>, Status> {
+        let spec = request.into_inner().spec.unwrap_or_default();
+        let name_bytes = spec.container().map_or(0, |container| container.image.len());
+        check_count(name_bytes, IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
+
+        let view = self.volumes.control.read().await?;
+        let lacking_nodes = self.volumes.node_calls().find_lacking_nodes(&view, &spec).await;
+        Ok(Response::new(LocateImageResponse { lacking_nodes }))
+    }
+
+    async fn pull_image(
+        &self,
+        request: Request<PullImageRequest>,
+    ) -> Result<Response<ImagePull>, Status> {
+        let PullImageRequest { node_id, image } = request.into_inner();
+        let image = image.unwrap_or_default();
+        check_count(image.name.len(), IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
+        check_count(image.registry_auth.len(), CREDENTIAL_BYTES_MAX, "bytes of credentials")?;
+
+        let view = self.volumes.control.read().await?;
+        let node = node_id.as_str().into();
+        Ok(Response::new(self.volumes.node_calls().pull_image(&view, &node, image).await))
     }
 
     async fn find_remnants(

@@ -82,6 +82,7 @@ impl TaskContainer {
         let mut status = self.observation.last.borrow().as_ref()?.status.clone();
         status.is_unhealthy = self.unhealthy.remark().is_some();
         status.set_stop_reason(self.own_stop.reason());
+        status.is_ended_from_outside = self.runs.is_ended_from_outside.get();
 
         if let Some((declared, spec)) = status.image_volumes.as_mut().zip(self.task.spec.as_ref()) {
             complete_report(declared, spec);

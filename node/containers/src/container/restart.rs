@@ -6,7 +6,10 @@ use actors_agent::agent::traits::ExecutorError;
 use actors_runtime::environment::Clock;
 use node_os::clock::SystemClock;
 use protocol::{
-    compose_project::is_of_project, objects::unix_nanos, swarm::container_exit::Cause, wire,
+    compose_project::is_of_project,
+    objects::unix_nanos,
+    swarm::{StopReason, container_exit::Cause},
+    wire,
 };
 
 use super::{TaskContainer, destroyed, runs::KnownRun, steps::Occasion};
@@ -97,8 +100,9 @@ impl TaskContainer {
             self.await_stop_event(container).await;
         }
 
-        if let Some(cause) = self.cause_of_exit(container) {
-            self.runs.set_exit_cause(cause);
+        match self.cause_of_exit(container) {
+            Some(cause) => self.runs.set_exit_cause(cause),
+            None => self.runs.is_ended_from_outside.set(self.own_stop.reason() == StopReason::None),
         }
     }
 

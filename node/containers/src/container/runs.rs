@@ -33,6 +33,8 @@ pub(super) struct ContainerRuns {
     pub(super) present: Cell<KnownRun>,
     /// Why the present run has ended, if another one may follow.
     exit_cause: Cell<Option<Cause>>,
+    /// Whether a signal from outside the cluster has ended the present run.
+    pub(super) is_ended_from_outside: Cell<bool>,
     count: watch::Sender<RunCount>,
 }
 
@@ -42,6 +44,7 @@ impl ContainerRuns {
             has_permit: Cell::new(task.restart_permit.is_some()),
             present: Cell::new(KnownRun::Nothing),
             exit_cause: Cell::default(),
+            is_ended_from_outside: Cell::default(),
             count: watch::Sender::default(),
         }
     }
@@ -50,6 +53,7 @@ impl ContainerRuns {
     pub(super) fn begin(&self) {
         self.present.set(KnownRun::Requested);
         self.exit_cause.take();
+        self.is_ended_from_outside.take();
     }
 
     /// Records why the present run ends. The first cause stays, because the stop of an unhealthy container looks like

@@ -161,6 +161,16 @@ impl Images {
         }
     }
 
+    /// Drops the error of the last pull of an image, so that the next call of [`Self::ensure`] asks the registry again.
+    pub(crate) fn forget_failure(&self, image: &str, registry_auth: &str) {
+        let key = (image.to_owned(), registry_auth.to_owned());
+        let mut pulls = self.pulls.borrow_mut();
+
+        if pulls.get(&key).is_some_and(|pull| pull.failures_in_a_row() > 0) {
+            pulls.remove(&key);
+        }
+    }
+
     /// Whether a pull has been running for long without any answer of its registry.
     fn is_registry_silent(&self, image: &str, registry_auth: &str) -> bool {
         let key = (image.to_owned(), registry_auth.to_owned());

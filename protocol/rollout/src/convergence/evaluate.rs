@@ -276,6 +276,11 @@ fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) ->
     let (instance, task) = newest.find(|(instance, task)| has_ended(seen, instance, task, ends))?;
     let (id, end) = (&task.id, end(task));
     let why = format!("task {id} {instance} has ended ({end}) and does not come back");
+    if task.has_failed_only_try() {
+        let rule = "without `restart`, a version that has never stayed up is tried once";
+        return Some(Verdict::Failed(format!("{why}: {rule}")));
+    }
+
     Some(match restart_delay(&seen.service, task) {
         None => Verdict::Failed(why),
         Some(delay) => Verdict::Stuck {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use protocol::{
-    reason::{PORT_IN_USE, TURN_AWAITED},
+    reason::{PORT_IN_USE, PROGRAM_EXIT, TURN_AWAITED},
     wire::{Task, TaskState},
 };
 
@@ -28,9 +28,6 @@ use crate::{
 
 /// How long a task may lack a node before the wait leaves it to the cluster.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How SwarmKit's error for the exit of a program begins. The exit code does not tell, because a container that cannot start has one too.
-const PROGRAM_EXIT: &str = "task: non-zero exit";
 
 /// How far the first containers of a service have come.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -45,8 +45,8 @@ fn mistyped_tag_and_its_correction_keep_the_task(machine: &Machine) {
     let container = machine.container("web");
 
     machine.write_services("web: {<<: *quick, command: sleep 1000, image: 'localhost:1/a:typo'}");
-    let error = machine.try_run("up --wait-timeout 5s").expect_err("no such image");
-    assert_has(&error, "Warning: shop_web: ");
+    let error = machine.try_run("up").expect_err("no such image");
+    assert_has(&error, "cannot pull the image localhost:1/a:typo, so nothing was deployed");
 
     machine.write_services(correct);
     machine.run("up");

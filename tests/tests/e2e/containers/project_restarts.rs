@@ -77,6 +77,29 @@ fn crashing_release_is_rolled_back(machine: &Machine) {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn version_without_restart_is_tried_once_until_it_has_stayed_up() {
+    let machine = Machine::start();
+    // The program fails after a second, except at its third start and from its sixth on.
+    let script = "echo run >>/d/runs; case $$(busybox wc -l </d/runs) in 1|2|4|5) sleep 1; exit 1;; esac; exec sleep 1000";
+    machine.write_services(&format!(
+        "web: {{<<: *quick, volumes: [data:/d], command: [sh, -c, '{script}']}}"
+    ));
+    let run_count = || machine.run("run --rm --quiet web cat /d/runs").matches("run\n").count();
+
+    assert_has(&machine.try_run("up").expect_err("it fails"), "is tried once");
+    machine.try_run("up").expect_err("it fails again");
+    assert_eq!(run_count(), 2);
+
+    machine.run("up");
+    machine.try_run("restart web").ok();
+    eventually("two restarts", || match run_count() {
+        6 => Ok(()),
+        count => Err(format!("{count} runs")),
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn peers_find_each_other_before_they_are_healthy() {
     let machine = Machine::start();
     let peer = |other: &str| {

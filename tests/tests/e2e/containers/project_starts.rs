@@ -60,6 +60,16 @@ fn detached_up_fails_if_a_container_cannot_start() {
         ("program", format!("image: '{IMAGE}', command: no-such-program"), "no-such-program"),
         ("image", "image: 127.0.0.1:1/absent".to_owned(), "127.0.0.1:1/absent"),
         ("source", format!("{server}, {missing_source}"), "/no/such/folder"),
+        (
+            "label",
+            format!("{server}, deploy: {{placement: {{constraints: [node.labels.a==b]}}}}"),
+            "no node can ever",
+        ),
+        (
+            "memory",
+            format!("{server}, deploy: {{resources: {{reservations: {{memory: 9000g}}}}}}"),
+            "no node can ever",
+        ),
         ("port", format!("{server}, ports: ['127.0.0.1:8123:80']"), "8123"),
     ];
 
@@ -185,6 +195,37 @@ fn image_that_neither_registry_nor_node_has_stops_up_before_its_first_change() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn image_that_the_node_is_refused_stops_a_release_before_its_first_change() {
+    let machine = Machine::start();
+    let registry = Registry::start(&machine.engine);
+    registry.release();
+    machine.write_services(&format!("db: {{{SERVER}}}"));
+    machine.run("up --detach");
+    let database = machine.container("db");
+
+    let image = format!("{}/app:1", registry.address);
+    machine.write_services(&format!(
+        "db: {{{SERVER}, environment: [RELEASE=2]}}, web: {{{SERVER}, image: '{image}', depends_on: [db]}}"
+    ));
+    for command in ["up", "up --detach --resolve-image never", "stack deploy -c compose.yml other"]
+    {
+        let error = machine.try_run(command).expect_err("the registry wants a login");
+        assert_has(
+            &error,
+            &format!("node m1 cannot pull the image {image}, so nothing was deployed"),
+        );
+    }
+    assert_eq!(machine.container("db"), database);
+    assert_eq!(machine.run("service ls --quiet").lines().count(), 1);
+
+    let logins = format!(r#"{{"auths": {{"{}": {{"auth": "{LOGIN}"}}}}}}"#, registry.address);
+    machine.write("config.json", &logins);
+    machine.run("up --detach --with-registry-auth");
+    assert_eq!(running_count(&machine, "web"), 1);
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn commands_return_when_their_surplus_containers_are_gone() {
     let machine = Machine::start();
     let container_count = || machine.engine.docker("ps --all --quiet").lines().count();
@@ -242,6 +283,48 @@ fn stopped_test_service_has_not_passed() {
 
         attached.join().expect("no panic").expect_err("another command has stopped it");
     });
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn service_that_obeys_docker_stop_has_not_passed() {
+    let machine = Machine::start();
+    let script = "trap \"exit 0\" TERM; busybox touch /trapped; sleep 1000 & wait";
+    let graceful = format!("image: '{IMAGE}', command: [sh, -c, '{script}']");
+    machine.write_services(&format!(
+        "plain: {{{graceful}}}, data: {{{graceful}, volumes: [data:/d]}}"
+    ));
+
+    for service in ["plain", "data"] {
+        thread::scope(|scope| {
+            let line = format!("up --exit-code-from {service} {service}");
+            let machine = &machine;
+            let attached = scope.spawn(move || machine.exit_code_and_output(&line));
+            eventually("its trap", || machine.try_run(&format!("exec {service} cat /trapped")));
+            machine.engine.docker(&format!("stop {}", machine.container(service)));
+
+            let (code, output) = attached.join().expect("no panic");
+            assert_eq!(code, Some(143), "{output}");
+        });
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn exit_code_is_that_of_all_replicas() {
+    let machine = Machine::start();
+
+    for late_code in [7, 0] {
+        let script = format!("busybox mkdir /d/{late_code} && exit 0; sleep 3; exit {late_code}");
+        machine.write_services(&format!(
+            "db: {{{SERVER}}}, tests: {{<<: *quick, scale: 2, volumes: [data:/d], command: [sh, -c, '{script}']}}"
+        ));
+
+        let (code, output) = machine.exit_code_and_output("up --exit-code-from tests");
+
+        assert_eq!(code, Some(late_code), "{output}");
+        assert_eq!(output.matches("shop_tests has exited").count(), 2, "{output}");
+    }
 }
 
 #[test]

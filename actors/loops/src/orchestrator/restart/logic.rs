@@ -352,7 +352,7 @@ pub(super) fn apply(
         RestartDecision::Replace | RestartDecision::Finish => stopped(tx, task),
     };
     let next = service.filter(|_| verdict == RestartDecision::Replace).map(|service| {
-        let template = TaskTemplate::new(tx, service, Some(task));
+        let template = TaskTemplate::new(tx, service, Some(task), now);
         let instance = Instance::of(service, task);
         let new = template.task(TaskId::random(random), &instance, TaskState::READY, now);
         // The restarts of each spec version are counted.

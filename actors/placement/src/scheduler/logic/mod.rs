@@ -14,6 +14,7 @@ mod failures;
 pub(super) mod filter;
 mod load;
 mod node_set;
+pub(super) mod possible_nodes;
 mod predecessors;
 mod queue;
 mod reason;

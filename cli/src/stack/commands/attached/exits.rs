@@ -2,8 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::wire::{Task, TaskState, TaskStatus, update_status::UpdateState};
-use rollout::convergence::ServiceSnapshot;
+use protocol::{
+    swarm::container_exit::Cause,
+    wire::{Task, TaskState, TaskStatus, update_status::UpdateState},
+};
+use rollout::{
+    convergence::ServiceSnapshot,
+    object::{mode::is_global, task::Instance},
+};
 use swarm_client::object::{
     service::name,
     task::{is_wanted, state},
@@ -11,6 +17,20 @@ use swarm_client::object::{
 
 /// The exit code that Docker gives to a container that could not start.
 const NOT_STARTED: i32 = 128;
+
+/// The exit code of a program that SIGTERM has ended. It replaces the 0 of a program that has obeyed a stop, and so has not
+/// done its work.
+const TERMINATED: i32 = 143;
+
+/// How many replicas of a service have had an exit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ExitedReplicas {
+    All,
+    /// The others run, or are about to.
+    NotYetAll,
+    /// The others will not run, as after an update that has been paused.
+    OnlySome,
+}
 
 /// The end of one run of a container.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,6 +45,8 @@ pub(super) struct ExitFinder {
     ended_task_ids: BTreeSet<String>,
     /// How often the container of each task has been restarted.
     restart_counts: BTreeMap<String, u64>,
+    /// The replicas that have had an exit, by the ID of their service.
+    exited: BTreeMap<String, BTreeSet<Instance>>,
 }
 
 impl ExitFinder {
@@ -36,6 +58,7 @@ impl ExitFinder {
         Self {
             ended_task_ids: ended.map(|task| task.id.clone()).collect(),
             restart_counts: earlier.iter().map(count_of).collect(),
+            exited: BTreeMap::new(),
         }
     }
 
@@ -70,18 +93,50 @@ impl ExitFinder {
                 if has_restarted { code_before_restart(task) } else { code_of_own_end(task) };
             if let Some(code) = code {
                 exits.push(ContainerExit { service: name(&seen.service).to_owned(), code });
+                let replicas = self.exited.entry(seen.service.id.clone()).or_default();
+                replicas.insert(replica_of(seen, task));
             }
         }
         exits
+    }
+
+    /// Returns how many replicas of a service have had an exit, or `None` if none has.
+    pub(super) fn exited_replicas(&self, seen: &ServiceSnapshot) -> Option<ExitedReplicas> {
+        let exited = self.exited.get(&seen.service.id)?;
+        let replicas = seen.service.spec.as_ref().and_then(|spec| spec.replicas()).unwrap_or(0);
+        let lacks_exits = (exited.len() as u64) < replicas;
+
+        let mut live = seen.tasks.iter().filter(|task| is_live(task));
+        let has_unfinished_task = live.any(|task| !exited.contains(&replica_of(seen, task)));
+
+        Some(if has_unfinished_task || (lacks_exits && is_updating(seen)) {
+            ExitedReplicas::NotYetAll
+        } else if lacks_exits {
+            ExitedReplicas::OnlySome
+        } else {
+            ExitedReplicas::All
+        })
     }
 }
 
 /// Whether a service has a container that runs, or is about to get one.
 pub(super) fn is_active(seen: &ServiceSnapshot) -> bool {
-    let update = seen.service.update_status.as_ref().map(|status| status.state());
-    let has_live_task = seen.tasks.iter().any(|task| is_wanted(task) && !has_ended(task));
+    seen.tasks.iter().any(is_live) || is_updating(seen)
+}
 
-    has_live_task || update == Some(UpdateState::Updating)
+fn is_live(task: &Task) -> bool {
+    is_wanted(task) && !has_ended(task)
+}
+
+fn is_updating(seen: &ServiceSnapshot) -> bool {
+    seen.service
+        .update_status
+        .as_ref()
+        .is_some_and(|status| status.state() == UpdateState::Updating)
+}
+
+fn replica_of(seen: &ServiceSnapshot, task: &Task) -> Instance {
+    Instance::of(task, is_global(&seen.service))
 }
 
 /// Returns the code with which the container of an ended task has exited.
@@ -100,13 +155,18 @@ fn restart_count(task: &Task) -> u64 {
 }
 
 fn code_before_restart(task: &Task) -> Option<i32> {
-    Some(task.restarts()?.last_exit.as_ref()?.code)
+    let exit = task.restarts()?.last_exit.as_ref()?;
+    let was_stopped = exit.cause() == Cause::OutsideStop || !exit.error.is_empty();
+
+    Some(if exit.code == 0 && was_stopped { TERMINATED } else { exit.code })
 }
 
 /// Returns `None` for a task that has not ended, or that the cluster has stopped.
 fn code_of_own_end(task: &Task) -> Option<i32> {
     if state(task) == TaskState::Complete {
-        return Some(0);
+        let container = task.status.as_ref().and_then(TaskStatus::container);
+        let was_stopped = container.is_some_and(|container| container.is_ended_from_outside);
+        return Some(if was_stopped { TERMINATED } else { 0 });
     }
     if !matches!(state(task), TaskState::Failed | TaskState::Rejected) {
         return None;
@@ -118,7 +178,9 @@ fn code_of_own_end(task: &Task) -> Option<i32> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::Version;
+    use protocol::wire::{
+        ContainerStatus, ReplicatedService, Version, service_spec::Mode, task_status::RuntimeStatus,
+    };
 
     use super::*;
 
@@ -146,6 +208,34 @@ mod tests {
             Task { spec_version: Some(Version { index: 1 }), ..task("old", TaskState::Failed) };
 
         assert!(codes(&mut ExitFinder::new(&[]), vec![stopped, outdated]).is_empty());
+    }
+
+    #[test]
+    fn program_that_obeys_docker_stop_has_not_succeeded() {
+        let container = ContainerStatus { is_ended_from_outside: true, ..Default::default() };
+        let mut stopped = task("new", TaskState::Complete);
+        stopped.status.as_mut().unwrap().runtime_status = Some(RuntimeStatus::Container(container));
+
+        assert_eq!(codes(&mut ExitFinder::new(&[]), vec![stopped]), [TERMINATED]);
+    }
+
+    #[test]
+    fn exit_of_one_replica_does_not_stand_for_the_other() {
+        for (second, expected) in [
+            (TaskState::Running, ExitedReplicas::NotYetAll),
+            (TaskState::Complete, ExitedReplicas::All),
+            (TaskState::Shutdown, ExitedReplicas::OnlySome),
+        ] {
+            let tasks = vec![task("a", TaskState::Complete), Task { slot: 2, ..task("b", second) }];
+            let mut seen = ServiceSnapshot { tasks, ..Default::default() };
+            seen.service.spec.get_or_insert_default().mode =
+                Some(Mode::Replicated(ReplicatedService { replicas: 2 }));
+
+            let mut finder = ExitFinder::new(&[]);
+            finder.take_new_exits(&seen);
+
+            assert_eq!(finder.exited_replicas(&seen), Some(expected));
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ use tokio::{
 
 pub(super) use self::flags::AttachFlags;
 use self::{
-    exits::{ContainerExit, ExitFinder},
+    exits::{ContainerExit, ExitFinder, ExitedReplicas},
     flags::AbortRule,
     output::AttachedOutput,
 };
@@ -60,7 +60,7 @@ pub(super) struct Attachment {
     shown: BTreeSet<String>,
     exit_code_from: Option<String>,
     finder: ExitFinder,
-    /// The exits so far of the service `exit_code_from`: its first failure, or else 0.
+    /// The result of the service `exit_code_from`: its first failure, or 0 once all its replicas have succeeded.
     chosen_code: Option<i32>,
     output: AttachedOutput,
 }
@@ -170,8 +170,13 @@ impl Attachment {
                 exits.extend(self.finder.take_new_exits(seen));
             }
 
-            if let Some(code) = self.record_exits(&exits) {
+            let aborting_code = self.record_exits(&exits);
+            let has_passed = self.record_success(&snapshots)?;
+            if let Some(code) = aborting_code {
                 return Ok(WatchEnd::Aborted(code));
+            }
+            if has_passed && self.abort_rule.applies_to(0) {
+                return Ok(WatchEnd::Aborted(0));
             }
             if !snapshots.iter().any(exits::is_active) {
                 return self.check_not_stopped(&snapshots).map(|()| WatchEnd::AllEnded);
@@ -213,16 +218,40 @@ impl Attachment {
             text::report_line(format!("A container of {service} has exited with {code}"));
 
             let is_chosen = self.exit_code_from.as_ref() == Some(service);
-            if is_chosen && self.chosen_code.is_none_or(|earlier| earlier == 0) {
+            let is_chosen_failure = is_chosen && *code != 0;
+            if is_chosen_failure && self.chosen_code.is_none_or(|earlier| earlier == 0) {
                 self.chosen_code = Some(*code);
             }
 
-            let may_abort = is_chosen || !self.awaited_jobs.contains(service);
+            // The success of one replica of the chosen service says nothing about the others.
+            let may_abort =
+                if is_chosen { is_chosen_failure } else { !self.awaited_jobs.contains(service) };
             if may_abort && self.abort_rule.applies_to(*code) {
                 aborting_codes.push(*code);
             }
         }
         aborting_codes.into_iter().max()
+    }
+
+    /// Returns true at the moment when all replicas of the chosen service have succeeded. Fails if some never will.
+    fn record_success(&mut self, snapshots: &[ServiceSnapshot]) -> Result<bool, Error> {
+        let undecided = self.exit_code_from.as_deref().filter(|_| self.chosen_code.is_none());
+        let Some(seen) = snapshots.iter().find(|seen| undecided == Some(name(&seen.service)))
+        else {
+            return Ok(false);
+        };
+
+        match self.finder.exited_replicas(seen) {
+            None | Some(ExitedReplicas::NotYetAll) => Ok(false),
+            Some(ExitedReplicas::All) if !spec_of(&seen.service).is_stopped() => {
+                self.chosen_code = Some(0);
+                Ok(true)
+            }
+            Some(ExitedReplicas::All | ExitedReplicas::OnlySome) => Err(Error::Failed(format!(
+                "not every replica of {} has run to its end, so its result is unknown",
+                name(&seen.service)
+            ))),
+        }
     }
 
     /// Returns the exit code of the chosen service, or else of the container that has aborted the command.

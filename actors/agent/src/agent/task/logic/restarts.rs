@@ -4,6 +4,7 @@
 
 use prost_types::Timestamp;
 use protocol::{
+    only_try::STAYING_TIME,
     reason::DATA_AWAITED,
     restarts::time_between,
     swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},
@@ -115,6 +116,13 @@ impl Restart<'_> {
         };
         if !restart_policy::allows(self.task, &self.record, &exit) {
             return;
+        }
+        if self.task.is_tried_once() {
+            self.record.has_stayed_up |= exit.ready_time() >= STAYING_TIME;
+            if cause == Cause::Crash && !self.record.has_stayed_up {
+                self.record.has_failed_only_try = true;
+                return;
+            }
         }
 
         status.set_state(self.state_before);

@@ -16,7 +16,9 @@ use actors_loops::orchestrator::{
 };
 use actors_placement::{
     bindings::{Claim, claim},
-    scheduler::{ClosestNode, FEATURE_PLUGIN_TYPE, Filter, MissingRequirement, explain},
+    scheduler::{
+        ClosestNode, FEATURE_PLUGIN_TYPE, Filter, MissingRequirement, explain, possible_nodes,
+    },
     singleton,
 };
 use actors_state::store::View;
@@ -72,6 +74,7 @@ fn of_service(view: &View, id: &str) -> Result<ExplainResponse, Error> {
             .map(|node| nearest(view, node))
             .collect(),
         absent_nodes: absent_nodes::warnings(view, service),
+        fits_no_node: possible_nodes(view, &service.spec).is_empty(),
         update: update::clauses(view, service),
         decisions: service
             .workload()

@@ -110,7 +110,8 @@ fn restart(view: &View, task: &Task) -> Restart {
         return Restart::Allowed;
     };
 
-    if !policy.restarts_after(Ending::of(task.status.state == TaskState::COMPLETE)) {
+    let ending = Ending::of(task.status.state == TaskState::COMPLETE);
+    if !policy.restarts_after(ending) || task.has_failed_only_try() {
         Restart::Excluded
     } else if policy.max_attempts > 0 {
         Restart::GaveUp

@@ -115,7 +115,7 @@ pub(crate) fn apply(
         let Some(desired) = missing else { return Ok(true) };
         let desired = if has_evicted(tx, one, &now) { TaskState::READY } else { desired };
         let template = templates.entry(one.service.clone()).or_insert_with(|| {
-            TaskTemplate::new(tx, &service, tx.tasks_of_service(&service.id).next())
+            TaskTemplate::new(tx, &service, tx.tasks_of_service(&service.id).next(), now)
         });
         let new = template.task(TaskId::random(random), &one.instance, desired, now);
         if !capacity.reserve([&new]) {

@@ -156,7 +156,7 @@ pub fn apply(
             .or_insert_with(|| {
                 let existing = tx.tasks_of_service(&step.service).next();
                 let service = tx.service(&step.service);
-                service.map(|service| TaskTemplate::new(tx, service, existing))
+                service.map(|service| TaskTemplate::new(tx, service, existing, now))
             })
             .as_ref();
         let new = new_task(tx, &step).zip(template);

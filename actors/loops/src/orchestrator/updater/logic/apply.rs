@@ -155,7 +155,7 @@ fn replace(
         return Ok(false);
     }
     let Some(service) = tx.service(&service.id).cloned() else { return Ok(true) };
-    let template = TaskTemplate::new(tx, &service, newest(tx, &service));
+    let template = TaskTemplate::new(tx, &service, newest(tx, &service), now);
     for change in changes {
         let new = change.new.map(|new| {
             let id = TaskId::random(random);

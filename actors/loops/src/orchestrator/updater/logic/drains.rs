@@ -107,7 +107,7 @@ pub(super) fn apply_drain(
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
-    let template = TaskTemplate::new(tx, service, newest(tx, service));
+    let template = TaskTemplate::new(tx, service, newest(tx, service), now);
     let written_before = tx.len();
     for instance in instances {
         let (leaving, needs_successor) = leaving(tx, service, &instance.tasks(tx, &service.id));

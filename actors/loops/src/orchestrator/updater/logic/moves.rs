@@ -159,7 +159,7 @@ pub(super) fn apply_moves(
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
     let policy = UpdatePolicy::of_moves(service);
-    let template = TaskTemplate::new(tx, service, newest(tx, service));
+    let template = TaskTemplate::new(tx, service, newest(tx, service), now);
     let written_before = tx.len();
     for instance in instances {
         let tasks = instance.tasks(tx, &service.id);

@@ -61,6 +61,7 @@ impl UpdatePolicy {
 
     fn with(config: Option<UpdateConfig>) -> Self {
         let config = config.unwrap_or(UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
+        let config = config.in_effect();
         let delay = time::duration(config.delay.as_ref()).unwrap_or_default();
         Self {
             parallelism: match config.parallelism {

@@ -252,6 +252,12 @@ impl Progress {
         crowded.take(INSTANCES_PER_TRANSACTION).cloned().collect()
     }
 
+    /// The task that failed last, if the new tasks of all instances have failed.
+    pub(crate) fn total_failure(&self) -> Option<&TaskId> {
+        let (_, task) = self.failures.last()?;
+        (self.failures.len() >= self.counted.len()).then_some(task)
+    }
+
     /// The task that failed last, if more than this share of the instances have failed.
     pub(crate) fn intolerable_failure(&self, max_ratio: f32) -> Option<&TaskId> {
         let (_, task) = self.failures.last()?;

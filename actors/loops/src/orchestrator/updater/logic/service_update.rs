@@ -285,7 +285,9 @@ impl ServiceUpdate {
         }
         let is_in_progress = is_in_progress(service);
         let is_watched = is_in_progress && policy.failure_action != FailureAction::Continue;
-        let failed = self.progress.intolerable_failure(policy.max_failure_ratio);
+        // Even a ratio of 1 does not make an update a success in which nothing has worked.
+        let total_failure = self.progress.total_failure().filter(|_| self.progress.is_complete());
+        let failed = self.progress.intolerable_failure(policy.max_failure_ratio).or(total_failure);
         if let Some(task) = failed.filter(|_| is_watched && !injected_bug!(FailuresIgnored)) {
             let cause = format!("failure or early termination of task {task}");
             return write(failure_step(service, &policy, &cause));

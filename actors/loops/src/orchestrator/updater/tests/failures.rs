@@ -63,6 +63,25 @@ fn a_failure_has_the_configured_effect() {
 }
 
 #[test]
+fn update_whose_tasks_all_fail_is_paused_unless_continue_was_chosen() {
+    let all_fail: Fate = |task| if task.spec.force_update == 0 { "failed" } else { "running" };
+    let at_once = |action, ratio| UpdateConfig { parallelism: 0, ..on_failure(action, ratio) };
+
+    for (config, expected) in [
+        (UpdateConfig::unchosen_continue(), "Paused"),
+        (at_once(FailureAction::Pause, 1.0), "Paused"),
+        (at_once(FailureAction::Continue, 0.0), "Completed"),
+    ] {
+        run(async |tree| {
+            let cluster = Cluster::start(tree, &updated(config, &restarted()), FIVE).await;
+            cluster.lead(tree, cluster.environment.clone());
+            cluster.act(20, all_fail).await;
+            assert!(cluster.status().starts_with(expected), "{config:?}: {}", cluster.status());
+        });
+    }
+}
+
+#[test]
 fn a_paused_update_replaces_nothing_until_it_is_resumed() {
     run(async |tree| {
         let service = updated(on_failure(FailureAction::Pause, 0.0), &restarted());

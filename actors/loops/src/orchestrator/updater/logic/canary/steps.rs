@@ -113,7 +113,7 @@ fn create_missing(
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
     let slots = CanarySurvey::of(tx, service).missing;
-    let template = TaskTemplate::for_role(tx, service, TaskRole::Canary, newest(tx, service));
+    let template = TaskTemplate::for_role(tx, service, TaskRole::Canary, newest(tx, service), now);
 
     for slot in slots {
         let id = TaskId::random(random);

@@ -1,0 +1,165 @@
+//! Tasks that are tried once (`docs/internals/design/lasting-containers.md#the-only-try`).
+//!
+//! Without `restart`, the files of a project do not say whether a service is a server or a step such as an import, which
+//! must not be repeated. So a version of the service is restarted only after it has stayed up once.
+
+use std::time::Duration;
+
+use crate::{
+    defaults,
+    objects::{Task, TaskState, unix_nanos},
+    reason::PROGRAM_EXIT,
+    wire::{self, Annotations},
+};
+
+/// How long a program must have been ready to count as a server. `up` waits as long before it reports success.
+pub const STAYING_TIME: Duration = defaults::UPDATE_MONITOR;
+
+/// The label of a task whose version had never stayed up when the task was created.
+const LABEL: &str = "swarm.tried-once";
+
+impl Annotations {
+    /// Marks the task that gets these annotations of its service.
+    pub fn mark_as_tried_once(&mut self) {
+        self.labels.insert(LABEL.to_owned(), String::new());
+    }
+
+    /// Whether the task with these annotations of its service is restarted only after it has stayed up.
+    pub fn is_tried_once(&self) -> bool {
+        self.labels.contains_key(LABEL)
+    }
+}
+
+impl Task {
+    /// Whether the program of a task that is tried once has failed before it had stayed up, so that nothing replaces the
+    /// task. A program that has never started, or was ended from outside, has not had its try.
+    pub fn has_failed_only_try(&self) -> bool {
+        if self.status.state != TaskState::FAILED || !self.service_annotations.is_tried_once() {
+            return false;
+        }
+        // A node that may restart the container has decided by its own clock.
+        if let Some(restarts) = self.restarts() {
+            return restarts.has_failed_only_try;
+        }
+
+        let container = self.status.container.as_ref();
+        let is_ended_from_outside = container.is_some_and(|own| own.is_ended_from_outside);
+        let has_failed_by_itself =
+            self.status.err.starts_with(PROGRAM_EXIT) && !is_ended_from_outside;
+
+        has_failed_by_itself && !self.has_lasted_until(self.reported_at())
+    }
+
+    /// Whether the task has shown that its program is a server. One that has completed is none, however long it has run.
+    /// `now` is in nanoseconds since 1970.
+    pub fn has_stayed_up(&self, now: i64) -> bool {
+        if self.status.state == TaskState::COMPLETE || self.has_failed_only_try() {
+            return false;
+        }
+        if self.restarts().is_some_and(|restarts| restarts.has_stayed_up) {
+            return true;
+        }
+        if self.restarts().is_some_and(|restarts| restarts.is_in_progress()) {
+            return false;
+        }
+
+        let has_ended = self.status.state > TaskState::RUNNING;
+        self.has_lasted_until(if has_ended { self.reported_at() } else { now })
+    }
+
+    /// Whether the last run had been ready for long enough at a time. That never holds for a job, which is meant to end.
+    fn has_lasted_until(&self, time: i64) -> bool {
+        if self.job_iteration.is_some() || self.ready_since() == 0 {
+            return false;
+        }
+
+        let nanos = u64::try_from(time.saturating_sub(self.ready_since())).unwrap_or(0);
+        Duration::from_nanos(nanos) >= STAYING_TIME
+    }
+
+    fn reported_at(&self) -> i64 {
+        self.status.applied_at.as_ref().map_or(0, unix_nanos)
+    }
+}
+
+impl wire::Task {
+    /// Whether the task is restarted only after it has stayed up.
+    pub fn is_tried_once(&self) -> bool {
+        self.service_annotations.as_ref().is_some_and(Annotations::is_tried_once)
+    }
+
+    /// The same as [`Task::has_failed_only_try`].
+    pub fn has_failed_only_try(&self) -> bool {
+        self.is_tried_once() && Task::from(self.clone()).has_failed_only_try()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use prost_types::Timestamp;
+
+    use super::*;
+    use crate::{swarm::ContainerRestarts, wire::ContainerStatus};
+
+    const SECOND: i64 = 1_000_000_000;
+
+    /// Returns a task that is tried once, and whose program has failed after some seconds.
+    fn failed_after(seconds: i64) -> Task {
+        let mut task = Task { running_since: SECOND, ..Task::default() };
+        Arc::make_mut(&mut task.service_annotations).mark_as_tried_once();
+
+        task.status.state = TaskState::FAILED;
+        task.status.err = "task: non-zero exit (1)".into();
+        task.status.applied_at = Some(Timestamp { seconds: 1 + seconds, nanos: 0 });
+        task
+    }
+
+    fn with_container(mut task: Task, container: ContainerStatus) -> Task {
+        task.status.container = Some(Arc::new(container));
+        task
+    }
+
+    #[test]
+    fn only_an_early_failure_is_final() {
+        assert!(failed_after(1).has_failed_only_try());
+        assert!(!failed_after(1).has_stayed_up(100 * SECOND));
+
+        assert!(!failed_after(5).has_failed_only_try());
+        assert!(failed_after(5).has_stayed_up(0));
+    }
+
+    #[test]
+    fn failure_of_a_job_is_final_at_any_time() {
+        let job = Task { job_iteration: Some(Arc::new(1)), ..failed_after(60) };
+
+        assert!(job.has_failed_only_try());
+    }
+
+    #[test]
+    fn program_that_has_not_started_or_was_killed_has_not_had_its_try() {
+        let mut unstarted = failed_after(0);
+        unstarted.status.err = "the port is in use".into();
+        let killed = ContainerStatus { is_ended_from_outside: true, ..Default::default() };
+
+        assert!(!unstarted.has_failed_only_try());
+        assert!(!with_container(failed_after(1), killed).has_failed_only_try());
+    }
+
+    #[test]
+    fn verdict_of_the_node_holds_although_its_report_is_late() {
+        let restarts = ContainerRestarts { has_failed_only_try: true, ..Default::default() };
+        let container = ContainerStatus { restarts: Some(restarts.into()), ..Default::default() };
+
+        assert!(with_container(failed_after(60), container).has_failed_only_try());
+    }
+
+    #[test]
+    fn completed_program_is_no_server() {
+        let mut completed = failed_after(60);
+        completed.status.state = TaskState::COMPLETE;
+
+        assert!(!completed.has_stayed_up(0));
+    }
+}
