@@ -101,7 +101,7 @@ finding_codes! {
     Orphans = "orphans", Warning;
     /// A network keeps other settings than those in the files.
     NetworkDiffers = "network-differs", Warning;
-    /// Tasks of an earlier release lack settings.
+    /// Tasks of an earlier release lack settings or restrictions.
     SettingsPostponed = "settings-postponed", Warning;
     /// The only writer of some data is updated stop-first.
     StopFirst = "stop-first", Warning;

@@ -13,6 +13,7 @@ pub mod condition;
 pub mod constraint;
 pub mod container_option;
 pub mod csi;
+pub mod database_port;
 pub mod defaults;
 pub mod device;
 pub mod disk;

@@ -7,7 +7,7 @@ use prost::Message;
 use crate::swarm::{
     CopyRecord, HostCertificate, HttpIssuer, MountedFiles, NotificationLedger,
     NotificationSettings, ProjectCommand, ProjectData, ServiceImages, Stack, StackPart,
-    StackPlaces, StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
+    StackPlaces, StackRestrictions, StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
@@ -69,6 +69,10 @@ impl State for StackPart {
 
 impl State for StackPlaces {
     const KIND: &'static str = "swarm.state.places";
+}
+
+impl State for StackRestrictions {
+    const KIND: &'static str = "swarm.state.restrictions";
 }
 
 impl State for StoredImage {

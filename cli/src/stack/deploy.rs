@@ -122,6 +122,7 @@ async fn attempt(
     let began = stored.ticket.as_ref().map(|ticket| ticket.unix_nanos);
     let request = DeployStackRequest {
         ticket: stored.ticket,
+        restrictions: stored.restrictions,
         places: prepared.places.take(),
         facts: Some(prepared.facts.clone()),
         ..Default::default()

@@ -59,7 +59,8 @@ struct Submission {
 }
 
 impl<'d> Deployment<'d> {
-    /// Prepares a deployment. `request` has the ticket, the facts, and the places if the leader's record must change.
+    /// Prepares a deployment. `request` has the ticket, the facts, the stored record of restrictions, and the places if the
+    /// leader's record must change.
     pub(super) fn new(
         stack: &'d Stack,
         flags: &'d DeployOptions,
@@ -265,8 +266,10 @@ impl<'d> Deployment<'d> {
     ) -> Result<StackPlan, Error> {
         let orphans = if self.request.prune { Orphans::Pruned } else { Orphans::Kept };
         let resolution = self.image_resolution();
+        let recorded = self.request.restrictions.clone();
+        let findings = &mut self.report.findings;
         let planning =
-            plan::plan(client, self.stack.clone(), orphans, resolution, &mut self.report.findings);
+            plan::plan(client, self.stack.clone(), recorded, orphans, resolution, findings);
         let mut plan = planning.await?;
 
         let outline = leader.check(client, &self.request, &mut plan).await?;

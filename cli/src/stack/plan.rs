@@ -1,23 +1,27 @@
 //! Reads what the plan of a deployment needs from the cluster, and finds what the plan leaves as it is. Writes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice,
+};
 
 use compose::{
     PayloadSet, Stack,
     plan::{
-        KeptNetwork, Orphans, PayloadWrite, PlannedService, PresentPayloads, StackPlan,
-        StackSnapshot, remove_unresolved,
+        Orphans, PayloadWrite, PlannedService, PresentPayloads, StackPlan, StackSnapshot,
+        remove_unresolved,
     },
 };
 use protocol::{
+    container_option,
     finding::{Finding, FindingCode},
     http::passwords,
-    swarm::{HttpRoute, PlanRequest},
-    wire::{ContainerSpec, NetworkSpec, ServiceSpec, list_secrets_request::Filters},
+    settings,
+    swarm::{HttpRoute, PlanRequest, StackRestrictions},
+    wire::{ContainerSpec, ServiceSpec, list_secrets_request::Filters},
 };
 use swarm_client::{
     Client, Error,
-    diff::{FieldDiff, diff},
     object::service::name,
     payload::{PayloadKind, versions},
 };
@@ -27,12 +31,13 @@ use super::{
     images::{self, ImageResolution},
     objects,
 };
-use crate::{annotations, output::json};
+use crate::annotations;
 
 /// Pins the images of a stack, and plans its deployment.
 pub(super) async fn plan(
     client: &mut Client,
     mut stack: Stack,
+    restrictions: Option<StackRestrictions>,
     orphans: Orphans,
     resolution: ImageResolution,
     findings: &mut Vec<Finding>,
@@ -46,13 +51,15 @@ pub(super) async fn plan(
             .into_iter()
             .map(|service| (name(&service).to_owned(), service))
             .collect(),
+        restrictions,
     };
     findings.extend(images::pin(client, resolution, &mut stack, &cluster.services).await?);
 
     let pruning_flag = if stack.project_folder.is_some() { "--remove-orphans" } else { "--prune" };
     let plan = StackPlan::new(stack, cluster, orphans)?;
     check_password_files(&plan)?;
-    findings.extend(plan.kept_networks.iter().filter_map(other_settings));
+    check_managers_keep_restrictions(client, &plan).await?;
+    findings.extend(plan.findings.iter().cloned());
     findings.extend(postponed_settings(&plan));
     if !plan.orphans.is_empty() {
         let names = objects::listed(plan.orphans.iter().map(String::as_str).collect());
@@ -115,6 +122,24 @@ fn check_password_files(plan: &StackPlan) -> Result<(), Error> {
     Ok(())
 }
 
+/// Fails if a service gets its first restricting container option while a manager would drop it, as Docker does.
+async fn check_managers_keep_restrictions(client: &Client, plan: &StackPlan) -> Result<(), Error> {
+    let setting = settings::SERVICE.iter().find(|one| one.name == container_option::SETTING);
+    let table = slice::from_ref(setting.expect("the table has the container options"));
+
+    for service in plan.services.iter().filter(|service| service.has_restricting_options()) {
+        let before = service.running_spec().cloned().unwrap_or_default();
+        if let Some(reason) = client.lost_setting(table, &before, &[&service.wanted.spec]).await {
+            let text = format!(
+                "the service would run without its restrictions, such as the address of a port, \
+                 because {reason}; deploy it once all managers run this release"
+            );
+            return Err(service.wanted.place.diagnostic(text).into());
+        }
+    }
+    Ok(())
+}
+
 /// Names the services whose tasks from release 0.3 lack settings of the files, and are kept all the same.
 fn postponed_settings(plan: &StackPlan) -> Option<Finding> {
     let has_settings =
@@ -135,40 +160,6 @@ fn postponed_settings(plan: &StackPlan) -> Option<Finding> {
         objects::listed(names)
     );
     Some(FindingCode::SettingsPostponed.general(message))
-}
-
-fn other_settings(network: &KeptNetwork) -> Option<Finding> {
-    let difference = network_difference(&network.present, &network.declared.value)?;
-    let name = annotations::name(network.present.annotations.as_ref());
-
-    let message =
-        format!("the network {name} exists with other settings and keeps them ({difference})");
-    let finding =
-        FindingCode::NetworkDiffers.about(name, network.declared.place.diagnostic(message));
-    Some(finding.with_remedy("rename it, or remove the stack first"))
-}
-
-/// Returns a setting in which a network differs from that in a file.
-fn network_difference(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<FieldDiff> {
-    let given = wanted.ipam.as_ref().map_or(&[][..], |ipam| &ipam.configs);
-    let [present, wanted] = [present, wanted].map(|spec| {
-        let mut spec = spec.clone();
-        let ipam = spec.ipam.get_or_insert_default();
-        ipam.driver = None;
-        // Any subnet will do for a file that names none.
-        if given.is_empty() {
-            ipam.configs.clear();
-        }
-        for (config, given) in ipam.configs.iter_mut().zip(given) {
-            config.family = 0;
-            // SwarmKit writes the gateway that it has selected into the spec.
-            if given.gateway.is_empty() {
-                config.gateway.clear();
-            }
-        }
-        json::of("NetworkSpec", &spec)
-    });
-    diff(&present, &wanted).into_iter().next()
 }
 
 /// Has a manager without revisions check each service.

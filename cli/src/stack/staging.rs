@@ -81,6 +81,7 @@ async fn write_inputs(
 
     let request = DeployStackRequest {
         ticket: stored.ticket,
+        restrictions: stored.restrictions,
         places: prepared.places,
         facts: Some(prepared.facts),
         accepted: harm::names(&HARMS_OF_DEPLOYED_SERVICES),

@@ -69,7 +69,8 @@ pub(super) fn messages(
     plan: &StackPlan,
 ) -> impl Stream<Item = DeployStackRequest> + use<> {
     let payload_ids = plan.references.payload_ids();
-    let mut messages = vec![DeployStackRequest { payload_ids, ..request.clone() }];
+    let restrictions = Some(plan.restrictions.clone());
+    let mut messages = vec![DeployStackRequest { payload_ids, restrictions, ..request.clone() }];
 
     for service in plan.messages() {
         messages.push(DeployStackRequest { services: vec![service], ..Default::default() });

@@ -81,6 +81,8 @@ impl Deployment {
             payload_ids: plan.references.payload_ids(),
             options: Some(self.options),
             prune: true,
+            // No other machine reaches a simulated port.
+            accepted: vec![protocol::finding::FindingCode::DatabasePort.name().to_owned()],
             inactive_services,
             ..Default::default()
         };
@@ -111,6 +113,7 @@ fn snapshot(view: &View, stack: &Stack) -> StackSnapshot {
         services: own
             .map(|service| (service.name().to_owned(), Service::from(&**service)))
             .collect(),
+        restrictions: None,
     }
 }
 

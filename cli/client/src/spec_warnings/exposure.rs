@@ -1,21 +1,12 @@
 //! Warns of ports and sockets that give more access than their user expects.
 
 use protocol::{
+    database_port,
     docker_api::{ROLE_LABEL, is_engine_socket},
     image::is_host,
     wire::{PortConfig, ServiceSpec, port_config::Protocol},
 };
-
-/// The usual ports of servers that are rarely meant for the internet.
-const DATABASE_PORTS: [(u32, &str); 7] = [
-    (2379, "etcd"),
-    (3306, "MySQL and MariaDB"),
-    (5432, "PostgreSQL"),
-    (6379, "Redis"),
-    (9200, "Elasticsearch"),
-    (11211, "Memcached"),
-    (27017, "MongoDB"),
-];
+use rollout::NAMESPACE_LABEL;
 
 pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::from_iter(socket_without_role(spec));
@@ -24,7 +15,17 @@ pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
         let address = spec.task.as_ref().and_then(|task| task.instructions().address_of(port));
         let is_on_all_addresses = address.is_none();
         if is_on_all_addresses && port.protocol() == Protocol::Tcp {
-            warnings.extend(bypassed_restriction(spec, port).or_else(|| open_database(port)));
+            warnings.extend(bypassed_restriction(spec, port));
+        }
+    }
+
+    // The plan of a deployment decides on the ports of a stack.
+    if spec.label(NAMESPACE_LABEL).is_none() {
+        for port in database_port::open_ports(spec) {
+            warnings.push(format!(
+                "the service {}: remove that port, which other services do not need",
+                port.statement()
+            ));
         }
     }
     warnings
@@ -54,16 +55,6 @@ fn bypassed_restriction(spec: &ServiceSpec, port: &PortConfig) -> Option<String>
         "the target {target} is also a published port, whose clients bypass the restriction of \
          {}{}: remove that port, which a route does not need",
         route.host, route.path
-    ))
-}
-
-fn open_database(port: &PortConfig) -> Option<String> {
-    let (target, database) = DATABASE_PORTS.iter().find(|(usual, _)| *usual == port.target_port)?;
-
-    Some(format!(
-        "the target {target}, which is usual for {database}, is published on all addresses, and \
-         ufw does not block the ports of containers: remove that port, or with `up`, publish it \
-         as 127.0.0.1:{target}:{target}"
     ))
 }
 

@@ -7,7 +7,7 @@ use protocol::wire::{
     container_spec::{DnsConfig, Isolation, Ulimit},
 };
 
-use super::scope::StackScope;
+use super::{restrictions::is_confining_option, scope::StackScope};
 use crate::{
     diagnostic::Result,
     notation,
@@ -173,7 +173,7 @@ fn health_check(check: &Node, scope: &mut StackScope<'_, '_>) -> Result<HealthCo
 }
 
 /// Converts `security_opt`. An option that `Privileges` cannot express becomes an option of `container` in a
-/// Compose project, and is ignored in a stack.
+/// Compose project, and is ignored in a stack unless it is a restriction.
 fn privileges(
     options: Field<'_>,
     container: &mut ContainerSpec,
@@ -206,6 +206,7 @@ fn privileges(
                     .add_option("security-opt", option.text()?)
                     .map_err(|why| option.error(why))?;
             }
+            Err(_) if is_confining_option(option.text()?) => {}
             Err(_) => {
                 let instead = "the container keeps the default of its engine";
                 scope.ignore_in_stack(Field(Some(option)), instead);

@@ -3,7 +3,7 @@
 
 use protocol::container_option::OPTIONS;
 
-use super::scope::StackScope;
+use super::{restrictions::is_restriction, scope::StackScope};
 use crate::tree::{Field, Keys};
 
 const IGNORED: &[(&[&str], &str)] = &[
@@ -39,7 +39,7 @@ const IGNORED: &[(&[&str], &str)] = &[
             "cpu_shares",
             "cpuset",
         ],
-        "only `cpus` and `deploy.resources` limit the CPU",
+        "`cpus`, `cpu_quota`, `cpuset` and `deploy.resources` limit the CPU",
     ),
     (
         &[
@@ -75,14 +75,16 @@ const REFUSED_BY_UP: [&str; 4] = ["external_links", "models", "provider", "use_a
 /// The values of `pull_policy` that `swarmctl up` accepts without a warning.
 const PULL_POLICIES: [&str; 4] = ["always", "build", "if_not_present", "missing"];
 
-/// Reports the keys of a service that have no effect. A stack ignores all keys of `IGNORED` with a warning. A
-/// Compose project (`swarmctl up`) supports some of them, and is refused for those that it cannot work without.
+/// Reports the keys of a service that have no effect. A stack ignores the keys of `IGNORED` with a warning, unless they
+/// are restrictions. A Compose project (`swarmctl up`) supports some of them, and is refused for those that it cannot
+/// work without.
 pub(super) fn warn(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) {
     for (names, instead) in IGNORED {
         for name in *names {
             let field = keys.take(name);
             let works_in_project = is_applied_by_up(name) || is_fulfilled_anyway(name, field);
-            if scope.context.is_compose && works_in_project {
+            let restricts = field.0.is_some_and(|value| is_restriction(name, value));
+            if restricts || (scope.context.is_compose && works_in_project) {
                 continue;
             }
 

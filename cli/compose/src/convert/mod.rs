@@ -18,6 +18,7 @@ mod ports;
 mod pre_start;
 mod project;
 mod resources;
+mod restrictions;
 mod rewrite;
 mod scope;
 mod service;
@@ -39,13 +40,17 @@ use crate::{
     tree::{Field, Mapping},
 };
 
-pub(crate) use self::rewrite::section_mut;
 pub use self::{
     build::{Build, default_image},
     networks::overlay_subnets,
     order::Condition,
     payloads::SECRET_BYTES_MAX,
     scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, project_service_name},
+};
+pub(crate) use self::{
+    networks::{BRIDGE_OPTION_PREFIX, is_restricting_bridge_option},
+    restrictions::{Restriction, ServiceRestrictions},
+    rewrite::section_mut,
 };
 
 /// The objects of a stack. Services refer to the others by name only.
@@ -56,6 +61,8 @@ pub struct Stack {
     pub networks: Vec<Declared<NetworkSpec>>,
     /// The names of the networks that must exist.
     pub external_networks: Vec<Declared<String>>,
+    /// Those of the external networks that have `internal: true`, with the places of that key.
+    pub(crate) expected_internal: BTreeMap<String, Place>,
     /// Those of the external networks that the leader has found in the engine of a node, with their names there.
     pub engine_networks: BTreeMap<String, String>,
     /// The external local volumes that services mount, with the places of their definitions.
@@ -109,6 +116,7 @@ pub struct StackService {
     pub spec: ServiceSpec,
     /// The full names of the services that it waits for.
     pub depends_on: BTreeMap<String, Condition>,
+    pub(crate) restrictions: ServiceRestrictions,
 }
 
 impl StackService {
@@ -145,11 +153,13 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let services = section("services").required(&root, "services")?;
     let jobs = order::awaited_jobs(services.map()?.values().chain(inactive.values()));
     let mut converted = BTreeMap::new();
+    let mut restrictions = BTreeMap::new();
     let mut unset_variables = Vec::new();
     for (key, node) in services.map()? {
-        let spec = service::convert(key, node, jobs.contains(&**key), &mut scope)?;
+        let mut spec = service::convert(key, node, jobs.contains(&**key), &mut scope)?;
         let name = scope.service_name(key);
         unset_variables.extend(unset_variables::of_service(&name, node, &scope.context));
+        restrictions.insert(&**key, restrictions::apply(node, &mut spec, &scope)?);
         converted.insert(&**key, spec);
     }
     ports::check_conflicts(services, &converted, &mut scope);
@@ -157,9 +167,13 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         shared_network::check(services, &converted, &mut scope);
     }
     let mut services = order::sorted(services, converted, &mut scope)?;
+    for service in &mut services {
+        service.restrictions = restrictions.remove(service.key.as_str()).unwrap_or_default();
+    }
     hook_volumes::share(services.iter_mut().map(|service| &mut service.spec).collect());
 
     let (mut networks, external_networks) = networks::definitions(&mut scope)?;
+    networks::retain_joined(&mut networks, &services);
     fixed_addresses::reserve(&mut networks, &services)?;
     let secrets = payloads::definitions("secrets", &mut scope)?;
     let configs = payloads::definitions("configs", &mut scope)?;
@@ -180,6 +194,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         unselected: Vec::new(),
         inactive_writes: mounts::written_sources(&inactive),
         external_volumes: scope.external_volumes,
+        expected_internal: scope.expected_internal,
         data,
         unset_variables,
         project_folder,

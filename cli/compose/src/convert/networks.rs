@@ -1,6 +1,9 @@
 //! The networks of a stack, and the attachments of its services.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use ipnet::IpNet;
 use protocol::wire::{
@@ -9,7 +12,8 @@ use protocol::wire::{
 };
 
 use super::{
-    Declared, fixed_addresses,
+    Declared, StackService, fixed_addresses,
+    restrictions::is_restriction,
     rewrite::ALIASES_KEY,
     scope::{Definition, StackScope},
 };
@@ -22,6 +26,8 @@ use crate::{
 const PREDEFINED: [&str; 2] = ["bridge", "host"];
 /// The drivers of networks that end at their node.
 const LOCAL_DRIVERS: [&str; 4] = ["bridge", "host", "ipvlan", "macvlan"];
+/// How the options of the driver `bridge` begin.
+pub(crate) const BRIDGE_OPTION_PREFIX: &str = "com.docker.network.bridge.";
 
 /// Returns the attachments of the service with a key, and whether it has `network_mode: host`.
 pub(super) fn attachments(
@@ -79,7 +85,7 @@ pub(super) fn attachments(
     let targets: Vec<_> = attachments.iter().map(|one| &*one.target).collect();
     let instead =
         format!("the container has a network stack of its own, on {}", targets.join(", "));
-    scope.ignore(mode, &instead);
+    scope.ignore(Field(mode.0.filter(|mode| !is_restriction("network_mode", mode))), &instead);
     Ok((attachments, false))
 }
 
@@ -163,12 +169,28 @@ pub(super) fn definitions(scope: &mut StackScope<'_, '_>) -> Result<NetworkLists
         scope.ignore_external(&definition)?;
         match (is_used, definition.is_external) {
             (false, _) => scope.context.warn(&place, "ignored: no service joins it"),
-            (true, true) => external.push(Declared { place, value: definition.name }),
+            (true, true) => {
+                let internal = definition.keys.0.and_then(|keys| keys.get("internal"));
+                if let Some(internal) = internal.filter(|node| node.flag() == Ok(true)) {
+                    scope.expected_internal.insert(definition.name.clone(), internal.place.clone());
+                }
+                external.push(Declared { place, value: definition.name });
+            }
             (true, false) => own.push(Declared { place, value: spec(definition, fields, scope)? }),
         }
     }
     check_overlaps(&own, scope);
     Ok((own, external))
+}
+
+/// Drops the networks that no service joins, as `default` if all services have `network_mode: none`.
+pub(super) fn retain_joined(networks: &mut Vec<Declared<NetworkSpec>>, services: &[StackService]) {
+    let tasks = services.iter().flat_map(|service| &service.spec.task);
+    let joined = BTreeSet::from_iter(tasks.flat_map(|task| &task.networks).map(|one| &one.target));
+
+    networks.retain(|network| {
+        network.value.annotations.as_ref().is_some_and(|own| joined.contains(&own.name))
+    });
 }
 
 /// Refuses overlapping subnets of overlays. Managers accept them, but never allocate the second network.
@@ -282,20 +304,26 @@ fn driver_options(
 
     let instead = "the network is an ordinary overlay";
     for (key, node) in options.entries()? {
-        if !key.starts_with("com.docker.network.bridge.") {
+        if !key.starts_with(BRIDGE_OPTION_PREFIX) {
             continue;
         }
         let Some(value) = pairs.remove(key) else { continue };
 
-        let disables_feature = value == "false";
-        let limits_address = key.ends_with("host_binding_ipv4") && value != "0.0.0.0";
-        if disables_feature || limits_address {
+        if is_restricting_bridge_option(key, &value) {
             scope.refuse_in_project(Field(Some(node)), instead);
         } else {
             scope.ignore(Field(Some(node)), instead);
         }
     }
     Ok(pairs)
+}
+
+/// Whether an option of a network is one with which a bridge restricts access. An overlay cannot obey it.
+pub(crate) fn is_restricting_bridge_option(key: &str, value: &str) -> bool {
+    let disables_feature = value == "false";
+    let limits_address = key.ends_with("host_binding_ipv4") && value != "0.0.0.0";
+
+    key.starts_with(BRIDGE_OPTION_PREFIX) && (disables_feature || limits_address)
 }
 
 fn addresses(ipam: &Node, scope: &mut StackScope<'_, '_>) -> Result<Option<IpamOptions>> {

@@ -36,7 +36,7 @@ pub(super) fn add(service: &Node, container: &mut ContainerSpec) -> Result<()> {
 }
 
 /// Converts the value of a key to the texts that a spec stores. A switch that is off has none.
-fn option_values(node: &Node, kind: OptionKind) -> Result<Vec<String>> {
+pub(super) fn option_values(node: &Node, kind: OptionKind) -> Result<Vec<String>> {
     let field = Field(Some(node));
     Ok(match kind {
         OptionKind::Switch if node.flag()? => vec!["true".to_owned()],

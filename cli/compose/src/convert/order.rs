@@ -96,7 +96,13 @@ pub(super) fn sorted(
             let Some((next, (condition, node))) = open.pop_first() else {
                 let place = services.map()?[key].place.clone();
                 let spec = specs.remove(key).expect("every service was converted");
-                sorted.push(StackService { key: key.to_owned(), place, spec, depends_on });
+                sorted.push(StackService {
+                    key: key.to_owned(),
+                    place,
+                    spec,
+                    depends_on,
+                    restrictions: Default::default(),
+                });
                 written.insert(key);
                 continue;
             };

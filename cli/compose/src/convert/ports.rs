@@ -39,12 +39,15 @@ pub(super) fn endpoint(
     let mut ports = BTreeMap::new();
     let mut published = BTreeSet::new();
     for (index, item) in items.list()?.iter().enumerate() {
-        let mut port = convert(item, scope)?;
+        let mut port = parse(item)?;
+        scope.ignore(Field(item.get("app_protocol")), "it has no meaning in a cluster");
+        // `restrictions.rs` applies the addresses of a stack.
         if scope.context.is_compose && !is_on_host && has_address(item) {
-            limit_to_address(item, &mut port, container)?;
+            limit_to_address(&mut port, item.text_of("host_ip"), container)
+                .map_err(|why| item.error(why))?;
         }
 
-        let is_ingress = port.publish_mode() == PublishMode::Ingress;
+        let is_ingress = port.publish_mode() == PublishMode::Ingress && !has_address(item);
         if is_ingress && mode == ResolutionMode::Dnsrr {
             scope.refuse(&item.place, "with `endpoint_mode: dnsrr`, a port needs `mode: host`");
         }
@@ -68,25 +71,29 @@ pub(super) fn endpoint(
     Ok(EndpointSpec { mode: mode.into(), ports: ports.into_values().collect() })
 }
 
-/// Makes a port listen only on its `host_ip`. Only the node of a task can do that, so the port gets host mode.
-fn limit_to_address(
-    item: &Node,
+/// Makes a port listen only on one address. Only the node of a task can do that, so the port gets host mode.
+pub(super) fn limit_to_address(
     port: &mut PortConfig,
+    address: &str,
     container: &mut ContainerSpec,
-) -> Result<()> {
+) -> std::result::Result<(), String> {
     port.set_publish_mode(PublishMode::Host);
-
-    let limit = Instruction::PortAddress { port, address: item.text_of("host_ip") };
-    container.add_instruction(limit).map_err(|why| item.error(why))
+    container.add_instruction(Instruction::PortAddress { port, address })
 }
 
-/// Whether the `host_ip` of a port limits it to one address of its node. The wildcard addresses do not.
-fn has_address(port: &Node) -> bool {
-    !matches!(port.text_of("host_ip"), "" | "0.0.0.0" | "::")
+/// Whether the `host_ip` of a port limits it to one address of its node.
+pub(super) fn has_address(port: &Node) -> bool {
+    !port.text_of("host_ip").is_empty() && !names_all_addresses(port)
 }
 
-fn convert(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<PortConfig> {
-    let [target, published, protocol, mode, name, address, application] = item.fields([
+/// Whether the `host_ip` of a port is a wildcard address.
+pub(super) fn names_all_addresses(port: &Node) -> bool {
+    matches!(port.text_of("host_ip"), "0.0.0.0" | "::")
+}
+
+/// Reads an item of `ports`, without its address.
+pub(super) fn parse(item: &Node) -> Result<PortConfig> {
+    let [target, published, protocol, mode, name, address, _application] = item.fields([
         "target",
         "published",
         "protocol",
@@ -101,16 +108,9 @@ fn convert(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<PortConfig> {
     if target_port == 0 {
         return Err(item.error("the target must be a port from 1 to 65535"));
     }
-    let text = address.text()?;
-    if has_address(item) && !scope.context.is_compose {
-        let instead = "the port is open on all addresses, to everyone who reaches a node; remove it \
-                       or block it in a firewall";
-        scope.warn(
-            item,
-            format!("the address {text} is ignored: {instead}; `swarmctl up` applies it"),
-        );
-    }
-    scope.ignore(application, "it has no meaning in a cluster");
+    // An address that is no text would otherwise count as absent.
+    address.text()?;
+
     Ok(PortConfig {
         name: name.text()?,
         protocol: protocol.choice(&PROTOCOLS)?.into(),

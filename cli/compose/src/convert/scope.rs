@@ -50,6 +50,7 @@ pub(super) struct StackScope<'s, 'r> {
     pub(super) refusals: BTreeSet<Diagnostic>,
     pub(super) builds: BTreeMap<String, super::Declared<super::Build>>,
     pub(super) external_volumes: BTreeMap<String, Place>,
+    pub(super) expected_internal: BTreeMap<String, Place>,
     pub(super) pulled_always: BTreeSet<String>,
     pub(super) relative_sources: BTreeMap<String, String>,
     /// The section and the key of every object that a service refers to.
@@ -97,6 +98,7 @@ impl<'s, 'r> StackScope<'s, 'r> {
             builds: BTreeMap::new(),
             pulled_always: BTreeSet::new(),
             external_volumes: BTreeMap::new(),
+            expected_internal: BTreeMap::new(),
             relative_sources: BTreeMap::new(),
             used: BTreeSet::new(),
             taken: BTreeSet::new(),
@@ -119,7 +121,7 @@ impl<'s, 'r> StackScope<'s, 'r> {
         self.ignore(field, &format!("{instead}; `swarmctl up` applies it"));
     }
 
-    /// Reports an unsupported key, if present, whose loss would break or expose a service. A Compose project is
+    /// Reports an unsupported key, if present, whose loss would break a service. A Compose project is
     /// refused. A stack only gets a warning, because `docker stack deploy` accepts the key too. `instead` says what
     /// happens without the key.
     pub(super) fn refuse_in_project(&mut self, field: Field<'_>, instead: &str) {

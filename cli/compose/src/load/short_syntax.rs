@@ -4,10 +4,14 @@ use crate::{
     context::Context,
     diagnostic::Result,
     notation::port,
-    tree::{Node, Value},
+    tree::{LIMITING_OPTION_KEY, Node, Value},
 };
 
 const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
+
+/// What users write to limit a mount, in any case of letters. Only `ro` itself has that effect.
+const LIMITING_OPTIONS: [&str; 7] =
+    ["nodev", "noexec", "nosuid", "read-only", "read_only", "readonly", "ro"];
 
 /// Returns one mapping for each port of an item, which can have ranges.
 pub(super) fn ports(item: &Node, context: &mut Context<'_>) -> Result<Vec<Node>> {
@@ -106,6 +110,9 @@ pub(super) fn volume(item: &Node, context: &mut Context<'_>) -> Result<Node> {
                     format!("the option `{option}` is ignored: files keep their SELinux labels");
                 context.warn(&item.place, text);
                 continue;
+            }
+            _ if LIMITING_OPTIONS.contains(&option.trim().to_lowercase().as_str()) => {
+                (LIMITING_OPTION_KEY, item.with_text(option))
             }
             _ => {
                 context.warn(&item.place, format!("the option `{option}` is ignored"));

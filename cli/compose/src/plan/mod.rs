@@ -1,9 +1,11 @@
 //! Decides what a deployment writes, from a stack and a snapshot of the cluster. `swarmctl` and the simulator both use
 //! this plan. Secrets and configs are together called payloads.
 
+mod network_settings;
 mod networks;
 mod payloads;
 mod references;
+mod restrictions;
 #[cfg(test)]
 mod tests;
 
@@ -13,13 +15,14 @@ use std::{
 };
 
 use protocol::{
+    finding::Finding,
     remedy,
+    swarm::StackRestrictions,
     wire::{Annotations, Network, NetworkSpec, Secret, Service, ServiceSpec},
 };
 use rollout::{NAMESPACE_LABEL, compare, payload::PayloadKind};
 
 pub use self::{
-    networks::KeptNetwork,
     payloads::PayloadWrite,
     references::{PayloadVersion, StackReferences, remove_unresolved},
 };
@@ -34,6 +37,8 @@ pub struct StackSnapshot {
     pub configs: PresentPayloads,
     /// The services of the stack, by name.
     pub services: BTreeMap<String, Service>,
+    /// What earlier deployments have recorded.
+    pub restrictions: Option<StackRestrictions>,
 }
 
 /// The secrets or the configs of a cluster.
@@ -55,7 +60,10 @@ pub struct StackPlan {
     pub services: Vec<PlannedService>,
     /// The objects that exist. The caller adds those that it creates.
     pub references: StackReferences,
-    pub kept_networks: Vec<KeptNetwork>,
+    /// The record that replaces the one in the snapshot.
+    pub restrictions: StackRestrictions,
+    /// The warnings about what the deployed objects go on lacking.
+    pub findings: Vec<Finding>,
     /// The names of the services that are no longer in the files, and stay.
     pub orphans: Vec<String>,
 }
@@ -83,13 +91,25 @@ impl PlannedService {
     pub fn running_spec(&self) -> Option<&ServiceSpec> {
         self.running.as_ref()?.spec.as_ref()
     }
+
+    /// Whether the spec to write has a restriction among its container options, which Docker's managers drop.
+    pub fn has_restricting_options(&self) -> bool {
+        let Some(task) = self.spec.as_ref().and_then(|spec| spec.task.as_ref()) else {
+            return false;
+        };
+
+        task.instructions().port_addresses().next().is_some()
+            || task.engine_flags().is_network_disabled()
+            || !self.wanted.restrictions.listed.is_empty()
+    }
 }
 
 impl StackPlan {
     /// Plans the deployment of a stack. Fails for the first object that cannot be written.
     pub fn new(stack: Stack, cluster: StackSnapshot, orphans: Orphans) -> Result<Self, Diagnostic> {
-        let mut plan = Self::default();
-        plan.add_networks(&stack, cluster.networks)?;
+        let mut plan = Self { restrictions: cluster.present_restrictions(), ..Self::default() };
+        plan.add_networks(&stack, &cluster.networks)?;
+        plan.check_network_settings(&stack, &cluster)?;
         plan.add_payloads(PayloadKind::Secret, stack.secrets, &stack.name, &cluster.secrets)?;
         plan.add_payloads(PayloadKind::Config, stack.configs, &stack.name, &cluster.configs)?;
 
@@ -121,9 +141,11 @@ impl StackPlan {
 
     fn add_service(
         &mut self,
-        wanted: StackService,
+        mut wanted: StackService,
         running: Option<Service>,
     ) -> Result<(), Diagnostic> {
+        self.settle_restrictions(&mut wanted, running.as_ref())?;
+
         let mut service = PlannedService { wanted, running, spec: None };
         check_mode(&service)?;
 

@@ -11,17 +11,11 @@ use protocol::{
 use super::{StackPlan, describe_name_conflict, is_of_stack, name_in};
 use crate::{Declared, Diagnostic, Stack, overlay_subnets};
 
-/// A network of the files that exists. It keeps its settings, because a network cannot change.
-pub struct KeptNetwork {
-    pub declared: Declared<NetworkSpec>,
-    pub present: NetworkSpec,
-}
-
 impl StackPlan {
     pub(super) fn add_networks(
         &mut self,
         stack: &Stack,
-        present: BTreeMap<String, Network>,
+        present: &BTreeMap<String, Network>,
     ) -> Result<(), Diagnostic> {
         for network in &stack.external_networks {
             self.add_external_network(stack, network, present.get(&network.value))?;
@@ -35,7 +29,7 @@ impl StackPlan {
             let found =
                 by_lowercase.get(&name.to_lowercase()).and_then(|found| found.spec.as_ref());
             let Some(spec) = found else {
-                check_subnets(network, &present)?;
+                check_subnets(network, present)?;
                 self.networks.push(network.clone());
                 continue;
             };
@@ -49,14 +43,12 @@ impl StackPlan {
             if !present.contains_key(name) || !is_of_stack(spec.annotations.as_ref(), &stack.name) {
                 return Err(network.place.diagnostic(describe_name_conflict("network", name)));
             }
-            self.kept_networks
-                .push(KeptNetwork { declared: network.clone(), present: spec.clone() });
         }
 
         // A network that names no subnet could otherwise get the one that a later network names.
         self.networks.sort_by_key(|network| overlay_subnets(&network.value).next().is_none());
         self.references.networks =
-            present.into_iter().map(|(name, network)| (name, network.id)).collect();
+            present.iter().map(|(name, network)| (name.clone(), network.id.clone())).collect();
         Ok(())
     }
 

@@ -14,6 +14,9 @@ pub(crate) const DEFAULT_CONTEXT_KEY: &str = "x-folder";
 /// The key that loading adds to a bind mount: its relative source, as the file has it.
 pub(crate) const RELATIVE_SOURCE_KEY: &str = "x-relative";
 
+/// The key that loading adds to a mount with an unknown option that is meant to limit it, such as `readonly`.
+pub(crate) const LIMITING_OPTION_KEY: &str = "x-limiting-option";
+
 /// The maximum length of the key that a message shows. Deeper values show that of their parent.
 const KEY_BYTES_MAX: usize = 200;
 

@@ -18,13 +18,15 @@ use serde_json::Value;
 
 /// The fields in which a case differs on purpose, because Docker drops or misreads something there.
 const DIFFERENCES: &[(&str, &[&str])] = &[
-    // `tmpfs` and `security_opt` are honoured.
-    ("cli-full-example", &["Mounts", "Privileges"]),
+    // `tmpfs`, `security_opt` and the addresses of ports are honoured.
+    ("cli-full-example", &["Mounts", "Ports", "Privileges"]),
     ("dot-env", &["Image", "com.docker.stack.image"]),
     ("interpolation-nested", &["Env"]),
     // `53/tcp` stays beside `53/udp`, health tests are not joined, and `false` overrides `true`.
     ("merge", &["Ports", "ReadOnly", "Test"]),
     ("merge-reset", &["Nameservers", "Ports"]),
+    // A port with an address gets host mode.
+    ("ports", &["Ports"]),
     // `restart: "no"` means what it says.
     ("restart-and-modes", &["RestartPolicy"]),
 ];
@@ -93,8 +95,8 @@ fn check_objects(case: &Path, name: &str, stack: &Stack, expected: &str) -> Resu
     let is_warned =
         |key: &str| stack.warnings.iter().any(|one| one.to_string().contains(&format!(".{key}: ")));
     let mut keys = lists.flat_map(|keys| keys.split(", "));
-    let silent = keys
-        .find(|key| !["restart", "security_opt", "network_mode"].contains(key) && !is_warned(key));
+    let honoured = ["cgroup_parent", "network_mode", "restart", "security_opt"];
+    let silent = keys.find(|key| !honoured.contains(key) && !is_warned(key));
     silent.map_or(Ok(()), |key| Err(format!("no warning for {key}")))
 }
 

@@ -37,7 +37,11 @@ pub(super) async fn plan(
         return Err(Error::Failed(text.to_owned()));
     }
 
-    let request = DeployStackRequest { services: objects.messages(), ..request.clone() };
+    let request = DeployStackRequest {
+        services: objects.messages(),
+        restrictions: Some(objects.restrictions.clone()),
+        ..request.clone()
+    };
     let specs = client.service_specs().await?;
     let listed = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
 

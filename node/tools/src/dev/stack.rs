@@ -34,6 +34,8 @@ fn deploy_command(socket: &Path, options: &Options) -> Command {
         "--resolve-image=never",
         NAME,
     ]);
+    // The nodes publish ports only on their loopback addresses.
+    command.args(["--accept", "database-port"]);
     if options.compose {
         command.args(["--compose", "--detach"]);
     }

@@ -5,6 +5,7 @@ mod chores;
 mod claims;
 pub mod consequences;
 pub mod data;
+mod database_ports;
 mod group_suggestions;
 mod groups;
 mod hand_changes;
@@ -87,6 +88,7 @@ impl Plan {
 
         let mut findings = writers::check(&request, cluster)?;
         claims::check(&request, cluster)?;
+        findings.extend(database_ports::newly_opened(&request, cluster));
         let route_holders = takeover::plan(&request, cluster, &mut findings)?;
         let mut chores = chores::plan(&request, cluster, &mut findings)?;
 

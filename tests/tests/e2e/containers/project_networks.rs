@@ -1,4 +1,5 @@
-//! A project joins an external network that exists only in the Docker engine of a node.
+//! A project joins an external network that exists only in the Docker engine of a node, and a stack obeys the limits of
+//! its ports and networks.
 
 use std::{env, process::Command};
 
@@ -164,4 +165,24 @@ fn await_sites(machine: &Machine) {
             if page.starts_with("started") { Ok(()) } else { Err(page) }
         });
     }
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn stack_obeys_the_address_of_a_port_and_a_disabled_network() {
+    let machine = Machine::start();
+    let deploy = |port: &str| {
+        machine.write_services(&format!(
+            "db: {{<<: *quick, command: httpd -f -p 5432 -h /, ports: ['{port}']}}, \
+             alone: {{<<: *quick, command: sleep 1000, network_mode: none}}"
+        ));
+        machine.run("stack deploy -c compose.yml --wait --resolve-image never shop");
+    };
+
+    deploy("0.0.0.0:5432:5432");
+    deploy("127.0.0.1:5432:5432");
+
+    let bindings = machine.engine.docker(&format!("port {}", machine.container("db")));
+    assert_eq!(bindings.trim(), "5432/tcp -> 127.0.0.1:5432");
+    assert_eq!(machine.shell("alone", "ls /sys/class/net").trim(), "lo");
 }

@@ -7,6 +7,7 @@ mod groups;
 mod objects;
 mod one_writer;
 mod protection;
+mod restrictions;
 mod revisions;
 mod waits;
 

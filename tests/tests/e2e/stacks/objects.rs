@@ -152,10 +152,10 @@ pub(super) fn check_networks_and_credentials(project: &Project<'_>) {
     assert_has(&project.run("stack deploy -c net.yml net"), "Keeping service net_a");
 
     // A pruned service leaves its port to another one.
-    file("b", "internal: true");
+    file("b", "labels: {tone: cold}");
     assert_has(&project.run_with("stack deploy -c net.yml net", 255).1, "already in use");
     let (_, said) = project.run_with("stack deploy -c net.yml --prune net", 0);
-    assert_has(&said, "the network net_own exists with other settings");
+    assert_has(&said, "the network net_own exists with other labels");
 
     project.run("service create --name guest --image x --replicas 0 --network net_own");
     assert_has(

@@ -13,8 +13,8 @@ mod group;
 mod image_volumes;
 mod listing;
 mod moves;
-mod plain_services;
 mod pause;
+mod plain_services;
 mod project_paths;
 mod requests;
 

@@ -4,6 +4,7 @@
 mod cluster;
 mod deployed_harms;
 mod deployments;
+mod exposure;
 mod http;
 mod machines;
 mod network_volumes;
@@ -66,6 +67,7 @@ pub fn find(facts: &ProblemFacts<'_>) -> ProblemList {
     found.extend(deployed_harms::problems(facts));
     found.extend(network_volumes::problems(facts));
     found.extend(plain_traffic::problems(facts.view));
+    found.extend(exposure::problems(facts));
 
     let found = problems::attribute_to_nodes(found, facts.summary, |service| {
         facts.node_without_engine(service)

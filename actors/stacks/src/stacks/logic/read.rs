@@ -56,6 +56,7 @@ pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, E
         return Ok(GetStackResponse {
             stack: view.state(name),
             places: view.state(name),
+            restrictions: view.state(name),
             data: view.state(name).map(Box::new),
             is_being_removed: commands::is_being_removed(view, name),
             ..Default::default()

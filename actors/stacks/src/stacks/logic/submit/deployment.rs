@@ -44,6 +44,9 @@ const NAME_BYTES_MAX: usize = 61;
 /// The largest encoded size of the chores and the checksums that a deployment stores.
 const FACTS_BYTES_MAX: usize = 128 << 10;
 
+/// The largest encoded size of the record of restrictions.
+const RESTRICTIONS_BYTES_MAX: usize = 128 << 10;
+
 impl Submission {
     /// Checks a deployment, and prepares a revision with its specs. `level` says which settings the client knows; newer
     /// settings keep their present values, so that an older client does not reset them.
@@ -69,6 +72,7 @@ impl Submission {
         data_snapshot::add_request(&mut cluster.data, view, &request);
 
         submission.places = request.places.take();
+        submission.restrictions.clone_from(&request.restrictions);
         submission.revision.options = request.options;
         let payload_ids = existing_payloads(view, mem::take(&mut request.payload_ids));
 
@@ -103,6 +107,8 @@ impl Submission {
         submission.revision.commit = commit;
 
         unsupported_beyond(steps.len(), SERVICES_MAX, "services in a revision")?;
+        let record_bytes = submission.restrictions.as_ref().map_or(0, Message::encoded_len);
+        unsupported_beyond(record_bytes, RESTRICTIONS_BYTES_MAX, "bytes about restrictions")?;
         check_stack_count(view, &stack)?;
         Ok(submission)
     }

@@ -21,7 +21,8 @@ use protocol::{
     id::ID_CHARS,
     swarm::{
         DeploymentPlan, DeploymentTicket, MountedFiles, ProjectData, RevisionAuthor, RolloutChores,
-        RolloutStep, Stack, StackPart, StackPlaces, StackRevision, stack_revision::State,
+        RolloutStep, Stack, StackPart, StackPlaces, StackRestrictions, StackRevision,
+        stack_revision::State,
     },
 };
 use rollout::{
@@ -60,6 +61,8 @@ pub struct Submission {
     was_protected: bool,
     /// The places of mounts that replace the stored ones, if the request has any.
     places: Option<StackPlaces>,
+    /// The same for the record of restrictions.
+    restrictions: Option<StackRestrictions>,
     /// Part 0 of each new content, which is stored together with the revision.
     first_parts: Vec<KeyedPart>,
     /// The other parts. The caller stores them before [`Self::commit`], each in a transaction.
@@ -99,6 +102,7 @@ impl Submission {
             plan: Plan::default(),
             was_protected: is_protected(view, &stack.name),
             places: None,
+            restrictions: None,
             first_parts: Vec::new(),
             uploads: Vec::new(),
         })
@@ -136,6 +140,7 @@ impl Submission {
         check_not_relocated(tx, &self.name, &self.ticket)?;
         self.overrule_commands(tx)?;
         self.store_places(tx)?;
+        self.store_restrictions(tx)?;
         self.store_data_record(tx)?;
         if tx.state::<MountedFiles>(&self.name).unwrap_or_default() != self.plan.mounted_files {
             tx.put_state(&self.name, &self.plan.mounted_files)?;
@@ -190,6 +195,15 @@ impl Submission {
         } else {
             let stored: StackPlaces = tx.state(&self.name).unwrap_or_default();
             tx.put_state(&self.name, &places.clone().succeeding(&stored))?;
+        }
+        Ok(())
+    }
+
+    fn store_restrictions(&self, tx: &mut Transaction) -> Result<(), Error> {
+        if let Some(record) = &self.restrictions
+            && tx.state::<StackRestrictions>(&self.name).as_ref() != Some(record)
+        {
+            tx.put_state(&self.name, record)?;
         }
         Ok(())
     }
@@ -299,5 +313,6 @@ pub fn check_forget(view: &View, name: &str, author: &RevisionAuthor) -> Result<
 pub fn forget(tx: &mut Transaction, name: &str) -> Result<(), store::Error> {
     data_record::note_removal(tx, name)?;
     tx.remove_state::<MountedFiles>(name)?;
+    tx.remove_state::<StackRestrictions>(name)?;
     tx.remove_state::<Stack>(name)
 }

@@ -15,7 +15,7 @@ services:
     <<: *mongo
     container_name: mongo1
     hostname: mongo1
-    ports: ["27011:27017"]
+    ports: ["0.0.0.0:27011:27017"]
     environment:
       MONGO_INITDB_ROOT_USERNAME: root
       MONGO_INITDB_ROOT_PASSWORD: secret
@@ -26,7 +26,7 @@ services:
     <<: *mongo
     container_name: mongo2
     hostname: mongo2
-    ports: ["27012:27017"]
+    ports: ["0.0.0.0:27012:27017"]
     volumes:
       - mongo2:/data/db
       - ./keyfile:/etc/mongo-keyfile:ro
@@ -34,7 +34,7 @@ services:
     <<: *mongo
     container_name: mongo3
     hostname: mongo3
-    ports: ["27013:27017"]
+    ports: ["0.0.0.0:27013:27017"]
     volumes:
       - mongo3:/data/db
       - ./keyfile:/etc/mongo-keyfile:ro

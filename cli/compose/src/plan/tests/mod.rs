@@ -1,5 +1,7 @@
 //! Plans for the stack `demo`.
 
+mod restrictions;
+
 use std::path::Path;
 
 use protocol::{
