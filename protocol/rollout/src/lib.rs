@@ -7,6 +7,7 @@ pub mod compare;
 pub mod convergence;
 pub mod group;
 pub mod health;
+pub mod isolation;
 pub mod mounts;
 mod moved_paths;
 pub mod object;

@@ -1,6 +1,6 @@
 //! Names what a change takes away: the tasks of a service, or the restrictions of a route.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     constraint::Constraint,
@@ -13,7 +13,7 @@ use protocol::{
 };
 
 use super::{hand_changes, snapshot::ClusterFacts};
-use crate::planner::Planner;
+use crate::{isolation, planner::Planner};
 
 /// What has led to a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,18 +63,24 @@ pub(super) fn of_steps(
     findings
 }
 
-/// Names the routes that lose a restriction. That is a harm in a rollback, where the user has not asked for it.
+/// Names the routes that lose a restriction. That is a harm in a rollback, where the user has not asked for it. So is
+/// the loss of a service's isolation.
 pub fn lifted_restrictions(
     before: &[&ServiceSpec],
     after: &[&ServiceSpec],
     occasion: Occasion,
 ) -> Vec<Finding> {
-    let lifted = restriction::removed(before, after);
-
-    match occasion {
-        Occasion::Deployment => lifted,
-        Occasion::Rollback => lifted.into_iter().map(Finding::as_harm).collect(),
+    let mut lifted = restriction::removed(before, after);
+    if occasion == Occasion::Deployment {
+        return lifted;
     }
+
+    let restored = BTreeMap::from_iter(after.iter().map(|spec| (spec.name(), *spec)));
+    for present in before {
+        lifted
+            .extend(restored.get(present.name()).and_then(|spec| isolation::lifted(present, spec)));
+    }
+    lifted.into_iter().map(Finding::as_harm).collect()
 }
 
 /// Names the hosts that lose their last route. A route that was taken over does not return to its earlier project.

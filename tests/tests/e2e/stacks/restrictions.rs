@@ -91,6 +91,22 @@ fn new_port_of_a_database_is_refused_until_it_is_accepted_or_confirmed() {
 }
 
 #[test]
+fn rollback_that_would_open_a_port_is_refused() {
+    let manager = started_manager();
+    let project = Project::new(&manager);
+    let deploy = "stack deploy -c compose.yml --wait --resolve-image never shop";
+    for port in ["80", "'127.0.0.1::80'"] {
+        write_file(&project, &format!("ports: [{port}]"), "");
+        project.run(deploy);
+    }
+
+    let refusal = project.error_of("stack rollback shop");
+    assert_has(&refusal, "loses the address 127.0.0.1 of its port 80");
+
+    project.run("stack rollback shop --accept restriction-removed");
+}
+
+#[test]
 #[ignore = "needs SWARM_TEST_RELEASED: --include-ignored"]
 fn what_an_earlier_release_has_ignored_is_listed_until_the_next_change() {
     let manager = started_manager();

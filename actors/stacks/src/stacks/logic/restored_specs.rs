@@ -19,7 +19,7 @@ use protocol::{
     writers::enforce_stop_first,
 };
 use rollout::{
-    NAMESPACE_LABEL,
+    NAMESPACE_LABEL, isolation,
     mounts::relocation::{self, move_pin},
     plan::data::follow_moves,
 };
@@ -98,7 +98,7 @@ fn leave_out_routes(spec: &mut ServiceSpec, holders: &RouteHolders<'_>) -> Vec<F
     findings
 }
 
-/// Gives the specs of an automatic rollback what the stack must not lose: the restrictions of its routes, and the
+/// Gives the specs of an automatic rollback what the stack must not lose: the restrictions of its routes and services, and the
 /// `volumes` that the `failed` revision has added. Returns a finding for each.
 pub(super) fn keep_safe(
     view: &View,
@@ -110,6 +110,10 @@ pub(super) fn keep_safe(
     let failed_content = content::load(view, stack, failed).unwrap_or_default();
 
     let mut findings = keep_restrictions(view, stack, &failed_content, restored);
+    for spec in restored.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        let present = view.service_named(spec.name());
+        findings.extend(present.and_then(|service| isolation::keep(&service.spec, spec)));
+    }
     findings.extend(kept_volumes::mount(volumes, &failed_content, restored));
     findings
 }

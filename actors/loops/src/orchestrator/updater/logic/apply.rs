@@ -22,6 +22,7 @@ use protocol::{
     writers::enforce_stop_first,
 };
 use rand::RngCore;
+use rollout::isolation;
 
 use super::{
     UpdatePhase, canary, classify,
@@ -331,6 +332,9 @@ pub(super) fn rolled_back(
 
     let mut message = message.to_owned();
     if let Some(kept) = restriction::keep(&service.spec.http, &mut [&mut spec]).first() {
+        message += &format!("; {}", kept.message);
+    }
+    if let Some(kept) = isolation::keep(&service.spec, &mut spec) {
         message += &format!("; {}", kept.message);
     }
 
