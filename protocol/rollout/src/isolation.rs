@@ -116,7 +116,7 @@ mod tests {
     /// Returns a service that publishes port 5432 on an address, or on all.
     fn publishing(address: Option<&str>) -> ServiceSpec {
         let mut port = PortConfig { published_port: 5432, target_port: 5432, ..Default::default() };
-        let mut container = ContainerSpec::default();
+        let mut container = ContainerSpec { image: "postgres".into(), ..Default::default() };
         if let Some(address) = address {
             port.set_publish_mode(PublishMode::Host);
             container.add_instruction(Instruction::PortAddress { port: &port, address }).unwrap();
