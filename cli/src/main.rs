@@ -23,6 +23,7 @@ mod logs;
 #[cfg(test)]
 mod manual_tests;
 mod network;
+mod new_images;
 mod node;
 mod output;
 mod payload;

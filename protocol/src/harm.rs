@@ -19,9 +19,8 @@ pub const CODES: &[FindingCode] = &[
     FindingCode::VolumeEmpty,
 ];
 
-/// The harms that concern only data, and so do not stop a disposable project.
-pub const DATA_CODES: [FindingCode; 3] =
-    [FindingCode::DataLeftBehind, FindingCode::SecondWriter, FindingCode::VolumeEmpty];
+/// The harms that concern only the data of the project itself, and so do not stop a disposable one.
+pub const DATA_CODES: [FindingCode; 2] = [FindingCode::DataLeftBehind, FindingCode::VolumeEmpty];
 
 /// The metadata with the accepted codes, in the calls of SwarmKit's API, whose messages have no field for them.
 const METADATA_KEY: &str = "swarm-accept";

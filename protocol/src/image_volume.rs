@@ -101,6 +101,12 @@ impl ServiceImages {
 }
 
 impl ProjectData {
+    /// Whether the data of the project may be lost without the user's acceptance. Release 0.6 has recorded only the
+    /// previews of operators.
+    pub fn is_disposable(&self) -> bool {
+        (self.is_preview || !self.disposable_by.is_empty()) && !self.is_protected
+    }
+
     /// Returns the uses of the volumes that the image of a service declares. They outlast the service.
     pub fn image_uses<'r>(&'r self, service: &'r str) -> impl Iterator<Item = &'r DataUse> {
         self.uses

@@ -38,6 +38,14 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// A variable that is not set, in a value that uses it without a default.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct VariableGap {
+    pub(crate) variable: String,
+    /// The signs before and after the variable. Empty unless the file has both.
+    pub(crate) seam: String,
+}
+
 /// The state of reading one stack.
 pub(crate) struct Context<'r> {
     reader: FileReader<'r>,
@@ -57,7 +65,7 @@ pub(crate) struct Context<'r> {
     /// tree, which `stack config` prints.
     pub(crate) payload_variables: BTreeMap<Place, String>,
     /// The variables that are not set and have no default, by the place of the value that uses them.
-    pub(crate) unset_variables: BTreeMap<Place, BTreeSet<String>>,
+    pub(crate) unset_variables: BTreeMap<Place, BTreeSet<VariableGap>>,
     /// The positions of the values that aliases refer to.
     aliased: BTreeSet<Place>,
     /// The first warning about something that looks like `protect: true`, and has no effect.

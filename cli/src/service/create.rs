@@ -4,9 +4,10 @@ use protocol::{
     finding::FindingCode,
     harm,
     settings::SERVICE,
-    swarm::PlanRequest,
+    swarm::{ImagePaths, PlanRequest},
     wire::{CreateServiceRequest, ServiceSpec},
 };
+use rollout::plan::replica_writers;
 use swarm_client::{Client, Error, spec_warnings};
 
 use super::{
@@ -15,7 +16,11 @@ use super::{
     pinning,
     warnings::warnings,
 };
-use crate::{accept, explain, text};
+use crate::{
+    accept, explain,
+    new_images::{self, PullManner},
+    text,
+};
 
 /// Creates a service and waits for its tasks as the flags say. A dry run only shows the plan.
 pub(super) async fn create(
@@ -50,6 +55,8 @@ pub(super) async fn create(
         return accept::check(&harms, accepted);
     }
 
+    check_replicas(client, &spec, accepted, manner).await?;
+
     let request = harm::accepting(CreateServiceRequest { spec: Some(spec) }, accepted);
     let service = client.control.create_service(request).await?.into_inner().service;
     text::findings::print_all(&FindingCode::Spec.for_each_of(&warnings));
@@ -57,4 +64,25 @@ pub(super) async fn create(
     manner.print_id(&service.id)?;
 
     manner.await_tasks(client, &service.id, super::name(&service), service.spec_version).await
+}
+
+/// Fails if the replicas of a new service would share the files of a database. Only a node with the image can tell, so
+/// the leader cannot.
+async fn check_replicas(
+    client: &Client,
+    spec: &ServiceSpec,
+    accepted: &[String],
+    manner: ApplyOptions,
+) -> Result<(), Error> {
+    // A node is asked only if the answer can matter.
+    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
+    let all_targets = ImagePaths { paths: mounts.map(|mount| mount.target.clone()).collect() };
+    if replica_writers::of_change(None, spec, Some(&all_targets)).is_none() {
+        return Ok(());
+    }
+
+    let limit = manner.waiting().wait_here().unwrap_or_default();
+    let pull = PullManner { limit, is_quiet: manner.quiet };
+    let image = new_images::declared_volumes(client, spec, pull).await;
+    accept::check(replica_writers::of_change(None, spec, image.as_ref()).as_slice(), accepted)
 }

@@ -101,6 +101,16 @@ impl SpecChange<'_> {
         }
     }
 
+    /// Returns the codes of the harms that the flags accept, or that the change asks for in so many words.
+    fn accepted(&self, acceptance: &Acceptance, service: &str) -> Vec<String> {
+        let mut codes = acceptance.codes_for(service);
+
+        if matches!(self, Self::Flags(changes, _) if changes.has("mount-rm")) {
+            codes.push(FindingCode::DataLeftBehind.name().to_owned());
+        }
+        codes
+    }
+
     fn occasion(&self) -> Occasion {
         match self {
             Self::Flags(..) | Self::Scale(_) => Occasion::Deployment,
@@ -272,7 +282,7 @@ async fn write(
     findings.extend(warnings.iter().map(|text| FindingCode::Spec.about(name, text)));
 
     // The leader takes the return to an earlier version for an ordinary update.
-    let accepted = acceptance.codes_for(before.name());
+    let accepted = change.accepted(acceptance, before.name());
     accept::check(&findings, &accepted)?;
 
     let service_version = service.meta.and_then(|meta| meta.version);

@@ -25,7 +25,6 @@ use super::{
     folder_calls::announce as announce_folder,
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
-    new_images::{self, PullManner},
     older_leader::{OlderLeader, OwnRenewals},
     options::DeployOptions,
     plan, prune,
@@ -33,7 +32,10 @@ use super::{
     rights,
     submitter::{PlanningLeader, Submitter},
 };
-use crate::annotations;
+use crate::{
+    annotations,
+    new_images::{self, PullManner},
+};
 
 /// How often a deployment plans again because another one has just created one of its objects.
 const REPLANS_MAX: u32 = 5;
@@ -205,9 +207,7 @@ impl<'d> Deployment<'d> {
     ) -> Result<Submission, Error> {
         let mut plan = self.checked_plan(client, leader).await?;
 
-        let limit = self.view.limit.unwrap_or(Duration::MAX);
-        let manner = PullManner { limit, is_quiet: self.flags.manner.quiet };
-        if let Err(error) = Box::pin(new_images::fetch(client, &plan, manner)).await {
+        if let Err(error) = Box::pin(self.fetch_images(client, leader, &mut plan)).await {
             // The report must not list changes, because none has been made.
             self.report.changes = None;
             return Err(error);
@@ -222,6 +222,33 @@ impl<'d> Deployment<'d> {
         let revision =
             leader.submit(client, &self.request, &plan, &mut self.report.findings).await?;
         Ok(Submission { plan, revision })
+    }
+
+    /// Has nodes get the new images, and the leader check the plan again with the volumes that these declare.
+    async fn fetch_images(
+        &mut self,
+        client: &mut Client,
+        leader: &mut impl Submitter,
+        plan: &mut StackPlan,
+    ) -> Result<(), Error> {
+        let limit = self.view.limit.unwrap_or(Duration::MAX);
+        let manner = PullManner { limit, is_quiet: self.flags.manner.quiet };
+        let mut images = new_images::fetch(client, plan, manner).await?;
+
+        let facts = self.request.facts.get_or_insert_default();
+        let known = &mut facts.data.get_or_insert_default().images;
+        images.retain(|service, image| !image.paths.is_empty() && !known.contains_key(service));
+        if images.is_empty() {
+            return Ok(());
+        }
+        known.extend(images);
+
+        for finding in leader.check(client, &self.request, plan).await?.findings {
+            if !self.report.findings.contains(&finding) {
+                self.report.findings.push(finding);
+            }
+        }
+        Ok(())
     }
 
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.

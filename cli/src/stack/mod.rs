@@ -14,7 +14,6 @@ mod folder_calls;
 mod follow;
 mod images;
 mod local;
-mod new_images;
 mod objects;
 mod older_leader;
 mod options;

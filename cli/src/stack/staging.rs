@@ -44,7 +44,7 @@ pub(super) async fn stage(
     options: &DeployOptions,
 ) -> Result<Vec<ServiceSpec>, Error> {
     for service in &mut stack.services {
-        service.spec.remove_triggers();
+        service.reduce_to_run();
     }
     stack.drop_unused_payloads();
 

@@ -7,7 +7,12 @@ use protocol::{
     swarm::{ImagePull, NodeObjects, WantedImage, image_pull::State},
 };
 
-use crate::{EngineVolumes, engine::EngineError, images::is_present, networks::external_names};
+use crate::{
+    EngineVolumes,
+    engine::EngineError,
+    images::{declared_volumes, is_present},
+    networks::external_names,
+};
 
 impl EngineVolumes {
     /// Returns those of the wanted objects that the engine has. A node without an engine has none.
@@ -39,7 +44,10 @@ impl EngineVolumes {
         let mut found = NodeObjects::default();
 
         for image in wanted.images {
-            if is_image_name(&image) && is_present(engine, &image).await? {
+            if is_image_name(&image)
+                && let Some(paths) = declared_volumes(engine, &image).await?
+            {
+                found.declared_volumes.insert(image.clone(), paths);
                 found.images.push(image);
             }
         }
@@ -50,7 +58,11 @@ impl EngineVolumes {
         }
 
         if let Some(image) = &wanted.wanted_image {
-            found.pull = Some(Box::pin(self.pull(image)).await?);
+            let mut pull = Box::pin(self.pull(image)).await?;
+            if pull.state() == State::Present {
+                pull.declared_volumes = declared_volumes(engine, &image.name).await?;
+            }
+            found.pull = Some(pull);
         }
         Ok(found)
     }
@@ -58,7 +70,11 @@ impl EngineVolumes {
     /// Pulls an image as a task would, and says how far that has come after some seconds.
     async fn pull(&self, image: &WantedImage) -> Result<ImagePull, EngineError> {
         let WantedImage { name, registry_auth } = image;
-        let report = |state: State, message| ImagePull { state: state.into(), message };
+        let report = |state: State, message| ImagePull {
+            state: state.into(),
+            message,
+            declared_volumes: None,
+        };
 
         // Only a task entitles a node to an image of the cluster.
         if !is_image_name(name) || name.starts_with(cluster_image::PREFIX) {

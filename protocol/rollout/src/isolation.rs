@@ -1,8 +1,9 @@
-//! The *isolation* of a service is the addresses of its ports, and `network_mode: none`. This module finds what a rollback
+//! The *isolation* of a service is the addresses of its ports, the ports of databases that it does not publish, and `network_mode: none`. This module finds what a rollback
 //! would lift, and carries it over into the spec of an automatic rollback.
 
 use protocol::{
     container_option::{Instruction, NETWORK_OF, PORT_ADDRESS},
+    database_port::open_ports,
     finding::{Finding, FindingCode},
     image::is_host,
     wire::{PortConfig, ServiceSpec, TaskSpec, port_config::PublishMode},
@@ -30,6 +31,7 @@ pub fn keep(present: &ServiceSpec, restored: &mut ServiceSpec) -> Option<Finding
         disconnect(restored);
     } else {
         limit_ports(present, restored);
+        close_database_ports(present, restored);
     }
 
     let statement = format!("the rollback keeps {kept}");
@@ -42,10 +44,30 @@ fn describe_loss(present: &ServiceSpec, restored: &ServiceSpec) -> Option<String
         return Some("`network_mode: none`".to_owned());
     }
 
-    restored.ports().iter().find_map(|port| {
+    let lost_address = restored.ports().iter().find_map(|port| {
         let address = *lost_addresses(present, restored, port).first()?;
         Some(format!("the address {address} of its port {}", port.target_port))
+    });
+    lost_address.or_else(|| {
+        let target = reopened_database_ports(present, restored).into_iter().next()?;
+        Some(format!("the privacy of its port {target}, which is not published now"))
     })
+}
+
+/// Returns the usual ports of databases that the `restored` spec opens to everyone, and the `present` one does not publish.
+fn reopened_database_ports(present: &ServiceSpec, restored: &ServiceSpec) -> Vec<u32> {
+    let is_published =
+        |target: &u32| present.ports().iter().any(|port| port.target_port == *target);
+
+    open_ports(restored).map(|port| port.target).filter(|target| !is_published(target)).collect()
+}
+
+fn close_database_ports(present: &ServiceSpec, restored: &mut ServiceSpec) {
+    let targets = reopened_database_ports(present, restored);
+
+    if let Some(endpoint) = &mut restored.endpoint {
+        endpoint.ports.retain(|port| !targets.contains(&port.target_port));
+    }
 }
 
 fn regains_network(present: &ServiceSpec, restored: &ServiceSpec) -> bool {
@@ -147,6 +169,17 @@ mod tests {
 
         assert_eq!(lifted(&publishing(Some("10.0.0.1")), &restored), None);
         assert_eq!(lifted(&publishing(None), &restored), None);
+    }
+
+    #[test]
+    fn rollback_does_not_publish_the_port_of_a_database_again() {
+        let present = ServiceSpec { endpoint: None, ..publishing(None) };
+        let mut restored = publishing(None);
+        assert!(lifted(&present, &restored).is_some());
+
+        keep(&present, &mut restored);
+
+        assert!(restored.ports().is_empty());
     }
 
     #[test]

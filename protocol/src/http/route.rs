@@ -23,12 +23,12 @@ const SECRET_NAME_BYTES_MAX: usize = 64;
 const ALLOWED_SUBNETS_MAX: usize = 256;
 
 const DEFAULT_TARGET: u32 = 80;
+const DEFAULT_TIMEOUT_MS: u32 = 60_000;
 
 /// Whether a host is `localhost`, or a name or a wildcard that ends in `.localhost`.
 pub fn is_under_localhost(host: &str) -> bool {
     host.rsplit('.').next() == Some("localhost")
 }
-const DEFAULT_TIMEOUT_MS: u32 = 60_000;
 
 /// Why a route is refused. The text continues a sentence that begins with the name of the setting.
 type Invalid = &'static str;

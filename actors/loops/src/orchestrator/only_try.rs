@@ -26,10 +26,14 @@ pub(super) fn applies(view: &View, id: &ServiceId, spec: &ServiceSpec, now: Time
 
     let version = version_of(task_spec);
     let tasks = view.tasks_of_service(id).take(TASKS_READ_MAX);
-    let mut proofs = tasks.filter(|task| {
+    let proofs = tasks.filter(|task| {
         !task.service_annotations.is_tried_once() || task.has_stayed_up(unix_nanos(&now))
     });
-    !proofs.any(|task| version_of(&task.spec) == version)
+
+    // The replicas of one version share their spec, which is compared only once.
+    let mut specs = Vec::from_iter(proofs.map(|task| &*task.spec));
+    specs.dedup_by(|one, other| std::ptr::eq(*one, *other));
+    !specs.into_iter().any(|spec| version_of(spec) == version)
 }
 
 /// Returns a spec without the parts that a restart, a move or a new login changes.

@@ -76,7 +76,7 @@ pub(crate) fn may_inherit(view: &View, task: &Task) -> bool {
 }
 
 /// Whether a service is updated stop-first, whatever its spec says, because its old and new tasks share these volumes.
-pub fn forbid_overlap(view: &View, service: &Service) -> bool {
+pub fn forbids_overlap(view: &View, service: &Service) -> bool {
     service.spec.has_start_first_order()
         && !service.task_spec().is_some_and(TaskSpec::allows_overlap)
         && !kept_by_service(view, service).is_empty()

@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use protocol::{
     id::NodeId,
     objects::{Node, TaskState},
-    swarm::{ImagePull, LackingNode, NodeObjects, WantedImage},
+    swarm::{ImagePull, LackingNode, LocateImageResponse, NodeObjects, WantedImage},
     wire::{ServiceSpec, node_spec::Availability},
 };
 use tokio::time::timeout;
@@ -26,21 +26,21 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl NodeCalls {
     /// Returns the nodes that should try to pull the image of a spec, the best first. Returns none as soon as a node that
-    /// could run the service says that it has the image.
-    pub async fn find_lacking_nodes(&self, view: &View, spec: &ServiceSpec) -> Vec<LackingNode> {
-        let Some(container) = spec.container() else { return Vec::new() };
+    /// could run the service says that it has the image, and which volumes that declares.
+    pub async fn locate_image(&self, view: &View, spec: &ServiceSpec) -> LocateImageResponse {
+        let Some(container) = spec.container() else { return LocateImageResponse::default() };
         let question = NodeObjects { images: vec![container.image.clone()], ..Default::default() };
         let mut nodes = candidates(view, spec);
 
-        let note_presence = |_: &NodeId, has_image: &mut bool, found: NodeObjects| {
-            *has_image = !found.images.is_empty();
+        let keep_answer = |_: &NodeId, answer: &mut NodeObjects, found: NodeObjects| {
+            *answer = found;
             Ok(())
         };
-        let mut answers =
-            self.fan_out(view, nodes.clone(), question, ANSWER_TIMEOUT, note_presence);
-        while let Some(answer) = answers.next().await {
-            if answer.value {
-                return Vec::new();
+        let mut answers = self.fan_out(view, nodes.clone(), question, ANSWER_TIMEOUT, keep_answer);
+        while let Some(mut answer) = answers.next().await {
+            if !answer.value.images.is_empty() {
+                let declared_volumes = answer.value.declared_volumes.remove(&container.image);
+                return LocateImageResponse { lacking_nodes: Vec::new(), declared_volumes };
             }
             if answer.outcome.is_err() {
                 nodes.retain(|id| *id != answer.node);
@@ -51,7 +51,10 @@ impl NodeCalls {
             id: id.to_string(),
             name: view.node_name(id.as_str()).to_owned(),
         };
-        nodes.iter().map(describe).collect()
+        LocateImageResponse {
+            lacking_nodes: nodes.iter().map(describe).collect(),
+            declared_volumes: None,
+        }
     }
 
     /// Has a node begin or continue the pull of an image. The state is unknown if the node cannot be asked.

@@ -120,6 +120,12 @@ pub struct StackService {
 }
 
 impl StackService {
+    /// Takes away what only the deployed service may have: its ports, routes and schedule.
+    pub fn reduce_to_run(&mut self) {
+        self.spec.remove_triggers();
+        self.restrictions.is_for_run = true;
+    }
+
     /// Returns this service as a part of the request that deploys its stack. The caller passes `spec`, because only
     /// it knows the IDs of the networks, secrets and configs that the files refer to by name.
     pub fn message(&self, spec: ServiceSpec) -> protocol::swarm::StackService {

@@ -5,15 +5,19 @@ use std::collections::BTreeSet;
 
 use protocol::swarm::{UnsetVariable, unset_variable::Setting};
 
-use crate::{context::Context, tree::Node};
+use crate::{
+    context::{Context, VariableGap},
+    tree::Node,
+};
 
 /// Returns the unset variables in the definition of the service with this full name.
 pub(super) fn of_service(name: &str, service: &Node, context: &Context<'_>) -> Vec<UnsetVariable> {
     let mut found = Vec::new();
-    let mut add = |setting: Setting, key: &str, variables: BTreeSet<String>| {
-        found.extend(variables.into_iter().map(|variable| UnsetVariable {
+    let mut add = |setting: Setting, key: &str, gaps: BTreeSet<VariableGap>| {
+        found.extend(gaps.into_iter().map(|VariableGap { variable, seam }| UnsetVariable {
             service: name.to_owned(),
             variable,
+            seam,
             setting: setting.into(),
             key: key.to_owned(),
         }));
@@ -21,8 +25,9 @@ pub(super) fn of_service(name: &str, service: &Node, context: &Context<'_>) -> V
 
     for (key, value) in entries(service, "environment") {
         // An entry without a value passes on the variable of its name.
-        let variables = if value.is_null() { [key.clone()].into() } else { unset(value, context) };
-        add(Setting::Environment, key, variables);
+        let passed_on = || VariableGap { variable: key.clone(), seam: String::new() };
+        let gaps = if value.is_null() { [passed_on()].into() } else { unset(value, context) };
+        add(Setting::Environment, key, gaps);
     }
     for (key, value) in entries(service, "labels") {
         add(Setting::Label, key, unset(value, context));
@@ -42,7 +47,7 @@ fn entries<'n>(service: &'n Node, key: &str) -> impl Iterator<Item = (&'n String
 }
 
 /// Returns the unset variables in a text, or in a list of texts.
-fn unset(value: &Node, context: &Context<'_>) -> BTreeSet<String> {
+fn unset(value: &Node, context: &Context<'_>) -> BTreeSet<VariableGap> {
     let texts = value.one_or_more().iter();
     texts.filter_map(|text| context.unset_variables.get(&text.place)).flatten().cloned().collect()
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use crate::{
-    context::{Context, NESTING_MAX},
+    context::{Context, NESTING_MAX, VariableGap},
     diagnostic::{Place, Result},
     tree::{Node, Value},
 };
@@ -97,6 +97,10 @@ impl Interpolation<'_, '_> {
                 (None, ("", _)) => ("$".to_owned(), after.strip_prefix('$').unwrap_or(after)),
                 (None, (name, rest)) => (self.value(name), rest),
             };
+            if value.is_empty() {
+                let reference = &after[..after.len() - rest.len()];
+                self.note_gap(before, reference.trim_matches(['{', '}']), rest);
+            }
             self.context.count(self.place, 1, value.len())?;
             expanded.extend([before, &value]);
             text = rest;
@@ -104,12 +108,25 @@ impl Interpolation<'_, '_> {
         Ok(expanded + text)
     }
 
+    /// Records a `reference` between two texts, if it is the bare name of a variable that is not set.
+    fn note_gap(&mut self, before: &str, reference: &str, after: &str) {
+        let (name, operation) = split_name(reference);
+        if !operation.is_empty() || (self.lookup)(name).is_some() {
+            return;
+        }
+
+        let seam = match (before.chars().last(), after.chars().next()) {
+            (Some(left), Some(right)) if right != '$' => String::from_iter([left, right]),
+            _ => String::new(),
+        };
+        let gaps = self.context.unset_variables.entry(self.place.clone()).or_default();
+        gaps.insert(VariableGap { variable: name.to_owned(), seam });
+    }
+
     fn value(&mut self, name: &str) -> String {
         (self.lookup)(name).unwrap_or_else(|| {
             self.context
                 .warn(self.place, format!("the variable {name} is not set, so it is empty"));
-            let unset = self.context.unset_variables.entry(self.place.clone()).or_default();
-            unset.insert(name.to_owned());
             String::new()
         })
     }

@@ -95,7 +95,11 @@ impl StackPlan {
                 self.warn_of_postponement(&name, restriction);
             }
         } else {
-            check_obeyed(wanted.restrictions.listed.iter())?;
+            let recorded = self.restrictions.services.get(&name);
+            let stays_postponed = |one: &&Restriction| {
+                wanted.restrictions.is_for_run && was_stated(recorded, &one.name)
+            };
+            check_obeyed(wanted.restrictions.listed.iter().filter(|one| !stays_postponed(one)))?;
         }
 
         set_entry(&mut self.restrictions.services, &name, entry);

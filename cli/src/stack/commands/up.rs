@@ -19,6 +19,7 @@ use super::{
     target::DeployedProject,
 };
 use crate::{
+    accept::Acceptance,
     connection::Connection,
     stack::{
         command_runner::{self, CommandProgress, with_manner},
@@ -92,6 +93,8 @@ pub(crate) struct ScaleProject {
     /// Do not deploy the dependencies of the services
     #[arg(long)]
     no_deps: bool,
+    #[command(flatten)]
+    acceptance: Acceptance,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -146,6 +149,7 @@ pub(super) async fn scale(
         ..Default::default()
     };
     up.options.builds = BuildPolicy::Missing;
+    up.options.acceptance = flags.acceptance;
 
     Box::pin(run(up, files, connection)).await
 }
@@ -281,7 +285,11 @@ impl UpProject {
         let find =
             |name: &str| project.named(name).filter(|deployed| !spec_of(deployed).is_placeholder());
 
-        let mut start = StartVerb { wait_seconds: START_TIMEOUT.as_secs(), ..Default::default() };
+        let mut start = StartVerb {
+            wait_seconds: START_TIMEOUT.as_secs(),
+            accepted: self.options.acceptance.harms.codes.clone(),
+            ..Default::default()
+        };
         let mut deployed = Vec::new();
         for spec in stack.services.iter().map(|service| &service.spec) {
             deployed.extend(find(spec.name()).cloned());

@@ -35,6 +35,9 @@ use crate::{
 /// The exit code of a process that SIGPIPE ends.
 const BROKEN_PIPE: i32 = 141;
 
+/// How long the runtime may take to report a signal that has arrived together with the end of the input.
+const SIGNAL_DELAY_MAX: std::time::Duration = std::time::Duration::from_millis(10);
+
 /// The flags that connect a command to the input and the terminal of this process.
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct StreamFlags {
@@ -250,14 +253,18 @@ impl ExecSession {
                 true => parts.get_or_insert_with(read_stdin).recv().await,
                 false => None,
             };
+            let failed = |error| Error::Failed(format!("reading standard input: {error}"));
+            let data = part.transpose().map_err(failed)?.unwrap_or_default();
+            let is_end = data.is_empty();
+
             // Ctrl-C also ends the writer of a pipe, so the end that follows is not that of the whole input.
+            if self.flags.interactive && is_end {
+                tokio::time::sleep(SIGNAL_DELAY_MAX).await;
+            }
             if self.flags.interactive && self.is_interrupted.get() {
                 return pending().await;
             }
 
-            let failed = |error| Error::Failed(format!("reading standard input: {error}"));
-            let data = part.transpose().map_err(failed)?.unwrap_or_default();
-            let is_end = data.is_empty();
             self.send(Input::Stdin(data.into())).await;
             if is_end {
                 return pending().await;

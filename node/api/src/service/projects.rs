@@ -166,8 +166,7 @@ impl Projects for ProjectCalls {
         check_count(name_bytes, IMAGE_NAME_BYTES_MAX, "bytes of one name")?;
 
         let view = self.volumes.control.read().await?;
-        let lacking_nodes = self.volumes.node_calls().find_lacking_nodes(&view, &spec).await;
-        Ok(Response::new(LocateImageResponse { lacking_nodes }))
+        Ok(Response::new(self.volumes.node_calls().locate_image(&view, &spec).await))
     }
 
     async fn pull_image(

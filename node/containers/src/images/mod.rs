@@ -23,7 +23,11 @@ use bollard::{
 use futures_util::TryStreamExt;
 use http::Method;
 use node_images::ImageSources;
-use protocol::{cluster_image, wire};
+use protocol::{
+    cluster_image,
+    swarm::{DeclaredVolumes, ImagePaths},
+    wire,
+};
 use serde_json::Value;
 use tokio::{
     sync::watch,
@@ -439,10 +443,22 @@ fn with_tag(image: &str) -> String {
 }
 
 pub(crate) async fn is_present(engine: &Engine, image: &str) -> Result<bool, EngineError> {
+    Ok(declared_volumes(engine, image).await?.is_some())
+}
+
+/// Returns the volumes that an image declares; `None` if the engine lacks the image.
+pub(crate) async fn declared_volumes(
+    engine: &Engine,
+    image: &str,
+) -> Result<Option<ImagePaths>, EngineError> {
     let target = format!("/images/{}/json", local_name(image));
+
     match read(engine, |docker: Docker| answers::get(docker, &target)).await {
-        Ok(_) => Ok(true),
-        Err(error) if error.is_not_found() => Ok(false),
+        Ok(found) => {
+            let declared = DeclaredVolumes::new(answers::keys(&found["Config"]["Volumes"]));
+            Ok(Some(ImagePaths { paths: declared.paths }))
+        }
+        Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -2,11 +2,12 @@
 
 use protocol::{
     finding::{Finding, FindingCode},
+    harm,
     swarm::{
-        CommandStage, CommandStep, ServiceStart, StartVerb, command_step::Action,
+        CommandStage, CommandStep, ImagePaths, ServiceStart, StartVerb, command_step::Action,
         start_verb::Companions,
     },
-    wire::Service,
+    wire::{Service, ServiceSpec, Task},
 };
 use rollout::{
     health::{
@@ -14,6 +15,7 @@ use rollout::{
         replica_conditions,
     },
     object::{service::name, task::is_running},
+    plan::replica_writers,
 };
 
 use super::context::{PlanContext, service_step};
@@ -123,8 +125,30 @@ fn start_step(
     };
 
     let mut step = service_step(service, Action::Start(start));
-    step.changes_nothing = edited_spec(&step, spec)? == *spec;
+    let started = edited_spec(&step, spec)?;
+    check_replicas(project, service, &started, &verb.accepted)?;
+
+    step.changes_nothing = started == *spec;
     Ok(step)
+}
+
+/// Fails if a start with more replicas gives the files of a database a second writer.
+fn check_replicas(
+    project: &DeployedProject,
+    service: &Service,
+    started: &ServiceSpec,
+    accepted: &[String],
+) -> Result<(), String> {
+    if project.record.is_disposable() {
+        return Ok(());
+    }
+
+    let reported = project.tasks_of(service).find_map(Task::declared_volumes);
+    let reported = reported.map(|declared| ImagePaths { paths: declared.paths.clone() });
+    let image = reported.as_ref().or(project.record.images.get(name(service)));
+
+    let found = replica_writers::of_change(Some(spec_of(service)), started, image);
+    harm::check(found.as_slice(), accepted).map_err(|refusal| refusal.to_string())
 }
 
 /// Whether later services may start before this one is healthy, as under Compose. Its health check may need them.

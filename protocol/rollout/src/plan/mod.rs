@@ -31,6 +31,7 @@ use protocol::{
         DataFacts, DeployStackRequest, MountedFiles, ReplaceCause, RolloutChores, RolloutOptions,
         RolloutStep, StackService, rollout_options::Wait, rollout_step::Action,
     },
+    wire::ServiceSpec,
 };
 
 pub use self::{
@@ -116,12 +117,7 @@ impl Plan {
         findings.extend(unset_variables::emptied_values(&wanted, &facts.unset_variables, cluster));
 
         let data_facts = facts.data.unwrap_or_default();
-        for spec in &wanted {
-            let deployed = cluster.deployed_spec(spec.name());
-            let image = data_facts.images.get(spec.name()).or(cluster.data.image_of(spec.name()));
-            findings.extend(replica_writers::of_change(deployed, spec, image));
-            findings.extend(middlewares::of_change(deployed, spec));
-        }
+        findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
 
         let mut staying = request.inactive_services.clone();
         if !request.prune {
@@ -152,20 +148,13 @@ impl Plan {
         };
         let plan = plan.completed(request.options, cluster, consequences::Occasion::Deployment);
 
-        plan.check_harms(request.accepted, data_facts.is_disposable)?;
+        plan.check_harms(request.accepted)?;
         Ok(plan)
     }
 
     /// Fails if the plan has a harm that is not `accepted`. The data of a disposable project needs no acceptance.
-    /// `is_called_disposable` says whether the command has `--disposable`.
-    pub fn check_harms(
-        &self,
-        mut accepted: Vec<String>,
-        is_called_disposable: bool,
-    ) -> Result<(), String> {
-        let record = &self.data.record;
-        let is_disposable = is_called_disposable || !record.disposable_by.is_empty();
-        if is_disposable && !record.is_protected {
+    pub fn check_harms(&self, mut accepted: Vec<String>) -> Result<(), String> {
+        if self.data.record.is_disposable() {
             accepted.extend(harm::names(&harm::DATA_CODES));
         }
 
@@ -189,6 +178,7 @@ impl Plan {
 
         let plan = Self {
             data: data::plan_data(&wanted, &staying, &facts, &cluster.running, &cluster.data),
+            findings: harms_of_specs(&wanted, &facts, cluster),
             services: restored,
             mounted_files: cluster.mounted_files.clone(),
             pruning: Pruning::Only(added_since),
@@ -248,6 +238,26 @@ impl Plan {
         let written = self.planner.change(name, Some(deployed))?;
         (!compare::has_same_tasks(deployed, &written)).then_some(ReplaceCause::ChangedSpec)
     }
+}
+
+/// Returns the harms that the `wanted` specs bring each by itself.
+fn harms_of_specs(
+    wanted: &[&ServiceSpec],
+    facts: &DataFacts,
+    cluster: &ClusterFacts<'_>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
+    for spec in wanted {
+        let deployed = cluster.deployed_spec(spec.name());
+        findings.extend(middlewares::of_change(deployed, spec));
+
+        if !cluster.data.record.is_disposable() {
+            let image = facts.images.get(spec.name()).or(cluster.data.image_of(spec.name()));
+            findings.extend(replica_writers::of_change(deployed, spec, image));
+        }
+    }
+    findings
 }
 
 impl Pruning {

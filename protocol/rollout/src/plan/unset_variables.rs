@@ -21,7 +21,9 @@ pub(super) fn emptied_values(
         let Some(deployed) = cluster.deployed_spec(spec.name()) else { continue };
 
         for gap in unset.iter().filter(|gap| gap.service == spec.name()) {
-            if lacks_parts_of(&value_around(gap, spec), &value_around(gap, deployed)) {
+            let old = value_around(gap, deployed);
+            let new = value_around(gap, spec);
+            if lacks_parts_of(&new, &old) || had_value_at(&gap.seam, &old) {
                 harms.push(describe(gap));
             }
         }
@@ -56,6 +58,15 @@ fn lacks_parts_of(new: &str, old: &str) -> bool {
     occur_in_order && new.len() < old.len()
 }
 
+/// Whether the two signs around a variable both occur in the `old` value, but never next to each other. That shows a loss
+/// although other variables of the value fall back to their defaults.
+fn had_value_at(seam: &str, old: &str) -> bool {
+    // The words of a command have lost the spaces between them.
+    let is_reliable = !seam.is_empty() && !seam.contains([' ', '"', '\'']);
+
+    is_reliable && lacks_parts_of(seam, old) && !old.contains(seam)
+}
+
 fn describe(gap: &UnsetVariable) -> Finding {
     let UnsetVariable { service, variable, key, .. } = gap;
 
@@ -82,6 +93,13 @@ mod tests {
     fn value_with_a_gap_lacks_parts_of_the_deployed_one() {
         assert!(lacks_parts_of("", "secret"));
         assert!(lacks_parts_of("pg://app:@db", "pg://app:secret@db"));
+    }
+
+    #[test]
+    fn seam_shows_a_value_that_the_deployment_has() {
+        assert!(had_value_at(":@", "pg://app:secret@db"));
+        assert!(!had_value_at(":@", "pg://app:@db"));
+        assert!(!had_value_at(":@", "pg://db"));
     }
 
     #[test]

@@ -89,7 +89,9 @@ fn replaced_folder_and_namesake_are_noticed(machine: &Machine) {
         machine.write(&format!("{folder}/site/page"), "");
         let file = format!("{folder}/compose.yml");
         machine.write_project(&file, &format!("image: '{IMAGE}', volumes: [./site:/site:{mode}]"));
-        machine.run(&format!("-f {file} up --remove-orphans --accept project-namesake"))
+        machine.run(&format!(
+            "-f {file} up --remove-orphans --accept project-namesake --leave-data web"
+        ))
     };
     clone_and_deploy("a/shop", "ro");
 
@@ -105,7 +107,7 @@ fn run_can_have_the_image_that_was_just_built(machine: &Machine) {
     machine.write_project("compose.yml", "build: ./app");
     machine.write("app/Dockerfile", &format!("FROM {IMAGE}\nCOPY schema /\n"));
     machine.write("app/schema", "old schema");
-    machine.run("up");
+    machine.run("up --leave-data web");
     machine.write("app/schema", "new schema");
     machine.run("build");
 
@@ -179,7 +181,7 @@ fn volume_of_one_service_is_replaced_and_deleted(machine: &Machine) {
     machine.write_services(
         "db: {<<: *quick, volumes: [/own, data:/shared]}, web: {<<: *quick, volumes: [data:/shared]}",
     );
-    machine.run("up");
+    machine.run("up --leave-data web");
     machine.shell("web", "echo row >/shared/rows");
     machine.run("volume export shop_data --output data.tar");
     machine.run("volume import shop_data --input data.tar --replace");
@@ -209,7 +211,7 @@ fn other_project_is_offered_only_if_it_had_this_folder(machine: &Machine) {
 fn deleted_volume_is_not_said_to_stay(machine: &Machine) {
     machine.engine.import("app:1", "VOLUME /declared");
     machine.write_project("compose.yml", "image: 'app:1'");
-    machine.run("up");
+    machine.run("up --leave-data web");
 
     let output = machine.run("down -v --yes");
 

@@ -41,7 +41,7 @@ fn unchanged_facts_and_cached_builds_need_verbose(machine: &Machine) {
 fn mistyped_tag_and_its_correction_keep_the_task(machine: &Machine) {
     let correct = "web: {<<: *quick, command: sleep 1000}";
     machine.write_services(correct);
-    machine.run("up");
+    machine.run("up --leave-data web");
     let container = machine.container("web");
 
     machine.write_services("web: {<<: *quick, command: sleep 1000, image: 'localhost:1/a:typo'}");

@@ -54,6 +54,7 @@ fn folder_that_an_outside_container_writes_to_is_not_mounted() {
     machine.write_services("db: {<<: *quick, volumes: [./pg:/pg], environment: [VERSION=2]}");
     machine.run("up");
 
+    machine.engine.docker("rm --force old-db-1");
     let other_project = machine.try_run("-p store up").expect_err("it would be a third writer");
     assert_has(&other_project, "shop_db");
 }
@@ -85,9 +86,10 @@ fn other_repository_with_the_same_folder_name_does_not_replace_a_project() {
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn missing_variable_empties_no_deployed_value() {
     let machine = Machine::start();
-    let environment = "['URL=pg://app:${PASSWORD}@db', TOKEN, 'NOTE=${NOTE:-}', 'NEVER=${NEVER}']";
+    let environment =
+        "['URL=pg://${LOGIN:-app}:${PASSWORD}@db', TOKEN, 'NOTE=${NOTE:-}', 'NEVER=${NEVER}']";
     machine.write_services(&format!("db: {{<<: *quick, environment: {environment}}}"));
-    machine.write(".env", "PASSWORD=planted\nTOKEN=planted\nNOTE=planted");
+    machine.write(".env", "LOGIN=ann\nPASSWORD=planted\nTOKEN=planted\nNOTE=planted");
     machine.run("up");
 
     fs::remove_file(machine.folder.path().join(".env")).expect("it exists");
@@ -113,7 +115,12 @@ fn second_replica_of_a_database_is_refused_by_every_interface() {
     machine.write_services(&format!("db: {{{DATABASE}}}"));
     machine.run("up");
 
-    for line in ["scale db=2", "service scale shop_db=2", "service scale shop_db=2 --dry-run"] {
+    for line in [
+        "scale db=2",
+        "up --no-recreate --scale db=2",
+        "service scale shop_db=2",
+        "service scale shop_db=2 --dry-run",
+    ] {
         let refusal = refusal(&machine, line);
         assert_has(&refusal, "would write to the same files in volume shop_data");
         assert_has(&refusal, "--accept second-writer");
@@ -132,14 +139,28 @@ fn second_replica_of_a_database_is_refused_by_every_interface() {
     machine.manager.await_replicas("shop_db", "2/2");
 
     let status = machine.manager.output_or_error("cluster status").unwrap_or_else(|text| text);
-    assert_has(&status, "shared files");
+    assert_has(&status, "shop_db: its replicas can write to the same files");
     machine.run("scale db=3");
+
+    machine.run("scale db=1");
+    assert_has(&machine.try_run("rollback").expect_err("two writers"), "--accept second-writer");
+    machine.run("scale db=2 --accept second-writer");
 }
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn replicas_share_a_store_with_allow_overlap() {
+fn new_replicas_share_a_store_only_with_allow_overlap() {
     let machine = start_with_database();
+    let mount = "--mount source=rows,target=/state";
+    let creation = format!("service create --name db --replicas 2 {mount} database:1");
+    assert_has(&machine.try_run(&creation).expect_err("two writers"), "--allow-overlap");
+
+    let db = "{image: 'database:1', volumes: [rows:/state], deploy: {replicas: 2}}";
+    machine.write("stack.yml", &format!("{{services: {{db: {db}}}, volumes: {{rows: }}}}"));
+    let deployment = "stack deploy --resolve-image never -c stack.yml plain";
+    assert_has(&machine.try_run(deployment).expect_err("two writers"), "allow_overlap");
+    assert!(!machine.run("network ls").contains("plain_default"));
+
     machine.write_services(&format!("db: {{{DATABASE}, scale: 2}}"));
     assert_has(&machine.try_run("up").expect_err("two writers"), "allow_overlap");
 
@@ -159,7 +180,7 @@ fn no_change_takes_the_data_from_a_path_unasked() {
 
     let file = fs::read_to_string(machine.folder.path().join("compose.yml")).expect("a file");
     machine.write("compose.yml", &file.replace("data:", "rows:"));
-    for line in ["up", "rollback", "service rollback shop_db"] {
+    for line in ["up", "up --disposable", "rollback", "service rollback shop_db"] {
         assert_has(&refusal(&machine, line), "--leave-data shop_db");
     }
 

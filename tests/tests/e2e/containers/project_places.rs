@@ -199,7 +199,7 @@ fn renamed_folder_within_a_sent_one_stops_and_stays_listed() {
     machine.shell("db", "printf rows >/data/table");
 
     write("./pgdata");
-    assert_has(&refusal(&machine, "-f shop/c.yml up --send-files"), "would lose its data");
+    assert_has(&refusal(&machine, "-f shop/c.yml up --send-files"), "no longer has its data");
 
     machine.run("-f shop/c.yml up --send-files --leave-data db");
     assert_has(&machine.run("-p shop volumes"), "the earlier data of /data is left behind");

@@ -94,7 +94,8 @@ fn check_undelivered_notice(server: &Server) {
 fn check_deployed_harms(server: &Server) {
     let status = server.try_run("shop", "cluster status").expect_err("the backup is overdue");
 
-    assert_has(&status, "shared files");
+    assert_has(&status, "shop_pair: its replicas can write to the same files");
+    assert_has(&status, "shop_db: it publishes port 5432");
 }
 
 /// The harms that the release has deployed stop no pipeline, also with a new image.

@@ -83,9 +83,9 @@ fn check_crash(server: &Server) {
 fn check_protection(server: &Server) {
     server.write("shop/bare.yaml", "{name: shop, services: {db: {image: 'database:1'}}}");
 
-    for line in ["down -v --yes", UP] {
+    for (line, reason) in [("down -v --yes", "protected"), (UP, "volume shop_journal")] {
         let refusal = server.try_run("shop", &format!("-f bare.yaml {line}"));
-        assert_has(&refusal.expect_err("it would lose data"), "protected");
+        assert_has(&refusal.expect_err("it would lose data"), reason);
     }
 }
 

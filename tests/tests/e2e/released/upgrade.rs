@@ -186,6 +186,6 @@ fn replace_containers(site: &Site) {
     assert_eq!(exec(site, "db", "busybox ls /memory"), "");
     assert_eq!(
         exec(site, "east", "cat /trace/hooks"),
-        format!("{FIRST_HOOKS}pre_stop\npost_start\n")
+        format!("{FIRST_HOOKS}pre_start\npre_stop\npost_start\n")
     );
 }

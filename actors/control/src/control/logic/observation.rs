@@ -55,8 +55,14 @@ fn outline(task: &Task) -> wire::Task {
         ..Default::default()
     };
 
+    let mut service_annotations = wire::Annotations::default();
+    if task.service_annotations.is_tried_once() {
+        service_annotations.mark_as_tried_once();
+    }
+
     wire::Task::from(&Task {
         id: task.id.clone(),
+        service_annotations: service_annotations.into(),
         meta: task.meta,
         spec: spec.into(),
         spec_version: task.spec_version,

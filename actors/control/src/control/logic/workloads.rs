@@ -106,12 +106,14 @@ fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<
     // The default of the cluster can act like `sticky: require`, but refuses nothing that is deployed or only reads.
     // Slot 1 stands for all slots.
     let has_canaries = view.service(&service.id).is_some_and(|stored| stored.spec.uses_canaries());
-    let writes_data = Writer::of_service(&service.spec)
-        .is_some_and(|writer| writer.mounts().next().is_some())
-        || !image_volumes::kept_by_service(view, service).is_empty();
+    let writes_data =
+        Writer::of_service(&service.spec).is_some_and(|writer| writer.mounts().next().is_some());
     let first_slot = || VolumeUser::in_slot(view, &Arc::new(service.clone()), 1);
-    let is_required_by_default =
-        writes_data && !has_canaries && first_slot().is_some_and(|user| user.is_required);
+    let requires_mounts = writes_data && first_slot().is_some_and(|user| user.is_required);
+
+    // A slot that has begun to keep the volumes of its image goes on, whatever `sticky` and the replicas become.
+    let keeps_image_volumes = !image_volumes::kept_by_service(view, service).is_empty();
+    let is_required_by_default = !has_canaries && (requires_mounts || keeps_image_volumes);
 
     let requires_data = task.sticky() == Sticky::Require || is_required_by_default;
     let needs_one_writer = requires_data && !task.allows_overlap();

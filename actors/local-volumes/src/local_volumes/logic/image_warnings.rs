@@ -24,7 +24,7 @@ pub(crate) fn of_service(view: &View, service: &Service) -> Vec<String> {
 
 /// Says why a service does not get the order start-first that its spec has.
 fn changed_order(view: &View, service: &Service) -> Option<String> {
-    if !image_volumes::forbid_overlap(view, service) {
+    if !image_volumes::forbids_overlap(view, service) {
         return None;
     }
 

@@ -190,7 +190,7 @@ fn kept_volume_rules_out_start_first() {
         spec.update.get_or_insert_default().set_order(UpdateOrder::StartFirst)
     });
     let forbids =
-        |view: &View| image_volumes::forbid_overlap(view, view.service_named("db").unwrap());
+        |view: &View| image_volumes::forbids_overlap(view, view.service_named("db").unwrap());
     assert!(!forbids(&tx));
 
     add_running_task(&mut tx, &generated_name("a"));

@@ -64,7 +64,7 @@ impl ServiceChange<'_> {
 
         let mut findings = Vec::from_iter(middlewares::of_change(deployed, self.wanted));
         findings.extend(lifted_restrictions(deployed.as_slice(), &[self.wanted], self.occasion));
-        if self.may_concern_data() && !is_disposable(view, self.wanted) {
+        if self.may_concern_data() {
             findings.extend(self.data_findings(view));
         }
 
@@ -95,6 +95,13 @@ impl ServiceChange<'_> {
         let image = data.image_of(self.wanted.name());
         findings.extend(replica_writers::of_change(deployed, self.wanted, image));
 
+        // So far, the findings concern only the data of the service itself.
+        let project = self.wanted.label(NAMESPACE_LABEL);
+        let record = project.and_then(|name| view.state::<ProjectData>(name));
+        if record.is_some_and(|record| record.is_disposable()) {
+            findings.clear();
+        }
+
         let written_before = deployed.map(continuously_written).unwrap_or_default();
         if !continuously_written(self.wanted).is_subset(&written_before) {
             data_snapshot::add_images_of_sharers(&mut data, view, [self.wanted].into_iter());
@@ -116,9 +123,4 @@ impl ServiceChange<'_> {
 
         sharing_findings(&change.second_writers(), &data.images)
     }
-}
-
-fn is_disposable(view: &View, spec: &ServiceSpec) -> bool {
-    let record = spec.label(NAMESPACE_LABEL).and_then(|project| view.state::<ProjectData>(project));
-    record.is_some_and(|record| !record.disposable_by.is_empty() && !record.is_protected)
 }

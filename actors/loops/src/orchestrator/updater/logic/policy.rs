@@ -48,7 +48,7 @@ impl UpdatePolicy {
     /// spec cannot take them into account.
     pub fn in_effect(view: &View, service: &Service) -> Self {
         let mut policy = Self::of(service);
-        if image_volumes::forbid_overlap(view, service) {
+        if image_volumes::forbids_overlap(view, service) {
             policy.order = UpdateOrder::StopFirst;
         }
         policy

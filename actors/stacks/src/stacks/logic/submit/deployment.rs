@@ -212,8 +212,7 @@ fn admit_facts(
     facts.services.retain(|name, _| names.contains(name.as_str()));
     rights::check_facts(view, author, &cluster.data.record, facts)?;
 
-    if facts.data.as_ref().is_some_and(|data| data.is_disposable) && !author.operator_id.is_empty()
-    {
+    if facts.data.as_ref().is_some_and(|data| data.is_disposable) {
         make_disposable(view, author, &mut cluster.data)?;
     }
 
@@ -237,10 +236,12 @@ fn make_disposable(
     data: &mut DataSnapshot,
 ) -> Result<(), Error> {
     if data_snapshot::is_new(view, &data.project) {
+        data.record.is_preview = true;
         data.record.disposable_by.clone_from(&author.operator_id);
     }
 
-    if data.record.disposable_by.is_empty() {
+    // A manager may delete any volume, so its command needs no such record.
+    if data.record.disposable_by.is_empty() && !author.operator_id.is_empty() {
         return Err(Error::FailedPrecondition(format!(
             "nothing was deployed, because the project {} exists and is not disposable: choose \
              another name with -p, or omit --disposable",

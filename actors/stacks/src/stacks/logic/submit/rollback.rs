@@ -46,9 +46,7 @@ impl Submission {
         );
         submission.plan.findings.extend(restoration.findings);
 
-        let is_called_disposable = false;
-        let checked = submission.plan.check_harms(request.accepted, is_called_disposable);
-        checked.map_err(Error::FailedPrecondition)?;
+        submission.plan.check_harms(request.accepted).map_err(Error::FailedPrecondition)?;
 
         // A rollback only returns to volumes, so it makes the project the owner of none.
         submission.plan.data.record.own_volumes = cluster.data.record.own_volumes;

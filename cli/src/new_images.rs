@@ -1,7 +1,7 @@
 //! Brings the new image of each service to one of its nodes before a deployment changes anything. Only a node can tell
 //! whether it gets an image, because it has logins, mirrors and images of its own.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use compose::plan::{PlannedService, StackPlan};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -9,7 +9,7 @@ use protocol::{
     cluster_image,
     image::{ImageReference, is_host},
     swarm::{
-        ImagePull, LackingNode, LocateImageRequest, PullImageRequest, WantedImage,
+        ImagePaths, ImagePull, LackingNode, LocateImageRequest, PullImageRequest, WantedImage,
         image_pull::State, projects_client::ProjectsClient,
     },
     wire::ServiceSpec,
@@ -28,33 +28,42 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How a deployment waits for its images.
 #[derive(Clone, Copy)]
-pub(super) struct PullManner {
+pub(crate) struct PullManner {
     /// How long all pulls may take.
-    pub(super) limit: Duration,
-    pub(super) is_quiet: bool,
+    pub(crate) limit: Duration,
+    pub(crate) is_quiet: bool,
 }
 
-/// A service that gets another image, or its first.
-struct NewImage<'p> {
-    service: &'p PlannedService,
-    spec: &'p ServiceSpec,
+/// The image of a service, on its way to a node.
+struct NewImage<'s> {
+    spec: &'s ServiceSpec,
     image: WantedImage,
 }
 
-/// Fails if the nodes of a service cannot get its new image. A service whose nodes cannot be asked passes.
-pub(super) async fn fetch(
+/// What has become of an image.
+enum Fetched {
+    /// A node has it. A node of release 0.6 does not say which volumes it declares.
+    Present(Option<ImagePaths>),
+    /// No node can be asked.
+    Unknown,
+    /// The nodes cannot get it, for this reason.
+    Refused(String),
+}
+
+/// Fails if the nodes of a service cannot get its new image. A service whose nodes cannot be asked passes. Returns the
+/// volumes that these images declare, by the name of the service.
+pub(crate) async fn fetch(
     client: &Client,
     plan: &StackPlan,
     manner: PullManner,
-) -> Result<(), Error> {
-    let new_images = stream::iter(plan.services.iter().filter_map(NewImage::of));
-    let fetches = new_images.map(|new| async move { new.fetch(client, manner).await });
-    let all = fetches.buffer_unordered(CONCURRENT_SERVICES_MAX).try_collect::<()>();
+) -> Result<BTreeMap<String, ImagePaths>, Error> {
+    let fetches = stream::iter(&plan.services).map(|service| fetch_for(client, service, manner));
+    let all = fetches.buffer_unordered(CONCURRENT_SERVICES_MAX).try_collect::<Vec<_>>();
 
     match timeout(manner.limit, all).await {
         // Docker's managers and those of earlier releases cannot ask their nodes.
-        Ok(Err(error)) if error.has_code(Code::Unimplemented) => Ok(()),
-        Ok(outcome) => outcome,
+        Ok(Err(error)) if error.has_code(Code::Unimplemented) => Ok(BTreeMap::new()),
+        Ok(outcome) => Ok(outcome?.into_iter().flatten().collect()),
         Err(_) => Err(Error::Failed(format!(
             "timed out after {} s (--wait-timeout) while the nodes pulled the new images, so \
              nothing was deployed",
@@ -63,43 +72,75 @@ pub(super) async fn fetch(
     }
 }
 
-impl<'p> NewImage<'p> {
-    /// Returns `None` for a service that keeps its image, starts no container, or gets its image from the managers.
-    fn of(service: &'p PlannedService) -> Option<Self> {
-        let spec = service.spec.as_ref()?;
+/// Brings the image of a service to a node if it is new. Returns the name of the service, and the volumes of that image.
+async fn fetch_for(
+    client: &Client,
+    service: &PlannedService,
+    manner: PullManner,
+) -> Result<Option<(String, ImagePaths)>, Error> {
+    let Some(new) = service.spec.as_ref().and_then(NewImage::of) else { return Ok(None) };
+
+    let deployed = service.running_spec().filter(|running| starts_tasks(running));
+    if deployed.and_then(ServiceSpec::container).is_some_and(|old| old.image == new.image.name) {
+        return Ok(None);
+    }
+
+    match new.fetch(client, manner).await? {
+        Fetched::Present(Some(paths)) => Ok(Some((new.spec.name().to_owned(), paths))),
+        Fetched::Present(None) | Fetched::Unknown => Ok(None),
+        Fetched::Refused(reason) => Err(service.wanted.place.diagnostic(reason).into()),
+    }
+}
+
+/// Returns the volumes that the image of a spec declares, if a node can get that image.
+pub(crate) async fn declared_volumes(
+    client: &Client,
+    spec: &ServiceSpec,
+    manner: PullManner,
+) -> Option<ImagePaths> {
+    match timeout(manner.limit, NewImage::of(spec)?.fetch(client, manner)).await {
+        Ok(Ok(Fetched::Present(paths))) => paths,
+        Ok(Ok(Fetched::Unknown | Fetched::Refused(_)) | Err(_)) | Err(_) => None,
+    }
+}
+
+impl<'s> NewImage<'s> {
+    /// Returns `None` for a service that starts no container, or gets its image from the managers.
+    fn of(spec: &'s ServiceSpec) -> Option<Self> {
         let container = spec.container()?;
         let name = &container.image;
 
-        let deployed = service.running_spec().filter(|running| starts_tasks(running));
-        let is_kept =
-            deployed.and_then(ServiceSpec::container).is_some_and(|old| old.image == *name);
         let is_from_registry = !is_host(name) && !name.starts_with(cluster_image::PREFIX);
-        if is_kept || !is_from_registry || !starts_tasks(spec) {
+        if !is_from_registry || !starts_tasks(spec) {
             return None;
         }
 
         let registry_auth = container.pull_options.clone().unwrap_or_default().registry_auth;
-        Some(Self { service, spec, image: WantedImage { name: name.clone(), registry_auth } })
+        Some(Self { spec, image: WantedImage { name: name.clone(), registry_auth } })
     }
 
     /// Lets one node after the other try, until one has the image.
-    async fn fetch(&self, client: &Client, manner: PullManner) -> Result<(), Error> {
+    async fn fetch(&self, client: &Client, manner: PullManner) -> Result<Fetched, Error> {
         let mut leader = ProjectsClient::new(client.channel.clone());
         let request = LocateImageRequest { spec: Some(self.spec.clone()) };
-        let located = within(ANSWER_TIMEOUT, async { Ok(leader.locate_image(request).await?) });
+        let call = async { Ok(leader.locate_image(request).await?) };
+        let located = within(ANSWER_TIMEOUT, call).await?.into_inner();
+        if located.declared_volumes.is_some() {
+            return Ok(Fetched::Present(located.declared_volumes));
+        }
 
         let mut first_failure = None;
-        for node in located.await?.into_inner().lacking_nodes {
+        for node in located.lacking_nodes {
             let pull = self.pull_on(client, &node, manner).await?;
             match pull.state() {
-                State::Present => return Ok(()),
+                State::Present => return Ok(Fetched::Present(pull.declared_volumes)),
                 State::Failed if first_failure.is_none() => {
-                    first_failure = Some(self.refusal(&node, &pull.message));
+                    first_failure = Some(self.describe_failure(&node, &pull.message));
                 }
                 State::Failed | State::Unknown | State::Pulling => {}
             }
         }
-        first_failure.map_or(Ok(()), Err)
+        Ok(first_failure.map_or(Fetched::Unknown, Fetched::Refused))
     }
 
     /// Returns the last report of a node on its pull.
@@ -126,7 +167,7 @@ impl<'p> NewImage<'p> {
         }
     }
 
-    fn refusal(&self, node: &LackingNode, cause: &str) -> Error {
+    fn describe_failure(&self, node: &LackingNode, cause: &str) -> String {
         let name = ImageReference::of(&self.image.name).without_digest;
         let mut text = format!(
             "node {} cannot pull the image {name}, so nothing was deployed: {cause}; push the image \
@@ -136,7 +177,7 @@ impl<'p> NewImage<'p> {
         if self.image.registry_auth.is_empty() {
             text += ", or pass on your `docker login` with --with-registry-auth";
         }
-        self.service.wanted.place.diagnostic(text).into()
+        text
     }
 }
 
