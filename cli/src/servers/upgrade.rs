@@ -26,7 +26,7 @@ use super::{
 use crate::{connection::Connection, text};
 
 #[derive(Args)]
-#[command(after_help = "Example:\n  swarmctl node upgrade --package swarmd_0.6.0_amd64.deb")]
+#[command(after_help = "Example:\n  swarmctl node upgrade --package swarmd_0.7.0_amd64.deb")]
 pub(crate) struct UpgradeNodes {
     /// Servers of all nodes, as for `node add` [default: those of the context]
     #[arg(value_name = "SERVER")]
