@@ -50,5 +50,5 @@ fn socket_is_no_data() {
 fn bound_service_without_a_task_is_named() {
     let plan = plan(cluster_bound_to("a"));
 
-    assert!(plan.warnings[0].contains("volume data stays on a"), "{plan:?}");
+    assert!(plan.warnings[0].contains("because volume data is on a"), "{plan:?}");
 }
