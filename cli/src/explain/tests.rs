@@ -123,7 +123,7 @@ fn a_plan_names_changes_and_nodes() {
         node_id: "node-1".to_owned(),
         ..PlannedTask::default()
     };
-    let plan = PlanResponse { notes: Vec::new(), tasks: vec![task], kept: 4, left_out: 7 };
+    let plan = PlanResponse { tasks: vec![task], kept: 4, left_out: 7, ..Default::default() };
     let shown = page::plan(&changes, &plan, None, &NodeNames::default());
     assert_eq!(
         shown,

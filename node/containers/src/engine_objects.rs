@@ -47,7 +47,7 @@ impl EngineVolumes {
             if is_image_name(&image)
                 && let Some(paths) = declared_volumes(engine, &image).await?
             {
-                found.declared_volumes.insert(image.clone(), paths);
+                found.declared_volumes = Some(paths);
                 found.images.push(image);
             }
         }

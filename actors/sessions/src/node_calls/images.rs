@@ -37,9 +37,9 @@ impl NodeCalls {
             Ok(())
         };
         let mut answers = self.fan_out(view, nodes.clone(), question, ANSWER_TIMEOUT, keep_answer);
-        while let Some(mut answer) = answers.next().await {
+        while let Some(answer) = answers.next().await {
             if !answer.value.images.is_empty() {
-                let declared_volumes = answer.value.declared_volumes.remove(&container.image);
+                let declared_volumes = answer.value.declared_volumes;
                 return LocateImageResponse { lacking_nodes: Vec::new(), declared_volumes };
             }
             if answer.outcome.is_err() {

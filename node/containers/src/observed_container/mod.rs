@@ -1,16 +1,12 @@
 //! What a container does, according to the engine, and how it is stopped and removed.
 
 pub(crate) mod check;
+mod declared;
 pub(crate) mod health_history;
 pub(crate) mod manual_changes;
 pub(crate) mod process;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::{
@@ -21,8 +17,6 @@ use bollard::{
 use node_task_inputs::values::out_of_memory;
 use protocol::{
     defaults,
-    image_volume::is_generated_name,
-    swarm::DeclaredVolumes,
     wire::{
         self,
         port_config::{Protocol, PublishMode},
@@ -31,6 +25,7 @@ use protocol::{
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
+use self::declared::declared_volumes;
 use crate::{
     CALL_TIMEOUT,
     engine::answers::{self, items, text},
@@ -250,35 +245,6 @@ pub(crate) enum AnonymousVolumes {
     Delete,
     /// Its slot has adopted them.
     Keep,
-}
-
-/// Returns the volumes of a container's image, which the engine has copied into the container's configuration.
-fn declared_volumes(container: &Value) -> DeclaredVolumes {
-    let paths = DeclaredVolumes::new(answers::keys(&container["Config"]["Volumes"])).paths;
-    let is_mounted = |path: &str| {
-        let mounts = items(&container["HostConfig"]["Mounts"]);
-        let mut targets =
-            mounts.map(|mount| text(&mount["Target"])).chain(short_mount_targets(container));
-        targets.any(|target| Path::new(target) == Path::new(path))
-    };
-
-    let anonymous_paths = paths.iter().filter(|path| !is_mounted(path)).cloned().collect();
-
-    let mut generated_names = BTreeMap::new();
-    for mount in items(&container["Mounts"]) {
-        let name = text(&mount["Name"]);
-        if is_generated_name(name) {
-            generated_names.insert(text(&mount["Destination"]).to_owned(), name.to_owned());
-        }
-    }
-    DeclaredVolumes { paths, anonymous_paths, generated_names }
-}
-
-/// Returns the targets of the mounts that a container has in the notations of `--volume` and `--tmpfs`.
-fn short_mount_targets(container: &Value) -> impl Iterator<Item = &str> {
-    let host = &container["HostConfig"];
-    let of_binds = answers::texts(&host["Binds"]).filter_map(|bind| bind.split(':').nth(1));
-    of_binds.chain(answers::keys(&host["Tmpfs"]).map(String::as_str))
 }
 
 fn ignore_missing(result: Result<(), EngineError>) -> Result<(), EngineError> {

@@ -51,11 +51,13 @@ fn folders_of(spec: &ServiceSpec) -> Vec<NodeFolder> {
     let mut started = spec.clone();
     started.start();
 
-    let as_folder = |data| match data {
-        WrittenData::Folder(path) => Some(NodeFolder { node_id: node_id.to_owned(), path }),
-        _ => None,
-    };
-    continuously_written(&started).into_iter().filter_map(as_folder).collect()
+    let mut folders = Vec::new();
+    for data in continuously_written(&started) {
+        if let WrittenData::Folder(path) = data {
+            folders.push(NodeFolder { node_id: node_id.to_owned(), path });
+        }
+    }
+    folders
 }
 
 fn question_for(project: &str, path: String) -> ProjectPath {

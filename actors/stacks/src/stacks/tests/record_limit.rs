@@ -30,6 +30,7 @@ impl StackRig {
             let mount = wire::Mount { source, target: "/data".into(), ..Default::default() };
             spec.task.as_mut().unwrap().container_mut().unwrap().mounts.push(mount);
         }
+        request.accepted = vec![FindingCode::DataLeftBehind.name().to_owned()];
         self.submit(request, &admin())
     }
 
