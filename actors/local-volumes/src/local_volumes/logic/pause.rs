@@ -48,9 +48,14 @@ pub(crate) fn obstacle_to_pause(
 
 /// Fails if a copy has a user that no hold stops.
 pub(crate) fn check_stoppable(view: &View, copies: &[LocalVolume]) -> Result<(), Error> {
-    volumes(copies).try_for_each(|copy| check_source(view, copy, SendMode::Exact)).map_err(
-        |error| refused(format!("{error}, or use --live for a copy that may be inconsistent")),
-    )
+    for copy in volumes(copies) {
+        // `--live` does not help against what stops every copy.
+        check_source(view, copy, SendMode::Live)?;
+        check_source(view, copy, SendMode::Exact).map_err(|error| {
+            refused(format!("{error}, or use --live for a copy that may be inconsistent"))
+        })?;
+    }
+    Ok(())
 }
 
 /// Leaves out the paths of projects, which people and other programs may use during a backup.

@@ -29,7 +29,11 @@ fn obstacle(view: &View, copy: &LocalVolume) -> Option<String> {
 #[test]
 fn outside_container_is_neither_paused_nor_stopped() {
     let tx = cluster_that_can_pause();
-    let copy = LocalVolume { outside_containers: vec!["old-db".into()], ..copy_on("a") };
+    let copy = LocalVolume {
+        driver: "local".into(),
+        outside_containers: vec!["old-db".into()],
+        ..copy_on("a")
+    };
 
     assert!(obstacle(&tx, &copy).unwrap().contains("old-db"));
 
