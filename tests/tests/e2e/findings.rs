@@ -26,7 +26,7 @@ fn node_change_names_the_service_that_it_stops() {
 }
 
 #[test]
-fn rollback_names_the_restriction_that_it_removes() {
+fn rollback_removes_a_restriction_only_if_that_is_accepted() {
     let manager = Daemon::start();
     let file = manager.state().with_file_name("stack.yml");
     for options in ["", ",allow=10.0.0.0/8"] {
@@ -42,8 +42,12 @@ fn rollback_names_the_restriction_that_it_removes() {
     ui.await_text("/services/a_web/rollback", opens);
     ui.await_text("/stacks/a/restore?to=1", opens);
 
-    assert_has(&said(&manager, "service rollback a_web --dry-run"), opens);
-    assert_has(&said(&manager, "stack rollback a"), opens);
+    for line in ["service rollback a_web", "service rollback a_web --dry-run", "stack rollback a"] {
+        assert_has(&manager.refused(line), opens);
+    }
+    assert_has(&manager.swarmctl("http ls"), "10.0.0.0/8");
+
+    assert_has(&said(&manager, "stack rollback a --accept restriction-removed"), opens);
     assert_has(&manager.swarmctl("stack inspect a --format json"), "restriction-removed");
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     io::Read,
-    process::{Child, ChildStdin, Stdio},
+    process::{Child, ChildStdin, Command, Stdio},
 };
 
 use nix::{
@@ -11,7 +11,7 @@ use nix::{
 };
 
 use crate::{
-    daemon::{Daemon, Place, swarmctl},
+    daemon::{Daemon, Place, binary, swarmctl},
     docker_engine::{Engine, IMAGE},
     exec::client::RunningExec,
     volume_data::assert_has,
@@ -43,11 +43,11 @@ fn check_runs(manager: &mut Daemon, image: &str) {
     lost_client_kills_a_run_that_reads_its_input(manager);
     run_with_its_whole_input_outlasts_its_client(manager);
     end_of_the_input_after_ctrl_c_is_not_passed_on(manager);
+    daemon_that_stops_kills_a_run_that_reads_its_input(manager);
     binary_data_returns_unchanged(manager);
     slow_reader_gets_the_end(manager);
     absent_program_is_named(manager);
     shell_has_a_terminal(manager);
-    daemon_that_stops_kills_a_run_that_reads_its_input(manager);
 }
 
 /// Stands for a program that commits what it has read when its input ends.
@@ -63,7 +63,11 @@ struct StartedRun {
 impl StartedRun {
     fn of(manager: &Daemon, script: &str, input: Stdio) -> Self {
         let words = ["service", "run", "-i", "app", "sh", "-c", script];
-        let mut command = swarmctl(&manager.socket(), &words);
+        // Tests that a shell has started in the background ignore SIGINT, and so would the client.
+        let mut command = Command::new("env");
+        command.arg("--default-signal").arg(binary("swarmctl")).args(words);
+        command.env("SWARM_SOCKET", manager.socket());
+
         let mut client = command.stdin(input).stdout(Stdio::piped()).spawn().expect("it starts");
         client.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the command starts");
 

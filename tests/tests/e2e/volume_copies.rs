@@ -52,11 +52,9 @@ fn up_needs_its_external_volume(manager: &Daemon, engine: &Engine, folder: &Path
     assert_has(&manager.refused(&up), "the external volume data was not found");
 
     let deploy = format!("stack deploy --dry-run --resolve-image never -c {}", file.display());
-    let report = manager.run_words(&Vec::from_iter(deploy.split(' '))).stderr;
-    assert_has(
-        &String::from_utf8_lossy(&report),
-        "Warning: the external volume data was not found",
-    );
+    assert_has(&manager.refused(&deploy), "the external volume data was not found");
+    let accepted = said(manager, &format!("{deploy} --accept volume-empty"));
+    assert_has(&accepted, "Warning: the external volume data was not found");
 
     engine.docker("volume create data");
     said(manager, &up);

@@ -164,5 +164,8 @@ fn image_volume_that_the_next_up_would_mount_is_deleted() {
     project.services.clear();
     project.record.reserved_service_ids.insert("shop_db".into(), "s0".into());
 
-    assert_eq!(deleted(&down(Scope::WholeProject, &[]), &project), [left_by_down]);
+    let mut request = down(Scope::WholeProject, &[]);
+    request.files.as_mut().unwrap().services.insert("shop_db".into(), ProjectService::default());
+
+    assert_eq!(deleted(&request, &project), [left_by_down]);
 }

@@ -26,7 +26,7 @@ fn volume_of_an_image_is_bound_moved_and_reported() {
     let _worker = swarm.worker(beside(&target, "w1"));
     volume_moves_with_its_task(manager, &target, &volume);
     start_first_keeps_the_data(manager, &target, folder);
-    renamed_service_names_the_data_that_stays(manager, folder, &volume);
+    renamed_service_is_refused_with_the_place_of_its_data(manager, folder, &volume);
     image_without_volumes_gets_start_first_without_a_restart(manager, folder);
 }
 
@@ -40,6 +40,10 @@ fn engine_with_image(folder: &Path) -> Engine {
 
 /// Deploys one service with further keys, from a machine without Docker. Returns the notes and warnings of `up`.
 fn up(manager: &Daemon, folder: &Path, service: &str, keys: &str) -> String {
+    try_up(manager, folder, service, keys).unwrap_or_else(|error| panic!("{error}"))
+}
+
+fn try_up(manager: &Daemon, folder: &Path, service: &str, keys: &str) -> Result<String, String> {
     let keys = format!("network_mode: none, stop_grace_period: 1s, {keys}");
     let file = format!("name: shop\nservices: {{{service}: {{{keys}}}}}");
     fs::write(folder.join("compose.yml"), file).expect("a file");
@@ -53,8 +57,7 @@ fn up(manager: &Daemon, folder: &Path, service: &str, keys: &str) -> String {
         .expect("it starts");
 
     let remarks = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{remarks}");
-    remarks
+    if output.status.success() { Ok(remarks) } else { Err(remarks) }
 }
 
 /// Deploys `db` and writes a row. Returns the name of its volume.
@@ -88,11 +91,14 @@ fn start_first_keeps_the_data(manager: &Daemon, engine: &Engine, folder: &Path) 
     assert_has_row(manager, engine);
 }
 
-fn renamed_service_names_the_data_that_stays(manager: &Daemon, folder: &Path, volume: &str) {
-    assert_has(
-        &up(manager, folder, "postgres", "image: database"),
-        &format!("stays behind in volume {volume}"),
-    );
+fn renamed_service_is_refused_with_the_place_of_its_data(
+    manager: &Daemon,
+    folder: &Path,
+    volume: &str,
+) {
+    let refusal = try_up(manager, folder, "postgres", "image: database").expect_err("it is empty");
+
+    assert_has(&refusal, &format!("stays behind in volume {volume}"));
 }
 
 fn image_without_volumes_gets_start_first_without_a_restart(manager: &Daemon, folder: &Path) {

@@ -132,3 +132,15 @@ fn volume_of_an_image_outlasts_down_until_a_command_empties_it() {
     assert_eq!(rows_after(&["down", "down -v --yes", "up"]), [false; 2]);
     assert_eq!(rows_after(&["down", "up -V"]), [false; 2]);
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn canary_is_refused_for_kept_volumes_also_after_scaling() {
+    let machine = machine_with_database();
+    create(&machine, "--replicas 1");
+    machine.run("service scale shop_db=2 --wait");
+
+    let refusal = machine.try_run("service update shop_db --canary 1").expect_err("two writers");
+
+    assert_has(&refusal, "a canary would use the data of its slot");
+}

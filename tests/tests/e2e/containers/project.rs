@@ -59,7 +59,7 @@ fn slow_first_start_outlasts_its_health_check(machine: &Machine) {
     let check = format!("{{test: '{test}', interval: 500ms, retries: 1}}");
     machine.write_project("compose.yml", &format!("image: 'app:1', healthcheck: {check}"));
 
-    machine.run("up");
+    machine.run("up --leave-data web");
 
     assert!(!machine.run("ps --all").contains("Failed"));
 }

@@ -107,7 +107,7 @@ fn run_can_have_the_image_that_was_just_built(machine: &Machine) {
     machine.write_project("compose.yml", "build: ./app");
     machine.write("app/Dockerfile", &format!("FROM {IMAGE}\nCOPY schema /\n"));
     machine.write("app/schema", "old schema");
-    machine.run("up --leave-data web");
+    machine.run("up");
     machine.write("app/schema", "new schema");
     machine.run("build");
 
@@ -132,7 +132,7 @@ fn equal_builds_are_built_and_sent_once(machine: &Machine) {
 
 fn undone_scaling_is_reported(machine: &Machine) {
     machine.write_services("web: {<<: *quick}");
-    machine.run("up --scale web=2");
+    machine.run("up --scale web=2 --leave-data web");
 
     assert_has(&machine.run("up"), "shop_web: goes from 2 to 1 replicas");
 }

@@ -215,6 +215,12 @@ fn image_that_the_node_is_refused_stops_a_release_before_its_first_change() {
             &format!("node m1 cannot pull the image {image}, so nothing was deployed"),
         );
     }
+
+    let override_file = format!("services: {{web: {{image: '{}/plain:1'}}}}", registry.address);
+    machine.write("plain.yml", &override_file);
+    let error = machine.try_run("-f compose.yml -f plain.yml up").expect_err("a plain 404");
+    assert_has(&error, "nothing was deployed");
+
     assert_eq!(machine.container("db"), database);
     assert_eq!(machine.run("service ls --quiet").lines().count(), 1);
 

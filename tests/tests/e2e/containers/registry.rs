@@ -126,7 +126,10 @@ impl Registry {
     fn find(&self, path: &str, is_allowed: bool) -> (&str, &str, &[u8]) {
         let json = "application/json";
         let mut blobs = [&self.config, &self.layer].into_iter();
-        if !is_allowed {
+        if path.starts_with("/v2/plain/") {
+            // As a web server in front of a registry answers.
+            ("404 Not Found", "text/plain", b"404 page not found")
+        } else if !is_allowed {
             let body = br#"{"errors":[{"code":"UNAUTHORIZED","message":"wrong password"}]}"#;
             ("401 Unauthorized", json, body)
         } else if path.starts_with("/v2/app/manifests/") {

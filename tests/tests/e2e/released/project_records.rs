@@ -154,7 +154,8 @@ fn check_addresses(server: &Server) {
 
 /// The folder of `blog` has moved on its node, and that of `wiki` has become a volume on another node.
 fn check_removed_projects(server: &Server) {
-    server.run("blog", UP);
+    // The unpacked folder is not the one that the release has recorded.
+    server.run("blog", &format!("{UP} --leave-data blog_db"));
     assert_eq!(server.read("blog_db", "/posts/first"), "left post");
 
     server.run("wiki", UP);

@@ -72,7 +72,7 @@ fn volume_passes_to_another_service_once_the_old_writer_is_scaled_to_zero() {
     let refusal = cluster.run_in_shop("! swarmctl up");
     cluster.run_in_shop(&printed(&refusal, "service scale"));
 
-    cluster.run_in_shop("swarmctl up");
+    cluster.run_in_shop("swarmctl up --leave-data old");
     cluster.await_data("shop_new", Some(ROW));
     cluster.operator().await_replicas("shop_old", "1/1");
 }
@@ -127,7 +127,8 @@ fn with_empty_external_volume() -> (ThreeManagers, String) {
     cluster.write_shop(&database, "volumes: {data: {external: true}}");
 
     cluster.run("swarmctl node pause m1 && swarmctl node pause m2");
-    let warning = cluster.run_in_shop("swarmctl stack deploy -c compose.yml shop");
+    let warning =
+        cluster.run_in_shop("swarmctl stack deploy -c compose.yml shop --accept volume-empty");
     cluster.await_data("shop_db", None);
     cluster.run("swarmctl node activate m1 && swarmctl node activate m2");
 

@@ -44,7 +44,7 @@ fn deploy_database(operator: &Machine, mount: &str) {
     let keys = format!("image: database, network_mode: none, volumes: ['{mount}']");
 
     write_database(operator, "m3", &keys);
-    operator.run("up --resolve-image never");
+    operator.run("up --resolve-image never --leave-data db");
 }
 
 /// Runs a printed export, and returns the file `rows` of its archive. The export runs on a terminal, as it does for an operator,

@@ -94,11 +94,11 @@ fn each_remedy_for_an_absent_external_volume_lets_the_project_start() {
 
     let create = printed(&refusal_for("created"), "docker volume create");
     server.engine.docker(create.trim_start_matches("docker "));
-    server.run("up");
+    server.run("up --leave-data db");
     assert_eq!(in_database(&servers, "echo /data/*"), "/data/*");
 
     let import = printed(&refusal_for("imported"), "volume import");
     follow(server, &import.replace("NODE", "m3").replace("FILE", "archive"));
-    server.run("up");
+    server.run("up --leave-data db");
     assert_eq!(in_database(&servers, "cat /data/rows"), "row");
 }

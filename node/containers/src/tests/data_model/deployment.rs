@@ -56,7 +56,9 @@ impl ModelCluster {
         staying.extend(command.selection.left_out().map(str::to_owned));
 
         let plan = plan_data(&specs, &staying, &facts, &self.running(), &self.snapshot(&places));
-        harm::check(&plan.findings, &[]).map_err(|refusal| refusal.to_string())?;
+        if self.disabled != Some(DisabledRule::Refusals) {
+            harm::check(&plan.findings, &[]).map_err(|refusal| refusal.to_string())?;
+        }
 
         let volumes = self.with_sent_folders(&preparation.folders, checkout)?;
         let findings = [preparation.findings.clone(), plan.findings].concat();
@@ -113,8 +115,7 @@ impl ModelCluster {
         let replaced_paths = changes.permit_fresh_starts(specs, self.time);
         record_folder(places, checkout.node_id, &origin);
 
-        let has_protection = self.disabled != Some(DisabledRule::Protection);
-        let protects = Some(command.file.is_protected && has_protection);
+        let protects = Some(command.file.is_protected);
         let moved_folders = changes.moved_folders;
         Ok((
             preparation,

@@ -28,7 +28,7 @@ enum DisabledRule {
     ReportsOfNodes,
     RecognitionOfMovedFolders,
     Subpaths,
-    Protection,
+    Refusals,
     Merge,
 }
 
@@ -182,7 +182,7 @@ fn model_of_places_fails_without_any_one_rule() {
         DisabledRule::ReportsOfNodes,
         DisabledRule::RecognitionOfMovedFolders,
         DisabledRule::Subpaths,
-        DisabledRule::Protection,
+        DisabledRule::Refusals,
         DisabledRule::Merge,
     ] {
         let config = Config { max_shrink_iters: 0, ..Config::with_cases(5_000) };

@@ -239,7 +239,7 @@ impl ProjectModel {
                 Err(refusal) => refusal,
             };
 
-            if refusal.contains("--leave-data") && self.file.is_protected && !command.leaves_data {
+            if refusal.contains("--leave-data") && !command.leaves_data {
                 command.leaves_data = true;
             } else if let Some(given_up) = self.cluster.follow_volume_use(&refusal) {
                 self.written.retain(|_, data| !data.is_within(&given_up));
@@ -268,14 +268,13 @@ impl ProjectModel {
         needs_up || is_on_two_nodes || needs_work_on_disk
     }
 
-    /// Forgets the data whose loss a deployment has named. A protected project must have refused that deployment first.
+    /// Forgets the data whose loss a deployment has named. That deployment must have been refused first.
     fn accept_named_losses(&mut self, outcome: &Outcome) -> TestCaseResult {
         for path in [ROWS, ARCHIVE].into_iter().filter(|path| outcome.names_loss_at(*path)) {
             let Some(data) = self.written.remove(&path) else { continue };
 
             let has_data = self.cluster.read(path) == Some(data.token);
-            let is_allowed = outcome.was_refused || !self.file.is_protected;
-            prop_assert!(has_data || is_allowed, "a protected project has lost {:?}", path);
+            prop_assert!(has_data || outcome.was_refused, "{:?} is lost without a refusal", path);
         }
         Ok(())
     }
