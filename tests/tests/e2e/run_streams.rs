@@ -119,7 +119,7 @@ fn daemon_that_stops_kills_a_run_that_reads_its_input(manager: &mut Daemon) {
     manager.end(Signal::SIGTERM);
     manager.launch();
 
-    assert_eq!(run.finish(manager, "non-zero exit (137)"), "started\n");
+    assert_eq!(run.finish(manager, r#""exit_code": 137"#), "started\n");
 }
 
 fn binary_data_returns_unchanged(manager: &Daemon) {
