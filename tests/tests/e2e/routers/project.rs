@@ -180,11 +180,18 @@ fn sent_folder_stays_a_volume_until_mounts_are_reset(hosts: &Hosts, folder: &Pat
     let run_on_manager = |line| hosts.run_in(folder, line).expect(line);
 
     run_on_manager("down");
-    assert_has(&run_on_manager("up --dry-run"), "./data is volume shop_data-");
+
+    // `down` has kept the data of `/state`, which the image of the smaller file does not declare.
+    let refusal = hosts.run_in(folder, "up").expect_err("it is refused");
+    assert_has(&refusal, "/state no longer has its data");
+    assert_has(
+        &run_on_manager("up --dry-run --leave-data shop_web"),
+        "./data is volume shop_data-",
+    );
 
     // Now the task mounts the project's own folders: `./new/a`, which is created, and `./data` at
     // `/b`. An earlier step deleted `seed` only from the volume, so the folder still has that file.
-    assert_has(&run_on_manager("up --reset-mounts"), "runs on h0");
+    assert_has(&run_on_manager("up --reset-mounts --leave-data shop_web"), "runs on h0");
     assert!(folder.join("new/a").is_dir());
     assert_eq!(hosts.shell("shop_web", "cat /b/seed"), "s");
 }
