@@ -175,7 +175,7 @@ impl ObservedContainer {
         }
     }
 
-    /// Stops the container, and removes it with its anonymous volumes.
+    /// Stops the container and removes it. `volumes` says whether its anonymous volumes go with it.
     pub(crate) async fn remove(
         &self,
         engine: &Engine,
