@@ -139,8 +139,9 @@ async fn remove_unknown_containers(
     }
     let unknown = listed?;
 
+    // Nothing here says whether a slot has adopted the anonymous volumes of such a container.
+    let remove = |id| remove_container(engine, id, AnonymousVolumes::Keep);
     // Concurrently, because each container may use its whole grace period.
-    let remove = |id| remove_container(engine, id, AnonymousVolumes::Delete);
     let removals = join_all(unknown.iter().map(String::as_str).map(remove)).await;
     let unused = networks.remove_unused(engine, &config.node_id, &[]).await;
     removals.into_iter().chain([unused]).collect::<Result<(), _>>()?;

@@ -243,7 +243,7 @@ impl ObservedContainer {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AnonymousVolumes {
     Delete,
-    /// Its slot has adopted them.
+    /// Its slot may have adopted them.
     Keep,
 }
 

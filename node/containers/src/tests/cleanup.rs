@@ -52,6 +52,18 @@ fn restored_node_removes_the_containers_of_its_lost_state_directory() {
 }
 
 #[test]
+fn anonymous_volumes_outlast_the_container_of_an_unknown_task() {
+    run_node(async |node: DockerNode| {
+        node.fake.add_container("unknown", labels(OWNER, "n", "unknown"));
+        node.executor.describe().await.unwrap();
+
+        assert_eq!(node.executor.retain(BTreeSet::new()).await, Ok(()));
+
+        assert_eq!(node.count("DELETE /containers/id-of-unknown?v=false"), 1);
+    });
+}
+
+#[test]
 fn cleanup_without_records_fails_if_a_reachable_engine_refuses_the_listing() {
     run_node(async |node: DockerNode| {
         node.executor.describe().await.unwrap();
