@@ -8,7 +8,7 @@ use protocol::{
     settings::SERVICE,
     swarm::PlanRequest,
     wire::{
-        Service, ServiceSpec, UpdateConfig, UpdateServiceRequest, Version,
+        Mount, Service, ServiceSpec, UpdateConfig, UpdateServiceRequest, Version,
         update_service_request::Rollback,
     },
 };
@@ -102,13 +102,32 @@ impl SpecChange<'_> {
     }
 
     /// Returns the codes of the harms that the flags accept, or that the change asks for in so many words.
-    fn accepted(&self, acceptance: &Acceptance, service: &str) -> Vec<String> {
-        let mut codes = acceptance.codes_for(service);
+    fn accepted(
+        &self,
+        flags: &Acceptance,
+        before: &ServiceSpec,
+        after: &ServiceSpec,
+    ) -> Vec<String> {
+        let mut codes = flags.codes_for(before.name());
 
-        if matches!(self, Self::Flags(changes, _) if changes.has("mount-rm")) {
+        if self.only_unmounts(before, after) {
             codes.push(FindingCode::DataLeftBehind.name().to_owned());
         }
         codes
+    }
+
+    /// Whether the change takes data from no other paths than those that `--mount-rm` names.
+    fn only_unmounts(&self, before: &ServiceSpec, after: &ServiceSpec) -> bool {
+        let Self::Flags(changes, _) = self else { return false };
+        let Some((old, new)) = before.container().zip(after.container()) else { return false };
+
+        let unmounted = changes.unmounted_paths();
+        let has_same_data = |mount: &Mount| {
+            new.mounts.iter().any(|kept| kept.target == mount.target && kept.source == mount.source)
+        };
+        let mut others = old.mounts.iter().filter(|mount| !unmounted.contains(&mount.target));
+
+        !unmounted.is_empty() && others.all(has_same_data)
     }
 
     fn occasion(&self) -> Occasion {
@@ -282,7 +301,7 @@ async fn write(
     findings.extend(warnings.iter().map(|text| FindingCode::Spec.about(name, text)));
 
     // The leader takes the return to an earlier version for an ordinary update.
-    let accepted = change.accepted(acceptance, before.name());
+    let accepted = change.accepted(acceptance, &before, &spec);
     accept::check(&findings, &accepted)?;
 
     let service_version = service.meta.and_then(|meta| meta.version);

@@ -11,12 +11,12 @@ use protocol::{
 use swarm_client::{Error, plans::force_new_tasks};
 
 use super::{
-    flag::{Flag, Setter, contains},
+    flag::{Flag, Setter, contains, items},
     health, hosts, mounts, options,
     parts::container,
     placement, resources, restart, rollout, routes, security, service, tasks,
 };
-use crate::input::FileCache;
+use crate::{input::FileCache, value};
 
 /// The flags by their heading in the help. They are applied in this order.
 const GROUPS: &[(&str, &[Flag])] = &[
@@ -171,6 +171,14 @@ impl ServiceChanges {
     /// Whether the service returns to its previous spec.
     pub(crate) fn is_rollback(&self) -> bool {
         self.rollback
+    }
+
+    /// Returns the paths in the container that `--mount-rm` names.
+    pub(crate) fn unmounted_paths(&self) -> Vec<String> {
+        let records = items(&self.given, "mount-rm").unwrap_or_default();
+        let mounts = records.iter().flat_map(|record| value::mount(record));
+
+        mounts.map(|mount| mount.target).collect()
     }
 
     /// Returns a warning for each flag that has replaced a list and dropped items of it.

@@ -341,7 +341,7 @@ pub(super) fn contains(given: &ArgMatches, flag: &str) -> bool {
 }
 
 /// The items of all occurrences of a flag; none if it was not given.
-fn items(given: &ArgMatches, flag: &str) -> Option<Vec<String>> {
+pub(super) fn items(given: &ArgMatches, flag: &str) -> Option<Vec<String>> {
     let lists: Vec<_> = given.try_get_many::<List>(flag).ok().flatten()?.cloned().collect();
     List::join(Some(&lists))
 }
