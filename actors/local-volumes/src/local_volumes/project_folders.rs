@@ -6,7 +6,8 @@ use std::{
 };
 
 use actors_placement::bindings::{MAIN, binding, users_on};
-use futures_util::future::join_all;
+use actors_sessions::node_calls::NodeCallError;
+use futures_util::future::{join_all, try_join_all};
 use protocol::{
     image_volume::VolumeOwner,
     project_path::volume_of,
@@ -14,6 +15,7 @@ use protocol::{
         FolderState, LocalVolume, MarkCopyRequest, MountPlace, ProjectPath, StackPlaces,
         VolumeBinding,
     },
+    wire::node_status::State,
 };
 
 use super::{
@@ -24,6 +26,9 @@ use crate::control::Error;
 
 /// How long a deployment waits for the nodes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long it waits for an answer without which it fails.
+const REQUIRED_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How many paths of one node a deployment asks for. The node still checks the others before each start.
 const PATHS_MAX: usize = 2_000;
@@ -54,19 +59,22 @@ impl VolumeCalls {
         answers.map(|found| (found.path.clone(), found.state())).collect()
     }
 
-    /// Lists those of these paths that exist, with the containers that use them. A node that does not answer lists none.
+    /// Lists those of these paths that exist, with the containers that use them. Fails unless each node that is up answers.
     pub async fn find_folder_users(
         &self,
         paths_by_node: &BTreeMap<String, Vec<ProjectPath>>,
-    ) -> Vec<LocalVolume> {
+    ) -> Result<Vec<LocalVolume>, NodeCallError> {
         let view = self.store.view();
         let calls = self.nodes();
 
-        let asked = paths_by_node.iter().map(|(node, paths)| {
+        let is_up = |node: &str| {
+            view.node(&node.into()).is_some_and(|node| node.status.state() != State::Down)
+        };
+        let asked = paths_by_node.iter().filter(|(node, _)| is_up(node)).map(|(node, paths)| {
             let questions = &paths[..paths.len().min(PATHS_MAX)];
-            calls.find_project_paths(&view, node, questions, ANSWER_TIMEOUT)
+            calls.find_project_paths(&view, node, questions, REQUIRED_ANSWER_TIMEOUT)
         });
-        join_all(asked).await.into_iter().flatten().flatten().collect()
+        Ok(try_join_all(asked).await?.concat())
     }
 
     /// Returns the places for the volumes that may stand for folders of a project, although its record does not say so. A place is

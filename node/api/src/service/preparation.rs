@@ -78,11 +78,12 @@ pub(super) async fn answer(
     });
     let (prepared, new_folders) = planned.await?.into_inner();
 
-    let mut users = Vec::new();
+    let mut users = Ok(Vec::new());
+    // The deployment of a deployer is refused if it mounts a folder of a node.
     if !is_deployer && !new_folders.is_empty() {
         users = volumes.calls().await?.find_folder_users(&new_folders).await;
     }
-    Ok(split(outside_writers::judge(&view, prepared, &users, &accepted)))
+    Ok(split(outside_writers::judge(&view, prepared, users, &accepted)))
 }
 
 /// Joins the messages of a request. The limits are checked after each, so that a client cannot fill the memory.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors_sessions::node_calls::NodeCallError;
 use actors_state::store::View;
 use protocol::{
     finding::{Finding, FindingCode},
@@ -71,14 +72,19 @@ fn question_for(project: &str, path: String) -> ProjectPath {
 }
 
 /// Adds the containers that the nodes have `found` on the new folders to a preparation, which becomes a refusal unless
-/// that harm is `accepted`.
+/// that harm is `accepted`. A node that cannot tell may have such a container.
 pub fn judge(
     view: &View,
     mut preparation: Preparation,
-    found: &[LocalVolume],
+    found: Result<Vec<LocalVolume>, NodeCallError>,
     accepted: &[String],
 ) -> Preparation {
-    preparation.findings.extend(found.iter().filter_map(|folder| describe(view, folder)));
+    match found {
+        Ok(folders) => {
+            preparation.findings.extend(folders.iter().filter_map(|folder| describe(view, folder)));
+        }
+        Err(error) => preparation.findings.push(describe_doubt(&error)),
+    }
 
     let Err(refusal) = harm::check(&preparation.findings, accepted) else { return preparation };
     let refusal = PreparationRefusal { reason: refusal.to_string(), ..Default::default() };
@@ -99,4 +105,11 @@ fn describe(view: &View, folder: &LocalVolume) -> Option<Finding> {
         remedy::docker_stop(container)
     );
     Some(FindingCode::SecondWriter.about(path, message).with_remedy(remedy).as_harm())
+}
+
+fn describe_doubt(error: &NodeCallError) -> Finding {
+    let message =
+        format!("cannot check whether another container writes to the new folders: {error}");
+
+    FindingCode::SecondWriter.general(message).with_remedy("try again when it answers").as_harm()
 }
