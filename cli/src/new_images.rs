@@ -34,6 +34,24 @@ pub(crate) struct PullManner {
     pub(crate) is_quiet: bool,
 }
 
+impl PullManner {
+    /// Waits for pulls, up to the limit. Returns `None` if the leader cannot ask its nodes, as Docker cannot.
+    async fn wait_for<T>(
+        self,
+        pulls: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Option<T>, Error> {
+        match timeout(self.limit, pulls).await {
+            Ok(Err(error)) if error.has_code(Code::Unimplemented) => Ok(None),
+            Ok(outcome) => outcome.map(Some),
+            Err(_) => Err(Error::Failed(format!(
+                "timed out after {} s (--wait-timeout) while the nodes pulled the new images, so \
+                 nothing was deployed",
+                self.limit.as_secs_f64()
+            ))),
+        }
+    }
+}
+
 /// The image of a service, on its way to a node.
 struct NewImage<'s> {
     spec: &'s ServiceSpec,
@@ -60,16 +78,7 @@ pub(crate) async fn fetch(
     let fetches = stream::iter(&plan.services).map(|service| fetch_for(client, service, manner));
     let all = fetches.buffer_unordered(CONCURRENT_SERVICES_MAX).try_collect::<Vec<_>>();
 
-    match timeout(manner.limit, all).await {
-        // Docker's managers and those of earlier releases cannot ask their nodes.
-        Ok(Err(error)) if error.has_code(Code::Unimplemented) => Ok(BTreeMap::new()),
-        Ok(outcome) => Ok(outcome?.into_iter().flatten().collect()),
-        Err(_) => Err(Error::Failed(format!(
-            "timed out after {} s (--wait-timeout) while the nodes pulled the new images, so \
-             nothing was deployed",
-            manner.limit.as_secs_f64()
-        ))),
-    }
+    Ok(manner.wait_for(all).await?.into_iter().flatten().flatten().collect())
 }
 
 /// Brings the image of a service to a node if it is new. Returns the name of the service, and the volumes of that image.
@@ -92,15 +101,19 @@ async fn fetch_for(
     }
 }
 
-/// Returns the volumes that the image of a spec declares, if a node can get that image.
+/// Returns the volumes that the image of a spec declares; `None` if no node can be asked. Fails if the nodes cannot get
+/// that image.
 pub(crate) async fn declared_volumes(
     client: &Client,
     spec: &ServiceSpec,
     manner: PullManner,
-) -> Option<ImagePaths> {
-    match timeout(manner.limit, NewImage::of(spec)?.fetch(client, manner)).await {
-        Ok(Ok(Fetched::Present(paths))) => paths,
-        Ok(Ok(Fetched::Unknown | Fetched::Refused(_)) | Err(_)) | Err(_) => None,
+) -> Result<Option<ImagePaths>, Error> {
+    let Some(new) = NewImage::of(spec) else { return Ok(None) };
+
+    match manner.wait_for(new.fetch(client, manner)).await? {
+        Some(Fetched::Present(paths)) => Ok(paths),
+        Some(Fetched::Refused(reason)) => Err(Error::Failed(reason)),
+        Some(Fetched::Unknown) | None => Ok(None),
     }
 }
 

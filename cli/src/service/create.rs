@@ -77,12 +77,13 @@ async fn check_replicas(
     // A node is asked only if the answer can matter.
     let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
     let all_targets = ImagePaths { paths: mounts.map(|mount| mount.target.clone()).collect() };
-    if replica_writers::of_change(None, spec, Some(&all_targets)).is_none() {
+    let worst_case = replica_writers::of_change(None, spec, Some(&all_targets));
+    if accept::check(worst_case.as_slice(), accepted).is_ok() {
         return Ok(());
     }
 
     let limit = manner.waiting().wait_here().unwrap_or_default();
     let pull = PullManner { limit, is_quiet: manner.quiet };
-    let image = new_images::declared_volumes(client, spec, pull).await;
+    let image = new_images::declared_volumes(client, spec, pull).await?;
     accept::check(replica_writers::of_change(None, spec, image.as_ref()).as_slice(), accepted)
 }
