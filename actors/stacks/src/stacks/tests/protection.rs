@@ -43,18 +43,18 @@ fn only_an_admin_who_says_so_lifts_the_protection() {
 
 #[test]
 fn other_repository_is_refused_until_it_names_the_project() {
-    let from = |remote: &'static str, is_named_after_folder| DataFacts {
+    let from = |remote: &'static str, is_named_by_caller| DataFacts {
         origin: Some(ProjectOrigin { remote_hash: remote.into(), ..Default::default() }),
-        is_named_after_folder,
+        is_named_by_caller,
         ..Default::default()
     };
     let mut rig = StackRig::new();
-    rig.up(from("shop", true), &admin()).unwrap();
+    rig.up(from("shop", false), &admin()).unwrap();
 
-    let refusal = rig.up(from("blog", true), &admin()).unwrap_err().to_string();
+    let refusal = rig.up(from("blog", false), &admin()).unwrap_err().to_string();
 
     assert!(refusal.contains("another Git repository"), "{refusal}");
-    rig.up(from("blog", false), &admin()).unwrap();
+    rig.up(from("blog", true), &admin()).unwrap();
 }
 
 #[test]

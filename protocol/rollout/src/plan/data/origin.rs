@@ -34,14 +34,15 @@ fn check_namesake(
     origin: &ProjectOrigin,
     cluster: &DataSnapshot,
 ) {
-    let Some(last) = cluster.record.origin.as_ref().filter(|_| facts.is_named_after_folder) else {
+    // Two copies of a template also share the `name:` in its files.
+    let Some(last) = cluster.record.origin.as_ref().filter(|_| !facts.is_named_by_caller) else {
         return;
     };
 
     let are_remotes_known = !last.remote_hash.is_empty() && !origin.remote_hash.is_empty();
     let source = if are_remotes_known && last.remote_hash != origin.remote_hash {
         "another Git repository"
-    } else if !are_remotes_known && facts.has_namesake_folder {
+    } else if !are_remotes_known && facts.is_named_after_folder && facts.has_namesake_folder {
         &last.folder
     } else {
         return;
