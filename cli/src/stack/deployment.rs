@@ -33,7 +33,7 @@ use super::{
     submitter::{PlanningLeader, Submitter},
 };
 use crate::{
-    annotations,
+    accept, annotations,
     new_images::{self, PullManner},
 };
 
@@ -298,6 +298,8 @@ impl<'d> Deployment<'d> {
         let planning =
             plan::plan(client, self.stack.clone(), recorded, orphans, resolution, findings);
         let mut plan = planning.await?;
+        // The leader never sees the data of a config before it is written.
+        accept::check(&plan.findings, &self.flags.acceptance.harms.codes)?;
 
         let outline = leader.check(client, &self.request, &mut plan).await?;
         rights::check_plan(client, &plan).await?;

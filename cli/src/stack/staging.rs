@@ -54,7 +54,7 @@ pub(super) async fn stage(
     }
 
     let mut report = Report::default();
-    let specs = write_inputs(client, stack, options, &mut report).await;
+    let specs = Box::pin(write_inputs(client, stack, options, &mut report)).await;
 
     report.findings.retain(is_shown);
     text::findings::print(&report.findings);

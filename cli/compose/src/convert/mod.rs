@@ -105,6 +105,8 @@ pub struct PayloadSet {
     pub own: Vec<Declared<SecretSpec>>,
     /// The names of those that services use and that must exist.
     pub external: Vec<Declared<String>>,
+    /// A variable that is not set, by the name of the object in whose `content` it stands.
+    pub unset_variables: BTreeMap<String, String>,
 }
 
 /// A service of a stack.
@@ -123,7 +125,6 @@ impl StackService {
     /// Takes away what only the deployed service may have: its ports, routes and schedule.
     pub fn reduce_to_run(&mut self) {
         self.spec.remove_triggers();
-        self.restrictions.is_for_run = true;
     }
 
     /// Returns this service as a part of the request that deploys its stack. The caller passes `spec`, because only

@@ -9,7 +9,7 @@ use protocol::wire::{
     secret_reference,
 };
 
-use super::{Declared, PayloadSet, scope::StackScope};
+use super::{Declared, PayloadSet, scope::StackScope, unset_variables::unset};
 use crate::{
     diagnostic::Result,
     tree::{Field, Keys, Node},
@@ -150,6 +150,10 @@ pub(super) fn definitions(
                     format!("must have 1 to {bytes_max} bytes, not {}", bytes.len()),
                 );
             }
+        }
+
+        if let Some(gap) = content.0.and_then(|text| unset(text, &scope.context).pop_first()) {
+            set.unset_variables.insert(definition.name.clone(), gap.variable);
         }
 
         let value = SecretSpec {

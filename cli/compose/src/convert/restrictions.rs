@@ -40,8 +40,6 @@ pub(crate) struct ServiceRestrictions {
     pub(crate) listed: Vec<Restriction>,
     /// The usual ports of databases that the files publish with the address `0.0.0.0` or `::`.
     pub(crate) confirmed_ports: BTreeSet<u32>,
-    /// Whether the spec is only that of a run, so that the deployed service does not change.
-    pub(crate) is_for_run: bool,
     /// `None` if no restriction has changed the spec.
     unrestricted: Option<UnrestrictedParts>,
 }
@@ -129,7 +127,6 @@ pub(super) fn apply(
     Ok(ServiceRestrictions {
         listed,
         confirmed_ports: confirmed_ports(service)?,
-        is_for_run: false,
         unrestricted: has_changed.then_some(before),
     })
 }

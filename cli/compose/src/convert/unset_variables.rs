@@ -39,6 +39,9 @@ pub(super) fn of_service(name: &str, service: &Node, context: &Context<'_>) -> V
     if let Some(test) = service.get("healthcheck").and_then(|check| check.get("test")) {
         add(Setting::HealthCheck, "", unset(test, context));
     }
+    if let Some(ports) = service.get("ports") {
+        add(Setting::PortAddresses, "", unset(ports, context));
+    }
     found
 }
 
@@ -46,8 +49,8 @@ fn entries<'n>(service: &'n Node, key: &str) -> impl Iterator<Item = (&'n String
     service.get(key).and_then(Node::as_map).into_iter().flatten()
 }
 
-/// Returns the unset variables in a text, or in a list of texts.
-fn unset(value: &Node, context: &Context<'_>) -> BTreeSet<VariableGap> {
-    let texts = value.one_or_more().iter();
+/// Returns the unset variables in a text, in a list of texts, or in the addresses of a list of ports.
+pub(super) fn unset(value: &Node, context: &Context<'_>) -> BTreeSet<VariableGap> {
+    let texts = value.one_or_more().iter().map(|item| item.get("host_ip").unwrap_or(item));
     texts.filter_map(|text| context.unset_variables.get(&text.place)).flatten().cloned().collect()
 }

@@ -18,6 +18,17 @@ pub(super) enum Presence {
     Implicit,
 }
 
+/// A value, and the line that sets it.
+pub(super) struct Assignment {
+    pub(super) value: String,
+    pub(super) place: Place,
+}
+
+/// Returns only the values.
+pub(super) fn values(assignments: &BTreeMap<String, Assignment>) -> BTreeMap<String, String> {
+    assignments.iter().map(|(name, line)| (name.clone(), line.value.clone())).collect()
+}
+
 /// Reads a file. Its values can use `outer` and the variables of earlier lines.
 pub(super) fn read(
     path: &Path,
@@ -25,10 +36,10 @@ pub(super) fn read(
     presence: Presence,
     outer: &Variables,
     context: &mut Context<'_>,
-) -> Result<BTreeMap<String, String>> {
+) -> Result<BTreeMap<String, Assignment>> {
     let is_required = presence == Presence::Required;
     let (text, file) = (context.text(path, asker, is_required)?, context.place_of(path));
-    let mut found = BTreeMap::<String, String>::new();
+    let mut found = BTreeMap::<String, Assignment>::new();
     let mut lines = (1..).zip(text.lines());
     while let Some((number, line)) = lines.next() {
         let line = line.trim_start();
@@ -50,7 +61,9 @@ pub(super) fn read(
         place.key = name.chars().take(100).collect::<String>().into();
         let Some(value) = value else {
             context.count(&place, 0, outer.get(name).map_or(0, str::len))?;
-            found.extend(outer.get(name).map(|value| (name.to_owned(), value.to_owned())));
+            if let Some(value) = outer.get(name).map(str::to_owned) {
+                found.insert(name.to_owned(), Assignment { value, place });
+            }
             continue;
         };
         let template = match value.trim_start().chars().next() {
@@ -61,10 +74,11 @@ pub(super) fn read(
             _ if context.is_compose => without_compose_comment(value).to_owned(),
             Some(_) | None => without_comment(value).trim().to_owned(),
         };
-        let lookup =
-            |name: &str| outer.get(name).or(found.get(name).map(|one| &**one)).map(Into::into);
+        let lookup = |name: &str| {
+            outer.get(name).or(found.get(name).map(|line| &*line.value)).map(Into::into)
+        };
         let value = interpolate(&template, &lookup, &place, context)?;
-        found.insert(name.to_owned(), value);
+        found.insert(name.to_owned(), Assignment { value, place });
     }
     Ok(found)
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{
-    dotenv::{self, Presence},
+    dotenv::{self, Assignment, Presence},
     variables::Variables,
 };
 use crate::{
@@ -65,9 +65,11 @@ pub(super) fn read_files(
             let found = dotenv::read(&path, &item.place, presence, &with_earlier, context)?;
             if context.is_compose {
                 // The first match wins, so this file goes after the `.env` files and before the files read so far.
-                with_earlier.files.insert(variables.files.len(), found.clone().into());
+                with_earlier.files.insert(variables.files.len(), dotenv::values(&found).into());
             }
-            entries.extend(found.into_iter().map(|(name, value)| (name, item.with_text(value))));
+            for (name, Assignment { value, place }) in found {
+                entries.insert(name, Node { place, ..item.with_text(value) });
+            }
             continue;
         }
 

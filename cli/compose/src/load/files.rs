@@ -47,7 +47,7 @@ impl FileScope {
         let presence = if is_required { Presence::Required } else { Presence::Implicit };
         for (path, asker) in if is_required { env_files } else { &default } {
             let found = dotenv::read(path, asker, presence, &outer, context)?;
-            outer.files.insert(position, Rc::new(found));
+            outer.files.insert(position, Rc::new(dotenv::values(&found)));
         }
         Ok(Self { folder, variables: outer, depth: 0 })
     }

@@ -6,7 +6,10 @@ use protocol::{
     remedy,
     wire::{Secret, SecretSpec},
 };
-use rollout::payload::{PayloadKind, versions};
+use rollout::{
+    payload::{PayloadKind, versions},
+    plan::unset_variables,
+};
 
 use super::{
     PayloadVersion, PresentPayloads, StackPlan, describe_name_conflict, is_of_stack, name_in,
@@ -46,7 +49,14 @@ impl StackPlan {
                 Some(newest) if !is_own(newest, stack) => {
                     return Err(spec.place.diagnostic(describe_name_conflict(kind.noun(), &name)));
                 }
-                Some(_) | None => created.push(self.add_version(kind, spec, &present.objects)?),
+                Some(_) | None => {
+                    if let Some((old, variable)) = newest.zip(set.unset_variables.get(&name))
+                        && loses_text(old, &spec.value)
+                    {
+                        self.findings.push(unset_variables::harm(&name, variable, "its content"));
+                    }
+                    created.push(self.add_version(kind, spec, &present.objects)?);
+                }
             }
         }
         check_new_names(kind, &created, &present.objects)
@@ -126,6 +136,16 @@ fn is_unchanged(object: &Secret, wanted: &SecretSpec, present: &PresentPayloads)
     let has_templating =
         object.spec.as_ref().is_some_and(|spec| spec.templating == wanted.templating);
     has_templating && present.unchanged_ids.contains(&object.id)
+}
+
+/// Whether the wanted data is that of an object with parts left out.
+fn loses_text(object: &Secret, wanted: &SecretSpec) -> bool {
+    let text = |spec: &SecretSpec| String::from_utf8_lossy(&spec.data).into_owned();
+
+    object
+        .spec
+        .as_ref()
+        .is_some_and(|old| unset_variables::lacks_parts_of(&text(wanted), &text(old)))
 }
 
 fn is_own(object: &Secret, stack: &str) -> bool {

@@ -1,8 +1,9 @@
 //! Decides which restrictions of the files a deployment obeys, refuses or postpones.
 //!
 //! Docker and our releases up to 0.6 ignore some restrictions. Deploying the same files again must replace no task and must
-//! not fail, so such a restriction is *postponed* until its object changes. The record of the stack tells it from one that
-//! the user has just added: the first deployment that examines an object lists what it postpones, and later ones add nothing.
+//! not fail, so such a restriction is *postponed* until its object changes, or for good if it cannot be obeyed. The record of
+//! the stack tells it from one that the user has just added: the first deployment that examines an object lists what it
+//! postpones, and later ones add nothing.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +76,7 @@ pub(super) fn check_obeyed<'r>(
 }
 
 impl StackPlan {
-    /// Lifts the restrictions from the spec of a service if they are postponed. Otherwise fails unless it obeys them all.
+    /// Lifts the restrictions from the spec of a service if they are postponed. Fails for a new one that cannot be obeyed.
     pub(super) fn settle_restrictions(
         &mut self,
         wanted: &mut StackService,
@@ -87,37 +88,37 @@ impl StackPlan {
             ..Default::default()
         };
 
+        let recorded = self.restrictions.services.get(&name);
+        let (old, new): (Vec<_>, Vec<_>) = wanted
+            .restrictions
+            .listed
+            .iter()
+            .cloned()
+            .partition(|one| was_stated(recorded, &one.name));
+        check_obeyed(new.iter())?;
+
+        let mut postponed = old;
         let deployed = running.and_then(|service| service.spec.as_ref());
-        if let Some(lifted) = deployed.and_then(|spec| self.spec_while_postponed(wanted, spec)) {
-            wanted.spec = lifted;
-            for restriction in &wanted.restrictions.listed {
-                entry.postponed.push(restriction.name.clone());
-                self.warn_of_postponement(&name, restriction);
-            }
-        } else {
-            let recorded = self.restrictions.services.get(&name);
-            let stays_postponed = |one: &&Restriction| {
-                wanted.restrictions.is_for_run && was_stated(recorded, &one.name)
-            };
-            check_obeyed(wanted.restrictions.listed.iter().filter(|one| !stays_postponed(one)))?;
+        let may_wait = deployed.filter(|_| new.is_empty() && !postponed.is_empty());
+        match may_wait.and_then(|spec| self.spec_while_postponed(wanted, spec)) {
+            Some(lifted) => wanted.spec = lifted,
+            None => postponed.retain(|one| one.refusal.is_some()),
         }
 
+        for restriction in postponed {
+            self.warn_of_postponement(&name, &restriction);
+            entry.postponed.push(restriction.name);
+        }
         set_entry(&mut self.restrictions.services, &name, entry);
         Ok(())
     }
 
-    /// Returns the spec without its restrictions, if the service is deployed in that form and none of them is new.
+    /// Returns the spec without its restrictions, if the service is deployed in that form.
     fn spec_while_postponed(
         &self,
         wanted: &StackService,
         deployed: &ServiceSpec,
     ) -> Option<ServiceSpec> {
-        let listed = &wanted.restrictions.listed;
-        let recorded = self.restrictions.services.get(deployed.name());
-        if listed.is_empty() || !listed.iter().all(|one| was_stated(recorded, &one.name)) {
-            return None;
-        }
-
         let lifted = wanted.restrictions.lifted_from(&wanted.spec);
         let written = compare::updated(deployed, self.references.resolve(&lifted));
         let keeps_tasks = written.is_none_or(|written| {
@@ -128,7 +129,7 @@ impl StackPlan {
 
     fn warn_of_postponement(&mut self, service: &str, restriction: &Restriction) {
         let (outlook, remedy) = match &restriction.refusal {
-            Some(refusal) => ("its next change is refused", refusal.as_str()),
+            Some(refusal) => ("cannot get it", refusal.as_str()),
             None => (
                 "gets it with its next change",
                 "to apply it now, change the service, such as by an entry under `labels`",

@@ -19,7 +19,7 @@ mod succession;
 mod takeover;
 #[cfg(test)]
 mod tests;
-mod unset_variables;
+pub mod unset_variables;
 mod writers;
 
 use std::collections::BTreeMap;

@@ -46,12 +46,16 @@ fn value_around(gap: &UnsetVariable, spec: &ServiceSpec) -> String {
         Setting::HealthCheck => {
             container.healthcheck.as_ref().map(|check| check.test.concat()).unwrap_or_default()
         }
+        Setting::PortAddresses => {
+            let limits = spec.task.iter().flat_map(|task| task.instructions().port_addresses());
+            limits.map(|limit| limit.address).collect()
+        }
     }
 }
 
 /// Whether `new` is `old` with some of its characters left out. Any other difference is an edit of the files, beside a
 /// variable that may have been unset before.
-fn lacks_parts_of(new: &str, old: &str) -> bool {
+pub fn lacks_parts_of(new: &str, old: &str) -> bool {
     let mut remaining = old.chars();
     let occur_in_order = new.chars().all(|kept| remaining.any(|sign| sign == kept));
 
@@ -75,14 +79,20 @@ fn describe(gap: &UnsetVariable) -> Finding {
         Setting::Label => format!("its label {key}"),
         Setting::Command => "its command".to_owned(),
         Setting::HealthCheck => "its health check".to_owned(),
+        Setting::PortAddresses => "the address of a port".to_owned(),
     };
+    harm(service, variable, &setting)
+}
+
+/// Returns the harm that a `setting` of a service or config loses the value of a variable.
+pub fn harm(owner: &str, variable: &str, setting: &str) -> Finding {
     let statement =
         format!("the variable {variable} is not set, so {setting} loses the deployed value");
     let remedy = format!(
         "set the variable, in .env or in the environment; to clear the value, write {variable}= there"
     );
 
-    FindingCode::VariableUnset.of_service(service, statement).with_remedy(remedy).as_harm()
+    FindingCode::VariableUnset.of_service(owner, statement).with_remedy(remedy).as_harm()
 }
 
 #[cfg(test)]

@@ -70,7 +70,9 @@ fn postponed_restrictions(
 
     if let Some(names) = listed(record.services.get(spec.name())) {
         lacking.push(names);
-        remedies.insert("change the service, such as by an entry under `labels`");
+        remedies.insert(
+            "change the service, such as by an entry under `labels`, or do what `up` advises",
+        );
     }
 
     let attachments = spec.task.iter().flat_map(|task| &task.networks);

@@ -174,13 +174,17 @@ fn service_that_a_deployment_leaves_out_stays_unexamined() {
 }
 
 #[test]
-fn refusal_waits_for_the_next_change_of_a_deployed_service() {
+fn ignored_restriction_that_cannot_be_obeyed_stops_no_later_change() {
     let mut cluster = TestCluster::from_earlier_release(stack(&file("")));
+    let shared = |keys: &str| stack(&file(&format!("network_mode: 'service:b', {keys}")));
 
-    assert_eq!(cluster.deploy(stack(&file("network_mode: 'service:b'"))), Ok(Vec::new()));
+    for keys in ["user: one", "user: other, cpuset: '0'"] {
+        assert_eq!(cluster.deploy(shared(keys)), Ok(vec!["demo_a".to_owned()]));
+        assert_eq!(cluster.postponed(), ["network_mode: service:b"]);
+    }
+    assert_eq!(cluster.options(), ["cpuset-cpus=0"]);
 
-    let changed = stack(&file("network_mode: 'service:b', user: other"));
-    assert_refused(&mut cluster, changed, "cannot share a network");
+    assert_refused(&mut cluster, shared("volumes: ['/a:/a:noexec']"), "cannot have the option");
 }
 
 #[test]
