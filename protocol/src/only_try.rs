@@ -3,17 +3,39 @@
 //! Without `restart`, the files of a project do not say whether a service is a server or a step such as an import, which
 //! must not be repeated. So a version of the service is restarted only after it has stayed up once.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use crate::{
     defaults,
     objects::{Task, TaskState, unix_nanos},
     reason::PROGRAM_EXIT,
-    wire::{self, Annotations},
+    wire::{self, Annotations, ContainerStatus, Endpoint, TaskSpec},
 };
 
-/// How long a program must have been ready to count as a server. `up` waits as long before it reports success.
-pub const STAYING_TIME: Duration = defaults::UPDATE_MONITOR;
+/// How long a program that looks like a server must have been ready to count as one. `up` waits as long before it
+/// reports success.
+const SERVER_STAYING_TIME: Duration = defaults::UPDATE_MONITOR;
+
+/// The same for any other program, which may be a long import.
+const OTHER_STAYING_TIME: Duration = Duration::from_secs(3600);
+
+/// The exit codes of a program that a signal has ended.
+const SIGNAL_CODES: RangeInclusive<i32> = 129..=159;
+
+/// Returns how long the program of a task must have been ready to count as a server.
+pub fn staying_time(
+    spec: &TaskSpec,
+    endpoint: Option<&Endpoint>,
+    container: Option<&ContainerStatus>,
+) -> Duration {
+    let has_ports = endpoint.is_some_and(|endpoint| !endpoint.ports.is_empty());
+    let is_reachable = has_ports || !spec.http_targets.is_empty();
+    let is_checked = container.is_some_and(|status| status.has_health_check);
+    // A step that fails says so with an exit code of its own.
+    let was_killed = container.is_some_and(|status| SIGNAL_CODES.contains(&status.exit_code));
+
+    if is_reachable || is_checked || was_killed { SERVER_STAYING_TIME } else { OTHER_STAYING_TIME }
+}
 
 /// The label of a task whose version had never stayed up when the task was created.
 const LABEL: &str = "swarm.tried-once";
@@ -74,7 +96,8 @@ impl Task {
         }
 
         let nanos = u64::try_from(time.saturating_sub(self.ready_since())).unwrap_or(0);
-        Duration::from_nanos(nanos) >= STAYING_TIME
+        let container = self.status.container.as_deref();
+        Duration::from_nanos(nanos) >= staying_time(&self.spec, self.endpoint.as_deref(), container)
     }
 
     fn reported_at(&self) -> i64 {
@@ -101,7 +124,7 @@ mod tests {
     use prost_types::Timestamp;
 
     use super::*;
-    use crate::{swarm::ContainerRestarts, wire::ContainerStatus};
+    use crate::{swarm::ContainerRestarts, wire::PortConfig};
 
     const SECOND: i64 = 1_000_000_000;
 
@@ -126,13 +149,34 @@ mod tests {
         assert!(failed_after(1).has_failed_only_try());
         assert!(!failed_after(1).has_stayed_up(100 * SECOND));
 
-        assert!(!failed_after(5).has_failed_only_try());
-        assert!(failed_after(5).has_stayed_up(0));
+        assert!(failed_after(3599).has_failed_only_try());
+
+        assert!(!failed_after(3600).has_failed_only_try());
+        assert!(failed_after(3600).has_stayed_up(0));
+    }
+
+    #[test]
+    fn program_that_looks_like_a_server_needs_only_seconds() {
+        let endpoint = Endpoint { ports: vec![PortConfig::default()], ..Default::default() };
+        let routed = TaskSpec { http_targets: vec![80], ..Default::default() };
+        let checked = ContainerStatus { has_health_check: true, ..Default::default() };
+        let killed = ContainerStatus { exit_code: 137, ..Default::default() };
+
+        for (seconds, is_final) in [(4, true), (5, false)] {
+            for task in [
+                Task { endpoint: Some(endpoint.clone().into()), ..failed_after(seconds) },
+                Task { spec: routed.clone().into(), ..failed_after(seconds) },
+                with_container(failed_after(seconds), checked.clone()),
+                with_container(failed_after(seconds), killed.clone()),
+            ] {
+                assert_eq!(task.has_failed_only_try(), is_final, "{task:?}");
+            }
+        }
     }
 
     #[test]
     fn failure_of_a_job_is_final_at_any_time() {
-        let job = Task { job_iteration: Some(Arc::new(1)), ..failed_after(60) };
+        let job = Task { job_iteration: Some(Arc::new(1)), ..failed_after(3600) };
 
         assert!(job.has_failed_only_try());
     }
@@ -152,12 +196,12 @@ mod tests {
         let restarts = ContainerRestarts { has_failed_only_try: true, ..Default::default() };
         let container = ContainerStatus { restarts: Some(restarts.into()), ..Default::default() };
 
-        assert!(with_container(failed_after(60), container).has_failed_only_try());
+        assert!(with_container(failed_after(3600), container).has_failed_only_try());
     }
 
     #[test]
     fn completed_program_is_no_server() {
-        let mut completed = failed_after(60);
+        let mut completed = failed_after(3600);
         completed.status.state = TaskState::COMPLETE;
 
         assert!(!completed.has_stayed_up(0));

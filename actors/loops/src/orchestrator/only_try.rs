@@ -86,8 +86,8 @@ mod tests {
 
     #[test]
     fn version_is_tried_once_until_a_task_has_stayed_up() {
-        assert!(is_next_tried_once(first_task(), &default_restart(), 4));
-        assert!(!is_next_tried_once(first_task(), &default_restart(), 5));
+        assert!(is_next_tried_once(first_task(), &default_restart(), 3599));
+        assert!(!is_next_tried_once(first_task(), &default_restart(), 3600));
     }
 
     #[test]
@@ -95,8 +95,8 @@ mod tests {
         let restarted = TaskSpec { force_update: 1, ..default_restart() };
         let changed = TaskSpec { log_driver: Some(Default::default()), ..default_restart() };
 
-        assert!(!is_next_tried_once(first_task(), &restarted, 60));
-        assert!(is_next_tried_once(first_task(), &changed, 60));
+        assert!(!is_next_tried_once(first_task(), &restarted, 3600));
+        assert!(is_next_tried_once(first_task(), &changed, 3600));
     }
 
     #[test]

@@ -3,7 +3,10 @@
 use nix::sys::signal::Signal;
 
 use super::project_machine::Machine;
-use crate::{daemon::eventually, network::within, routers::clients::get, volume_data::assert_has};
+use crate::{
+    daemon::eventually, network::within, routers::clients::get, volume_data::assert_has,
+    volumes::await_output,
+};
 
 /// A server that listens only on its host name, and adds a line to a file outside its volumes at each start.
 const WEB: &str = "web: {<<: *quick, ports: ['8080:80'], volumes: [data:/d], x-swarm: {http: 'host=a.test,tls=off'}, \
@@ -82,7 +85,7 @@ fn version_without_restart_is_tried_once_until_it_has_stayed_up() {
     // The program fails after a second, except at its third start and from its sixth on.
     let script = "echo run >>/d/runs; case $$(busybox wc -l </d/runs) in 1|2|4|5) sleep 1; exit 1;; esac; exec sleep 1000";
     machine.write_services(&format!(
-        "web: {{<<: *quick, volumes: [data:/d], command: [sh, -c, '{script}']}}"
+        "web: {{<<: *quick, ports: [80], volumes: [data:/d], command: [sh, -c, '{script}']}}"
     ));
     let run_count = || machine.run("run --rm --quiet web cat /d/runs").matches("run\n").count();
 
@@ -96,6 +99,21 @@ fn version_without_restart_is_tried_once_until_it_has_stayed_up() {
         6 => Ok(()),
         count => Err(format!("{count} runs")),
     });
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn long_import_without_restart_is_not_repeated() {
+    let machine = Machine::start();
+    let script = "echo run >>/d/runs; sleep 7; exit 1";
+    machine.write_services(&format!(
+        "import: {{<<: *quick, volumes: [data:/d], command: [sh, -c, '{script}']}}"
+    ));
+
+    machine.run("up --detach");
+
+    await_output(&machine.manager, "service ps shop_import", "FAILED");
+    assert_eq!(machine.run("run --rm --quiet import cat /d/runs").matches("run\n").count(), 1);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use prost_types::Timestamp;
 use protocol::{
-    only_try::STAYING_TIME,
+    only_try::staying_time,
     reason::DATA_AWAITED,
     restarts::time_between,
     swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},
@@ -117,8 +117,10 @@ impl Restart<'_> {
         if !restart_policy::allows(self.task, &self.record, &exit) {
             return;
         }
-        if self.task.is_tried_once() {
-            self.record.has_stayed_up |= exit.ready_time() >= STAYING_TIME;
+        if let Some(spec) = self.task.spec.as_ref().filter(|_| self.task.is_tried_once()) {
+            let needed =
+                staying_time(spec, self.task.endpoint.as_ref(), Some(container_of(status)));
+            self.record.has_stayed_up |= exit.ready_time() >= needed;
             if cause == Cause::Crash && !self.record.has_stayed_up {
                 self.record.has_failed_only_try = true;
                 return;
