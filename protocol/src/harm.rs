@@ -79,7 +79,7 @@ impl Refusal {
         let mut sentences = vec!["nothing was changed".to_owned()];
         sentences.extend(self.harms.iter().take(DESCRIBED_MAX).map(ToString::to_string));
         if self.harms.len() > DESCRIBED_MAX {
-            sentences.push(format!("Further cases: {}", self.harms.len() - DESCRIBED_MAX));
+            sentences.push(format!("Not shown: {} more", self.harms.len() - DESCRIBED_MAX));
         }
 
         sentences.join(". ") + "."

@@ -50,7 +50,7 @@ fn describe_loss(present: &ServiceSpec, restored: &ServiceSpec) -> Option<String
     });
     lost_address.or_else(|| {
         let target = reopened_database_ports(present, restored).into_iter().next()?;
-        Some(format!("the privacy of its port {target}, which is not published now"))
+        Some(format!("the restriction that its port {target} is not published"))
     })
 }
 

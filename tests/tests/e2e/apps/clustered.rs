@@ -29,6 +29,9 @@ const MONGO_USER: u32 = 1999;
 /// How much longer than usual a program gets to recover. A slow state transfer takes minutes.
 const RECOVERY_TIME: Duration = Duration::from_secs(420);
 
+/// The programs are deployed one after the other as the same project, and each has its own folder of acknowledgements.
+const WITH_NEW_FOLDER: &str = "--leave-data app";
+
 /// One of the programs on a site.
 struct Trial<'t> {
     name: &'t str,
@@ -117,7 +120,8 @@ impl<'t> Trial<'t> {
     }
 
     fn run_on_one_server(self) {
-        let said = self.site.swarmctl("up --detach --resolve-image never");
+        let said =
+            self.site.swarmctl(&format!("up --detach --resolve-image never {WITH_NEW_FOLDER}"));
         assert_has(&said, "look like one clustered program");
         self.check("swarmctl has deployed");
 
@@ -137,7 +141,7 @@ impl<'t> Trial<'t> {
         let folder = self.site.path();
         fs::rename(folder.join("group.yaml"), folder.join("compose.override.yaml"))
             .expect("a file");
-        self.site.swarmctl("up --resolve-image never");
+        self.site.swarmctl(&format!("up --resolve-image never {WITH_NEW_FOLDER}"));
         self.check("the group is deployed");
 
         // Without this variable, the job that initiates MongoDB's replica set fails when it runs again.

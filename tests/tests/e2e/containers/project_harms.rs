@@ -2,6 +2,8 @@
 
 use std::{fs, process::Command};
 
+use nix::sys::signal::Signal;
+
 use super::project_machine::Machine;
 use crate::{
     daemon::{eventually, swarmctl},
@@ -61,12 +63,33 @@ fn folder_that_an_outside_container_writes_to_is_not_mounted() {
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn folder_is_not_mounted_while_its_node_cannot_list_the_containers() {
+    let machine = Machine::start();
+    machine.write("pg/rows", "rows");
+    machine.write_services("db: {<<: *quick}");
+    machine.run("up");
+    machine.write_services("db: {<<: *quick, volumes: [./pg:/pg]}");
+
+    machine.engine.signal(Signal::SIGSTOP);
+    let outcome = machine.try_run("up --resolve-image never --wait-timeout 20s");
+    machine.engine.signal(Signal::SIGCONT);
+
+    assert_has(
+        &outcome.expect_err("nobody knows"),
+        "cannot check whether another container writes",
+    );
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn other_repository_with_the_same_folder_name_does_not_replace_a_project() {
     let machine = Machine::start();
     for owner in ["ann", "bob"] {
         let db =
             format!("{{image: '{IMAGE}', stop_signal: SIGKILL, environment: [OWNER={owner}]}}");
         machine.write(&format!("{owner}/shop/c.yml"), &format!("services: {{db: {db}}}"));
+        let named = format!("{{name: shop, services: {{db: {db}}}}}");
+        machine.write(&format!("{owner}/shop/deploy/c.yml"), &named);
 
         let script = format!("git init --quiet && git remote add origin git@forge:{owner}/shop");
         let folder = machine.folder.path().join(owner).join("shop");
@@ -75,9 +98,10 @@ fn other_repository_with_the_same_folder_name_does_not_replace_a_project() {
     }
     machine.run("-f ann/shop/c.yml up --detach");
 
-    let refusal = refusal(&machine, "-f bob/shop/c.yml up --detach");
+    for file in ["bob/shop/c.yml", "bob/shop/deploy/c.yml"] {
+        assert_has(&refusal(&machine, &format!("-f {file} up --detach")), "another Git repository");
+    }
 
-    assert_has(&refusal, "another Git repository");
     machine.run("-f bob/shop/c.yml up --detach --accept project-namesake");
     machine.run("-f bob/shop/c.yml up --dry-run");
 }
@@ -102,6 +126,30 @@ fn missing_variable_empties_no_deployed_value() {
     machine.write(".env", "PASSWORD=\nTOKEN=");
     machine.run("up");
     assert_eq!(machine.shell("db", "echo $URL$TOKEN$NOTE"), "pg://app:@db");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn missing_variable_opens_no_port_and_empties_no_file() {
+    let machine = Machine::start();
+    let keys = "ports: ['${ADDRESS}::80'], env_file: db.env, configs: [login]";
+    let db = format!("{{image: '{IMAGE}', stop_signal: SIGKILL, {keys}}}");
+    let login = "{content: 'password = ${IN_CONFIG}'}";
+    let file = format!("{{name: shop, services: {{db: {db}}}, configs: {{login: {login}}}}}");
+    machine.write("compose.yml", &file);
+    machine.write("db.env", "PASSWORD=${IN_FILE}");
+    let variables = "ADDRESS=127.0.0.1\nIN_CONFIG=planted\nIN_FILE=planted";
+    machine.write(".env", variables);
+    machine.run("up");
+
+    for variable in ["ADDRESS", "IN_CONFIG", "IN_FILE"] {
+        machine.write(".env", &variables.replace(variable, "OTHER"));
+
+        let refusal = refusal(&machine, "up");
+
+        assert_has(&refusal, &format!("the variable {variable} is not set, so"));
+        assert_has(&refusal, "--accept variable-unset");
+    }
 }
 
 #[test]
@@ -154,6 +202,8 @@ fn new_replicas_share_a_store_only_with_allow_overlap() {
     let mount = "--mount source=rows,target=/state";
     let creation = format!("service create --name db --replicas 2 {mount} database:1");
     assert_has(&machine.try_run(&creation).expect_err("two writers"), "--allow-overlap");
+    let unknown = creation.replace("database:1", "--detach 127.0.0.1:1/database:1");
+    assert_has(&machine.try_run(&unknown).expect_err("no node can tell"), "cannot pull the image");
 
     let db = "{image: 'database:1', volumes: [rows:/state], deploy: {replicas: 2}}";
     machine.write("stack.yml", &format!("{{services: {{db: {db}}}, volumes: {{rows: }}}}"));
@@ -185,6 +235,20 @@ fn no_change_takes_the_data_from_a_path_unasked() {
     }
 
     machine.run("service rollback shop_db --leave-data shop_db");
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn mount_rm_leaves_only_the_data_that_it_names() {
+    let machine = Machine::start();
+    machine.write_services("db: {<<: *quick, volumes: [data:/d, ./logs:/logs]}");
+    machine.run("up");
+    let unmount = "service update shop_db --mount-rm /logs";
+
+    let refusal = refusal(&machine, &format!("{unmount} --mount-add source=typo,target=/d"));
+
+    assert_has(&refusal, "--leave-data shop_db");
+    machine.run(unmount);
 }
 
 #[test]
