@@ -1,7 +1,5 @@
 //! Messages and text formats that are sent or stored. This crate opens no sockets or files and
 //! needs no runtime.
-//!
-//! The interface of this crate is public: programs that use it compile with later releases.
 
 pub mod address;
 pub mod backup_due;
@@ -21,7 +19,6 @@ pub mod docker_api;
 pub mod duration;
 pub mod error_code;
 pub mod exec;
-pub mod features;
 pub mod finding;
 pub mod generic;
 pub mod grpc;
@@ -40,6 +37,7 @@ pub mod project_path;
 pub mod public_address;
 pub mod raftpb;
 pub mod reason;
+pub mod release;
 mod released;
 #[doc(hidden)]
 pub mod remedy;

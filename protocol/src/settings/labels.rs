@@ -2,7 +2,7 @@
 //! settings of services.
 
 use super::{DEFAULT, Setting};
-use crate::wire::ServiceSpec;
+use crate::{release::ClientProgram, wire::ServiceSpec};
 
 /// The label of a service that stands for a setting.
 #[derive(PartialEq)]
@@ -32,13 +32,13 @@ impl Setting<ServiceSpec> {
     /// Makes the setting and its label agree in the spec that a client has sent. Whichever of the two the
     /// client has changed wins.
     ///
-    /// Only a changed label can fail. A stored label may be invalid, because older leaders accept
+    /// Only a changed label can fail. A stored label may be invalid, because Docker accepts
     /// any, and must not block other changes.
     pub(super) fn reconcile_with_label(
         &self,
         stored: Option<&ServiceSpec>,
         sent: &mut ServiceSpec,
-        client_level: u32,
+        client: ClientProgram,
     ) -> Result<(), String> {
         let old_label = stored.and_then(|spec| self.label(spec));
         let old_value = stored.and_then(|spec| self.get(spec));
@@ -46,7 +46,7 @@ impl Setting<ServiceSpec> {
 
         let Some(label) = self.label(sent) else {
             // A client that does not know the setting removes it by removing the label.
-            let is_unknown_to_client = self.level > client_level;
+            let is_unknown_to_client = client != ClientProgram::Swarmctl;
             if is_unknown_to_client && old_label.is_some() && changed_value.is_none() {
                 self.set(sent, DEFAULT).ok();
             }
@@ -62,7 +62,7 @@ impl Setting<ServiceSpec> {
         }
 
         // Neither the label nor the setting has changed, so the label is applied, with one exception. A
-        // label without its setting was stored by an older leader, which checked no permissions for it.
+        // label without its setting was stored by Docker or an early release, which checked no permissions for it.
         // If nodes apply the setting, such a label could give its author access to a node.
         let is_unchecked = self.needs_node && old_value.is_none();
         if !is_unchecked {

@@ -1,7 +1,7 @@
 //! The declaration of every setting.
 
 use super::{
-    DEFAULT, LEVEL_OF_0_3, LEVEL_OF_0_4, LEVEL_OF_0_5, LEVEL_OF_0_6, RELEASED_LEVEL, Setting,
+    BesideDocker, DEFAULT, Setting,
     values::{
         count, deadline, non_empty, sticky, strategy, strategy_name, switch, switch_text,
         unhealthy_policy, unhealthy_policy_name,
@@ -10,7 +10,7 @@ use super::{
 use crate::{
     container_option,
     http::{self, settings as checks},
-    swarm::{HttpRoute, Sticky},
+    swarm::Sticky,
     wire::{ClusterSpec, ContainerSpec, Placement, ServiceSpec, UpdateConfig, task_spec::Runtime},
     workload::{AUTOSCALE, CANARY, SCHEDULE},
 };
@@ -23,7 +23,7 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         heading: "Placement",
         help: "Placement strategy: spread (fewest tasks), binpack (most tasks) or \
                default (of the cluster)",
-        level: RELEASED_LEVEL,
+        beside_docker: BesideDocker::Tolerated,
         needs_node: false,
         get: |spec| strategy_name(spec.task.as_ref()?.placement.as_ref()?.strategy()),
         set: |spec, text| {
@@ -38,7 +38,7 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         heading: "Placement",
         help: "What a task does if the node with its volumes cannot run it: prefer (start elsewhere \
              without the data), require (wait) or default",
-        level: LEVEL_OF_0_3,
+        beside_docker: BesideDocker::Refused,
         needs_node: false,
         get: |spec| match spec.task.as_ref()?.sticky() {
             Sticky::Default => None,
@@ -52,12 +52,12 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         },
     },
     Setting {
-        name: crate::writers::SINGLETON_FEATURE,
+        name: "singleton",
         aliases: &[],
         heading: "Placement",
         help: "Start a task only when the previous one is known to have ended, \
                even if its node is down",
-        level: LEVEL_OF_0_3,
+        beside_docker: BesideDocker::Refused,
         needs_node: false,
         get: |spec| switch_text(spec.task.as_ref()?.is_singleton()),
         set: |spec, text| {
@@ -71,7 +71,7 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         heading: "Placement",
         help: "Let an old and a new task write to a volume at once, as with start-first; \
                safe for uploads, but not for a database",
-        level: LEVEL_OF_0_4,
+        beside_docker: BesideDocker::Refused,
         needs_node: false,
         get: |spec| switch_text(spec.task.as_ref()?.allows_overlap()),
         set: |spec, text| {
@@ -85,7 +85,7 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         heading: "Health checks",
         help: "What happens to a container whose health checks fail: restart, keep (it runs on, \
                with its traffic) or default",
-        level: LEVEL_OF_0_6,
+        beside_docker: BesideDocker::Refused,
         needs_node: true,
         get: |spec| unhealthy_policy_name(spec.task.as_ref()?.unhealthy()),
         set: |spec, text| {
@@ -99,17 +99,17 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         aliases: &[],
         heading: "Container options",
         help: "All options of the container (NAME=VALUE;...), or default",
-        level: LEVEL_OF_0_3,
+        beside_docker: BesideDocker::Refused,
         needs_node: true,
         get: |spec| non_empty(spec.container()?.options_text()),
         set: set_container_options,
     },
     Setting {
-        name: http::FEATURE,
+        name: "http",
         aliases: &[],
         heading: "HTTP",
         help: "",
-        level: LEVEL_OF_0_3,
+        beside_docker: BesideDocker::Refused,
         needs_node: true,
         get: |spec| {
             let routes = Vec::from_iter(spec.http.iter().map(ToString::to_string));
@@ -125,7 +125,7 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         aliases: &["progress-deadline"],
         heading: "Updates",
         help: "Maximum time without progress before an update fails",
-        level: RELEASED_LEVEL,
+        beside_docker: BesideDocker::Tolerated,
         needs_node: false,
         get: |spec| Some(spec.update?.progress_deadline?.to_string()),
         set: |spec, text| set_deadline(spec.is_job(), &mut spec.update, text),
@@ -135,68 +135,30 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
         aliases: &[],
         heading: "Rollbacks",
         help: "Maximum time without progress before a rollback fails",
-        level: RELEASED_LEVEL,
+        beside_docker: BesideDocker::Tolerated,
         needs_node: false,
         get: |spec| Some(spec.rollback?.progress_deadline?.to_string()),
         set: |spec, text| set_deadline(spec.is_job(), &mut spec.rollback, text),
     },
     Setting::new(
         SCHEDULE.name(),
-        LEVEL_OF_0_3,
+        BesideDocker::Refused,
         |spec| SCHEDULE.text(spec),
         |spec, text| SCHEDULE.set_text(spec, text),
     ),
     Setting::new(
         CANARY.name(),
-        LEVEL_OF_0_3,
+        BesideDocker::Refused,
         |spec| CANARY.text(spec),
         |spec, text| CANARY.set_text(spec, text),
     ),
     Setting::new(
         AUTOSCALE.name(),
-        LEVEL_OF_0_3,
+        BesideDocker::Refused,
         |spec| AUTOSCALE.text(spec),
         |spec, text| AUTOSCALE.set_text(spec, text),
     ),
 ];
-
-/// The parts of settings that are newer than their setting. Each has a feature and is kept for older clients, but has no
-/// flag, key or label of its own.
-pub const SERVICE_PARTS: &[Setting<ServiceSpec>] = &[
-    Setting::new(
-        http::OPTIONS_FEATURE,
-        LEVEL_OF_0_4,
-        |spec| routes_with_part(spec, HttpRoute::has_options),
-        |spec, text| restore_part(spec, text, HttpRoute::take_options_of),
-    ),
-    Setting::new(
-        http::TASK_TLS_FEATURE,
-        LEVEL_OF_0_5,
-        |spec| routes_with_part(spec, |route| route.task_tls),
-        |spec, text| restore_part(spec, text, |route, earlier| route.task_tls = earlier.task_tls),
-    ),
-];
-
-fn routes_with_part(spec: &ServiceSpec, has_part: fn(&HttpRoute) -> bool) -> Option<String> {
-    let routes = spec.http.iter().filter(|route| has_part(route));
-    non_empty(Vec::from_iter(routes.map(ToString::to_string)).join(";"))
-}
-
-/// Gives the routes of a spec a part of those in a text that have the same host and path.
-fn restore_part(
-    spec: &mut ServiceSpec,
-    text: &str,
-    take_part: fn(&mut HttpRoute, HttpRoute),
-) -> Result<(), &'static str> {
-    let mut routes = spec.http.clone();
-    for earlier in http::read_routes(text)? {
-        if let Some(route) = routes.iter_mut().find(|route| route.name() == earlier.name()) {
-            take_part(route, earlier);
-        }
-    }
-    spec.set_http(routes);
-    Ok(())
-}
 
 /// The maximum size of the value of an HTTP setting.
 const HTTP_VALUE_BYTES_MAX: usize = 16 << 10;
@@ -230,12 +192,9 @@ impl HttpValues {
 /// Declares a setting from its name, its field of `HttpSettings` and its [`HttpValues`].
 macro_rules! http_setting {
     ($name:literal, $field:ident, $values:expr) => {
-        http_setting!($name, $field, $values, LEVEL_OF_0_3)
-    };
-    ($name:literal, $field:ident, $values:expr, $level:expr) => {
         Setting::new(
             $name,
-            $level,
+            BesideDocker::Refused,
             |spec| non_empty(spec.http.as_ref()?.$field.clone()),
             |spec, text| {
                 spec.http.get_or_insert_default().$field = $values.parse(text)?;
@@ -246,11 +205,11 @@ macro_rules! http_setting {
 }
 
 /// The settings of the cluster. Where an update that omits a field keeps its value anyway, the
-/// entry here only makes the setting a feature.
+/// entry here only says what happens beside Docker.
 pub const CLUSTER: &[Setting<ClusterSpec>] = &[
     Setting::new(
         "strategy",
-        RELEASED_LEVEL,
+        BesideDocker::Tolerated,
         |spec| strategy_name(spec.orchestration?.strategy()),
         |spec, text| {
             let strategy = strategy(text)?;
@@ -260,7 +219,7 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
     ),
     Setting::new(
         "rebalance-per-minute",
-        RELEASED_LEVEL,
+        BesideDocker::Tolerated,
         |spec| {
             let moves = spec.orchestration?.rebalance_per_minute;
             (moves > 0).then(|| moves.to_string())
@@ -273,7 +232,7 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
     ),
     Setting::new(
         "service-history",
-        RELEASED_LEVEL,
+        BesideDocker::Tolerated,
         |spec| Some(spec.orchestration?.service_history?.to_string()),
         |spec, text| {
             spec.orchestration.get_or_insert_default().service_history = count(text)?;
@@ -282,7 +241,7 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
     ),
     Setting::new(
         "encrypt-networks",
-        LEVEL_OF_0_3,
+        BesideDocker::Refused,
         |spec| switch_text(spec.encrypt_networks?),
         |spec, text| {
             spec.encrypt_networks = switch(text)?;
@@ -291,7 +250,7 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
     ),
     Setting::new(
         "publish-ipv6",
-        LEVEL_OF_0_3,
+        BesideDocker::Refused,
         |spec| switch_text(spec.publish_ipv6?),
         |spec, text| {
             spec.publish_ipv6 = switch(text)?;
@@ -300,7 +259,7 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
     ),
     Setting::new(
         "sticky",
-        LEVEL_OF_0_3,
+        BesideDocker::Refused,
         |spec| spec.require_volumes?.then(|| "require".to_owned()),
         |spec, text| {
             spec.require_volumes = match sticky(text)? {
@@ -381,8 +340,7 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
             default: "false",
             is_valid: |text| text == "true" || text == "required",
             error: "must be required, true or false"
-        },
-        LEVEL_OF_0_4
+        }
     ),
 ];
 

@@ -1,8 +1,8 @@
 //! Tests of what becomes of the settings in a write.
 //!
 //! Most tests use the placement strategy, which a spec can have as a field, as the label `swarm.strategy`,
-//! or as both. A client of `SWARMKIT_LEVEL`, such as Docker's, does not know the field. A client of
-//! `RELEASED_LEVEL`, ours from before 0.3, does. `stored` is the service before an update, and `sent` is
+//! or as both. Docker's client does not know the field, and `swarmctl` does.
+//! `stored` is the service before an update, and `sent` is
 //! what the client writes.
 
 use proptest::prelude::*;
@@ -51,18 +51,18 @@ impl FieldAndLabel<'_> {
     }
 }
 
-/// An update of a service by a client that knows the settings up to `level`.
+/// An update of a service by a client that knows the settings up to `client`.
 struct Update {
     stored: FieldAndLabel<'static>,
     sent: FieldAndLabel<'static>,
-    level: u32,
+    client: ClientProgram,
 }
 
 impl Update {
     /// Returns the spec that the leader would store.
     fn resolved(&self) -> Result<ServiceSpec, String> {
         let mut spec = self.sent.spec();
-        resolve(Some(&self.stored.spec()), &mut spec, self.level)?;
+        resolve(Some(&self.stored.spec()), &mut spec, self.client)?;
         Ok(spec)
     }
 
@@ -77,50 +77,50 @@ impl Update {
 
 #[test]
 fn client_that_cannot_know_a_field_keeps_it() {
-    let update = Update { stored: only_field("binpack"), sent: NEITHER, level: SWARMKIT_LEVEL };
+    let update = Update { stored: only_field("binpack"), sent: NEITHER, client: ClientProgram::Other };
     update.assert_stores(only_field("binpack"));
 }
 
 #[test]
 fn client_that_knows_a_field_removes_it_by_omission() {
-    let update = Update { stored: only_field("binpack"), sent: NEITHER, level: RELEASED_LEVEL };
+    let update = Update { stored: only_field("binpack"), sent: NEITHER, client: ClientProgram::Swarmctl };
     update.assert_stores(NEITHER);
 }
 
-/// A client that announces no level, such as a user's own gRPC program, may still know the field and send
+/// A client that announces no client, such as a user's own gRPC program, may still know the field and send
 /// it.
 #[test]
 fn field_that_is_sent_counts_at_any_level() {
     let update =
-        Update { stored: only_field("binpack"), sent: only_field("spread"), level: SWARMKIT_LEVEL };
+        Update { stored: only_field("binpack"), sent: only_field("spread"), client: ClientProgram::Other };
     update.assert_stores(only_field("spread"));
 }
 
 #[test]
 fn new_label_replaces_the_field() {
     let update =
-        Update { stored: only_field("binpack"), sent: only_label("spread"), level: SWARMKIT_LEVEL };
+        Update { stored: only_field("binpack"), sent: only_label("spread"), client: ClientProgram::Other };
     update.assert_stores(both("spread"));
 }
 
 #[test]
 fn label_with_default_removes_the_field() {
     let update =
-        Update { stored: only_field("binpack"), sent: only_label(DEFAULT), level: SWARMKIT_LEVEL };
+        Update { stored: only_field("binpack"), sent: only_label(DEFAULT), client: ClientProgram::Other };
     update.assert_stores(only_label(DEFAULT));
 }
 
 /// Docker's clients see only the label, so removing the label must remove the setting.
 #[test]
 fn client_that_cannot_know_a_field_removes_it_with_its_label() {
-    let update = Update { stored: both("binpack"), sent: NEITHER, level: SWARMKIT_LEVEL };
+    let update = Update { stored: both("binpack"), sent: NEITHER, client: ClientProgram::Other };
     update.assert_stores(NEITHER);
 }
 
 #[test]
 fn client_that_knows_a_field_can_remove_only_its_label() {
     let update =
-        Update { stored: both("binpack"), sent: only_field("binpack"), level: RELEASED_LEVEL };
+        Update { stored: both("binpack"), sent: only_field("binpack"), client: ClientProgram::Swarmctl };
     update.assert_stores(only_field("binpack"));
 }
 
@@ -128,7 +128,7 @@ fn client_that_knows_a_field_can_remove_only_its_label() {
 fn label_follows_a_changed_field() {
     let sent = FieldAndLabel { field: Some("spread"), label: Some("binpack") };
     // The client has changed the field to `spread`, and sends the stored label back unchanged.
-    let update = Update { stored: both("binpack"), sent, level: RELEASED_LEVEL };
+    let update = Update { stored: both("binpack"), sent, client: ClientProgram::Swarmctl };
     update.assert_stores(both("spread"));
 }
 
@@ -138,7 +138,7 @@ fn label_follows_a_changed_field() {
 fn label_from_before_an_upgrade_is_applied() {
     let from_older_leader = only_label("binpack");
     let update =
-        Update { stored: from_older_leader, sent: from_older_leader, level: RELEASED_LEVEL };
+        Update { stored: from_older_leader, sent: from_older_leader, client: ClientProgram::Swarmctl };
     update.assert_stores(both("binpack"));
 }
 
@@ -146,14 +146,14 @@ fn label_from_before_an_upgrade_is_applied() {
 #[test]
 fn invalid_stored_label_blocks_no_update() {
     let stored = only_label("no-such-strategy");
-    let update = Update { stored, sent: stored, level: SWARMKIT_LEVEL };
+    let update = Update { stored, sent: stored, client: ClientProgram::Other };
     update.assert_stores(stored);
 }
 
 #[test]
 fn invalid_new_label_is_refused() {
     let update =
-        Update { stored: NEITHER, sent: only_label("no-such-strategy"), level: SWARMKIT_LEVEL };
+        Update { stored: NEITHER, sent: only_label("no-such-strategy"), client: ClientProgram::Other };
     assert_eq!(
         update.resolved().unwrap_err(),
         "the label swarm.strategy must be spread, binpack or default"
@@ -163,7 +163,7 @@ fn invalid_new_label_is_refused() {
 #[test]
 fn new_label_that_contradicts_a_new_field_is_refused() {
     let sent = FieldAndLabel { field: Some("spread"), label: Some("binpack") };
-    let update = Update { stored: NEITHER, sent, level: RELEASED_LEVEL };
+    let update = Update { stored: NEITHER, sent, client: ClientProgram::Swarmctl };
     assert_eq!(
         update.resolved().unwrap_err(),
         "the label swarm.strategy contradicts the setting spread: remove one of them"
@@ -179,7 +179,7 @@ fn options_in_a_label_from_before_an_upgrade_are_not_applied() {
     labels.insert("swarm.container-options".into(), "pid=host".into());
 
     let mut sent = stored.clone();
-    resolve(Some(&stored), &mut sent, LEVEL_OF_0_3).unwrap();
+    resolve(Some(&stored), &mut sent, ClientProgram::Swarmctl).unwrap();
 
     assert_eq!(sent.container(), None);
 }
@@ -220,7 +220,7 @@ fn assert_all_are_kept<S: Default + PartialEq + std::fmt::Debug>(table: &[Settin
     for setting in table {
         let stored = spec_with_sample(setting);
         let mut sent = S::default();
-        keep(table, &stored, &mut sent, SWARMKIT_LEVEL);
+        keep(table, &stored, &mut sent, ClientProgram::Other);
 
         assert_eq!(sent, stored);
         assert!(setting.get(&sent).is_some(), "{}", setting.name);
@@ -248,16 +248,6 @@ fn every_setting_can_be_removed() {
     assert_default_removes_all(CLUSTER);
 }
 
-/// A manager that forwards a call appends the user agent of tonic. Docker's clients begin with
-/// `grpc-go`, and our clients from before 0.3 begin with `tonic`.
-#[test]
-fn level_is_that_of_the_first_client() {
-    assert_eq!(level_of(""), SWARMKIT_LEVEL);
-    assert_eq!(level_of("grpc-go/1.6 tonic/0.14"), SWARMKIT_LEVEL);
-    assert_eq!(level_of("tonic/0.14 tonic/0.14"), RELEASED_LEVEL);
-    assert_eq!(level_of("x swarm-settings/7 tonic/0.14"), 7);
-}
-
 proptest! {
     #[test]
     fn refused_value_changes_nothing(text in "[-0-9.a-z]{0,24}") {
@@ -271,32 +261,14 @@ proptest! {
 }
 
 #[test]
-fn client_of_release_0_4_keeps_the_tls_of_tasks() {
-    let with_route = |text: &str| {
-        let mut spec = ServiceSpec::default();
-        spec.set_http(vec![text.parse().unwrap()]);
-        spec
-    };
-    let stored = with_route("host=a,protocol=https,compress");
-
-    for (level, expected) in [(LEVEL_OF_0_4, "host=a,protocol=https"), (own_level(), "a")] {
-        let mut sent = with_route("a");
-
-        resolve(Some(&stored), &mut sent, level).unwrap();
-
-        assert_eq!(sent.http, with_route(expected).http);
-    }
-}
-
-#[test]
 fn only_a_client_that_knows_the_typed_service_can_remove_it() {
     let typed = crate::swarm::ComposeService { is_unless_stopped: true, ..Default::default() };
     let stored = ServiceSpec { compose: Some(Box::new(typed)), ..Default::default() };
 
-    for (level, is_kept) in [(LEVEL_OF_0_5, true), (LEVEL_OF_0_6, false)] {
+    for (client, is_kept) in [(ClientProgram::Other, true), (ClientProgram::Swarmctl, false)] {
         let mut sent = ServiceSpec::default();
-        resolve(Some(&stored), &mut sent, level).unwrap();
+        resolve(Some(&stored), &mut sent, client).unwrap();
 
-        assert_eq!(sent.compose.is_some(), is_kept, "level {level}");
+        assert_eq!(sent.compose.is_some(), is_kept, "{client:?}");
     }
 }

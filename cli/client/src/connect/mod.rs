@@ -240,10 +240,9 @@ async fn channel(
         async move { stream.ok_or_else(|| io::Error::other("the manager closed the connection")) }
     });
 
-    // The user agent tells the leader which settings this client knows. When this client updates a spec, the leader
-    // keeps the stored values of newer settings, which the client cannot send.
+    // The user agent tells the leader that a setting which this client omits is to be removed.
     let endpoint = Endpoint::from_static("http://swarm-manager")
-        .user_agent(protocol::settings::user_agent())?;
+        .user_agent(protocol::release::USER_AGENT)?;
     let endpoint = match target {
         Target::Socket(_) => endpoint,
         Target::Context(..) | Target::Ssh(_) => endpoint
