@@ -1,7 +1,5 @@
 //! All decisions and all actors, from the crates beside this folder. None of them opens a socket or a
 //! file. The simulation and other programs use these paths; the daemon uses the crates.
-//!
-//! The interface of this crate is internal, except for the items that the interface of the simulator uses.
 
 pub use actors_agent::agent;
 pub use actors_loops::{orchestrator, roles, volumes};
@@ -17,9 +15,4 @@ pub use actors_state::{log, managers, raft, store, watch};
 /// The exec broker.
 pub mod exec {
     pub use actors_sessions::exec::*;
-    // The names of earlier releases.
-    #[doc(hidden)]
-    pub use actors_sessions::node_calls::{
-        NodeCallError as LocalVolumeError, NodeCallError as QuestionError,
-    };
 }

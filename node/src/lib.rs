@@ -1,6 +1,4 @@
 //! The parts of `swarmd`, from the crates beside this folder. The module `daemon` composes them.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 pub use node_api::{metrics, service};
 pub use node_csi as csi;

@@ -1,7 +1,6 @@
 //! Compiles the `.proto` files with a compiler written in Rust, so that `cargo build` does not need `protoc`.
 
 mod access_table;
-mod default_methods;
 mod untyped_calls;
 
 use std::{env, error::Error, fs, path::PathBuf};
@@ -167,8 +166,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         .extern_path(".docker.swarmkit.v1", "crate::wire")
         .extern_path(".raftpb", "crate::raftpb")
         .compile_fds(swarm)?;
-
-    default_methods::add(&out.join("swarm.v1.rs"))?;
 
     // From here on, the pool also has the services of CSI.
     compiler.open_file(CSI_FILE)?;

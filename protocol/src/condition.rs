@@ -18,7 +18,6 @@ const ENGINE_LABEL: &str = "swarm.engine";
 
 /// What is wrong with a node. The most serious kind comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ConditionKind {
     /// Calls to the Docker engine fail. Its containers may still run, as with `live-restore`.
     EngineStopped,
@@ -132,7 +131,6 @@ impl ConditionKind {
 
 /// One fault of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NodeCondition {
     /// What is wrong.
     pub kind: ConditionKind,

@@ -72,7 +72,6 @@ pub fn is_cdi(device: &str) -> bool {
 
 /// A device file of a node, and how a container gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeviceMapping<'a> {
     /// The absolute path on the node.
     pub on_node: &'a str,

@@ -11,7 +11,6 @@ macro_rules! finding_codes {
     ($($(#[$doc:meta])* $code:ident = $name:literal, $severity:ident;)*) => {
         /// The kinds of findings.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum FindingCode {
             $($(#[$doc])* $code,)*
         }

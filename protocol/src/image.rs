@@ -20,7 +20,6 @@ pub fn has_tag(image: &str) -> bool {
 
 /// The parts of `NAME:TAG@DIGEST`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ImageReference<'a> {
     /// The repository, with its registry if the text names one.
     pub name: &'a str,

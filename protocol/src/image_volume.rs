@@ -32,7 +32,6 @@ pub fn is_usable_path(path: &str) -> bool {
 
 /// The slot to which a volume of an image belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct VolumeOwner<'a> {
     /// The name of the service.
     pub service: &'a str,

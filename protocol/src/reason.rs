@@ -41,7 +41,6 @@ const ERROR_PREFIXES: [&str; 2] = ["task: ", "dockerexec: "];
 
 /// A reason on which control loops decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StatusReason<'a> {
     /// The image of the task is on its node.
     Pulled,

@@ -7,7 +7,6 @@ use crate::wire::{RestartPolicy, TaskSpec, restart_policy::RestartCondition};
 
 /// How a task or a run of its container has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Ending {
     /// Its program has exited with 0.
     Completed,

@@ -2,8 +2,6 @@
 //! and disks fail as a seed determines, and a checker tests each invariant.
 //!
 //! Begin with [`world::World`] and the examples of [`application`].
-//!
-//! The interface of this crate is public: programs that use it compile with later releases.
 
 pub mod application;
 pub mod automation;

@@ -8,7 +8,6 @@ use crate::{automation, commands, data, deployments, images, run::wall_clock};
 
 /// The subject of a simulation without a plan of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
 pub enum Story {
     /// Local volumes and their moves.
     Data,

@@ -1,6 +1,4 @@
 //! The agent of a node, and the traits for its executor.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use(injected_bug)]
 extern crate actors_runtime;

@@ -1,6 +1,4 @@
 //! The moves, exports, imports, backups and restores of local volumes.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

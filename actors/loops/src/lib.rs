@@ -1,6 +1,4 @@
 //! The control loops for services, volumes and the roles of nodes.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

@@ -1,7 +1,5 @@
 //! The trees that start the actors of a manager, its images and certificates, the commands of projects, and the list of
 //! problems with its notifications.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

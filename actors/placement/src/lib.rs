@@ -1,6 +1,4 @@
 //! Which node, ports and addresses a task gets.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

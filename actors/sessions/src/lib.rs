@@ -1,6 +1,4 @@
 //! What the leader exchanges with agents: assignments, logs, commands, routes and networks.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

@@ -1,6 +1,4 @@
 //! The replicated state: log, raft, store, watches and the shared part of control loops.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[macro_use]
 extern crate actors_runtime;

@@ -1,7 +1,5 @@
 //! A client of one manager: it connects, finds objects by name, waits for services, and reads events and logs.
 //! It prints nothing and knows no flags. `swarmctl` is built on it.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 pub mod attention;
 mod canaries;

@@ -3,8 +3,6 @@
 //! `yaml` parses a file into a tree whose nodes know their positions. `load` interpolates variables,
 //! expands short forms, and merges several files into one tree. `convert` turns that into specs.
 //! `plan` decides what a deployment writes. `docs/reference/compose.md` describes every key.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod context;
 mod convert;

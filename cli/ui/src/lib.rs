@@ -1,7 +1,5 @@
 //! The dashboard (`docs/internals/design/dashboard.md`). It renders every page on the server, and streams it
 //! again whenever it changes.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod actions;
 mod feeds;

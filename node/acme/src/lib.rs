@@ -3,8 +3,6 @@
 //! An authority here signs for the hosts of routes, and is not the cluster's CA, which signs for
 //! nodes. The local authority is a self-signed root in the store. Times are seconds since the Unix
 //! epoch.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod keys;
 mod order;

@@ -1,6 +1,4 @@
 //! Runs tasks as containers of a Docker engine on this machine (`docs/internals/design/docker-executor.md`).
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod attachment;
 mod cleanup;

@@ -1,7 +1,5 @@
 //! The client of CSI plugins (`docs/internals/design/volumes.md`). Each operation has a connection of its own
 //! and asks for the plugin's capabilities, so a plugin may start late, end, or be replaced.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod controller;
 mod node;

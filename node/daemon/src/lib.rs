@@ -1,6 +1,4 @@
 //! Composes a node from its configuration and its state directory.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 pub mod cipher;
 pub mod configuration;

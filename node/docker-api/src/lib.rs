@@ -2,8 +2,6 @@
 //!
 //! The swarm endpoints are a client of the gRPC services of this node, so they contain no rule of the cluster.
 //! All other requests go to the engine.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod attachments;
 mod call;

@@ -1,7 +1,5 @@
 //! Runs the tasks of this node: as processes of the machine, or as containers of a Docker engine. It also describes
 //! the node to the managers, and measures what its tasks use.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod cluster_volumes;
 mod description;

@@ -1,7 +1,5 @@
 //! The blobs of the cluster's images: their files on a manager, and their way to other nodes and to engines
 //! (`docs/internals/design/images.md`).
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod archive;
 mod reader;

@@ -5,8 +5,6 @@
 //!
 //! A `RouteTable` lists the tasks behind each published port. HTTP routes are served by another
 //! process, which `http_keeper` keeps running.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod callers_file;
 mod client;

@@ -4,8 +4,6 @@
 //!
 //! `logic` maps the networks that the leader sends to kernel objects and names, `kernel` creates the objects,
 //! and `apply` does both for the whole machine. The `resolver` is a process of its own.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod apply;
 mod data_path;

@@ -1,6 +1,4 @@
 //! Files, clocks, threads and processes of the operating system.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 pub mod atomic_file;
 pub mod audit;

@@ -3,8 +3,6 @@
 //!
 //! This executor only supports the image `host`, the machine's own file system. Other images need
 //! another executor.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod attach;
 mod cgroup_hierarchies;

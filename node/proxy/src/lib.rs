@@ -1,7 +1,5 @@
 //! `swarm-proxy`: the process that serves HTTP routes. It outlives the daemon, which gives it
 //! sockets, routes and keys (`docs/internals/design/http.md`).
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod acceptor;
 mod body;

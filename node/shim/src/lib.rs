@@ -5,8 +5,6 @@
 //! and the *entry* becomes the program of the task. Both read their instructions from files in the directory
 //! of the task, so that the arguments of the task do not appear in a list of processes. Both have one thread
 //! and no async runtime.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod attached;
 mod cgroup;

@@ -1,6 +1,4 @@
 //! The command line of `swarmd`, with the temporary cluster, the load test and the check of a machine.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 pub mod arguments;
 pub mod bench;

@@ -1,6 +1,4 @@
 //! The identity of a node, its sockets and its connections to other nodes.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 pub mod identity;
 pub mod incoming;

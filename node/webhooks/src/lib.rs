@@ -1,6 +1,4 @@
 //! Calls the URLs to which a cluster sends its notifications. These URLs are secrets, so no error quotes one.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 #[cfg(test)]
 mod tests;

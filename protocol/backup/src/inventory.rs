@@ -14,7 +14,6 @@ use crate::error::{Error, damaged};
 
 /// What a complete backup has.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Contents {
     /// Its first part.
     pub header: BackupHeader,

@@ -7,8 +7,6 @@
 //! Its last part is the catalog, because only then is it known which volumes the nodes have delivered.
 //!
 //! A backup with *plain data* encrypts everything but volumes and images. The module `plain` describes its format.
-//!
-//! The interface of this crate is public: programs that use it compile with later releases.
 
 mod encryption;
 mod error;

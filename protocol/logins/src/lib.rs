@@ -2,8 +2,6 @@
 //!
 //! This is not part of `protocol`, because `serde_json` adds comparisons to the primitive types, which would
 //! break type inference in programs that use `protocol`.
-//!
-//! The interface of this crate is public: programs that use it compile with later releases.
 
 use std::{ffi::OsString, path::PathBuf};
 

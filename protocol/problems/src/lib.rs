@@ -1,7 +1,5 @@
 //! What needs attention in the summary of a cluster. The leader adds what only it knows. A client uses this part alone
 //! while the cluster has no leader, or an older one.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod cluster;
 mod draft;

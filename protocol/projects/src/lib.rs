@@ -3,8 +3,6 @@
 //! [`deployment`] prepares `up`, `create`, `scale` and rollbacks. [`plan`] and [`execute`] do `stop`, `kill`, `start`,
 //! `restart`, `rm` and `down`. Plans are pure functions, and the executor reaches the cluster only through a trait. The
 //! leader runs them all. Under an older leader, the client does.
-//!
-//! The interface of this crate is internal, and may change in any release.
 
 mod deployed;
 pub mod deployment;

@@ -6,7 +6,6 @@ use crate::NAMESPACE_LABEL;
 
 /// Identifies a group in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Group<'s> {
     pub stack: &'s str,
     pub name: &'s str,

@@ -1,7 +1,5 @@
 //! How a service is doing, what a deployment does and in which order, and what becomes of the bind mounts of a Compose
 //! project. It works on the messages of the API and has no I/O, so that clients, leaders and the simulator decide alike.
-//!
-//! The interface of this crate is public: programs that use it compile with later releases.
 
 pub mod compare;
 pub mod convergence;
@@ -15,11 +13,6 @@ pub mod payload;
 pub mod plan;
 pub mod planner;
 pub mod second_writer;
-
-/// The names under which release 0.4 has parts of [`health`].
-pub mod ended {
-    pub use crate::health::{PAUSED_BY_USER, has_ended, has_failed_update};
-}
 
 /// The label with the name of the stack that an object belongs to.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";

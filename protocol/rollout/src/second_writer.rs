@@ -26,7 +26,6 @@ const FIRST_SLOT: u64 = 1;
 
 /// What a deployed service is to the service that begins to write to its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriterRelation {
     /// It belongs to the same stack, and is no longer in the files.
     Orphan,
@@ -40,7 +39,6 @@ pub enum WriterRelation {
 
 /// Two services that would write to the same data.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SecondWriter<'s> {
     /// The service of the files.
     pub new: &'s ServiceSpec,
@@ -54,7 +52,6 @@ pub struct SecondWriter<'s> {
 
 /// A deployment, or the change of one service, as far as it decides who writes to which data.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct WriterChange<'s> {
     /// The specs that are written, by their names.
     pub wanted: BTreeMap<&'s str, &'s ServiceSpec>,

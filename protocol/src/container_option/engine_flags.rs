@@ -17,12 +17,10 @@ use crate::{
 
 /// The flags that a container has for its engine.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct EngineFlags<'a>(EncodedOptions<'a>);
 
 /// How many GPUs a container asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GpuRequest {
     /// Exactly this number.
     Count(i64),
@@ -32,7 +30,6 @@ pub enum GpuRequest {
 
 /// A device that a container asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RequestedDevice<'a> {
     /// A device file of the node.
     Path(DeviceMapping<'a>),
@@ -42,7 +39,6 @@ pub enum RequestedDevice<'a> {
 
 /// A flag that the engine takes as one field of its `HostConfig`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HostConfigField<'a> {
     /// The name of the field in the Engine API.
     pub name: &'static str,
@@ -52,7 +48,6 @@ pub struct HostConfigField<'a> {
 
 /// What a flag writes to a field of the engine's `HostConfig`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HostConfigValue<'a> {
     /// The field becomes true.
     On,

@@ -10,7 +10,6 @@ const HOOKS_MAX: usize = 100;
 
 /// When a hook runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HookPhase {
     /// After each start of the container, before it counts as running.
     PostStart,
@@ -33,7 +32,6 @@ impl HookPhase {
 
 /// One command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Hook {
     /// The program and its arguments.
     pub command: Vec<String>,

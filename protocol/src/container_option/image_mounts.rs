@@ -5,7 +5,6 @@ use crate::wire::ContainerSpec;
 
 /// One mounted image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ImageMount<'a> {
     /// The reference of the image.
     pub image: &'a str,

@@ -25,7 +25,6 @@ const ANY_PORT: u32 = 0;
 
 /// An instruction to add to a container.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Instruction<'a> {
     /// A volume gets its content from an image of the cluster.
     FillVolume { volume: &'a str, image: &'a str },
@@ -46,12 +45,10 @@ pub enum Instruction<'a> {
 
 /// The instructions that a container has.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Instructions<'a>(EncodedOptions<'a>);
 
 /// Where a volume gets its first content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct VolumeFill<'a> {
     /// The name of the volume.
     pub volume: &'a str,
@@ -61,7 +58,6 @@ pub struct VolumeFill<'a> {
 
 /// An address to which a port in host mode is limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PortAddress<'a> {
     /// The port as messages name it, such as `8080:80/tcp`.
     pub port: &'a str,

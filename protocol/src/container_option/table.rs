@@ -48,7 +48,6 @@ pub(super) const NO_NETWORK: &str = "none";
 
 /// The values of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OptionKind {
     /// `true`.
     Switch,
@@ -70,7 +69,6 @@ pub enum OptionKind {
 
 /// The declaration of an option.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ContainerOption {
     /// The name of the option, which is that of the flag of `docker run` if one exists.
     pub name: &'static str,

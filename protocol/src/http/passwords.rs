@@ -25,7 +25,6 @@ const DAMAGED_HASH: LineFault = "a truncated or damaged hash";
 
 /// The hash of a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PasswordHash {
     /// From `htpasswd -B`, as it is written.
     Bcrypt(String),

@@ -34,7 +34,6 @@ const CONTROL_Z: char = '\u{1a}';
 
 /// Why a file cannot be read. The text follows the name of the file, and never quotes a key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PemError {
     /// The file has bytes that no text has.
     #[error("has binary data, such as DER, PKCS#12 or UTF-16, where PEM in ASCII is expected")]

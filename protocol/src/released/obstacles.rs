@@ -29,7 +29,6 @@ const DETAIL_SEPARATOR: &str = "; ";
 
 /// What keeps the container of a task from serving, as its node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ContainerObstacle {
     /// It has ended, and its node will start it again.
     BetweenStarts,

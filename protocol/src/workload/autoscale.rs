@@ -61,7 +61,6 @@ pub const AUTOSCALE: OptionGroup = OptionGroup {
 
 /// The range of replicas, and the targets for one task.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Autoscale {
     /// The fewest replicas. With 0, the service sleeps without requests.
     pub min: u64,

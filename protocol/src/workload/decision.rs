@@ -8,7 +8,6 @@ use crate::{objects::Service, swarm::Decision};
 
 /// What a [`Decision`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DecisionEvent {
     /// A run has started.
     RunStarted,

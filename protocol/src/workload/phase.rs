@@ -10,7 +10,6 @@ use crate::{
 
 /// How far the current spec of a service may reach its tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RolloutPhase {
     /// Every new task gets the current spec. A rolling update may be in progress.
     #[default]
@@ -25,7 +24,6 @@ pub enum RolloutPhase {
 
 /// Which tasks have the traffic while canaries are on trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TrialStage {
     /// The old tasks serve, and the canaries get their configured share.
     Testing,
@@ -35,7 +33,6 @@ pub enum TrialStage {
 
 /// What a task is to its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TaskRole {
     /// The task fills its slot. Restarts, moves and scaling count only such tasks.
     Regular,
@@ -49,7 +46,6 @@ pub enum TaskRole {
 
 /// One of the specs of a service.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct VersionedSpec<'s> {
     /// The spec.
     pub spec: &'s ServiceSpec,

@@ -82,7 +82,6 @@ pub const SCHEDULE: OptionGroup = OptionGroup {
 
 /// What happens to a run while another one is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Overlap {
     /// The new run is dropped.
     Skip,
@@ -94,7 +93,6 @@ pub enum Overlap {
 
 /// The rules for the runs of a job.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ScheduleRules {
     /// What happens to a run while another one is active.
     pub overlap: Overlap,
@@ -109,7 +107,6 @@ pub struct ScheduleRules {
 /// The options that determine the due times. Comparing them needs no parsing of the expression.
 /// The default is the timing of a spec without a schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScheduleTiming<'s> {
     cron: Option<&'s str>,
     timezone: Option<&'s str>,

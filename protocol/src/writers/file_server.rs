@@ -12,7 +12,6 @@ pub const SINGLETON_FEATURE: &str = "singleton";
 
 /// Tells an operator why a service is a singleton.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SingletonNotice {
     volume: String,
 }

@@ -29,7 +29,6 @@ const CONFIGURATION_ENDINGS: &str = ".cfg .cnf .conf .crt .d .env .html .ini .js
 
 /// Files that outlast the task which writes to them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum WrittenData {
     /// A local volume, or only the folder `subpath` in it.
     Volume { name: String, subpath: String },
@@ -83,7 +82,6 @@ impl fmt::Display for WrittenData {
 
 /// A task, or any task of a service, as far as it matters for the data that it writes to.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Writer<'s> {
     task: &'s TaskSpec,
     service: &'s Annotations,

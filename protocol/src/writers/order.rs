@@ -10,7 +10,6 @@ use crate::wire::{Mount, ServiceSpec, UpdateConfig, update_config::UpdateOrder};
 
 /// Tells an operator why a service does not get the order start-first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StopFirstNotice {
     data: WrittenData,
     is_of_project: bool,

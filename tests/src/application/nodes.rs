@@ -29,7 +29,6 @@ const PLUGINS: [(&str, &str); 5] = [
 
 /// What the scheduler knows of a node. Every node runs processes and containers.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct NodeProfile {
     /// The name by which scenarios refer to the node.
     pub hostname: String,

@@ -55,7 +55,6 @@ const STACK_PREFIX: &str = "a_";
 
 /// A cluster with simulated load. Its methods are the steps of scenarios, and name the services of
 /// the stack `a` without that prefix.
-#[non_exhaustive]
 pub struct AutomationWorld {
     /// The managers and workers.
     pub world: DataWorld,

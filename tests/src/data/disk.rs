@@ -40,7 +40,6 @@ const FREE_BYTES: u64 = u64::MAX;
 /// The local volumes of one node. Clones share the volumes. A real node refuses to hand over a
 /// volume that is in use. This disk does not, so that a mistake of the leader shows as lost data.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct VolumeDisk {
     /// The content of each volume.
     pub volumes: Rc<RefCell<BTreeMap<String, Vec<u8>>>>,

@@ -62,9 +62,6 @@ use task::TaskRunner;
 use traits::{Executor, ManagerSelector, Payloads, SessionUpdate, TaskDatabase};
 use volumes::AssignedVolumes;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{AgentDependencies as Ports, traits as port};
 
 /// The delay before a failed cleanup of unknown tasks is retried.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(10);

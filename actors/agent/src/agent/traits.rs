@@ -33,9 +33,6 @@ pub use super::{
     volumes::traits::{NodeStorage, StorageError, StorageFuture, TransferOutput, TransferResponse},
 };
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::ManagerSelector as ConnectionBroker;
 
 /// The response of a manager to one request. Dropping it cancels the request.
 pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;

@@ -42,9 +42,6 @@ use self::{
 };
 pub use self::{root_change::RootChange, rotator::RootRotator, traits::Signer};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::traits as port;
 
 /// The reads of a pass that a signature counts as. It takes a tenth of a millisecond, and other actors run after
 /// about thirty.

@@ -36,7 +36,6 @@ const DIAL_SCRIPT: &str = r#"exec swarmctl on-server dial --cluster="$1" --certi
 /// How to reach a cluster over SSH.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SshContext {
     /// They are tried in this order.
     pub servers: Vec<SshDestination>,
@@ -87,7 +86,6 @@ impl fmt::Display for SshDestination {
 
 /// What a connection carries.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SshTraffic {
     Commands,
     /// Programs, which are worth compressing.

@@ -34,7 +34,6 @@ const SWITCHES: [(&str, &str); 3] =
 
 /// How an image is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Build {
     /// The name that Compose gives the image.
     pub image: String,

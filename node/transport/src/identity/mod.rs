@@ -53,9 +53,6 @@ pub use self::{
     tls::{CommittedView, Credentials, anonymous_config},
 };
 
-// The name in earlier releases.
-#[doc(hidden)]
-pub use self::RenewerDependencies as RenewalPorts;
 
 /// The verified identity of a node: its key matches its certificate, which a trusted root has signed.
 pub struct Identity {

@@ -31,6 +31,3 @@ pub use node_os::error_chain::error_chain;
 pub use self::dial::start_http2;
 pub use self::raft_transport::ADDRESS;
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::selector::{SelectorConfig as BrokerConfig, WeightedSelector as WeightedBroker};

@@ -31,7 +31,6 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How far the first containers of a service have come.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StartProgress {
     /// They have started, even if they have exited since. A service that needs no container now counts as started too.
     Started,

@@ -12,7 +12,6 @@ use crate::object::{
 
 /// How one replica is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReplicaCondition<'t> {
     /// One of its tasks serves.
     Serving,

@@ -10,7 +10,6 @@ pub const PAUSED_BY_USER: &str = "paused by a user";
 
 /// How good a condition is. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Severity {
     Bad,
     Warning,
@@ -127,7 +126,6 @@ fn condition_of_update(service: &ServiceSummary) -> Option<ServiceCondition> {
 
 /// The condition of a service, for people.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ServiceHealth<'s> {
     pub severity: Severity,
     /// A word or two, such as `degraded`.

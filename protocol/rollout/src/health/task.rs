@@ -11,7 +11,6 @@ use crate::object::task::is_wanted;
 
 /// How a task is doing, whatever its desired state is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TaskCondition<'t> {
     /// Something keeps its program from starting.
     Waiting(Obstacle<'t>),
@@ -33,7 +32,6 @@ pub enum TaskCondition<'t> {
 
 /// What keeps a task from serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Obstacle<'t> {
     pub kind: ObstacleKind,
     /// The error in the status of the task.
@@ -42,7 +40,6 @@ pub struct Obstacle<'t> {
 
 /// The kinds of obstacles that waits and updates tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ObstacleKind {
     /// The task has no node or no address.
     Placement,

@@ -55,7 +55,6 @@ pub struct ProjectFolder<'p> {
 
 /// The absolute sources of bind mounts that `x-swarm.files` covers.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct DeclaredSources {
     pub data: BTreeSet<String>,
     pub source: BTreeSet<String>,
@@ -96,7 +95,6 @@ pub struct ClusterSnapshot<'c> {
 /// What else is known about the paths of a project. Only for our own programs.
 #[doc(hidden)]
 #[derive(Default)]
-#[non_exhaustive]
 pub struct PathFacts {
     /// The nodes that lack the absolute paths which the project reads.
     pub missing_paths: MissingPaths,

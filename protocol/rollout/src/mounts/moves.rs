@@ -23,7 +23,6 @@ use crate::moved_paths::follow_moves;
 
 /// What has happened to the recorded paths of a node.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct PathChanges {
     /// The new path of each project folder that has moved, by its old one. A path whose move is taken back leads to itself.
     pub moved_folders: BTreeMap<String, String>,

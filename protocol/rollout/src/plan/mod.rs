@@ -49,7 +49,6 @@ use crate::{
 
 /// All that a deployment or a rollback does.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Plan {
     /// The specs to write.
     pub planner: Planner,

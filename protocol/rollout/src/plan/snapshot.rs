@@ -16,7 +16,6 @@ use crate::planner::Running;
 
 /// The cluster at the moment of a plan.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ClusterFacts<'c> {
     /// The deployed services of the stack.
     pub running: Running,
@@ -40,7 +39,6 @@ pub struct ClusterFacts<'c> {
 
 /// Who can execute a plan. That limits which steps it has. The least capable comes first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Executor {
     /// A leader before 0.4.0, which gives a service new tasks only for a new spec.
     WithoutReruns,

@@ -41,7 +41,6 @@ impl Operation {
 
 /// How a member of a group is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MemberState {
     /// It lacks a task that serves.
     Unready,

@@ -17,7 +17,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What is wrong with an engine. It affects all tasks of its machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EngineFault {
     /// Its containers die, and calls fail at once.
     Stopped,

@@ -9,7 +9,6 @@ use super::{Process, SimulatedExecutor, State};
 
 /// The circumstances of one restart.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RestartRecord {
     pub task: TaskId,
     /// Whether the node knew that the task must stop.

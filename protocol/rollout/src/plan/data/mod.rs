@@ -24,7 +24,6 @@ const LEFT_USES_MAX: usize = 100;
 
 /// What the cluster knows about the data of a project.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct DataSnapshot {
     pub project: String,
     pub record: ProjectData,
@@ -55,7 +54,6 @@ impl DataSnapshot {
 
 /// Another project with data.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct EarlierProject {
     pub name: String,
     pub record: ProjectData,
@@ -66,7 +64,6 @@ pub struct EarlierProject {
 
 /// What a change means for the data of a project.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct DataPlan {
     /// The record after the change.
     pub record: ProjectData,
