@@ -9,6 +9,7 @@ use std::{
 };
 
 use clap::Subcommand;
+use protocol::text_file;
 use serde_json::json;
 use swarm_client::{
     Error,
@@ -54,8 +55,8 @@ pub(crate) fn read_ssh(path: &Path) -> Option<SshContext> {
         return None;
     }
 
-    let text = fs::read_to_string(path).ok()?;
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()
+    let text = text_file::decode(&fs::read(path).ok()?).ok()?;
+    serde_json::from_str(&text).ok()
 }
 
 pub(crate) fn save_ssh(name: &str, context: &SshContext) -> Result<(), Error> {

@@ -55,6 +55,7 @@ pub mod stop;
 mod stop_reason;
 pub mod swarm;
 pub mod template;
+pub mod text_file;
 pub mod token;
 pub mod unhealthy;
 pub mod unlock_key;

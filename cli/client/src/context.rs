@@ -7,7 +7,10 @@ use std::{
     path::Path,
 };
 
-use protocol::operator::{Operator, OperatorRole, UNIT};
+use protocol::{
+    operator::{Operator, OperatorRole, UNIT},
+    text_file,
+};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -70,15 +73,14 @@ impl OperatorContext {
         let read =
             File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
         read.map_err(|error| unusable(path, reason(&error)))?;
+        let text =
+            text_file::decode(&bytes).map_err(|error| unusable(path, format!("it {error}")))?;
+
         // The error of the parser could quote the key.
-        serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes)).map_err(
-            |error| {
-                unusable(
-                    path,
-                    format!("line {} is not as `cluster operator create` writes it", error.line()),
-                )
-            },
-        )
+        serde_json::from_str(&text).map_err(|error| {
+            let line = error.line();
+            unusable(path, format!("line {line} is not as `cluster operator create` writes it"))
+        })
     }
 
     /// Writes a new file that only its owner can read.

@@ -8,10 +8,9 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use crate::{
-    diagnostic::{Diagnostic, Place, Result},
-    encoding::decode,
-};
+use protocol::text_file;
+
+use crate::diagnostic::{Diagnostic, Place, Result};
 
 /// The maximum size of one file.
 pub(crate) const FILE_BYTES_MAX: usize = 4 << 20;
@@ -188,6 +187,14 @@ impl<'r> Context<'r> {
         }
         self.count(asker, 0, bytes.len())?;
         Ok(bytes)
+    }
+}
+
+/// Returns the text of a file, in which all lines end with a line feed.
+fn decode(bytes: &[u8], file: &Place) -> Result<String> {
+    match text_file::decode(bytes) {
+        Ok(text) => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
+        Err(error) => Err(file.at(error.line, error.column).diagnostic(format!("this {error}"))),
     }
 }
 

@@ -7,7 +7,6 @@
 mod context;
 mod convert;
 mod diagnostic;
-mod encoding;
 mod extension;
 mod load;
 pub mod notation;

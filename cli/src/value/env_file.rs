@@ -21,9 +21,8 @@ pub(crate) fn env_files(paths: &[String], files: &FileCache) -> Result<Vec<Strin
     for path in paths {
         let wrong = |why: &dyn std::fmt::Display| Invalid::new(format!("env file {path}: {why}"));
         let data = files.read(path).map_err(|error| wrong(&error))?;
-        let text = String::from_utf8(data).map_err(|_| wrong(&"it is not valid UTF-8"))?;
         let own = |name: &str| std::env::var(name).ok();
-        all.extend(variables(&text, own).map_err(|error| wrong(&error))?);
+        all.extend(variables(data, own).map_err(|error| wrong(&error))?);
     }
     Ok(all)
 }

@@ -3,6 +3,7 @@
 use std::{fs::File, io::Read, path::Path};
 
 use age::secrecy::SecretString;
+use protocol::text_file;
 
 const FILE_BYTES_MAX: usize = 1024;
 
@@ -24,19 +25,19 @@ impl Passphrase {
         let mut bytes = Vec::new();
         let read = File::open(path)
             .and_then(|it| it.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-        let parsed = read.map_err(|error| error.to_string()).and_then(|_| Ok(Self::parse(&bytes)?));
+        let parsed = read.map_err(|error| error.to_string()).and_then(|_| Self::parse(&bytes));
         parsed.map_err(|reason| PassphraseError { path: path.display().to_string(), reason })
     }
 
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         if bytes.len() > FILE_BYTES_MAX {
-            return Err("it is larger than 1 KiB");
+            return Err("it is larger than 1 KiB".to_owned());
         }
-        let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-        let text = text.ok_or("it must be text in UTF-8")?;
-        match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
-            line if line.trim().is_empty() => Err("it is empty"),
-            line if line.contains(['\r', '\n']) => Err("it must have only one line"),
+
+        let text = text_file::decode(bytes).map_err(|error| format!("it {error}"))?;
+        match text.trim_end_matches(['\r', '\n']) {
+            line if line.trim().is_empty() => Err("it is empty".to_owned()),
+            line if line.contains(['\r', '\n']) => Err("it must have only one line".to_owned()),
             line => Ok(Self(line.into())),
         }
     }

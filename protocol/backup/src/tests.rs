@@ -174,7 +174,10 @@ fn passphrase_is_one_line_as_editors_save_it() {
     for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \n\n"] {
         assert_eq!(passphrase(text).0.expose_secret(), "a b ", "{text:?}");
     }
-    for bytes in [&b""[..], b" \n", b"a\nb", b"\xff\xfea\0", b"a\0", &[b'a'; 1025]] {
+    let from_powershell = Passphrase::parse(b"\xff\xfea\0\r\0\n\0").unwrap();
+    assert_eq!(from_powershell.0.expose_secret(), "a");
+
+    for bytes in [&b""[..], b" \n", b"a\nb", b"a\xff", b"a\0", &[b'a'; 1025]] {
         assert!(Passphrase::parse(bytes).is_err(), "{bytes:?}");
     }
 }

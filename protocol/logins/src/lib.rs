@@ -6,6 +6,7 @@
 use std::{ffi::OsString, path::PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD_PAD_INDIFFERENT};
+use protocol::text_file::{self, NotText};
 use serde_json::{Deserializer, Value};
 
 /// The name of Docker Hub among the credentials.
@@ -81,6 +82,9 @@ pub enum InvalidDockerConfig {
     /// It exceeds [`CONFIG_BYTES_MAX`].
     #[error("the file is larger than {} MiB", CONFIG_BYTES_MAX >> 20)]
     TooLarge,
+    /// It has another encoding.
+    #[error("the file {0}")]
+    Encoding(NotText),
     /// It is not JSON, for this reason.
     #[error("the file is not JSON in UTF-8: {0}")]
     Syntax(String),
@@ -101,9 +105,9 @@ impl StoredLogin {
         if file.len() as u64 > CONFIG_BYTES_MAX {
             return Err(InvalidDockerConfig::TooLarge);
         }
-        let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
+        let text = text_file::decode(file).map_err(InvalidDockerConfig::Encoding)?;
         // Docker reads only the first value, and accepts a file without one.
-        let config = Deserializer::from_slice(file).into_iter::<Value>().next().transpose();
+        let config = Deserializer::from_str(&text).into_iter::<Value>().next().transpose();
         let config = config.map_err(|error| InvalidDockerConfig::Syntax(error.to_string()))?;
         let config = config.unwrap_or_default();
         let auths = field(object(&config, "the file")?, "auths");
@@ -268,6 +272,7 @@ mod tests {
                 "{".to_owned(),
                 "the file is not JSON in UTF-8: EOF while parsing an object at line 1",
             ),
+            ("{\0}\0".to_owned(), "the file is not text in UTF-8: save the file as UTF-8"),
             ("[]".to_owned(), "the file must be a JSON object"),
             (r#"{"auths": "secret"}"#.to_owned(), "auths must be a JSON object"),
             (entry(r#""secret""#), "the entry for r.test must be a JSON object"),

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use super::route::is_alphanumeric_or;
+use crate::text_file;
 
 /// The size limit of a file. All files travel to every proxy.
 pub const FILE_BYTES_MAX: usize = 64 << 10;
@@ -81,9 +82,9 @@ fn check_work(number: &str, accepted: &RangeInclusive<u32>) -> Result<(), LineFa
     if accepted.contains(&work) { Ok(()) } else { Err(COSTLY_HASH) }
 }
 
-struct UserLine<'a> {
+struct UserLine {
     number: usize,
-    user: &'a str,
+    user: String,
     hash: PasswordHash,
 }
 
@@ -93,7 +94,7 @@ struct UserLine<'a> {
 pub fn read_file(data: &[u8]) -> Result<BTreeMap<String, PasswordHash>, String> {
     let mut users = BTreeMap::new();
     for line in read_lines(data)? {
-        users.entry(line.user.to_owned()).or_insert(line.hash);
+        users.entry(line.user).or_insert(line.hash);
     }
     Ok(users)
 }
@@ -106,19 +107,21 @@ pub fn check_file(data: &[u8]) -> Result<(), String> {
     }
 }
 
-fn read_lines(data: &[u8]) -> Result<Vec<UserLine<'_>>, String> {
-    let text = str::from_utf8(data).ok().filter(|text| text.len() <= FILE_BYTES_MAX);
-    let text = text.ok_or("is no text of at most 64 KiB in UTF-8")?;
+fn read_lines(data: &[u8]) -> Result<Vec<UserLine>, String> {
+    if data.len() > FILE_BYTES_MAX {
+        return Err("is larger than 64 KiB".to_owned());
+    }
+    let text = text_file::decode(data).map_err(|error| error.to_string())?;
 
     let mut lines = Vec::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
 
         // A third field is a comment.
         let mut fields = line.split(':');
-        let user = fields.next().unwrap_or_default();
+        let user = fields.next().unwrap_or_default().to_owned();
         let hash = PasswordHash::read(fields.next().unwrap_or_default())
             .map_err(|fault| describe_fault(fault, number))?;
         lines.push(UserLine { number, user, hash });

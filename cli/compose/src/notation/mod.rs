@@ -5,6 +5,8 @@ pub mod port;
 mod security;
 mod tmpfs;
 
+use protocol::text_file;
+
 pub use self::{
     amount::{capacity_bytes, memory_bytes, nano_cpus, size, swap_bytes},
     security::add_security_option,
@@ -67,10 +69,16 @@ fn split_words(text: &str, has_comments: bool) -> Result<Vec<String>, Invalid> {
     Ok(words)
 }
 
-/// Parses one variable per line. A name without a value takes that of `own`, or is left out.
-pub fn variables(text: &str, own: impl Fn(&str) -> Option<String>) -> Result<Vec<String>, Invalid> {
+/// Parses a file with one variable per line. A name without a value takes that of `own`, or is left out.
+pub fn variables(
+    file: impl AsRef<[u8]>,
+    own: impl Fn(&str) -> Option<String>,
+) -> Result<Vec<String>, Invalid> {
+    let text =
+        text_file::decode(file.as_ref()).map_err(|error| Invalid::new(format!("it {error}")))?;
+
     let mut variables = Vec::new();
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim_start);
+    let lines = text.lines().map(str::trim_start);
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (name, value) = match line.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),

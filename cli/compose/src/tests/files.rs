@@ -89,14 +89,12 @@ fn files_give_the_same_stack_however_they_are_saved() {
         |text: String, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
     let marked = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
     type Save<'s> = &'s dyn Fn(&str) -> Vec<u8>;
-    let ways: [Save<'_>; 7] = [
+    let ways: [Save<'_>; 5] = [
         &|text| text.into(),
         &|text| marked(text).into(),
         &|text| text.replace('\n', "\r").into(),
         &|text| utf16(marked(text), u16::to_le_bytes),
         &|text| utf16(marked(text), u16::to_be_bytes),
-        &|text| utf16(text.to_owned(), u16::to_le_bytes),
-        &|text| utf16(text.to_owned(), u16::to_be_bytes),
     ];
     for save in ways {
         let folder = Folder::of(save(compose))
@@ -109,10 +107,20 @@ fn files_give_the_same_stack_however_they_are_saved() {
             ["ü", "一\n😀\n", "/app/données"]
         );
     }
+}
+
+#[test]
+fn file_in_another_encoding_is_refused_with_its_first_wrong_place() {
+    let utf16_without_mark = b"s\0e\0".as_slice();
+    assert_eq!(
+        Folder::of(utf16_without_mark).error(),
+        "a.yml:1:2: this is not text in UTF-8: save the file as UTF-8"
+    );
+
     for bytes in [&b"services:\n  gr\xf6\xdfe: 1"[..], b"services:\n  gr\0: 1"] {
         assert_eq!(
             Folder::of(bytes).error(),
-            "a.yml:2:5: this is not text in UTF-8 or UTF-16: save the file as UTF-8"
+            "a.yml:2:5: this is not text in UTF-8: save the file as UTF-8"
         );
     }
 }
@@ -123,6 +131,7 @@ fn later_lines_of_brackets_and_quotes_need_no_indentation() {
     let words = ["a: [\n\"b\n", "it's [plain", "c"];
     for (command, expected) in [
         ("command: [\n  a,\n]", &["a"][..]),
+        ("command: [\n^\ta,\n^\tb\n]", &["a", "b"]),
         ("'command': &c [ # ]\n\"]\\\"\", it's,\n^'a'']'\n^] # c", &["]\"", "it's", "a']"]),
         ("command:\n- \"a\nb\"\n- 'c\n\n^d'", &["a b", "c\nd"]),
     ] {

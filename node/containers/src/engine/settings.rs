@@ -3,6 +3,7 @@
 
 use std::{fs, path::Path};
 
+use protocol::text_file;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
@@ -13,9 +14,6 @@ pub const SETTINGS_FOLDER: &str = "/etc/docker";
 
 const PID_FILE: &str = "/run/docker.pid";
 const INIT_PID: i32 = 1;
-
-/// The character with which some editors begin a file.
-const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The settings of the engine on this machine. What cannot be read counts as not set.
 #[derive(Debug, Default)]
@@ -44,9 +42,8 @@ impl EngineSettings {
             Some(named) => named.into(),
             None => Path::new(SETTINGS_FOLDER).join("daemon.json"),
         };
-        let text = fs::read_to_string(path).unwrap_or_default();
-        let file =
-            serde_json::from_str(text.trim_start_matches(BYTE_ORDER_MARK)).unwrap_or_default();
+        let text = text_file::decode(&fs::read(path).unwrap_or_default()).unwrap_or_default();
+        let file = serde_json::from_str(&text).unwrap_or_default();
         Self { file, ..only_flags }
     }
 

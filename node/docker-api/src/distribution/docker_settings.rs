@@ -7,12 +7,11 @@ use std::{
 };
 
 use ipnet::IpNet;
+use protocol::text_file;
 use serde_json::Value;
 use tokio::net::lookup_host;
 
 use crate::json::{items, text};
-
-const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The folder with Docker's `daemon.json` and `certs.d`.
 pub(super) struct DockerSettings<'a> {
@@ -23,9 +22,9 @@ pub(super) struct DockerSettings<'a> {
 impl<'a> DockerSettings<'a> {
     /// Reads `daemon.json`. A missing or invalid file counts as empty.
     pub(super) fn read(folder: &'a Path) -> Self {
-        let content = fs::read_to_string(folder.join("daemon.json")).unwrap_or_default();
-        let content = content.trim_start_matches(BYTE_ORDER_MARK);
-        Self { folder, daemon_json: serde_json::from_str(content).unwrap_or_default() }
+        let bytes = fs::read(folder.join("daemon.json")).unwrap_or_default();
+        let content = text_file::decode(&bytes).unwrap_or_default();
+        Self { folder, daemon_json: serde_json::from_str(&content).unwrap_or_default() }
     }
 
     /// Returns the URLs of the mirrors of Docker Hub.

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 
 use clap::{Arg, Command, builder::TypedValueParser, error::ErrorKind};
-use protocol::{address::Address, token::JoinToken};
+use protocol::{address::Address, text_file::BYTE_ORDER_MARK, token::JoinToken};
 
 /// The port of the remote API, unless an address names another one.
 pub const DEFAULT_PORT: u16 = 4242;
@@ -13,7 +13,7 @@ const TOKEN_PREFIX: &str = "SWMTKN";
 
 /// Removes what copying and files add around a value.
 pub fn trimmed(text: &str) -> &str {
-    text.trim_matches(|one: char| one.is_whitespace() || one == '\u{feff}')
+    text.trim_matches(|one: char| one.is_whitespace() || one == BYTE_ORDER_MARK)
 }
 
 /// Parses the address of a manager, whose port is optional.

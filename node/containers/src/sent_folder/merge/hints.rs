@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ffi::OsStr, os::unix::ffi::OsStrExt, path::Path
 
 use bytes::Bytes;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
-use protocol::swarm::FolderRules;
+use protocol::{swarm::FolderRules, text_file::BYTE_ORDER_MARK};
 
 /// A name that only a pattern for all entries of a folder matches.
 const ANY_NAME: &str = "x7-any-name";
@@ -98,10 +98,11 @@ impl<'r> ProjectHints<'r> {
     }
 }
 
-/// Reads a `.gitignore` file. As in Git, an invalid pattern matches nothing.
+/// Reads a `.gitignore` file. As in Git, an invalid pattern matches nothing, and a line that is no text
+/// leaves the other lines in force.
 fn patterns(text: &str) -> Gitignore {
     let mut builder = GitignoreBuilder::new(".");
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.trim_start_matches(BYTE_ORDER_MARK).lines() {
         builder.add_line(None, line).ok();
     }
 
