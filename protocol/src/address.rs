@@ -1,4 +1,4 @@
-//! The address of a manager: a host name or IP address, and a port.
+//! The address of a manager, which is a host name or IP address with a port, and the notation of subnets.
 
 use std::{
     fmt,
@@ -6,8 +6,18 @@ use std::{
     str::FromStr,
 };
 
+use ipnet::IpNet;
+
 /// The longest host name (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
+
+/// Parses a subnet or a single address.
+pub(crate) fn subnet(text: &str) -> Option<IpNet> {
+    match text.parse::<IpAddr>() {
+        Ok(address) => Some(IpNet::from(address)),
+        Err(_) => text.parse().ok(),
+    }
+}
 
 /// The address of a manager, `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,5 @@
 //! The names, digests and manifests of the images that managers keep.
 
-use std::fmt::Write;
-
 use crate::{
     image::ImageReference,
     swarm::{Blob, StoredImage},
@@ -10,9 +8,6 @@ use crate::{
 
 /// The beginning of the name of a cluster image in a spec. No registry can have this host.
 pub const PREFIX: &str = "swarm.invalid/";
-
-/// The feature of nodes that keep and fetch cluster images.
-pub const FEATURE: &str = "images";
 
 /// The media type of the manifest of a cluster image.
 pub const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -72,11 +67,7 @@ fn is_hash(text: &str) -> bool {
 
 /// Writes a SHA-256 hash as a digest.
 pub fn digest(hash: &[u8]) -> String {
-    let mut digest = DIGEST_PREFIX.to_owned();
-    for byte in hash {
-        write!(digest, "{byte:02x}").expect("writing to a string cannot fail");
-    }
-    digest
+    format!("{DIGEST_PREFIX}{}", hex::encode(hash))
 }
 
 /// Whether engines accept a name for a repository after [`PREFIX`]: words of lowercase letters and

@@ -27,7 +27,7 @@ pub struct RootDigest(pub [u8; 32]);
 impl RootDigest {
     /// Returns the lower-case hexadecimal form, as in error texts.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 
     /// Returns `sha256:<hex>`, the form kept in `Cluster.root_ca.ca_cert_hash`.

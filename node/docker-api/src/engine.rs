@@ -12,6 +12,7 @@ use hyper::{client::conn::http1, upgrade};
 use hyper_util::rt::TokioIo;
 use node_containers::EngineAddress;
 use node_os::error_chain::root_cause;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::{
     io::{AsyncRead, AsyncWrite, copy_bidirectional},
@@ -37,6 +38,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size of such an answer. A list has about 2 KiB per container.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The characters that are escaped in one part of a path. Those of the names of objects and images stay.
+const ESCAPED_IN_PATHS: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b'@');
 
 /// What an engine says about itself in the answer to a ping.
 #[derive(Clone, Debug)]
@@ -237,9 +242,16 @@ pub(crate) async fn checked(response: Response) -> Result<Response> {
 
 /// Escapes a text for one part of a path.
 pub(crate) fn escaped(text: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_.:@".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escape).collect()
+    utf8_percent_encode(text, ESCAPED_IN_PATHS).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_stays_one_part_of_a_path() {
+        assert_eq!(escaped("a-b_c.d:1@e"), "a-b_c.d:1@e");
+        assert_eq!(escaped("a/b?c %é"), "a%2Fb%3Fc%20%25%C3%A9");
+    }
 }

@@ -13,13 +13,18 @@ use std::{
     str::FromStr,
 };
 
+use ipnet::{IpNet, Ipv6Net};
+
 pub use self::satisfiable::Unsatisfiable;
-use crate::{objects::Node, wire};
+use crate::{address::subnet, objects::Node, wire};
 
 /// Prefix of labels that users set on a node.
 const NODE_LABELS: &str = "node.labels.";
 /// Prefix of labels that a node's engine reports.
 const ENGINE_LABELS: &str = "engine.labels.";
+
+/// The bits before an IPv4 address that is mapped into IPv6.
+const MAPPED_PREFIX_BITS: u8 = 96;
 
 /// One constraint expression.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,8 +123,8 @@ impl Constraint {
 
     /// Compares with an address or a range. Any other value never matches, with either operator.
     fn compare_address(&self, actual: &str) -> bool {
-        let Some(range) = Range::parse(&self.value) else { return false };
-        self.holds_if(actual.parse().is_ok_and(|address| range.contains(address)))
+        let Some(range) = address_range(&self.value) else { return false };
+        self.holds_if(actual.parse().is_ok_and(|address| range.contains(&as_ipv6(address))))
     }
 
     fn holds_if(&self, is_equal: bool) -> bool {
@@ -222,38 +227,21 @@ fn engine_label<'n>(node: &'n Node, name: &str) -> &'n str {
     engine.and_then(|engine| engine.labels.get(name)).map_or("", String::as_str)
 }
 
-/// A CIDR range. IPv4 addresses are stored as IPv4-mapped IPv6 addresses, so that both forms of one
-/// address are equal.
-struct Range {
-    bits: u128,
-    mask: u128,
-}
-
-impl Range {
-    /// Parses an address with an optional prefix length.
-    fn parse(text: &str) -> Option<Self> {
-        let (address, length) = match text.split_once('/') {
-            None => (text.parse().ok()?, 128),
-            Some((address, length)) => {
-                let address: IpAddr = address.parse().ok()?;
-                let length: u32 = length.parse().ok()?;
-                let unused_bits = if address.is_ipv4() { 96 } else { 0 };
-                (address, length.checked_add(unused_bits).filter(|length| *length <= 128)?)
-            }
-        };
-        let mask = u128::MAX.checked_shl(128 - length).unwrap_or(0);
-        Some(Self { bits: bits(address) & mask, mask })
-    }
-
-    fn contains(&self, address: IpAddr) -> bool {
-        bits(address) & self.mask == self.bits
+/// Parses an address or a subnet. IPv4 is mapped into IPv6, so that both forms of one address are equal.
+fn address_range(text: &str) -> Option<Ipv6Net> {
+    match subnet(text)? {
+        IpNet::V4(range) => {
+            Ipv6Net::new(range.addr().to_ipv6_mapped(), MAPPED_PREFIX_BITS + range.prefix_len())
+                .ok()
+        }
+        IpNet::V6(range) => Some(range),
     }
 }
 
-fn bits(address: IpAddr) -> u128 {
+fn as_ipv6(address: IpAddr) -> Ipv6Addr {
     match address {
-        IpAddr::V4(address) => Ipv6Addr::to_bits(address.to_ipv6_mapped()),
-        IpAddr::V6(address) => address.to_bits(),
+        IpAddr::V4(address) => address.to_ipv6_mapped(),
+        IpAddr::V6(address) => address,
     }
 }
 

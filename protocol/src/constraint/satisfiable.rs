@@ -1,7 +1,9 @@
 //! Detects constraints that no node can ever satisfy. The control API accepts them, as SwarmKit's
 //! does; clients and `Explain` report what is wrong.
 
-use super::{Attribute, Comparison, Constraint, NODE_LABELS, Range, strip_prefix_ignoring_case};
+use super::{
+    Attribute, Comparison, Constraint, NODE_LABELS, address_range, strip_prefix_ignoring_case,
+};
 
 /// Why no node satisfies a constraint, and what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +32,7 @@ impl Constraint {
             Attribute::Unknown(key) => {
                 Err(Unsatisfiable::Key { key: key.clone(), instead: suggested(key) })
             }
-            Attribute::Ip if Range::parse(&self.value).is_none() => Err(Unsatisfiable::Address),
+            Attribute::Ip if address_range(&self.value).is_none() => Err(Unsatisfiable::Address),
             Attribute::Role if self.operator == Comparison::Equal && !is_role() => {
                 Err(Unsatisfiable::Role)
             }

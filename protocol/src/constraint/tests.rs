@@ -62,6 +62,8 @@ fn constraints_match_nodes() {
         ("node.ip != 10.0.1.5", false),
         ("node.ip == 10.0.0.0/16", true),
         ("node.ip != 10.0.0.0/16", false),
+        ("node.ip == 10.0.1.200/24", true),
+        ("node.ip == ::ffff:10.0.0.0/112", true),
         ("node.ip == 10.0.2.0/24", false),
         ("node.ip == 0.0.0.0/0", true),
         ("node.ip == ::/0", true),

@@ -1,5 +1,7 @@
 //! What is known about public ACME authorities, by the URL of their directory.
 
+use tonic::codegen::http::Uri;
+
 /// The values of `--acme` that stand for a directory.
 const NAMED: [(&str, &str); 2] = [
     ("letsencrypt", "https://acme-v02.api.letsencrypt.org/directory"),
@@ -64,8 +66,9 @@ pub fn refuses_private_name(directory: &str, host: &str) -> bool {
 }
 
 fn is_on_any(directory: &str, servers: &[&str]) -> bool {
-    let server = directory.strip_prefix("https://").and_then(|rest| rest.split(['/', ':']).next());
-    server.is_some_and(|server| servers.iter().any(|known| known.eq_ignore_ascii_case(server)))
+    let Ok(url) = Uri::try_from(directory) else { return false };
+
+    url.host().is_some_and(|server| servers.iter().any(|known| known.eq_ignore_ascii_case(server)))
 }
 
 #[cfg(test)]
@@ -81,5 +84,14 @@ mod tests {
             assert!(!refuses_private_name("https://ca.internal/acme", host), "{host}");
         }
         assert!(!refuses_private_name(public, "internal.example.com"));
+    }
+
+    #[test]
+    fn authority_is_known_by_its_host_alone() {
+        assert!(is_staging("https://API.test4.buypass.no:443/acme/directory"));
+
+        assert!(!is_staging("https://api.test4.buypass.no.example/directory"));
+        assert!(!is_staging("https://ca.example/api.test4.buypass.no"));
+        assert!(!is_staging(""));
     }
 }

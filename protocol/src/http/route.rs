@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use crate::{
-    duration,
+    address, duration,
     image::is_host,
     swarm::HttpRoute,
     wire::{ServiceSpec, TaskSpec},
@@ -132,7 +132,7 @@ fn parse_redirect(text: &str) -> Result<String, Invalid> {
 
 /// Parses subnets and addresses that spaces separate, and returns them as subnets.
 fn parse_allowed(text: &str) -> Result<Vec<String>, Invalid> {
-    let subnets: Option<Vec<_>> = text.split_whitespace().map(super::settings::subnet).collect();
+    let subnets: Option<Vec<_>> = text.split_whitespace().map(address::subnet).collect();
     match subnets {
         Some(subnets) if (1..=ALLOWED_SUBNETS_MAX).contains(&subnets.len()) => {
             Ok(subnets.iter().map(ToString::to_string).collect())

@@ -1,11 +1,10 @@
 //! The settings of the cluster for routes. They are stored as the texts of their flags.
 
-use std::net::IpAddr;
-
 use ipnet::IpNet;
 
 use super::{authority, route::is_alphanumeric_or};
 use crate::{
+    address::subnet,
     constraint::Constraint,
     objects::Node,
     swarm::{HttpRoute, HttpSettings},
@@ -56,14 +55,6 @@ pub(crate) fn constraint(text: &str) -> Option<Constraint> {
 /// Parses subnets and single addresses that commas separate.
 pub(crate) fn subnets(text: &str) -> Option<Vec<IpNet>> {
     text.split(',').map(str::trim).map(subnet).collect()
-}
-
-/// Parses a subnet or a single address.
-pub(super) fn subnet(text: &str) -> Option<IpNet> {
-    match text.parse::<IpAddr>() {
-        Ok(address) => Some(IpNet::from(address)),
-        Err(_) => text.parse().ok(),
-    }
 }
 
 impl HttpSettings {

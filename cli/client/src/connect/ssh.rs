@@ -7,6 +7,7 @@ use std::{fmt, io, process::Stdio, str::FromStr, time::Duration};
 use protocol::swarm::GetSummaryRequest;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde::{Deserialize, Serialize};
+use shlex::Quoter;
 use tokio::{io::join, process::Command, time::timeout};
 
 use super::{Target, common_name, organization, secure, unverified};
@@ -104,7 +105,8 @@ impl SshDestination {
     pub fn command(&self, script: &str, arguments: &[&str], traffic: SshTraffic) -> Command {
         let script = format!("{PREAMBLE}{script}");
         let words = [&["sh", "-c", AS_ROOT, "sh", "sh", "-c", &script, "sh"], arguments].concat();
-        let line = Vec::from_iter(words.into_iter().map(quoted)).join(" ");
+        // A null character fails later, as an error of starting the command.
+        let line = Quoter::new().allow_nul(true).join(words).expect("only NUL can be refused");
 
         // Ctrl-C reaches `ssh` too. It must go on, so that this process can still tell the cluster to stop something.
         let mut command = Command::new("sh");
@@ -118,10 +120,6 @@ impl SshDestination {
         command.kill_on_drop(true);
         command
     }
-}
-
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Returns the cause of a failed script from its standard error, with the remedy for the usual mistakes.
@@ -248,5 +246,20 @@ mod tests {
         assert_eq!("ssh://root@a".parse::<SshDestination>(), "root@a".parse());
         let with_port: SshDestination = "ssh://root@a:22".parse().unwrap();
         assert_eq!((with_port.host(), &*with_port.0), ("a:22", "ssh://root@a:22"));
+    }
+
+    #[test]
+    fn script_and_arguments_survive_the_shell_of_the_server() {
+        let server: SshDestination = "a".parse().unwrap();
+        let arguments = ["", "it's $HOME `id` \\ \"é\"\n^!"];
+        let command = server.command(DIAL_SCRIPT, &arguments, SshTraffic::Commands);
+        let line = command.as_std().get_args().last().unwrap().to_str().unwrap();
+
+        let print_words = format!("printf '%s|' {line}");
+        let output = std::process::Command::new("sh").args(["-c", &print_words]).output().unwrap();
+
+        let expected =
+            format!("sh|-c|{AS_ROOT}|sh|sh|-c|{PREAMBLE}{DIAL_SCRIPT}|sh|{}|", arguments.join("|"));
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
     }
 }

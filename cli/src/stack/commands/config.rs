@@ -188,8 +188,7 @@ fn checksums(project: &Project<'_>, wanted: &[String]) -> Page {
 
     Page::of_lines(keys.iter().map(|key| {
         let checksum = digest(&SHA256, project.service_yaml(key).unwrap_or_default().as_bytes());
-        let digits = String::from_iter(checksum.as_ref().iter().map(|byte| format!("{byte:02x}")));
-        format!("{key} {digits}")
+        format!("{key} {}", hex::encode(checksum))
     }))
 }
 

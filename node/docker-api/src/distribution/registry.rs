@@ -10,7 +10,7 @@ use base64::{
 use http::StatusCode;
 use logins::{DOCKER_HUB, registry_of};
 use node_os::error_chain::error_chain;
-use protocol::image::ImageReference;
+use protocol::{cluster_image, image::ImageReference};
 use reqwest::{Client, Response, Url};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
@@ -206,10 +206,9 @@ impl Registry {
         let platforms = self.platforms(&manifest).await?;
 
         let sum = digest(&SHA256, &manifest.bytes);
-        let sum = String::from_iter(sum.as_ref().iter().map(|byte| format!("{byte:02x}")));
         let descriptor = json!({
             "mediaType": manifest.media_type,
-            "digest": format!("sha256:{sum}"),
+            "digest": cluster_image::digest(sum.as_ref()),
             "size": manifest.bytes.len(),
         });
         Ok(json!({ "Descriptor": descriptor, "Platforms": platforms }))

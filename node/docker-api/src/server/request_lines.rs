@@ -5,6 +5,8 @@
 //!
 //! Docker's own server is written in Go, so clients of its API may send these characters.
 
+use percent_encoding::percent_encode_byte;
+
 /// How much of a line is remembered. That is enough for the headers that frame a body.
 const LINE_BYTES_MAX: usize = 256;
 
@@ -74,7 +76,7 @@ impl RequestLines {
     /// Copies or escapes one byte of a line. At the end of the line, it finds out what follows.
     fn copy_line_byte(&mut self, byte: u8, output: &mut Vec<u8>) {
         if self.expected == Expected::RequestLine && needs_escape(byte) {
-            output.extend(format!("%{byte:02X}").bytes());
+            output.extend(percent_encode_byte(byte).bytes());
         } else {
             output.push(byte);
         }
