@@ -5,7 +5,10 @@ use std::{cell::LazyCell, collections::BTreeMap, fs, path::Path, time::Duration}
 
 use actors_agent::agent::traits::{MeteredTask, UsageReading};
 use node_os::blocking::spawn_blocking;
-use procfs::process::{Process, Stat, all_processes};
+use procfs::{
+    ProcessCGroups,
+    process::{Process, Stat, all_processes},
+};
 
 pub(super) async fn measure(tasks: Vec<MeteredTask>) -> Vec<(MeteredTask, UsageReading)> {
     if tasks.is_empty() {
@@ -19,7 +22,7 @@ pub(super) async fn measure(tasks: Vec<MeteredTask>) -> Vec<(MeteredTask, UsageR
             let reading = if *container_id == task.id {
                 of_shim(Process::new(pid).ok()?.stat().ok()?.ppid, &children)?
             } else {
-                let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+                let groups = Process::new(pid).ok()?.cgroups().ok()?;
                 of_container(Path::new("/sys/fs/cgroup"), &groups, container_id)?
             };
             Some((task, reading))
@@ -55,12 +58,14 @@ fn of_shim(shim: i32, children: &BTreeMap<i32, Vec<Stat>>) -> Option<UsageReadin
 
 /// Reads the control groups of a container. If `groups` does not have its ID, the PID is one of another machine.
 /// As in `docker stats`, inactive file pages do not count.
-fn of_container(root: &Path, groups: &str, id: &str) -> Option<UsageReading> {
+fn of_container(root: &Path, groups: &ProcessCGroups, id: &str) -> Option<UsageReading> {
     let number = |controller: &str, file: &str, key: &str| {
-        let (_, path) = groups.lines().find_map(|line| {
-            let fields = line.split_once(':')?.1.split_once(":/");
-            fields.filter(|(names, _)| names.split(',').any(|name| name == controller))
+        // The hierarchy of version 2 lists no controllers, and so has the empty name.
+        let membership = groups.0.iter().find(|group| match &group.controllers[..] {
+            [] => controller.is_empty(),
+            names => names.iter().any(|name| name == controller),
         })?;
+        let path = membership.pathname.strip_prefix('/')?;
         // The container can have groups of its own.
         let group =
             Path::new(path).ancestors().filter(|it| it.to_string_lossy().contains(id)).last()?;
@@ -79,6 +84,8 @@ fn of_container(root: &Path, groups: &str, id: &str) -> Option<UsageReading> {
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromBufRead;
+
     use super::*;
 
     #[test]
@@ -101,8 +108,10 @@ mod tests {
             "4:memory:/docker/c1\n2:cpu,cpuacct:/docker/c1\n0::/\n",
             "0::/system.slice/docker-c1.scope/init\n",
         ] {
-            assert_eq!(of_container(root.path(), groups, "c1"), Some(expected));
-            assert_eq!(of_container(root.path(), groups, "c2"), None);
+            let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap();
+
+            assert_eq!(of_container(root.path(), &groups, "c1"), Some(expected));
+            assert_eq!(of_container(root.path(), &groups, "c2"), None);
         }
     }
 }

@@ -13,6 +13,7 @@ use std::{
 
 use ipnet::Ipv4Net;
 use nix::ifaddrs::getifaddrs;
+use procfs::{FromBufRead, net::RouteEntries};
 use protocol::{
     defaults,
     overlay::{NARROW_PREFIX, SUBNETS_MAX},
@@ -44,15 +45,12 @@ struct HostRoute {
 impl HostRoute {
     /// Parses a line of `/proc/net/route`. Returns `None` for its heading.
     fn parse(line: &str) -> Option<Self> {
-        let columns = Vec::from_iter(line.split_whitespace());
-        let [link, destination, _gateway, _flags, _refs, _uses, _metric, mask, ..] = columns[..]
-        else {
-            return None;
-        };
+        // `procfs` takes the first line for the heading, and refuses a whole table for one line that it cannot read.
+        let table = format!("\n{line}");
+        let entry = RouteEntries::from_buf_read(table.as_bytes()).ok()?.0.pop()?;
 
-        let subnet =
-            Ipv4Net::with_netmask(parse_address(destination)?, parse_address(mask)?).ok()?;
-        Some(Self { link: link.to_owned(), subnet })
+        let subnet = Ipv4Net::with_netmask(entry.destination, entry.mask).ok()?;
+        Some(Self { link: entry.iface, subnet })
     }
 
     /// Whether the route leads to a bridge of Docker (`docker0`, `br-ID`) with a subnet from
@@ -61,12 +59,6 @@ impl HostRoute {
         let is_of_engine = self.link.starts_with("br-") || self.link.starts_with("docker");
         is_of_engine && is_in_engine_range(&self.subnet)
     }
-}
-
-/// Parses an address of `/proc/net/route`, a hexadecimal number in the machine's byte order.
-fn parse_address(hex: &str) -> Option<Ipv4Addr> {
-    let number = u32::from_str_radix(hex, 16).ok()?;
-    Some(number.to_ne_bytes().into())
 }
 
 /// Whether a subnet is in the ranges from which engines give their bridges a subnet by default.
@@ -163,4 +155,23 @@ pub fn firewall_obstacle() -> Option<String> {
     let container = gateway_subnet.hosts().nth(1)?;
 
     firewall::obstacle(&nft::ruleset()?, &uplink, container)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_of_the_routing_table_gives_its_link_and_subnet() {
+        let destination = u32::from_ne_bytes([10, 1, 0, 0]);
+        let mask = u32::from_ne_bytes([255, 255, 0, 0]);
+        let line =
+            format!("eth0\t{destination:08X}\t00000000\t0001\t0\t0\t100\t{mask:08X}\t0\t0\t0   ");
+
+        let route = HostRoute::parse(&line).unwrap();
+
+        assert_eq!(route.link, "eth0");
+        assert_eq!(route.subnet.to_string(), "10.1.0.0/16");
+        assert!(HostRoute::parse("Iface\tDestination\tGateway \tFlags").is_none());
+    }
 }

@@ -1,4 +1,6 @@
 //! The paths in the kernel's tables of mounts.
+//!
+//! `procfs` leaves a space in a path encoded, and refuses a whole table for one path that is not UTF-8.
 
 use std::path::{Path, PathBuf};
 

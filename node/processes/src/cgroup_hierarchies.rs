@@ -1,7 +1,7 @@
 //! Detects the cgroup hierarchies that the daemon can use: version 1, version 2, both, or none.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
     process,
@@ -10,6 +10,7 @@ use std::{
 
 use nix::errno::Errno;
 use node_os::mount_table::mount_point;
+use procfs::process::MountInfo;
 
 /// The number of probe groups created so far, which makes their names unique.
 static PROBES: AtomicU64 = AtomicU64::new(0);
@@ -115,25 +116,25 @@ struct Mount {
     version: CgroupVersion,
     top: PathBuf,
     /// The mount options. For version 1 they include the controllers.
-    options: Vec<String>,
+    options: BTreeSet<String>,
 }
 
-/// Parses `/proc/self/mountinfo`: fields, a dash, and further fields.
+/// Finds the hierarchies in `/proc/self/mountinfo`. Each line is parsed alone, because `procfs` refuses a whole table
+/// for one path that is not UTF-8.
 fn mounts(text: &[u8]) -> Vec<Mount> {
-    let text = String::from_utf8_lossy(text);
-    let parse = |line: &str| {
-        let (fields, behind) = line.split_once(" - ")?;
-        let mut behind = behind.split(' ');
-        let version = match behind.next()? {
+    let hierarchy = |line: &str| {
+        let mount = MountInfo::from_line(line).ok()?;
+        let version = match mount.fs_type.as_str() {
             "cgroup" => CgroupVersion::One,
             "cgroup2" => CgroupVersion::Two,
             _ => return None,
         };
-        let top = mount_point(fields.split(' ').nth(4)?);
-        let options = behind.nth(1).unwrap_or_default().split(',').map(str::to_owned).collect();
-        Some(Mount { version, top, options })
+
+        let top = mount_point(mount.mount_point.to_str()?);
+        Some(Mount { version, top, options: mount.super_options.into_keys().collect() })
     };
-    text.lines().filter_map(parse).collect()
+
+    String::from_utf8_lossy(text).lines().filter_map(hierarchy).collect()
 }
 
 /// Creates the parent group for a controller in the first hierarchy that permits it, or returns the
@@ -146,7 +147,7 @@ fn place(
 ) -> Result<CgroupMount, String> {
     let name = controller.name();
     let offers = |mount: &&Mount| match mount.version {
-        CgroupVersion::One => mount.options.iter().any(|option| option == name),
+        CgroupVersion::One => mount.options.contains(name),
         CgroupVersion::Two => is_listed(&mount.top.join("cgroup.controllers"), name),
     };
     // A hierarchy can be mounted several times, and some mounts can be read-only.
@@ -227,6 +228,13 @@ mod tests {
             mount(CgroupVersion::Two, "/sys/fs/cgroup/unified", &["rw"]),
         ];
         assert_eq!(mounts(text.as_bytes()), expected);
+    }
+
+    #[test]
+    fn path_that_is_not_utf8_hides_no_hierarchy() {
+        let text = b"1 2 0:3 / /gr\xf6\xdfe rw - ext4 x rw\n4 2 0:5 / /a rw - cgroup2 x rw\n";
+
+        assert_eq!(mounts(text), [mount(CgroupVersion::Two, "/a", &["rw"])]);
     }
 
     #[test]
