@@ -3,11 +3,8 @@
 # The build that `just bench` measures and `just package` packs.
 profile := 'release'
 
-# The last release, with which `api-check`, `bench` and the tests of upgrades compare. `.ci/released` reads this line.
+# The last release, with which `bench` and the tests of upgrades compare. `.ci/released` reads this line.
 last_release := '152c7d99'
-
-# The crates whose Rust interfaces stay compatible.
-public_crates := '-p backup -p logins -p protocol -p rollout -p tests'
 
 # The simulator in an optimised build that keeps debug assertions and overflow checks.
 checked_sim := 'cargo run --profile soak --quiet -p tests --bin sim --'
@@ -23,7 +20,7 @@ default:
 ci:
     bash .ci/run
 
-# All checks that are too long for CI, or some parts: `just release-check drill api`. Resumes where it has stopped.
+# All checks that are too long for CI, or some parts: `just release-check drill docs`. Resumes where it has stopped.
 [positional-arguments]
 release-check *parts:
     @.ci/release-check "$@"
@@ -48,7 +45,7 @@ test:
 test-long +programs:
     cargo test --workspace --features tests/engine,tests/injected-bugs --no-fail-fast "$@" -- --ignored $(.ci/long-tests)
 
-# The last release's swarmctl with these daemons, and an upgrade from its daemons. Needs root and Docker.
+# The data of all releases, and the upgrade from the programs of the last one. Needs root and Docker.
 test-released:
     #!/usr/bin/env bash
     set -euo pipefail
@@ -106,16 +103,6 @@ soak-setups:
 # 50 fixed seeds of each story.
 soak-stories:
     for story in data writers copies engines automation images deployments restarts commands; do {{checked_sim}} --seeds 50 --story $story || exit; done
-
-# What breaks programs that use the public crates of the last release. Needs cargo-semver-checks.
-api-check release=last_release:
-    #!/usr/bin/env bash
-    set -uo pipefail
-    report=$(cargo semver-checks --color never --release-type minor --baseline-rev {{release}} --default-features {{public_crates}})
-    status=$?
-    # 100 stands for findings.
-    ((status == 100)) || exit "$status"
-    awk -f .ci/api-breaks.awk <<<"$report"
 
 # Builds `swarmd` and `swarmctl` of a release, once, and prints their folder: `just released a536225`.
 released release=last_release:

@@ -24,7 +24,7 @@ use protocol::{
     objects::TaskState,
     overlay::DataPath,
     swarm::{NetworkReport, NetworkUpdate, OverlayEndpoint, overlay_endpoint::State},
-    wire::{EngineDescription, PluginDescription},
+    wire::{EngineDescription, NodeDescription, PluginDescription},
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
@@ -131,7 +131,11 @@ impl Routers {
         let labels = self.machines().nodes.get(id)?.path.labels();
         let plugin = |name: &str| PluginDescription { r#type: "Runtime".into(), name: name.into() };
         let plugins = vec![plugin("process"), plugin("docker")];
-        Some(EngineDescription { labels, plugins, ..Default::default() })
+        let engine = Some(EngineDescription { labels, plugins, ..Default::default() });
+
+        let mut description = NodeDescription { engine, ..Default::default() };
+        description.set_own_version();
+        description.engine
     }
 
     /// Whether the containers of a node join the ingress network.

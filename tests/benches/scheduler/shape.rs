@@ -123,7 +123,7 @@ impl Shape {
             state: wire::node_status::State::Ready.into(),
             ..Default::default()
         };
-        let description = wire::NodeDescription {
+        let mut description = wire::NodeDescription {
             resources: Some(wire::Resources {
                 nano_cpus: 64_000_000_000_000,
                 memory_bytes: 1 << 40,
@@ -132,6 +132,7 @@ impl Shape {
             engine: Some(wire::EngineDescription { plugins, ..Default::default() }),
             ..Default::default()
         };
+        description.set_own_version();
         Node::from(wire::Node {
             id: Id::random(random).to_string(),
             spec: Some(wire::NodeSpec { annotations: Some(annotations), ..Default::default() }),

@@ -1,6 +1,41 @@
 //! The steps of scenarios about applications: nodes, compose files, scaling and drains. They are
 //! methods of [`World`], and panic if the cluster refuses a request.
 //!
+//! This scenario changes a stack, and takes nodes away from it:
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use protocol::swarm::RolloutOptions;
+//! use tests::{application::{NodeProfile, running}, run::simulate, world::World};
+//!
+//! const SHOP: &str = "services: {web: {image: 'shop:1'}}";
+//!
+//! simulate(async || {
+//!     let mut world = World::with_nodes(&NodeProfile::numbered(5), 1).await;
+//!     world.deploy("shop", SHOP).await;
+//!     world.rolled_out("shop").await.unwrap();
+//!
+//!     let options = RolloutOptions { rollback_on_failure: true, ..Default::default() };
+//!     world.deploy_with("shop", &SHOP.replace("shop:1", "shop:2"), options).await;
+//!     world.rolled_out("shop").await.unwrap();
+//!     world.roll_back("shop").await;
+//!     world.rolled_out("shop").await.unwrap();
+//!
+//!     world.update("shop_web", |spec| spec.task.get_or_insert_default().force_update += 1).await;
+//!     world.scale("shop_web", 3).await;
+//!     world.until_running("shop_web", 3).await;
+//!
+//!     world.isolate_nodes(&["node-4"]);
+//!     world.watch(Duration::from_secs(5)).await;
+//!     world.lose_nodes(&["node-5"]);
+//!     world.restore_nodes().await;
+//!     world.until_running("shop_web", 3).await;
+//!     assert_eq!(running(&world.view(), "shop_web"), 3);
+//!     world.end().await;
+//! });
+//! ```
+//!
 #![doc = include_str!("../../../docs/guides/simulator.md")]
 
 mod empty_disks;

@@ -101,8 +101,7 @@ impl NodeProfile {
             engine: Some(self.engine(number)),
             ..Default::default()
         };
-        // Without a version, the managers would take the node for one that lacks the newer
-        // features.
+        // Without a version, the managers would take the node for a retired one, and give it no tasks.
         description.set_own_version();
         description
     }

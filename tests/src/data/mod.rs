@@ -35,7 +35,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::{ServiceId, TaskId},
     objects::Node,
-    settings::own_level,
+    release::ClientProgram,
     swarm::NetworkReport,
     wire::{self, node_spec::Availability},
 };
@@ -314,7 +314,7 @@ fn create_or_update(
     let valid = ValidService::try_from(Some(spec))?;
     let stored = tx.service_named(valid.name()).cloned();
     let id = stored.as_ref().map_or(&new_id, |service| &service.id);
-    let valid = valid.with_settings(tx, id.as_str(), own_level())?;
+    let valid = valid.with_settings(tx, id.as_str(), ClientProgram::Swarmctl)?;
 
     match stored {
         Some(old) => {
@@ -336,7 +336,7 @@ fn description(hostname: &str) -> wire::NodeDescription {
         engine: Some(wire::EngineDescription { plugins, ..Default::default() }),
         ..Default::default()
     };
-    // Without a version, the managers would take the node for one that lacks the newer features.
+    // Without a version, the managers would take the node for a retired one, and give it no tasks.
     description.set_own_version();
     description
 }

@@ -26,7 +26,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     id::{Id, NetworkId},
-    settings::own_level,
+    release::ClientProgram,
     swarm::{DeployStackRequest, RollbackStackRequest, RolloutOptions},
     wire::{Config, ConfigSpec, Network, Secret, Service, ServiceSpec},
 };
@@ -87,7 +87,8 @@ impl Deployment {
             ..Default::default()
         };
         let author = Default::default();
-        let submission = Submission::deployment(tx, request, author, own_level(), now, random)?;
+        let submission =
+            Submission::deployment(tx, request, author, ClientProgram::Swarmctl, now, random)?;
         store_revision(submission, tx, random)
     }
 }

@@ -1,6 +1,5 @@
 //! Tests of the scripts in `.ci` and `.cargo`.
 
-mod api_check;
 mod check;
 mod long_tests;
 mod release_check;

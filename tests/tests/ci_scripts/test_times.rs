@@ -8,7 +8,7 @@ const FILTER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/test-times.awk
 /// Runs another test of this program, so that a change in the output of the test harness is noticed.
 #[test]
 fn each_test_and_program_gets_a_row() {
-    let test = "api_check::only_generated_structs_and_enums_may_grow";
+    let test = "long_tests::tests_are_listed_if_their_reason_is_their_length";
     let program = env::current_exe().expect("this program");
     let tested = Command::new(RUNNER).arg(&program).arg(test).output().expect("it starts");
 

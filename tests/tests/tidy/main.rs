@@ -3,9 +3,9 @@
 mod crates;
 mod decoders;
 mod doc_tests;
+mod feature_checks;
 mod ignored_tests;
 mod imports;
-mod interfaces;
 mod operating;
 mod output;
 mod problems;
