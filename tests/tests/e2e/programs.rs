@@ -8,7 +8,7 @@ use std::{
 };
 
 /// The variable that names a folder with programs to test instead of those of this workspace, such
-/// as an optimised build or an earlier release.
+/// as an optimised build.
 const FOLDER_VARIABLE: &str = "SWARM_TEST_PROGRAMS";
 
 /// Returns the path of a program. All are built once for all tests of this process.

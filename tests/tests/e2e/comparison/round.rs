@@ -79,8 +79,9 @@ impl Round {
             side(Tool::Swarmctl, program, folder, workplace, &[MANAGER, WORKER]),
         ];
 
-        // Release 0.3 sends no local image, so each engine gets the first version.
-        hosts.engines.iter().for_each(|engine| sides[0].build_tool(engine));
+        for side in &sides {
+            side.build_tool(&hosts.engines[side.workplace]);
+        }
         Self { hosts, sides, version: 0 }
     }
 

@@ -33,9 +33,7 @@ const PARTITION_SECONDS: u64 = 20;
 
 impl Round {
     pub(super) fn back_up(&mut self, content: Content) -> Result<(), Finding> {
-        // Release 0.3 backs up only the state.
-        let can_include_volumes = self.cluster.query("cluster backup --help").contains("--volumes");
-        let has_volumes = content == Content::Volumes && can_include_volumes;
+        let has_volumes = content == Content::Volumes;
         let flags = if has_volumes { "--volumes --stop" } else { "" };
 
         let file = format!("backup-{}", self.backups.len());

@@ -1,32 +1,33 @@
-//! This version opens the state directories, backups and operator files of releases, with all data. It also works
-//! beside the programs of the last release.
+//! This version opens the state directories, backups and operator files of releases, with all data. It also upgrades
+//! the daemons of the last release, and refuses the changes of that release's `swarmctl`.
 
 mod client;
 mod notifications;
 mod project;
 mod project_data;
 mod project_records;
+mod requests;
 mod server;
 mod site;
 mod upgrade;
 
 use std::{
-    fs,
+    env, fs,
     io::Write,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
 use crate::{
     autolock::{await_key, lock_and_restart, start_locked, unlock},
     backup::swarmd,
-    daemon::{Daemon, Place},
+    daemon::{Daemon, Place, binary},
     operators::Context,
     swarm,
     volumes::await_output,
 };
 
-/// A manager that was demoted and promoted again. Its log holds a snapshot and entries after it, the
+/// A manager of `64c7af2` that was demoted and promoted again. Its log holds a snapshot and entries after it, the
 /// member with the lower ID was removed, and its certificate is valid until 2036.
 const VERSION_1: &str = "state-version-1.tar.gz";
 /// The second manager of a cluster whose first was removed. It has a network, a published port, a secret,
@@ -38,6 +39,27 @@ const A536225_NODE: &str = "kyufj491euptmk4h5up345065";
 /// The folder with that manager's unlock key, the file of its operator, and its backup and
 /// passphrase.
 const A536225_FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/a536225");
+
+/// The variable that names the folder with the programs of the last release. `.ci/released` builds them.
+const FOLDER_VARIABLE: &str = "SWARM_TEST_RELEASED";
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Version {
+    Released,
+    UnderTest,
+}
+
+impl Version {
+    pub(crate) fn program(self, name: &str) -> PathBuf {
+        match self {
+            Self::Released => {
+                let folder = env::var_os(FOLDER_VARIABLE);
+                Path::new(&folder.expect("SWARM_TEST_RELEASED names a folder")).join(name)
+            }
+            Self::UnderTest => binary(name).to_owned(),
+        }
+    }
+}
 
 /// A daemon that is not started yet, with the state directory in this archive.
 fn unpacked(archive: &str) -> Daemon {
@@ -170,7 +192,7 @@ fn restored_a536225() -> Daemon {
 }
 
 /// Checks that a manager has the objects, the unlock key and the operator that the release has
-/// written.
+/// written, and that it can remove the stack.
 fn check_cluster_of_a536225(daemon: &Daemon) {
     for (command, text) in [
         ("node ls -q", A536225_NODE),
@@ -187,6 +209,9 @@ fn check_cluster_of_a536225(daemon: &Daemon) {
     // A new task prints the stored secret and config.
     daemon.swarmctl("service scale shop_web=1");
     await_output(daemon, "service logs shop_web", "planted-secret color=blue");
+
+    daemon.swarmctl("stack rm shop");
+    assert_eq!(daemon.swarmctl("service ls -q"), "");
 }
 
 /// Checks that the release's operator file still gives the rights of a deployer, and no others.

@@ -33,6 +33,7 @@ fn check_state_directory(server: &Server) {
     check_data(server);
     check_undelivered_notice(server);
     check_deployed_harms(server);
+    server.check_stop_and_down();
 }
 
 fn check_backup() {
@@ -41,6 +42,7 @@ fn check_backup() {
 
     check_data(&server);
     check_next_deployments(&server);
+    server.check_stop_and_down();
 }
 
 /// The script of this release fetches what the release's script has stored.

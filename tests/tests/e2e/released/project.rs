@@ -4,11 +4,13 @@
 //! to the manager `old-1`. The cluster also has the pushed image `pages:1`, and a service `preview` whose canary waits
 //! for its promotion. The manager's certificate is valid until 2036.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
-use super::{restore_backup, unpack_state};
+use tempfile::TempDir;
+
+use super::{outputs_of, restore_backup, unpack_state};
 use crate::{
-    daemon::{Daemon, Place, eventually},
+    daemon::{Daemon, Place, binary, eventually},
     docker_engine::Engine,
     http_routes::https_get,
     network::within,
@@ -42,6 +44,8 @@ fn check_state_directory(engine: &Engine) {
 
     // The row was written before the move. Only the state directory has it, since a backup contains no volumes.
     await_output(&manager, "service run shop_db -- cat /data/rows", "moved row");
+
+    check_project_commands(&manager, engine);
 }
 
 /// Checks that a manager that is restored from the release's backup runs the project. A backup has no volume data.
@@ -52,6 +56,7 @@ fn check_backup(engine: &Engine) {
 
     release_missing_volume(&manager, "shop_db");
     check_cluster(&manager, engine);
+    check_project_commands(&manager, engine);
 }
 
 /// A manager that is not started yet. It shares the network of the engine, so its route can have ports 80 and 443.
@@ -62,6 +67,41 @@ pub(super) fn manager_beside(engine: &Engine) -> Daemon {
         engine: engine.host(),
         ..Place::here("old-1")
     })
+}
+
+/// Returns a `swarmctl` command in the network of a manager from [`manager_beside`].
+pub(super) fn swarmctl_beside(manager: &Daemon, engine: &Engine, line: &str) -> Command {
+    let mut command = Command::new("nsenter");
+    command
+        .arg(format!("--net={}", engine.network().display()))
+        .arg(binary("swarmctl"))
+        .args(line.split(' '))
+        .env("SWARM_SOCKET", manager.socket())
+        .env("DOCKER_HOST", engine.host())
+        .env("DOCKER_CONFIG", manager.docker_config());
+    command
+}
+
+/// The cluster still lists the worker with its old release, which must not block any command of the project.
+fn check_project_commands(manager: &Daemon, engine: &Engine) {
+    let client_state = TempDir::new().expect("a folder");
+    let mut up = swarmctl_beside(manager, engine, "up --send-files --resolve-image never");
+    up.current_dir(Path::new(FILES).join("project")).env("XDG_STATE_HOME", client_state.path());
+
+    outputs_of(&mut up).unwrap_or_else(|error| panic!("up: {error}"));
+
+    check_route(engine);
+    check_stop_and_down(manager, engine);
+}
+
+/// Checks that the project `shop`, which a release has deployed, stops and goes down.
+pub(super) fn check_stop_and_down(manager: &Daemon, engine: &Engine) {
+    manager.swarmctl("-p shop stop");
+    assert_eq!(engine.docker("ps --quiet --filter name=shop_"), "");
+
+    manager.swarmctl("-p shop down");
+    let services = manager.swarmctl("service ls");
+    assert!(!services.contains("shop_"), "{services}");
 }
 
 /// Checks each kind of state that 0.3.0 has introduced.

@@ -31,6 +31,7 @@ fn check(server: &Server) {
     check_stopped_service(server);
     check_next_deployment(server);
     check_removed_project(server);
+    server.check_stop_and_down();
 }
 
 fn check_data_of_shop(server: &Server) {

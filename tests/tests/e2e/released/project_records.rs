@@ -51,6 +51,7 @@ fn check(server: &Server, deployment: &str) {
     check_addresses(server);
     check_removed_projects(server);
     check_disposable_project(server);
+    server.check_stop_and_down();
 }
 
 fn check_data_of_shop(server: &Server) {

@@ -10,13 +10,13 @@ use nix::sys::signal::Signal;
 
 use super::{
     outputs_of,
-    project::{IP, manager_beside},
+    project::{IP, check_stop_and_down, manager_beside, swarmctl_beside},
     restore_file, unpack, unpack_state,
 };
 use crate::{
     checks::require,
     containers::await_containers,
-    daemon::{Daemon, binary, eventually},
+    daemon::{Daemon, eventually},
     docker_engine::{COMMAND, Engine},
     http_routes::https_get_with_headers,
     network::within,
@@ -113,16 +113,13 @@ impl Server {
 
     /// A command in the network of the manager, with the records that the release's client has kept.
     fn swarmctl(&self, line: &str) -> Command {
-        let mut command = Command::new("nsenter");
+        let mut command = swarmctl_beside(&self.manager, &self.engine, line);
+        command.env("XDG_STATE_HOME", self.projects().join("client-state"));
         command
-            .arg(format!("--net={}", self.engine.network().display()))
-            .arg(binary("swarmctl"))
-            .args(line.split(' '))
-            .env("SWARM_SOCKET", self.manager.socket())
-            .env("DOCKER_HOST", self.engine.host())
-            .env("DOCKER_CONFIG", self.manager.docker_config())
-            .env("XDG_STATE_HOME", self.projects().join("client-state"));
-        command
+    }
+
+    pub(super) fn check_stop_and_down(&self) {
+        check_stop_and_down(&self.manager, &self.engine);
     }
 
     /// Waits for a response of any status, with a certificate under the root that the release has created.

@@ -1,76 +1,78 @@
-//! Machines and a project folder, for tests that run the programs of the last release beside those under test.
+//! Machines with the daemons of the last release, a machine for their clients, and a project folder.
 
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-    process::Command,
-    sync::Arc,
-};
+use std::{fs, path::PathBuf, process::Command, sync::Arc};
 
+use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use super::outputs_of;
+use super::{Version, outputs_of};
 use crate::{
-    daemon::{Daemon, Place, binary},
+    daemon::{Daemon, Place},
     docker_engine::Engine,
     network::Network,
     swarm,
     volumes::await_output,
 };
 
-/// The variable that names the folder with the programs of the last release. `.ci/released` builds them.
-const FOLDER_VARIABLE: &str = "SWARM_TEST_RELEASED";
+/// The number of machines in the cluster. The first has the manager `h0`, and the others have workers.
+pub(super) const HOSTS: usize = 3;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Version {
-    Released,
-    UnderTest,
-}
+/// The number of the machine outside the cluster.
+pub(super) const CLIENT: usize = HOSTS;
 
-impl Version {
-    pub(super) fn program(self, name: &str) -> PathBuf {
-        match self {
-            Self::Released => {
-                let folder = env::var_os(FOLDER_VARIABLE);
-                Path::new(&folder.expect("SWARM_TEST_RELEASED names a folder")).join(name)
-            }
-            Self::UnderTest => binary(name).to_owned(),
-        }
-    }
-}
-
-/// The first machine has the manager `h0`, and all others have workers.
 pub(super) struct Site {
-    pub(super) nodes: Vec<Daemon>,
+    nodes: Vec<Daemon>,
     pub(super) engines: Vec<Engine>,
+    pub(super) network: Arc<Network>,
+    /// The version of `swarmctl`, which is upgraded together with the manager.
+    client: Version,
     folder: TempDir,
 }
 
 impl Site {
-    pub(super) fn start(daemons: Version, machines: usize) -> Self {
-        let program = daemons.program("swarmd");
-        let network = Arc::new(Network::of(machines));
-        let engines = Vec::from_iter((0..machines).map(|machine| Engine::on(&network, machine)));
+    pub(super) fn start() -> Self {
+        let network = Arc::new(Network::of(CLIENT + 1));
+        let engines = Vec::from_iter((0..HOSTS).map(|host| Engine::on(&network, host)));
+        let folder = TempDir::new().expect("a folder");
+
         let mut site =
-            Self { nodes: Vec::new(), engines, folder: TempDir::new().expect("a folder") };
-
-        for machine in 0..machines {
-            let mut node = Daemon::at(Place {
-                address: format!("{}:4242", network.host(machine)),
-                network: Some(network.file(machine)),
-                engine: site.engines[machine].host(),
-                ..Place::here(&format!("h{machine}"))
-            });
-            node.install(&program);
-
-            match site.nodes.first() {
-                Some(manager) => node.spawn_with_words(&swarm::invitation(manager, "worker")),
-                None => node.launch(),
-            }
-            site.nodes.push(node);
-            await_output(site.manager(), &format!("node inspect h{machine}"), "State : READY");
+            Self { nodes: Vec::new(), engines, network, client: Version::Released, folder };
+        for host in 0..HOSTS {
+            site.start_node(host);
         }
         site
+    }
+
+    fn start_node(&mut self, host: usize) {
+        let mut node = Daemon::at(Place {
+            address: format!("{}:4242", self.network.host(host)),
+            network: Some(self.network.file(host)),
+            engine: self.engines[host].host(),
+            ..Place::here(&format!("h{host}"))
+        });
+        node.install(&Version::Released.program("swarmd"));
+
+        match self.nodes.first() {
+            Some(manager) => node.spawn_with_words(&swarm::invitation(manager, "worker")),
+            None => node.launch(),
+        }
+        self.nodes.push(node);
+        await_output(self.manager(), &format!("node inspect h{host}"), "State : READY");
+    }
+
+    /// Replaces the daemon of a host, and waits until the manager has heard from the new one.
+    pub(super) fn upgrade(&mut self, host: usize) {
+        let node = &mut self.nodes[host];
+        assert!(node.end(Signal::SIGTERM).success());
+        node.install(&Version::UnderTest.program("swarmd"));
+        node.spawn();
+
+        if host == 0 {
+            self.client = Version::UnderTest;
+        }
+
+        let version = concat!("swarmd ", env!("CARGO_PKG_VERSION"));
+        await_output(self.manager(), &format!("node inspect h{host}"), version);
     }
 
     pub(super) fn manager(&self) -> &Daemon {
@@ -78,7 +80,7 @@ impl Site {
     }
 
     /// Returns the path of a file in the folder in which all commands run.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
@@ -90,16 +92,16 @@ impl Site {
 
     /// Runs `swarmctl` on the machine of the manager, and returns both its outputs. It must succeed.
     #[track_caller]
-    pub(super) fn run(&self, client: Version, line: &str) -> String {
-        let outcome = self.try_run(client, line);
-        outcome.unwrap_or_else(|error| panic!("{client:?} swarmctl {line}: {error}"))
+    pub(super) fn run(&self, line: &str) -> String {
+        let outcome = self.try_run(line);
+        outcome.unwrap_or_else(|error| panic!("{:?} swarmctl {line}: {error}", self.client))
     }
 
-    pub(super) fn try_run(&self, client: Version, line: &str) -> Result<String, String> {
+    pub(super) fn try_run(&self, line: &str) -> Result<String, String> {
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net={}", self.engines[0].network().display()))
-            .arg(client.program("swarmctl"))
+            .arg(self.client.program("swarmctl"))
             .args(line.split(' '))
             .current_dir(self.folder.path())
             .env("SWARM_SOCKET", self.manager().socket())

@@ -1,16 +1,16 @@
-//! A project keeps running while its manager and its worker are upgraded from the last release.
+//! A project keeps running and serving while its manager and its workers are upgraded from the last release.
 
-use std::{collections::BTreeMap, process::Command};
+use std::collections::BTreeMap;
 
-use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{
-    outputs_of,
-    site::{Site, Version},
+use super::{requests::Requests, site::Site};
+use crate::{
+    checks::require,
+    daemon::eventually,
+    docker_engine::{COMMAND, IMAGE},
 };
-use crate::{daemon::eventually, docker_engine::COMMAND, volumes::await_output};
 
 const PROJECT: &str = include_str!("upgrade.yml");
 
@@ -52,18 +52,21 @@ const FIRST_HOOKS: &str = "pre_start\npost_start\n";
 #[ignore = "needs a Docker Engine and SWARM_TEST_RELEASED: --include-ignored"]
 fn upgrade_from_the_last_release_leaves_a_running_project_alone() {
     let outside = TempDir::new().expect("a folder");
-    let mut site = Site::start(Version::Released, 2);
+    let mut site = Site::start();
     deploy(&site, &outside);
-    let before = Observation::of(&site);
+    let requests = Requests::start(&site);
 
-    for machine in 0..site.nodes.len() {
-        upgrade(&mut site, machine);
-        check_running_project(&site);
-        assert_eq!(Observation::of(&site), before, "after the upgrade of h{machine}");
-    }
+    // The released leader has an upgraded worker, and then the upgraded leader has a released worker.
+    upgrade(&mut site, 1);
+    check_new_task_and_its_restart(&site, 1);
+    upgrade(&mut site, 0);
+    check_new_task_and_its_restart(&site, 2);
+    upgrade(&mut site, 2);
 
     start_stopped_service(&site);
     deploy_without_changes(&site);
+    assert_eq!(requests.end(), Vec::<String>::new(), "requests have failed");
+
     replace_containers(&site);
 }
 
@@ -80,10 +83,11 @@ impl Observation {
     fn of(site: &Site) -> Self {
         let mut containers = BTreeMap::new();
         for engine in &site.engines {
-            for id in engine.docker("ps --all --quiet").lines() {
-                let format = "{{.Name}},{{.State.Status}},{{.State.StartedAt}}";
-                let state = engine.docker(&format!("inspect --format {format} {id}"));
-                containers.insert(id.to_owned(), state);
+            let ids = engine.docker("ps --all --quiet");
+            let format = "{{.Name}},{{.State.Status}},{{.State.StartedAt}}";
+            let states = engine.docker(&format!("inspect --format {format} {ids}"));
+            for (id, state) in ids.lines().zip(states.lines()) {
+                containers.insert(id.to_owned(), state.to_owned());
             }
         }
 
@@ -107,34 +111,54 @@ fn deploy(site: &Site, outside: &TempDir) {
         site.write(name, text);
     }
 
-    site.run(Version::Released, "up");
-    site.run(Version::Released, "stop stopped");
+    site.run("up");
+    site.run("stop stopped");
 
     for (service, folder) in DATA_FOLDERS.into_iter().chain([("db", "/memory")]) {
-        site.run(Version::Released, &format!("exec {service} busybox mkdir {folder}/written"));
+        site.run(&format!("exec {service} busybox mkdir {folder}/written"));
     }
 }
 
-/// Replaces the daemon of a machine, and waits until the manager has heard from the new one.
-fn upgrade(site: &mut Site, machine: usize) {
-    let program = Version::UnderTest.program("swarmd");
-    let full_version = outputs_of(Command::new(&program).arg("--version")).expect("a version");
-    // A node reports its version without the commit.
-    let version = full_version.split('(').next().unwrap_or_default();
+/// Upgrades the daemon of a host, and checks that the project is as before.
+fn upgrade(site: &mut Site, host: usize) {
+    let before = Observation::of(site);
 
-    let node = &mut site.nodes[machine];
-    assert!(node.end(Signal::SIGTERM).success());
-    node.install(&program);
-    node.spawn();
+    site.upgrade(host);
 
-    await_output(site.manager(), &format!("node inspect h{machine}"), version.trim());
+    check_running_project(site);
+    assert_eq!(Observation::of(site), before, "after the upgrade of h{host}");
+}
+
+/// Deploys a further project on a host, and crashes its container. The node starts the same container again only if
+/// the leader has given it a permit.
+fn check_new_task_and_its_restart(site: &Site, host: usize) {
+    let project = format!("probe{host}");
+    let placement = format!("placement: {{constraints: [node.hostname == h{host}]}}");
+    let deploy = format!("deploy: {{update_config: {{monitor: 1s}}, {placement}}}");
+    let service = format!("app: {{image: '{IMAGE}', restart: always, {deploy}}}");
+    site.write("probe.yml", &format!("{{name: {project}, services: {{{service}}}}}"));
+    site.run("-f probe.yml up --resolve-image never");
+
+    let engine = &site.engines[host];
+    let container = eventually("a new container", || {
+        engine.running(&format!("{project}_app"))?.pop().ok_or_else(String::new)
+    });
+    let state = || engine.inspect(&container)["State"].take();
+    let first_start = state()["StartedAt"].take();
+
+    engine.crash(&container);
+
+    eventually("a restart of the container", || {
+        let state = state();
+        require(state["Running"] == true && state["StartedAt"] != first_start, state.to_string())
+    });
 }
 
 /// Runs a command in a container through the daemon of its node, which must first have connected to the manager.
 #[track_caller]
 fn exec(site: &Site, service: &str, command: &str) -> String {
     let line = format!("exec {service} {command}");
-    eventually(&line, || site.try_run(Version::UnderTest, &line))
+    eventually(&line, || site.try_run(&line))
 }
 
 fn check_running_project(site: &Site) {
@@ -162,25 +186,23 @@ fn start_stopped_service(site: &Site) {
     };
     assert_eq!(running(), 0);
 
-    site.run(Version::UnderTest, "start stopped");
+    site.run("start stopped");
 
     assert_eq!(running(), 1);
 }
 
-/// The released client also follows the new one, as where only some laptops are upgraded.
 fn deploy_without_changes(site: &Site) {
     let before = Observation::of(site);
 
-    for client in [Version::Released, Version::UnderTest, Version::Released] {
-        let output = site.run(client, "up");
-        assert_eq!(Observation::of(site), before, "after `up` of {client:?}: {output}");
-    }
+    let output = site.run("up");
+
+    assert_eq!(Observation::of(site), before, "after `up`: {output}");
     assert_eq!(exec(site, "east", "cat /trace/hooks"), FIRST_HOOKS);
 }
 
 /// The first containers that the new daemons create get the same data, files and hooks.
 fn replace_containers(site: &Site) {
-    site.run(Version::UnderTest, "up --force-recreate db east");
+    site.run("up --force-recreate db east");
 
     check_files(site);
     assert_eq!(exec(site, "db", "busybox ls /memory"), "");

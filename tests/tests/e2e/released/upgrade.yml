@@ -25,7 +25,7 @@ services:
     secrets: [password]
     configs: [settings]
 
-  # Its paths are sent to the worker.
+  # Its paths are sent to a worker.
   east:
     <<: *quick
     command: [httpd, -f, -h, /site]
@@ -49,6 +49,17 @@ services:
     <<: *quick
     healthcheck: {test: [CMD, "true"], interval: 1s}
     x-swarm: {group: members}
+
+  # The client outside the cluster requests a file from it.
+  front:
+    <<: *quick
+    command: [httpd, -f, -h, /]
+    ports: ["8080:80"]
+    x-swarm:
+      http: ["host=shop.test,tls=off"]
+    deploy:
+      mode: global
+      update_config: {monitor: 1s}
 
   stopped:
     <<: *quick

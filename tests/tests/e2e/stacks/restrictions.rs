@@ -1,9 +1,11 @@
 //! A deployment obeys or refuses each restriction of its files, and opens no database by default.
 
-use std::{env, path::Path, process::Command};
+use std::process::Command;
+
+use nix::sys::signal::Signal;
 
 use super::{Project, assert_has};
-use crate::{daemon::Daemon, printed_remedy::printed};
+use crate::{daemon::Daemon, printed_remedy::printed, released::Version};
 
 /// The two commands that deploy `compose.yml` as `shop`.
 const DEPLOYMENTS: [&str; 2] = [
@@ -109,14 +111,10 @@ fn rollback_that_would_open_a_port_is_refused() {
 #[test]
 #[ignore = "needs SWARM_TEST_RELEASED: --include-ignored"]
 fn what_an_earlier_release_has_ignored_is_listed_until_the_next_change() {
-    let manager = started_manager();
-    let project = Project::new(&manager);
     let [deploy, _] = DEPLOYMENTS;
+    let manager = manager_upgraded_after(deploy);
+    let project = Project::new(&manager);
     let port = "ports: ['127.0.0.1::80']";
-
-    // Release 0.6 writes what these files mean today.
-    write_file(&project, "ports: [80]", "");
-    deploy_with_released_client(&project, deploy);
     let versions = project.versions("shop");
 
     write_file(&project, port, "internal: true");
@@ -133,9 +131,26 @@ fn what_an_earlier_release_has_ignored_is_listed_until_the_next_change() {
     assert!(!project.run("cluster status").contains("127.0.0.1::80"));
 }
 
+/// Runs a deployment with the programs of the last release, and then upgrades their manager.
+fn manager_upgraded_after(deploy: &str) -> Daemon {
+    let mut manager = Daemon::idle();
+    manager.install(&Version::Released.program("swarmd"));
+    manager.launch();
+    deploy_with_released_client(&Project::new(&manager), deploy);
+
+    assert!(manager.end(Signal::SIGTERM).success());
+    manager.install(&Version::UnderTest.program("swarmd"));
+    manager.launch();
+    // A write waits for a leader.
+    manager.swarmctl("network create --name other");
+    manager
+}
+
 fn deploy_with_released_client(project: &Project<'_>, line: &str) {
-    let folder = env::var_os("SWARM_TEST_RELEASED").expect("SWARM_TEST_RELEASED names a folder");
-    let mut command = Command::new(Path::new(&folder).join("swarmctl"));
+    // Release 0.6 ignores the restrictions in the later file of the test, and so deploys it like this one.
+    write_file(project, "ports: [80]", "");
+
+    let mut command = Command::new(Version::Released.program("swarmctl"));
     command.arg("--socket").arg(project.manager.socket()).args(line.split(' '));
     command.current_dir(project.folder.path()).env("DOCKER_CONFIG", project.folder.path());
 

@@ -1,4 +1,6 @@
 //! From blank servers to a project with backups, over SSH: `node add`, contexts, `swarm-backup init` and `node upgrade`.
+//!
+//! Tests start in the order of their names. These are among the longest, so their module has a name that comes early.
 
 mod machines;
 mod upgrades;
@@ -6,6 +8,7 @@ mod upgrades;
 use self::machines::Machines;
 use crate::{
     daemon::{Daemon, eventually},
+    released::Version,
     volume_data::assert_has,
 };
 
@@ -22,7 +25,7 @@ services:
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
 fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
-    let machines = Machines::start();
+    let machines = Machines::start(Version::UnderTest);
 
     refuse_unsuitable_servers(&machines);
     form_cluster(&machines);
@@ -35,7 +38,7 @@ fn blank_servers_become_a_cluster_with_backups_and_are_upgraded() {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features engine")]
 fn backup_is_restored_on_an_installed_server_to_which_others_are_added() {
-    let machines = Machines::start();
+    let machines = Machines::start(Version::UnderTest);
     let lost = Daemon::start();
     lost.swarmctl("service create --name kept --image busybox --replicas 0");
     machines.run(&format!(
@@ -56,6 +59,32 @@ fn backup_is_restored_on_an_installed_server_to_which_others_are_added() {
     assert_eq!(machines.run("swarmctl node ls").matches("READY").count(), 2);
     assert_has(&machines.run("swarmctl service ls"), "kept");
     assert_has(&machines.refused("swarmctl node add --install-only root@b"), "it is in a cluster");
+}
+
+#[test]
+#[ignore = "needs a Docker Engine and SWARM_TEST_RELEASED: --include-ignored"]
+fn managers_of_the_last_release_are_backed_up_and_upgraded_over_ssh() {
+    let machines = Machines::start(Version::Released);
+    machines.run(ADD_ALL);
+    machines.write_project(PROJECT);
+    machines.run("swarmctl up --detach --resolve-image never");
+    let containers = eventually("a container", || {
+        let containers = machines.run(upgrades::LIST_CONTAINERS);
+        if containers.is_empty() { Err(String::new()) } else { Ok(containers) }
+    });
+
+    machines.install_on_laptop(Version::UnderTest);
+    let contents = machines.run(
+        "echo a-passphrase-for-this-test >passphrase
+        swarmctl cluster backup --volumes --require-complete --passphrase-file passphrase saved
+        swarmd inspect --passphrase-file passphrase saved",
+    );
+    assert_has(&contents, "shop");
+
+    let report = machines.run("swarmctl node upgrade");
+    assert_eq!(report.matches(": is back").count(), 3, "{report}");
+    assert_has(&report, concat!("All nodes run swarmd ", env!("CARGO_PKG_VERSION")));
+    assert_eq!(machines.run(upgrades::LIST_CONTAINERS), containers);
 }
 
 fn refuse_unsuitable_servers(machines: &Machines) {

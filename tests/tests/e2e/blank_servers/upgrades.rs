@@ -9,7 +9,8 @@ use crate::{
     volume_data::assert_has,
 };
 
-const LIST_CONTAINERS: &str = "for server in a b c; do ssh root@$server docker ps --quiet; done";
+pub(super) const LIST_CONTAINERS: &str =
+    "for server in a b c; do ssh root@$server docker ps --quiet; done";
 
 pub(super) fn run_steps(machines: &Machines) {
     let containers = machines.run(LIST_CONTAINERS);

@@ -11,9 +11,9 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::{daemon::eventually, network::Network, programs::binary};
+use crate::{daemon::eventually, network::Network, released::Version};
 
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/servers/files");
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/blank_servers/files");
 
 /// The names of the servers. Each has the users `root` and `deploy`, who may use `sudo`.
 pub(super) const SERVERS: [&str; 3] = ["a", "b", "c"];
@@ -29,10 +29,12 @@ pub(super) struct Machines {
 }
 
 impl Machines {
-    pub(super) fn start() -> Self {
+    /// Starts blank servers, and a laptop that has this version of the programs.
+    pub(super) fn start(version: Version) -> Self {
         let folder = TempDir::new().expect("a folder");
         let mut machines = Self { servers: Vec::new(), network: Network::of(LAPTOP + 1), folder };
         machines.equip_laptop();
+        machines.install_on_laptop(version);
 
         for (number, name) in SERVERS.into_iter().enumerate() {
             let mut boot = machines.command_on(number);
@@ -55,7 +57,7 @@ impl Machines {
         self.folder.path().join(name)
     }
 
-    /// Gives the laptop its programs, its key, and a configuration of `ssh` that names the servers.
+    /// Gives the laptop its key, and a configuration of `ssh` that names the servers.
     fn equip_laptop(&self) {
         for name in ["bin", "laptop", "shop"] {
             fs::create_dir(self.path(name)).expect("a folder");
@@ -76,16 +78,23 @@ impl Machines {
             &format!("exec /usr/bin/ssh -F {top}/ssh_config \"$@\""),
         );
 
-        // Debug builds are too large to upload in a test.
-        self.run(&format!("strip -o {top}/bin/swarmctl {}", binary("swarmctl").display()));
-        self.write_daemon("");
         self.run(&format!("ssh-keygen -q -t ed25519 -N '' -f {top}/key"));
+    }
+
+    /// Gives the laptop a `swarmctl`, and the `swarmd` that this installs on servers.
+    pub(super) fn install_on_laptop(&self, version: Version) {
+        let built = version.program("swarmctl");
+        let installed = self.path("bin/swarmctl");
+
+        // Debug builds are too large to upload in a test.
+        self.run(&format!("strip -o {} {}", installed.display(), built.display()));
+        self.write_daemon(version, "");
     }
 
     /// Puts a `swarmd` beside the laptop's `swarmctl`. It runs the program under test, but claims
     /// another version.
     pub(super) fn offer_daemon(&self, version: &str) {
-        self.write_daemon(&claim_of_version(version));
+        self.write_daemon(Version::UnderTest, &claim_of_version(version));
     }
 
     /// Like [`Self::offer_daemon`], but a server refuses all new logins once it has started this
@@ -95,7 +104,7 @@ impl Machines {
         // Only the service starts the daemon without arguments.
         let block_logins = "if [ $# = 0 ]; then rm /etc/authorized_keys; fi";
 
-        self.write_daemon(&format!("{claim}\n{block_logins}"));
+        self.write_daemon(Version::UnderTest, &format!("{claim}\n{block_logins}"));
     }
 
     /// Makes all servers accept the laptop's key again.
@@ -106,10 +115,10 @@ impl Machines {
         }
     }
 
-    /// Writes the laptop's `swarmd`: a script that runs some shell commands, and then the program
-    /// under test.
-    fn write_daemon(&self, first_commands: &str) {
-        let script = format!("{first_commands}\nexec {} \"$@\"", binary("swarmd").display());
+    /// Writes the laptop's `swarmd`: a script that runs some shell commands, and then the program.
+    fn write_daemon(&self, version: Version, first_commands: &str) {
+        let program = version.program("swarmd");
+        let script = format!("{first_commands}\nexec {} \"$@\"", program.display());
 
         write_script(&self.path("bin/swarmd"), &script);
     }
