@@ -30,6 +30,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest time between two attempts of a wait.
 const POLL_MIN: Duration = Duration::from_millis(50);
 
+/// The longest time between two attempts of a wait.
+const POLL_MAX: Duration = Duration::from_millis(500);
+
 /// The address of an engine that does not exist. Tests leave the engine of the machine alone.
 pub(crate) const NO_ENGINE: &str = "unix:///nowhere/docker.sock";
 
@@ -55,13 +58,22 @@ pub(crate) fn eventually_after<T>(
     let begun = now();
     let end = begun + delay + WAIT_TIMEOUT;
     loop {
+        let attempt_begun = now();
         match seen() {
             Ok(value) => return value,
             Err(last) if now() > end => panic!("{what} did not come true; last seen: {last}"),
-            // Most attempts start a process, so a long wait polls less often.
-            Err(_) => thread::sleep((now() - begun).div_f32(8.0).clamp(POLL_MIN, 5 * POLL_MIN)),
+            Err(_) => thread::sleep(pause_after(now() - begun, now() - attempt_begun)),
         }
     }
+}
+
+/// Returns the pause after a failed attempt. Most attempts start a process, so a long wait polls less often. A slow
+/// attempt shows that the processors are busy, and more attempts would only delay the work that the test waits for.
+fn pause_after(waited: Duration, attempt: Duration) -> Duration {
+    let for_long_wait = (waited / 8).clamp(POLL_MIN, POLL_MAX / 2);
+    let for_busy_machine = (2 * attempt).min(POLL_MAX);
+
+    for_long_wait.max(for_busy_machine)
 }
 
 #[expect(clippy::disallowed_methods, reason = "these tests run in real time")]

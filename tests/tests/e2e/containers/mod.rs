@@ -98,8 +98,12 @@ pub(crate) fn await_containers(
         let running = tasks.iter().filter(|task| task["status"]["state"] == "RUNNING");
         let mut expected: Vec<_> = running.map(container_name).collect();
         expected.sort();
+        if expected.len() != count {
+            return Err(summary(&tasks) + &manager.log());
+        }
+
         let found = engine.running(service)?;
-        if found.len() == count && found == expected {
+        if found == expected {
             Ok(found)
         } else {
             let said = summary(&tasks) + &manager.log();
