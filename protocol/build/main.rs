@@ -108,35 +108,6 @@ const OWN: &[&str] = &[
     "swarm/v1/workloads.proto",
 ];
 
-/// Messages that were `Eq` and `Hash` in a release, and the messages that they now contain. prost no longer derives
-/// these traits once a message contains a map or a list of messages.
-const HASHABLE_MESSAGES: &[&str] = &[
-    ".docker.swarmkit.v1.ContainerStatus",
-    ".swarm.v1.BackupPart",
-    ".swarm.v1.CompareFolderRequest",
-    ".swarm.v1.ContainerRestarts",
-    ".swarm.v1.DeclaredVolumes",
-    ".swarm.v1.ExecInput",
-    ".swarm.v1.FolderRules",
-    ".swarm.v1.HostCertificate",
-    ".swarm.v1.ListLocalVolumesRequest",
-    ".swarm.v1.LocalVolume",
-    ".swarm.v1.SavedGroup",
-    ".swarm.v1.SavedVolume",
-    ".swarm.v1.StartRunRequest",
-    ".swarm.v1.VolumeCatalog",
-    ".swarm.v1.VolumeMove",
-    ".swarm.v1.VolumePart",
-    ".swarm.v1.VolumeTransfer",
-];
-
-/// The `oneof` fields that lack the traits for the same reason.
-const HASHABLE_ONEOFS: &[&str] = &[
-    ".docker.swarmkit.v1.TaskStatus.runtime_status",
-    ".swarm.v1.ExecInput.input",
-    ".swarm.v1.VolumePart.content",
-];
-
 #[expect(clippy::print_stdout, reason = "cargo reads the output")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
@@ -175,15 +146,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 /// Returns the settings of the code generator that all `.proto` packages share.
 fn configure() -> tonic_prost_build::Builder {
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
-    let mut builder = builder.codec_path("crate::grpc::codec::CompactCodec");
-
-    let traits = "#[derive(Eq, Hash)]";
-    for message in HASHABLE_MESSAGES {
-        builder = builder.message_attribute(message, traits);
-    }
-    for oneof in HASHABLE_ONEOFS {
-        builder = builder.enum_attribute(oneof, traits);
-    }
+    let builder = builder.codec_path("crate::grpc::codec::CompactCodec");
 
     // Few services and tasks have these fields. Unboxed, the fields would make all of them larger.
     builder

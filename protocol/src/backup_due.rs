@@ -1,5 +1,5 @@
 //! The time by which the next complete backup is due. Only the program that has stored a backup knows that it is safe,
-//! so that program sets the time. It is a label of the cluster, which managers of every release keep.
+//! so that program sets the time. It is a label of the cluster, which Docker's managers keep too.
 
 use crate::wire::ClusterSpec;
 

@@ -12,12 +12,6 @@ use crate::{
     wire::{Annotations, Mount, ServiceSpec, mount::Type},
 };
 
-/// The feature of a leader whose rollouts run a service again if the client raises its counter of forced updates.
-pub const RERUNS_FEATURE: &str = "reruns";
-
-/// The feature of a manager that can continue every step of a deployment's plan, should it become the leader.
-pub const PLANS_FEATURE: &str = "plans";
-
 /// How long a container may take to pass its first health check if its service has no progress deadline.
 const FIRST_HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
 

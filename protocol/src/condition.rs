@@ -1,20 +1,15 @@
 //! The conditions of a node: faults that its heartbeats do not show (`docs/operate/node-health.md`).
 //!
-//! Conditions travel as engine labels of the description, because a leader of Docker or of an older
-//! release stores labels but would drop a new field. All other code sees the types of this module.
+//! Conditions travel as engine labels of the description, because a leader of Docker
+//! stores labels but would drop a new field. All other code sees the types of this module.
 
 use std::fmt;
 
 use crate::{
-    disk,
-    features::VERSION_LABEL,
-    objects,
+    disk, objects,
     swarm::NodeSummary,
     wire::{self, NodeDescription, node_status::State},
 };
-
-/// The engine label with which nodes of every release tell why their engine gets no containers.
-const ENGINE_LABEL: &str = "swarm.engine";
 
 /// What is wrong with a node. The most serious kind comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -173,31 +168,7 @@ impl NodeDescription {
     }
 
     fn condition_message(&self, kind: ConditionKind) -> Option<&str> {
-        let message = self.engine_label(kind.label());
-        if message.is_some() || !kind.is_engine_down() {
-            return message;
-        }
-
-        let (released_kind, message) = self.released_engine_fault()?;
-        (released_kind == kind).then_some(message)
-    }
-
-    /// Decodes how a node of release 0.3 reports a fault of its engine.
-    fn released_engine_fault(&self) -> Option<(ConditionKind, &str)> {
-        let message = self.engine_label(ENGINE_LABEL)?.strip_prefix("unreachable: ")?;
-
-        // A machine without an engine has the label too, and gives its own version as the engine's.
-        let had_engine =
-            self.engine.as_ref()?.engine_version != self.engine_label(VERSION_LABEL)?;
-        let kinds = [ConditionKind::EngineStopped, ConditionKind::EngineHung];
-        let names_kind = kinds.iter().any(|kind| self.engine_label(kind.label()).is_some());
-        if !had_engine || names_kind {
-            return None;
-        }
-
-        let is_hung = message.contains("no answer within");
-        let kind = if is_hung { ConditionKind::EngineHung } else { ConditionKind::EngineStopped };
-        Some((kind, message))
+        self.engine_label(kind.label())
     }
 }
 
@@ -249,16 +220,6 @@ impl NodeSummary {
 mod tests {
     use super::*;
 
-    /// Returns the description of a node of release 0.3 that cannot reach an engine.
-    fn released(engine_version: &str, reason: &str) -> NodeDescription {
-        let mut description = NodeDescription::default();
-        let engine = description.engine.get_or_insert_default();
-        engine_version.clone_into(&mut engine.engine_version);
-        engine.labels.insert(VERSION_LABEL.to_owned(), "0.3.0".to_owned());
-        engine.labels.insert(ENGINE_LABEL.to_owned(), format!("unreachable: {reason}"));
-        description
-    }
-
     #[test]
     fn every_condition_is_read_as_it_was_set() {
         for kind in ConditionKind::ALL {
@@ -268,20 +229,5 @@ mod tests {
 
             assert_eq!(description.conditions(), [condition]);
         }
-    }
-
-    #[test]
-    fn released_label_is_a_condition() {
-        for (reason, kind) in [
-            ("no such socket", ConditionKind::EngineStopped),
-            ("no answer within 3s", ConditionKind::EngineHung),
-        ] {
-            assert_eq!(released("28.5.2", reason).conditions(), [NodeCondition::new(kind, reason)]);
-        }
-    }
-
-    #[test]
-    fn machine_that_never_had_an_engine_has_no_condition() {
-        assert!(released("0.3.0", "no such socket").conditions().is_empty());
     }
 }

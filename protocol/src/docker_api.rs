@@ -48,7 +48,7 @@ impl SocketRole {
     }
 
     /// Returns the role for the annotations of a service. An unknown value gives the fewest permissions:
-    /// managers of Docker and of earlier releases accept any.
+    /// managers of Docker accept any.
     pub fn of(service: Option<&wire::Annotations>) -> Self {
         let label = |name: &str| service?.labels.get(name);
         let name = label(ROLE_LABEL).or_else(|| label(DEFAULT_ROLE_LABEL));

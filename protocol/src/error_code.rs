@@ -1,5 +1,5 @@
 //! What the error of a manager means, for clients that act on it. The code is metadata of the gRPC
-//! status. Older managers and SwarmKit's send none, so clients then compare the text.
+//! status. SwarmKit's managers send none, so clients then compare the text.
 
 use tonic::{Status, metadata::AsciiMetadataValue};
 

@@ -4,9 +4,6 @@ use crate::swarm::{
     ExecInput, ExecOutput, ExecStart, exec_input::Input, exec_output::Output, exec_start::Operation,
 };
 
-/// The feature of nodes that apply the user, the directory and the variables of a command.
-pub const SETTINGS_FEATURE: &str = "exec-settings";
-
 /// The most bytes of input or output in one message.
 pub const DATA_BYTES_MAX: usize = 32 << 10;
 

@@ -36,7 +36,6 @@ macro_rules! finding_codes {
     };
 }
 
-// New codes go last, because programs can depend on the numbers of released ones.
 finding_codes! {
     /// A service is pinned to a node.
     HomeNode = "home-node", Layout;
@@ -92,7 +91,7 @@ finding_codes! {
     IneffectiveFlag = "ineffective-flag", Warning;
     /// A check got no answer.
     CheckIncomplete = "check-incomplete", Warning;
-    /// A step needs newer managers.
+    /// A step is not possible while Docker or the previous release is a manager.
     OlderManager = "older-manager", Warning;
     /// A step needs an admin.
     NotPermitted = "not-permitted", Warning;

@@ -39,7 +39,6 @@ pub mod raftpb;
 pub mod reason;
 pub mod release;
 mod released;
-#[doc(hidden)]
 pub mod remedy;
 pub mod restart_policy;
 pub mod restarts;

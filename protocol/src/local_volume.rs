@@ -6,16 +6,12 @@ use std::{collections::BTreeMap, path::Path};
 use bytes::Bytes;
 
 use crate::{
-    swarm::{ArchivePart, Sticky},
+    swarm::{ArchivePart, ListLocalVolumesResponse, Sticky},
     wire::{ClusterSpec, Driver, Mount, TaskSpec, mount::Type},
 };
 
-/// The metadata key of a warning in the response to `RemoveLocalVolume`, in UTF-8. The message itself was released as
-/// `Copy`, so it cannot have a field with text.
+/// The metadata key of a warning in the response to `RemoveLocalVolume`, in UTF-8.
 pub const REMOVAL_WARNING_KEY: &str = "swarm-warning-bin";
-
-/// The feature of nodes that can find, send and receive volumes.
-pub const FEATURE: &str = "sticky";
 
 /// The name of the executor of processes in requests and responses.
 pub const PROCESS: &str = "process";
@@ -143,6 +139,17 @@ impl TaskSpec {
     /// Whether a task may start only when the previous one is known to have ended.
     pub fn is_singleton(&self) -> bool {
         self.placement.as_ref().is_some_and(|placement| placement.singleton)
+    }
+}
+
+impl ListLocalVolumesResponse {
+    /// Whether every node that was asked has listed all its volumes.
+    pub fn has_all_answers(&self) -> bool {
+        match &self.unanswered {
+            Some(nodes) => nodes.ids.is_empty(),
+            // A client whose call has failed goes on with an empty listing, which has the error as a warning.
+            None => self.warnings.is_empty(),
+        }
     }
 }
 

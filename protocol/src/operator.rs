@@ -1,6 +1,6 @@
 //! Operators: people and programs that call managers with a key of their own.
 //!
-//! Each one is a resource in the store, because managers of Docker and of earlier releases keep resources, but
+//! Each one is a resource in the store, because managers of Docker keep resources, but
 //! drop fields that they do not know.
 
 use std::fmt;

@@ -61,10 +61,6 @@ pub fn key_label(key: Result<TunnelKey, String>) -> (String, String) {
     (KEY_LABEL.to_owned(), value)
 }
 
-/// The warning for an encrypted network where the `swarmd` nodes are older than 0.3.0.
-pub const ENCRYPTION_WARNING: &str = "swarmd nodes cannot encrypt a network: its tasks run only on \
-    Docker engines that are nodes, and wait without one";
-
 /// How a `swarmd` node reaches the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataPath {
@@ -77,7 +73,7 @@ pub struct DataPath {
 }
 
 impl DataPath {
-    /// Reads the labels of a node. Docker engines and earlier releases have none.
+    /// Reads the labels of a node. Docker engines have none.
     pub fn of(description: &wire::NodeDescription) -> Option<Self> {
         let labels = &description.engine.as_ref()?.labels;
         let status = labels.get(STATUS_LABEL)?;
@@ -107,7 +103,7 @@ impl wire::NodeDescription {
         let label = match self.engine_label(KEY_LABEL) {
             Some(label) => label,
             None if self.is_engine() => return Err("it is a Docker engine"),
-            None => return Err("its swarmd is older than 0.3.0"),
+            None => return Err("it reports no key"),
         };
         if let Some(reason) = label.strip_prefix(UNAVAILABLE) {
             return Err(reason);

@@ -5,12 +5,9 @@ use std::{ffi::OsStr, path::Path};
 
 use crate::{
     container_option::volume_name,
-    features, objects,
     swarm::{FolderState, MountPlace, ProjectPath},
     wire::{Mount, NodeDescription, TaskSpec, mount::Type},
 };
-
-pub use crate::features::PROJECT_PATHS as FEATURE;
 
 /// The only entry in the volume or the archive of a single file.
 pub const FILE_NAME: &str = "swarm-file";
@@ -76,41 +73,27 @@ impl TaskSpec {
     }
 }
 
-impl objects::Node {
-    /// Whether the node has [`FEATURE`].
-    pub fn knows_project_paths(&self) -> bool {
-        self.description.as_ref().is_some_and(|node| features::contains(node.features(), FEATURE))
-    }
-
-    /// Whether the node has [`features::FOLDER_PLACES`].
-    pub fn checks_folders(&self) -> bool {
-        self.description
-            .as_ref()
-            .is_some_and(|node| features::contains(node.features(), features::FOLDER_PLACES))
-    }
-}
-
 impl NodeDescription {
     /// Whether the node can mount a part that is a folder.
     pub fn mounts_inner_folders(&self) -> bool {
         let version = self.engine.as_ref().map_or("", |engine| &engine.engine_version);
         let release = version.split('.').next().and_then(|number| number.parse().ok());
 
-        features::contains(self.features(), FEATURE) && release >= Some(INNER_FOLDERS_SINCE)
+        self.program().has_extensions() && release >= Some(INNER_FOLDERS_SINCE)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::release::Release;
 
     #[test]
     fn only_a_recent_engine_mounts_inner_folders() {
         for (version, expected) in
             [("26.1.5+dfsg1", true), ("20.10.24", false), ("dev", false), ("", false)]
         {
-            let mut node = NodeDescription::default();
-            node.set_own_version();
+            let mut node = NodeDescription::of_swarmd(Release::own());
             node.engine.as_mut().unwrap().engine_version = version.into();
 
             assert_eq!(node.mounts_inner_folders(), expected, "{version}");

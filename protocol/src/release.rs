@@ -6,11 +6,14 @@ use std::fmt;
 
 use crate::{
     objects,
-    wire::{self, NodeDescription, NodeRole},
+    wire::{self, NodeDescription, NodeRole, node_spec::Availability},
 };
 
 const VERSION_LABEL: &str = "swarm.version";
 const FEATURES_LABEL: &str = "swarm.features";
+
+/// The type of the plugins that only `swarmd` reports.
+const RUNTIME: &str = "Runtime";
 
 /// The metadata key under which a manager that joins sends the [`FEATURES`]. It may have no description yet.
 pub const FEATURES_KEY: &str = "swarm-features";
@@ -109,6 +112,11 @@ impl NodeProgram {
         }
     }
 
+    /// Whether the node runs `swarmd`, of any release.
+    pub fn is_swarmd(self) -> bool {
+        matches!(self, Self::Swarmd(_))
+    }
+
     /// Whether the node knows the settings and calls that we have added to SwarmKit's, up to the previous release.
     pub fn has_extensions(self) -> bool {
         self.check_extensions().is_ok()
@@ -153,6 +161,16 @@ impl ClientProgram {
 }
 
 impl NodeDescription {
+    /// Returns the least that a node says if it runs this release of `swarmd` with containers.
+    pub fn of_swarmd(release: Release) -> Self {
+        let runtime = wire::PluginDescription { r#type: RUNTIME.into(), name: "docker".into() };
+        let engine = wire::EngineDescription { plugins: vec![runtime], ..Default::default() };
+
+        let mut description = Self { engine: Some(engine), ..Self::default() };
+        description.set_version(&release.to_string());
+        description
+    }
+
     /// Adds this release as engine labels. A leader of Docker stores labels, but would drop a new field.
     pub fn set_own_version(&mut self) {
         self.set_version(env!("CARGO_PKG_VERSION"));
@@ -189,7 +207,7 @@ impl NodeDescription {
     /// name a runtime among their plugins.
     pub fn is_engine(&self) -> bool {
         let Some(engine) = &self.engine else { return false };
-        engine.plugins.iter().all(|plugin| plugin.r#type != "Runtime")
+        engine.plugins.iter().all(|plugin| plugin.r#type != RUNTIME)
     }
 
     /// Returns the program of the node and its version, for people; empty if they are unknown.
@@ -214,7 +232,7 @@ impl wire::Node {
     /// Whether this node runs Docker or SwarmKit, and is or becomes a manager. As the leader, it would drop our settings.
     pub fn is_docker_manager(&self) -> bool {
         let desired_role = self.spec.as_ref().map_or(self.role, |spec| spec.desired_role);
-        is_docker_manager(self.program(), [self.role, desired_role])
+        is_docker_manager(self.description.as_ref(), [self.role, desired_role])
     }
 }
 
@@ -223,14 +241,28 @@ impl objects::Node {
         self.description.as_ref().map_or(NodeProgram::Unknown, |own| own.program())
     }
 
+    /// Whether the node runs a `swarmd` that is too old for this cluster. Like a paused node, it only keeps its tasks.
+    pub fn is_retired(&self) -> bool {
+        self.program() == NodeProgram::RETIRED
+    }
+
+    /// Whether the node's availability and its release allow new tasks, whatever its state.
+    pub fn accepts_new_tasks(&self) -> bool {
+        self.spec.availability() == Availability::Active && !self.is_retired()
+    }
+
     /// The same as [`wire::Node::is_docker_manager`].
     pub fn is_docker_manager(&self) -> bool {
-        is_docker_manager(self.program(), [self.role, self.spec.desired_role])
+        is_docker_manager(self.description.as_deref(), [self.role, self.spec.desired_role])
     }
 }
 
-fn is_docker_manager(program: NodeProgram, present_and_desired_role: [i32; 2]) -> bool {
-    present_and_desired_role.contains(&NodeRole::Manager.into()) && program == NodeProgram::Docker
+fn is_docker_manager(
+    description: Option<&NodeDescription>,
+    present_and_desired_role: [i32; 2],
+) -> bool {
+    present_and_desired_role.contains(&NodeRole::Manager.into())
+        && description.is_some_and(NodeDescription::is_engine)
 }
 
 #[cfg(test)]

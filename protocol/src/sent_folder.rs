@@ -5,12 +5,6 @@ use bytes::Bytes;
 pub use crate::released::labels::RESTORATION_LABEL;
 use crate::swarm::{FolderListing, ListedEntry, listed_entry::Kind};
 
-/// The feature of nodes that bring later changes into such a volume.
-pub const FEATURE: &str = "sent-folders";
-
-/// The feature of nodes that decide about each file of such a volume.
-pub const MERGE_FEATURE: &str = "merged-folders";
-
 /// The file beside the data of a volume that names the image which has last brought files.
 pub const IMAGE_FILE: &str = "swarm-sent-image";
 

@@ -1,5 +1,5 @@
 //! What needs attention in the summary of a cluster. The leader adds what only it knows. A client uses this part alone
-//! while the cluster has no leader, or an older one.
+//! while the cluster has no leader.
 
 mod cluster;
 mod draft;

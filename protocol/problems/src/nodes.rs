@@ -117,13 +117,6 @@ fn unreachable_manager(member: &MemberSummary, name: &str) -> Problem {
 }
 
 fn conditions(node: &NodeSummary) -> Vec<Problem> {
-    let mut conditions = node.conditions();
-
-    // Managers before 0.4 summarize only this condition.
-    if conditions.is_empty() && !node.disk_error.is_empty() {
-        conditions.push(NodeCondition::new(ConditionKind::StateDiskFailed, &node.disk_error));
-    }
-
     let subject = subject::node(node);
     let to_problem = |NodeCondition { kind, message, .. }| {
         let is_of_state_disk = kind == ConditionKind::StateDiskFailed;
@@ -140,7 +133,7 @@ fn conditions(node: &NodeSummary) -> Vec<Problem> {
         };
         draft.about(subject.clone())
     };
-    conditions.into_iter().map(to_problem).collect()
+    node.conditions().into_iter().map(to_problem).collect()
 }
 
 /// A disk that is low and then full has one problem, which gets worse.

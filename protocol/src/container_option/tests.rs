@@ -40,7 +40,7 @@ fn reserved_counts(task: &TaskSpec) -> Vec<i64> {
     counts.collect()
 }
 
-/// Nodes of release 0.3 read these texts, so the encoding must not change. The instructions are added in
+/// Stored task specs have these texts, so the encoding must not change. The instructions are added in
 /// reverse order.
 #[test]
 fn instructions_are_stored_sorted_in_the_released_encoding() {

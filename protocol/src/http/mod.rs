@@ -17,15 +17,6 @@ pub use self::{
     traffic::BUCKETS_MS,
 };
 
-/// The name of the setting of services, and of the feature.
-pub const FEATURE: &str = "http";
-
-/// The feature of nodes that know the options of routes from release 0.4, such as `allow` and `auth`.
-pub const OPTIONS_FEATURE: &str = "http-options";
-
-/// The feature of nodes whose proxy speaks TLS to tasks. It can also require the PROXY protocol, and check SHA-2 hashes.
-pub const TASK_TLS_FEATURE: &str = "http-task-tls";
-
 /// The path at which every proxy answers a balancer's probe, for any host and without one.
 pub const PROBE_PATH: &str = "/.well-known/swarm-ready";
 

@@ -289,26 +289,6 @@ impl HttpRoute {
         is_under_localhost(&self.host) && self.allow.is_empty()
     }
 
-    /// Whether the route needs the feature [`OPTIONS_FEATURE`](super::OPTIONS_FEATURE).
-    pub fn has_options(&self) -> bool {
-        self.affinity
-            || self.compress
-            || self.prefix_redirects
-            || self.is_redirect()
-            || self.is_restricted()
-            || self.is_signed_locally()
-    }
-
-    /// Gives a route the options of another one that release 0.3 does not know.
-    pub(crate) fn take_options_of(&mut self, other: Self) {
-        self.affinity = other.affinity;
-        self.compress = other.compress;
-        self.prefix_redirects = other.prefix_redirects;
-        self.redirect = other.redirect;
-        self.allow = other.allow;
-        self.auth_secret = other.auth_secret;
-    }
-
     /// Whether two routes have the same host, path and TLS setting. Only these fields can conflict with
     /// a route of another service.
     pub fn has_same_claim(&self, other: &Self) -> bool {

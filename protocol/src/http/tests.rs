@@ -119,23 +119,6 @@ fn invalid_options_are_refused() {
 }
 
 #[test]
-fn client_of_release_0_3_does_not_lift_a_restriction() {
-    let with_routes = |text: &str| {
-        let mut spec = crate::wire::ServiceSpec::default();
-        spec.set_http(read_routes(text).unwrap());
-        spec
-    };
-    let route_after = |level| {
-        let mut sent = with_routes("host=a.test,tls=local");
-        crate::settings::resolve(Some(&with_routes(WITH_OPTIONS)), &mut sent, level).unwrap();
-        sent.http[0].to_string()
-    };
-
-    assert_eq!(route_after(2), WITH_OPTIONS);
-    assert_eq!(route_after(3), "host=a.test,target=80,tls=local");
-}
-
-#[test]
 fn old_task_keeps_plain_http_when_its_route_moves_to_https() {
     let route = "host=a,target=443,protocol=https".parse().unwrap();
     let old = HttpTask {

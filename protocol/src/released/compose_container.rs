@@ -1,7 +1,7 @@
 //! The labels that make the container of a project look like one of Docker Compose.
 //!
-//! Besides Compose's own labels, some tell the node what a spec has no field for. They are no options of the container,
-//! because release 0.3 would refuse those. Their prefix is not `swarm.`, which only admins may use.
+//! Besides Compose's own labels, some tell the node what a spec has no field for. They stay labels, because
+//! a change of a stored task spec would replace its container. Their prefix is not `swarm.`, which only admins may use.
 
 use std::collections::BTreeMap;
 

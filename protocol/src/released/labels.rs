@@ -96,8 +96,7 @@ impl Annotations {
         self.set_label(FRESH_START_LABEL, permission);
     }
 
-    /// Permits a fresh start on only these folders. The label has the time, and then a line for each folder. Nodes of 0.5
-    /// only compare it with the last one.
+    /// Permits a fresh start on only these folders. The label has the time, and then a line for each folder.
     pub fn permit_fresh_start_on(&mut self, folders: &[&str], time: u128) {
         self.permit_fresh_start(&format!("{time}\n{}", folders.join("\n")));
     }
@@ -156,7 +155,7 @@ impl Annotations {
     }
 }
 
-/// Reads the permission for a fresh start. One from `swarmctl` 0.5 names no folder, and covers all.
+/// Reads the permission for a fresh start. One that release 0.5 has stored names no folder, and covers all.
 fn permitted_at(permission: &str, folder: &str) -> u64 {
     let (time, named) = permission.split_once('\n').unwrap_or((permission, "/"));
     let is_covered = named.lines().any(|outer| std::path::Path::new(folder).starts_with(outer));

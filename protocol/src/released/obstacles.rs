@@ -1,7 +1,6 @@
 //! The texts with which the error of a task says what keeps its container from serving.
 //!
-//! Older managers drop a new field of a status, and older clients read only the error. So these texts never change.
-//! The constants are public because releases have exported them.
+//! Stored statuses have these texts, and the daemons of the previous release read and write them. So they never change.
 
 use crate::{
     swarm::{ContainerExit, ContainerRestarts, container_restarts::Phase},

@@ -1,7 +1,5 @@
 //! The spec of a one-off job, which runs one command with the image, settings and data of a service.
 
-use std::hash::{Hash, Hasher};
-
 use super::{RolloutPhase, TaskRole};
 use crate::{
     container_option::{KEEP_IMAGE_VOLUMES, PORT_ADDRESS},
@@ -20,18 +18,6 @@ const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 /// The placeholders of templates that have a value only when a task exists and has a node.
 const TASK_PLACEHOLDERS: [&str; 3] = [".Node", ".Task.ID", ".Task.Name"];
-
-// `StartRunRequest` was released with `Eq` and `Hash`, so its options need both. They cannot be derived, because the
-// failure ratios of a spec are floats. Equality is reflexive unless one of them is NaN.
-impl Eq for RunOptions {}
-
-impl Hash for RunOptions {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.labels.hash(state);
-        self.keeps_aliases.hash(state);
-        self.is_removed.hash(state);
-    }
-}
 
 impl StartRunRequest {
     /// Whether the request needs a job of its own, as opposed to a run of a scheduled job.

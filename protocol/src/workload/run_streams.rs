@@ -1,7 +1,6 @@
 //! Marks the task of a run whose standard streams are connected to a client.
 //!
-//! The mark is a label of the container, because managers of release 0.3 would drop a new field, and nodes of that
-//! release can still run the task.
+//! The mark is a label of the container, as in the specs that are stored already.
 
 use crate::{swarm::RunStreams, wire::ContainerSpec};
 
@@ -13,11 +12,9 @@ const INPUT: &str = "input";
 const TERMINAL: &str = "terminal";
 
 impl RunStreams {
-    /// The feature of leaders and nodes that connect a run to its client.
-    pub const FEATURE: &str = "run-streams";
-
-    /// Whether the run cannot do without [`Self::FEATURE`]. Mere output can also be read from the log.
-    pub fn needs_feature(self) -> bool {
+    /// Whether the run needs a node that connects it to its client. Docker's do not, but mere output can also be read
+    /// from the log.
+    pub fn needs_swarmd(self) -> bool {
         self.input || self.terminal
     }
 

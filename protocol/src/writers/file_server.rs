@@ -7,9 +7,6 @@ use std::fmt;
 
 use crate::wire::{Mount, ServiceSpec, update_config::UpdateOrder};
 
-/// The name of the setting, and of the feature that all managers need to store it.
-pub const SINGLETON_FEATURE: &str = "singleton";
-
 /// Tells an operator why a service is a singleton.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SingletonNotice {

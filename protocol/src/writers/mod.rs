@@ -10,7 +10,7 @@ mod tests;
 use std::{collections::BTreeSet, fmt, path::Path};
 
 pub use self::{
-    file_server::{SINGLETON_FEATURE, SingletonNotice, enforce_singleton},
+    file_server::{SingletonNotice, enforce_singleton},
     order::{StopFirstNotice, enforce_stop_first},
 };
 pub use crate::released::labels::COMPOSE_LABEL;

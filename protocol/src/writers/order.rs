@@ -1,7 +1,7 @@
 //! Turns the order start-first into stop-first where the old and the new task would write to the same files.
 //!
-//! The order is changed in the spec, before that is stored. So updates, drains, plans and leaders of
-//! earlier releases all follow it, and a service that is already deployed is not affected.
+//! The order is changed in the spec, before that is stored. So updates, drains and plans
+//! all follow it, and a service that is already deployed is not affected.
 
 use std::{collections::BTreeSet, fmt};
 

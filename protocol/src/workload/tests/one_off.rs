@@ -100,13 +100,10 @@ fn credentials_do_not_go_to_another_registry() {
 }
 
 #[test]
-fn only_input_or_a_terminal_keeps_a_run_from_older_nodes() {
+fn job_of_a_run_has_its_streams() {
     for (input, terminal) in [(false, false), (true, false), (false, true)] {
         let streams = Some(RunStreams { input, terminal });
         let job = StartRunRequest { streams, ..Default::default() }.job_spec(&web_service());
         assert_eq!(job.container().unwrap().run_streams(), streams);
-
-        let features = crate::features::of_task(&[], &job.task.unwrap());
-        assert_eq!(features.contains(&RunStreams::FEATURE), input || terminal);
     }
 }
