@@ -3,28 +3,22 @@
 use actors_state::store::{Changes, ObjectChange, View};
 use protocol::{
     compose_project::is_of_project,
-    features::{self, LASTING_CONTAINERS},
     objects::{Node, Service, Task},
-    wire::{NodeRole, TaskSpec},
+    release::NodeProgram,
+    wire::TaskSpec,
 };
 
-use crate::pull::needs_image;
+use crate::{docker::docker_manager, pull::needs_image};
 
-/// Whether a node is known to be too old for restart permits and lasting addresses.
-pub fn is_too_old(node: &Node) -> bool {
-    node.description
-        .as_ref()
-        .is_some_and(|node| !features::contains(node.features(), LASTING_CONTAINERS))
+/// Whether a node is known to lack restart permits and lasting addresses.
+pub(crate) fn lacks_lasting_containers(node: &Node) -> bool {
+    matches!(node.program(), NodeProgram::Docker | NodeProgram::RETIRED)
 }
 
-pub(crate) fn is_old_manager(node: &Node) -> bool {
-    node.role == i32::from(NodeRole::Manager) && is_too_old(node)
-}
-
-/// Whether the last manager that was too old for permits has been upgraded or demoted.
+/// Whether the last manager that ran Docker, which knows no permits, has been replaced or demoted.
 pub fn enables_permits(view: &View, changes: &Changes) -> bool {
     let mut earlier = changes.nodes.values().filter_map(|change| change.before.as_deref());
-    earlier.any(is_old_manager) && !view.nodes().any(|node| is_old_manager(node))
+    earlier.any(Node::is_docker_manager) && docker_manager(view).is_none()
 }
 
 /// Whether a task is a container of a Compose project, and no part of a job.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use actors_state::store::View;
 use protocol::{
     compose_project::is_of_project,
-    objects::{Service, Task, TaskState},
-    wire::{Mount, endpoint::VirtualIp},
+    objects::{Node, Service, Task, TaskState},
+    wire::{Mount, NodeRole, endpoint::VirtualIp},
 };
 
 use crate::{
-    lasting::{has_one_replica, is_group_member, is_too_old},
+    lasting::{has_one_replica, is_group_member, lacks_lasting_containers},
     lost::is_lost,
     pull::needs_image,
     singleton::is_live,
@@ -32,7 +32,15 @@ pub fn qualifies(service: &Service) -> bool {
 
 /// Whether all nodes can deal with two tasks that have one address.
 pub fn is_supported(view: &View) -> bool {
-    !view.nodes().any(|node| is_too_old(node))
+    !view.nodes().any(|node| is_obstacle(node))
+}
+
+/// Whether a node keeps the cluster from having lasting addresses.
+pub(crate) fn is_obstacle(node: &Node) -> bool {
+    // A restored backup lists managers that never return.
+    let is_former_manager = || node.role == i32::from(NodeRole::Manager) && node.is_retired();
+
+    lacks_lasting_containers(node) && !is_former_manager()
 }
 
 /// Returns the addresses that the allocator has reserved for a service.
@@ -102,4 +110,31 @@ pub fn is_held_by_other(view: &View, task: &Task) -> bool {
         candidates.iter().rfind(|claimant| claimant.status.state >= TaskState::READY);
     let holder = newest_prepared.or(candidates.first());
     holder.is_some_and(|holder| holder.id != task.id) && !injected_bug!(AddressHeldTwice)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        release::Release,
+        wire::{self, NodeDescription},
+    };
+
+    use super::*;
+
+    fn node(role: NodeRole, description: NodeDescription) -> Node {
+        wire::Node { role: role.into(), description: Some(description), ..Default::default() }
+            .into()
+    }
+
+    #[test]
+    fn docker_and_retired_workers_prevent_lasting_addresses() {
+        let docker = || NodeDescription { engine: Some(Default::default()), ..Default::default() };
+        let retired = || NodeDescription::of_swarmd(Release::of("0.5.0"));
+
+        assert!(is_obstacle(&node(NodeRole::Worker, docker())));
+        assert!(is_obstacle(&node(NodeRole::Manager, docker())));
+        assert!(is_obstacle(&node(NodeRole::Worker, retired())));
+        assert!(!is_obstacle(&node(NodeRole::Manager, retired())));
+        assert!(!is_obstacle(&node(NodeRole::Worker, NodeDescription::of_swarmd(Release::own()))));
+    }
 }

@@ -7,6 +7,7 @@ pub mod allocator;
 pub mod attempts;
 pub mod bindings;
 pub mod canary;
+pub mod docker;
 pub mod former_addresses;
 mod group;
 pub mod group_outage;

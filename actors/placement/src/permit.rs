@@ -12,10 +12,11 @@ use protocol::{
 use crate::{
     attempts,
     bindings::pinned::pinned_service,
+    docker::docker_manager,
     kept_container,
     lasting::{
-        confirmation_request, has_one_replica, is_group_member, is_old_manager, is_project_server,
-        is_too_old,
+        confirmation_request, has_one_replica, is_group_member, is_project_server,
+        lacks_lasting_containers,
     },
     singleton::is_singleton,
 };
@@ -25,7 +26,7 @@ pub fn permit(view: &View, task: &Task) -> Option<RestartPermit> {
     if task.status.state > TaskState::RUNNING || !is_project_server(view, task) {
         return None;
     }
-    if is_too_old(view.node(&task.node_id)?) || view.nodes().any(|node| is_old_manager(node)) {
+    if lacks_lasting_containers(view.node(&task.node_id)?) || docker_manager(view).is_some() {
         return None;
     }
 

@@ -32,7 +32,7 @@ pub fn has_image(task: &Task) -> bool {
 
     match task.status.state {
         TaskState::PREPARING => task.reason() == Some(StatusReason::Pulled),
-        // Docker engines and older releases cannot stop after the pull. They prepare the whole task, which
+        // Docker engines cannot stop after the pull. They prepare the whole task, which
         // includes the image.
         TaskState::READY => true,
         _ => false,

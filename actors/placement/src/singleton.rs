@@ -5,12 +5,10 @@ use std::{iter, sync::Arc};
 
 use actors_state::store::View;
 use protocol::{
-    features,
     id::ServiceId,
     objects::{Task, TaskState},
     remedy,
-    wire::{NodeRole, node_status::State, service_spec::Mode},
-    writers::SINGLETON_FEATURE,
+    wire::{node_status::State, service_spec::Mode},
 };
 
 use crate::node_remedies::forced_removal;
@@ -21,16 +19,6 @@ use crate::node_remedies::forced_removal;
 pub fn is_singleton(view: &View, task: &Task) -> bool {
     let current = view.service(&task.service_id).and_then(|service| service.task_spec());
     current.unwrap_or(&task.spec).is_singleton() && !injected_bug!(LostSingletonReplaced)
-}
-
-/// Whether all managers know the setting. Docker's do not.
-pub fn can_store_singletons(view: &View) -> bool {
-    let managers = view
-        .nodes()
-        .filter(|node| [node.role, node.spec.desired_role].contains(&i32::from(NodeRole::Manager)));
-    let mut descriptions = managers.filter_map(|node| node.description.as_ref());
-
-    descriptions.all(|manager| features::contains(manager.features(), SINGLETON_FEATURE))
 }
 
 /// Whether a task may have a process. That holds from its assignment on, because a node can start the task

@@ -10,11 +10,11 @@ use actors_state::store::View;
 use protocol::{
     id::NodeId,
     objects::{Task, TaskState},
-    wire::{ClusterSpec, NodeRole},
+    wire::ClusterSpec,
     writers::{Writer, WrittenData},
 };
 
-use crate::singleton::is_live;
+use crate::{docker::docker_manager, singleton::is_live};
 
 /// A task that must end before another one may write to its data.
 #[derive(Debug)]
@@ -38,10 +38,7 @@ impl fmt::Display for EarlierWriter<'_> {
 
 /// Whether the cluster makes `sticky: require` the default of its services.
 pub fn is_required_by_default(view: &View) -> bool {
-    let has_docker_manager = || {
-        let managers = view.nodes().filter(|node| node.role == i32::from(NodeRole::Manager));
-        managers.filter_map(|node| node.description.as_ref()).any(|manager| manager.is_engine())
-    };
+    let has_docker_manager = || docker_manager(view).is_some();
 
     match view.default_cluster() {
         Some(cluster) => cluster.spec.is_required_by_default(has_docker_manager),

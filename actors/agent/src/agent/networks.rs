@@ -21,7 +21,7 @@ pub enum WantedNetworks {
     /// No manager has answered yet.
     #[default]
     Unknown,
-    /// The leader is a Docker engine or an earlier release.
+    /// The leader is a Docker engine.
     Unsupported,
     /// The last state, as a complete update. It stays while there is no leader.
     Known(NetworkUpdate),

@@ -46,10 +46,6 @@ pub(super) async fn wake_requested_services(
 fn apply_http_update(http: &watch::Sender<Option<HttpTable>>, update: &mut RouteUpdate) {
     if let Some(changes) = update.http.take() {
         http.send_modify(|table| table.get_or_insert_default().apply(changes, &update.leader_ip));
-    } else if update.complete {
-        // A complete update without an HTTP part comes from a leader of an older release. That leader would
-        // never remove the HTTP routes of earlier leaders, so they are cleared here.
-        http.send_replace(Some(HttpTable::default()));
     }
 }
 

@@ -11,7 +11,7 @@ use protocol::swarm::{CallerChange, RouteUpdate};
 /// The addresses of the nodes of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RelayCallers {
-    /// Whether all addresses are allowed: a node or the leader is of a release that reports none.
+    /// Whether all addresses are allowed: a node reports none of its own.
     pub is_open: bool,
     /// The allowed ones otherwise.
     pub addresses: BTreeSet<IpAddr>,
@@ -41,7 +41,7 @@ impl RelayCallers {
     /// Applies an update of the leader, without invalid addresses. Returns whether it may have changed anything.
     pub fn apply(&mut self, update: &RouteUpdate) -> bool {
         if update.complete {
-            *self = Self { is_open: true, addresses: BTreeSet::new() };
+            *self = Self::default();
         }
         let Some(CallerChange { is_open, added, removed }) = &update.callers else {
             return update.complete;
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_add_up_and_a_leader_without_callers_allows_all() {
+    fn changes_add_up() {
         let (first, second) =
             (callers(&["10.0.0.1", "fd00::1"]), callers(&["fd00::1", "10.0.0.2"]));
         let mut known = callers(&["10.0.0.9"]);
@@ -100,7 +100,5 @@ mod tests {
             assert_eq!(known, *after);
         }
         assert!(!known.apply(&RouteUpdate::default()));
-        known.apply(&RouteUpdate { complete: true, ..Default::default() });
-        assert!(known.is_allowed([192, 0, 2, 1].into(), [10, 0, 0, 2].into()));
     }
 }

@@ -150,7 +150,7 @@ fn lost_node_is_an_outage_although_no_task_changes() {
 fn lost_tasks_are_left_out_of_the_status_of_their_service() {
     let status = service_status::count(&Observed::with_node(State::Down).view, "s");
 
-    assert_eq!(status.running_tasks, 2, "released clients subtract the lost tasks");
+    assert_eq!(status.running_tasks, 2, "as in SwarmKit, lost tasks count");
     assert_eq!(status.without_lost().running_tasks, 0);
 }
 

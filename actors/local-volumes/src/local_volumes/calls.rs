@@ -361,8 +361,7 @@ impl VolumeCalls {
         let volumes = choice.group.volumes.clone();
         let node = &request.node_id;
 
-        // A Docker engine or a node of an older release cannot be asked, so the admin is trusted that it has the
-        // copies.
+        // A Docker engine cannot be asked, so the admin is trusted that it has the copies.
         if choice.can_be_verified() {
             choice.verify(&view, self.find(node, &volumes).await?)?;
         }

@@ -142,7 +142,7 @@ impl VolumeCalls {
             return Ok(message);
         }
 
-        if view.node(&node.into()).is_some_and(|node| node.checks_folders()) {
+        if view.node_program(node).has_extensions() {
             let request =
                 MarkCopyRequest { accepted_path: Some(path.clone().into()), ..Default::default() };
             self.nodes().call(&view, &node.into(), request).await.map_err(refused)?;

@@ -9,10 +9,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use protocol::{
-    features,
     id::NodeId,
     local_volume::{ArchiveChecksum, PART_BYTES_MAX},
-    sent_folder::{FEATURE, MERGE_FEATURE, RULES_BYTES_MAX},
+    sent_folder::RULES_BYTES_MAX,
     swarm::{ArchivePart, CompareFolderRequest, CompareFolderResponse, FolderComparison},
 };
 use tokio::time::timeout;
@@ -75,22 +74,18 @@ impl VolumeCalls {
         let node_name = view.node_name(node.as_str()).to_owned();
         let unknown = |failure| FolderComparison { failure, ..Default::default() };
 
-        let description = view.node(&node).and_then(|node| node.description.as_ref());
-        let has_feature =
-            |feature| description.is_some_and(|node| features::contains(node.features(), feature));
-        let reads_listing = request.is_preview && has_feature(MERGE_FEATURE);
-        let parts = if reads_listing { in_parts(listing) } else { Vec::new() };
+        if let Err(reason) = view.node_program(node.as_str()).check_extensions() {
+            let failure = format!("node {node_name} cannot compare folders: {reason}");
+            return FolderComparison { node_name, ..unknown(failure) };
+        }
 
-        let comparison = if has_feature(FEATURE) {
-            let nodes = self.nodes();
-            let call = nodes.upload(view, &node, request, stream::iter(parts).boxed());
-            match timeout(ANSWER_TIMEOUT, call).await {
-                Ok(Ok(comparison)) => comparison.unwrap_or_default(),
-                Ok(Err(error)) => unknown(error.to_string()),
-                Err(_) => unknown(format!("node {node_name} did not answer in time")),
-            }
-        } else {
-            unknown(format!("node {node_name} needs swarmd 0.4.0"))
+        let parts = if request.is_preview { in_parts(listing) } else { Vec::new() };
+        let nodes = self.nodes();
+        let call = nodes.upload(view, &node, request, stream::iter(parts).boxed());
+        let comparison = match timeout(ANSWER_TIMEOUT, call).await {
+            Ok(Ok(comparison)) => comparison.unwrap_or_default(),
+            Ok(Err(error)) => unknown(error.to_string()),
+            Err(_) => unknown(format!("node {node_name} did not answer in time")),
         };
         FolderComparison { node_name, ..comparison }
     }

@@ -22,8 +22,7 @@ use super::time;
 
 /// Whether a node may get new tasks of a global service or job.
 pub(super) fn accepts_global_tasks(service: &Service, node: &Node) -> bool {
-    let is_active =
-        node.spec.availability() == Availability::Active || injected_bug!(GlobalTaskOnDrainedNode);
+    let is_active = node.accepts_new_tasks() || injected_bug!(GlobalTaskOnDrainedNode);
     let spec = service.spec_for(TaskRole::Regular).spec.task.as_ref();
     is_active
         && !is_down(node)
@@ -127,9 +126,7 @@ pub(super) fn has_other_node(view: &View, task: &Task) -> bool {
     let mut others = view
         .nodes()
         .filter(|node| node.id != task.node_id && !is_down(node) && !node.is_engine_down());
-    others.any(|node| {
-        node.spec.availability() == Availability::Active && satisfies_constraints(spec, node)
-    })
+    others.any(|node| node.accepts_new_tasks() && satisfies_constraints(spec, node))
 }
 
 /// Whether the constraints of a replicated service allow no other node than that of its task. A replacement could
@@ -150,7 +147,7 @@ fn has_only_its_node(view: &View, task: &Task) -> bool {
 }
 
 /// Whether a task was rejected although it had run. Agents reject tasks only before their start, so this
-/// was the constraint enforcer. Managers of older releases do not store `running_since`, so a container in
+/// was the constraint enforcer. Docker's managers do not store `running_since`, so a container in
 /// the status also shows that the task ran.
 pub(super) fn is_evicted(task: &Task) -> bool {
     let status = &task.status;

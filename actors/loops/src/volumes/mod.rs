@@ -31,9 +31,6 @@ use self::logic::{
     refusals::RefusedCalls,
 };
 
-#[doc(hidden)]
-pub use actors_runtime::csi as port;
-
 /// The most calls for one volume before their results are written.
 const CALLS_MAX: usize = 32;
 

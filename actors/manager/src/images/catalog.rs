@@ -9,14 +9,14 @@ use actors_state::{
     store::{Transaction, View},
 };
 use protocol::{
-    cluster_image::{FEATURE, LAYERS_MAX, hex, is_name, is_tag, reference},
+    cluster_image::{LAYERS_MAX, hex, is_name, is_tag, reference},
     operator::OperatorRole,
     swarm::StoredImage,
     wire::{ContainerSpec, NodeRole, ServiceSpec},
 };
 use rollout::compare::named_image;
 
-use crate::control::{Error, logic::features::manager_without};
+use crate::control::{Error, logic::docker_managers::check_no_docker_manager};
 
 const IMAGES_MAX: usize = 5_000;
 const TAGS_MAX: usize = 100;
@@ -85,13 +85,8 @@ pub fn check_push(view: &View, pushed: &StoredImage) -> Result<(), Error> {
     check_name(pushed)?;
     check_content(pushed)?;
 
-    // Every manager keeps a copy of each image, which a manager of an older release cannot do.
-    if let Some(node) = manager_without(view, FEATURE) {
-        return Err(Error::FailedPrecondition(format!(
-            "manager {} cannot keep images: upgrade or demote it first",
-            node.id
-        )));
-    }
+    // Every manager keeps a copy of each image.
+    check_no_docker_manager(view, "cannot keep images")?;
 
     let versions = Vec::from_iter(named(view, &pushed.name));
     if !pushed.is_from_admin {

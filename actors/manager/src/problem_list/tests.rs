@@ -9,6 +9,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::NodeId,
     objects::{Cluster, Node, Service, Task, TaskState},
+    release::Release,
     state::NOTIFICATIONS_KEY,
     swarm::{
         HostCertificate, HttpSettings, HttpTraffic, NodeVitals, NotificationLedger, Problem,
@@ -324,4 +325,29 @@ fn absurd_date_in_vitals_does_not_end_the_list() {
     cluster.vitals.root_expires_at = i64::MIN;
 
     cluster.only_problem(Cause::RootCertificate);
+}
+
+/// Returns the cluster with another node `old`.
+fn cluster_with_release(number: &str, state: State) -> TestCluster {
+    let description = wire::NodeDescription::of_swarmd(Release::of(number));
+
+    let mut cluster = TestCluster::new();
+    cluster
+        .store
+        .create(Node { description: Some(description.into()), ..node("old", state) })
+        .unwrap();
+    cluster
+}
+
+#[test]
+fn retired_node_is_a_problem_until_it_is_upgraded() {
+    let problem = cluster_with_release("0.5.0", State::Ready).only_problem(Cause::OldRelease);
+    assert!(problem.remedy.contains(&format!("swarmd {}", Release::own())), "{problem:?}");
+
+    assert_eq!(cluster_with_release(&Release::own().to_string(), State::Ready).problems(), []);
+}
+
+#[test]
+fn retired_node_that_is_down_has_only_its_outage() {
+    cluster_with_release("0.5.0", State::Down).only_problem(Cause::NodeOutage);
 }

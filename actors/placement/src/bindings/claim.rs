@@ -9,10 +9,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use actors_state::store::View;
 use protocol::{
-    features::{self, KEPT_VOLUMES},
     id::NodeId,
     objects::Task,
     reason::DATA_AWAITED,
+    release::{NodeProgram, ReleaseAge},
     remedy,
     swarm::{VolumeBinding, VolumeMove, VolumeRecord},
     wire::node_status::State,
@@ -244,8 +244,9 @@ pub fn describe_unfit_copy(view: &View, user: &VolumeUser, home: &VolumeHome) ->
         return None;
     }
 
-    let lacks_feature = |own: &str| !features::contains(own, KEPT_VOLUMES);
-    let is_too_old = node.description.as_ref().is_some_and(|node| lacks_feature(node.features()));
+    // Release 0.6 does not mount the volumes that an assignment names.
+    let is_too_old =
+        matches!(node.program(), NodeProgram::Swarmd(ReleaseAge::Previous | ReleaseAge::Retired));
     if volume.is_in_assignment && user.is_required && is_too_old {
         let node = view.node_name(&home.node_id);
         return Some(format!("{node} is too old to mount volume {}: upgrade it", home.volume));

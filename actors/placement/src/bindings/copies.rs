@@ -38,7 +38,7 @@ pub fn is_superseded(view: &View, volume: &str, node: &str) -> bool {
 
 /// Returns what the users that are bound to a node expect there.
 pub fn expectation(view: &View, volume: &str, node: &str) -> CopyExpectation {
-    // A leader of 0.3 changes bindings without these records, so a bound copy may have none, or an outdated one.
+    // Release 0.3 has stored bindings without these records, so a bound copy may have none, or an outdated one.
     match stored(view, volume, node).expected {
         Some(expected) if !expected.is_superseded() => expected,
         Some(_) | None if is_unused(view, volume, node) => new_copy(),

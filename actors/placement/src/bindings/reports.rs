@@ -62,7 +62,7 @@ fn has_usable_report(task: &Task) -> bool {
         return declared.anonymous_paths.is_empty();
     }
 
-    // A manager of an earlier release drops the names.
+    // The statuses that earlier releases have stored lack the names.
     let has_name = |path: &String| declared.generated_name_at(path).is_some();
     !task.service_annotations.is_of_project() && declared.anonymous_paths.iter().all(has_name)
 }

@@ -42,10 +42,7 @@ use self::logic::{
     engine_waits::ENGINE_GRACE,
 };
 pub use self::logic::{
-    filter::{FEATURE as FEATURE_PLUGIN_TYPE, is_engine},
-    rebalance::PlannedMove,
-    side::encrypts_networks,
-    strategy::is_packed,
+    filter::is_engine, rebalance::PlannedMove, side::encrypts_networks, strategy::is_packed,
     volumes::lacks_csi_plugin,
 };
 

@@ -39,8 +39,7 @@ pub enum Error {
     EngineNode(String),
     /// The agent has not attached in time.
     #[error(
-        "node {} did not answer within {} seconds: it has no connection to the leader, or its \
-         swarmd or that of a manager is too old for exec",
+        "node {} did not answer within {} seconds: it has no connection to the leader",
         .0,
         ATTACH_TIMEOUT.as_secs()
     )]

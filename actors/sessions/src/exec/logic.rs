@@ -6,7 +6,6 @@ use actors_placement::{kept_container::awaits_takeover, scheduler::is_engine};
 use actors_state::store::View;
 use prost::Message;
 use protocol::{
-    features::{self, PROJECT_COMMANDS},
     id::{NodeId, TaskId},
     objects::{Task, TaskState},
     swarm::{ExecStart, exec_start::Operation},
@@ -67,11 +66,8 @@ fn check_task(view: &View, task: &Task, start: &ExecStart) -> Result<(), Error> 
 
 /// Whether the node of an ended task can reach the files of its container. Only `cp` needs that, for projects.
 fn keeps_files(view: &View, task: &Task) -> bool {
-    let description = view.node(&task.node_id).and_then(|node| node.description.as_ref());
-    let is_recent_node =
-        description.is_some_and(|node| features::contains(node.features(), PROJECT_COMMANDS));
-
-    is_recent_node && task.service_annotations.is_of_project()
+    view.node(&task.node_id).is_some_and(|node| node.program().has_extensions())
+        && task.service_annotations.is_of_project()
 }
 
 /// Fails if an open session must end. `waited` is `None` once the node has attached.

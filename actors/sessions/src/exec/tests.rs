@@ -266,7 +266,7 @@ fn nodes_that_cannot_list_their_volumes_cost_one_warning_each() {
         let warnings = [
             "host-down: it is down",
             "host-engine: it is a Docker engine, use `docker volume` there",
-            "host-n2: it did not answer: it has no connection to the leader, or its swarmd is too old",
+            "host-n2: it did not answer: it has no connection to the leader",
         ];
         assert_eq!(
             listed.warnings,

@@ -8,7 +8,7 @@ use futures_util::{
 };
 use protocol::{id::NodeId, swarm::RouteUpdate};
 
-use super::{ListenForRoutes, RouteBroker, WakeServices, logic::http::NodeFilter};
+use super::{ListenForRoutes, RouteBroker, RouteSubscription, WakeServices};
 use crate::LeaderHandle;
 
 /// Why a stream of routes has ended. The agent opens another one.
@@ -33,22 +33,8 @@ impl RouteBrokerHandle {
         &self,
         proxy: Option<NodeId>,
     ) -> Result<BoxStream<'static, Result<RouteUpdate, RoutesInterrupted>>, RoutesInterrupted> {
-        self.stream(proxy.map(|node| NodeFilter::new(node, true))).await
-    }
-
-    /// The same for a node of release 0.3, whose proxy does not know the options of routes.
-    pub async fn listen_without_options(
-        &self,
-        proxy: NodeId,
-    ) -> Result<BoxStream<'static, Result<RouteUpdate, RoutesInterrupted>>, RoutesInterrupted> {
-        self.stream(Some(NodeFilter::new(proxy, false))).await
-    }
-
-    async fn stream(
-        &self,
-        mut node_filter: Option<NodeFilter>,
-    ) -> Result<BoxStream<'static, Result<RouteUpdate, RoutesInterrupted>>, RoutesInterrupted> {
-        let (all, updates) = self.send(ListenForRoutes).await.ok_or(RoutesInterrupted)?;
+        let RouteSubscription { all, updates, mut node_filter } =
+            self.send(ListenForRoutes { proxy }).await.ok_or(RoutesInterrupted)?;
         let updates = stream::unfold(updates, |mut updates| async move {
             updates.recv().await.ok().map(|update| (update, updates))
         });

@@ -17,10 +17,11 @@ use actors_runtime::{
 };
 use actors_state::store::{Store, StoreEvent, View};
 use futures_util::{FutureExt, future::join_all};
-use protocol::swarm::RouteUpdate;
+use protocol::{id::NodeId, swarm::RouteUpdate};
 use tokio::sync::broadcast;
 
 use self::logic::{
+    http::NodeFilter,
     routes::ClusterRoutes,
     waking::{sleeping_service, wake},
 };
@@ -52,10 +53,21 @@ pub struct RouteBroker {
 
 supervised!(RouteBroker, mailbox = 1024);
 
-/// Returns all routes, and the updates that follow them.
+/// Subscribes an agent to the routes.
 #[derive(Message)]
-#[rtype(result = "(Arc<RouteUpdate>, broadcast::Receiver<RouteUpdate>)")]
-struct ListenForRoutes;
+#[rtype(result = "RouteSubscription")]
+struct ListenForRoutes {
+    /// The node of the agent, if it also wants the HTTP routes.
+    proxy: Option<NodeId>,
+}
+
+/// All routes, and the updates that follow them.
+struct RouteSubscription {
+    all: Arc<RouteUpdate>,
+    updates: broadcast::Receiver<RouteUpdate>,
+    /// `None` for an agent that wants no HTTP routes.
+    node_filter: Option<NodeFilter>,
+}
 
 /// Scales each of these services to one task if it sleeps.
 #[derive(Message)]
@@ -96,16 +108,25 @@ impl Actor for RouteBroker {
 impl Handler<ListenForRoutes> for RouteBroker {
     type Result = MessageResult<ListenForRoutes>;
 
-    fn handle(&mut self, _: ListenForRoutes, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, message: ListenForRoutes, _: &mut Self::Context) -> Self::Result {
+        let view = self.store.view();
         if !mem::replace(&mut self.is_subscribed, true) {
             // The first agent must not replace the routes of the last leader by none.
-            let view = self.store.view();
             self.routes.resync(&view);
             self.routes.refresh(&view);
             self.store.subscribe("route-broker", self.own.clone());
         }
         let complete = self.complete.get_or_insert_with(|| Arc::new(self.routes.complete()));
-        MessageResult((complete.clone(), self.updates.subscribe()))
+
+        let node_filter = message.proxy.map(|node| {
+            let program = view.node_program(node.as_str());
+            NodeFilter::new(node, program)
+        });
+        MessageResult(RouteSubscription {
+            all: complete.clone(),
+            updates: self.updates.subscribe(),
+            node_filter,
+        })
     }
 }
 

@@ -19,6 +19,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
     objects::{Kind, Node, Object, Service, Task, TaskState},
+    release::{NodeProgram, ReleaseAge},
     swarm::{HttpHost, HttpSettings, HttpTable, HttpUpdate, RouteChange},
     wire::{
         self,
@@ -257,7 +258,7 @@ fn broker_sends_all_routes_and_then_only_changes() {
 }
 
 #[test]
-fn service_that_runs_only_on_older_daemons_has_no_route() {
+fn service_that_runs_only_on_nodes_without_a_relay_has_no_route() {
     let mut transaction = Transaction::begin(&View::default());
     transaction.create(node("n2", State::Ready, "10.0.0.2")).unwrap();
     transaction.create(service("web", "host", port("", 80, 8080))).unwrap();
@@ -318,7 +319,7 @@ fn only_selected_nodes_get_keys() {
     let selecting =
         |node: &str| HttpUpdate { complete: true, selected_nodes: vec![node.into()], ..partial() };
 
-    let mut filter = NodeFilter::new("own".into(), true);
+    let mut filter = NodeFilter::new("own".into(), NodeProgram::Swarmd(ReleaseAge::Current));
     for (step, mut update, expected) in [
         ("before any selection", partial(), &without_keys),
         ("selected", selecting("own"), &with_keys),

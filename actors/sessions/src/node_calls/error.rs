@@ -30,9 +30,7 @@ impl NodeCallError {
             Error::EngineNode(_) => {
                 &format!("it is a Docker engine, use {} there", R::DOCKER_COMMAND)
             }
-            Error::NoAnswer(_) => {
-                "it did not answer: it has no connection to the leader, or its swarmd is too old"
-            }
+            Error::NoAnswer(_) => "it did not answer: it has no connection to the leader",
             Error::AgentLost => "its connection was lost",
             Error::TooManySessions
             | Error::NoCommand

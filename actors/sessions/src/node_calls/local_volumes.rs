@@ -8,9 +8,7 @@ use std::{
 use actors_state::store::View;
 use futures_util::StreamExt;
 use protocol::{
-    features,
     id::NodeId,
-    local_volume::FEATURE,
     swarm::{
         ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, ProjectPath,
         RemoveLocalVolumeRequest, UnansweredNodes,
@@ -100,16 +98,8 @@ impl NodeCalls {
         limit: Duration,
     ) -> Result<Vec<LocalVolume>, NodeCallError> {
         let node_id = NodeId::from(node);
-        let node_error = |reason: &str| NodeCallError::of_node(view, &node_id, reason);
-
-        let description = view.node(&node_id).and_then(|node| node.description.as_ref());
-        let Some(description) = description else {
-            return Err(node_error("it is not in the cluster"));
-        };
-        // An older release would ignore the names and list only the volumes of tasks, so existing data could
-        // be missed.
-        if !features::contains(description.features(), FEATURE) {
-            return Err(node_error("it needs swarmd 0.3.0 or later"));
+        if view.node(&node_id).is_none_or(|node| node.description.is_none()) {
+            return Err(NodeCallError::of_node(view, &node_id, "it is not in the cluster"));
         }
 
         let request = ListLocalVolumesRequest {
@@ -144,8 +134,8 @@ impl NodeCalls {
         limit: Duration,
     ) -> Result<Vec<LocalVolume>, NodeCallError> {
         let node_id = NodeId::from(node);
-        if !view.node(&node_id).is_some_and(|node| node.knows_project_paths()) {
-            return Err(NodeCallError::of_node(view, &node_id, "it needs swarmd 0.5.0 or later"));
+        if let Err(reason) = view.node_program(node).check_extensions() {
+            return Err(NodeCallError::of_node(view, &node_id, reason));
         }
 
         let request =
@@ -153,7 +143,7 @@ impl NodeCalls {
         self.list_project_paths(view, node, request, limit).await
     }
 
-    /// Asks a node whether these paths still have their data. A node of an older release says nothing.
+    /// Asks a node whether these paths still have their data. Docker and a retired `swarmd` say nothing.
     pub async fn find_folder_states(
         &self,
         view: &View,
@@ -161,7 +151,7 @@ impl NodeCalls {
         paths: Vec<ProjectPath>,
         limit: Duration,
     ) -> Result<Vec<ProjectPath>, NodeCallError> {
-        if view.node(&node.into()).is_none_or(|node| !node.checks_folders()) {
+        if !view.node_program(node).has_extensions() {
             return Ok(Vec::new());
         }
 

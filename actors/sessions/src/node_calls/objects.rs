@@ -8,7 +8,6 @@ use std::{
 use actors_state::store::View;
 use futures_util::{StreamExt, stream};
 use protocol::{
-    features::{self, NODE_OBJECTS},
     id::NodeId,
     objects::{Node, TaskState},
     swarm::{NetworkNodes, NodeObjects, PlacedTask},
@@ -38,7 +37,7 @@ impl NodeCalls {
         names
     }
 
-    /// Returns the nodes whose engines have each of some networks. An older node cannot join one, and so counts as lacking it.
+    /// Returns the nodes whose engines have each of some networks. A Docker node cannot join one, and so counts as lacking it.
     pub async fn find_networks(
         &self,
         view: &View,
@@ -51,7 +50,7 @@ impl NodeCalls {
         for name in names {
             let mut nodes = NetworkNodes { name_in_engine: name.clone(), ..Default::default() };
 
-            for node in view.nodes().filter(|node| knows_question(node)) {
+            for node in view.nodes().filter(|node| node.program().has_extensions()) {
                 let Some(found) = answers.get(&node.id) else {
                     nodes.silent_ids.push(node.id.to_string());
                     continue;
@@ -125,12 +124,8 @@ fn is_ready(node: &Node) -> bool {
     node.status.state() == State::Ready
 }
 
-fn knows_question(node: &Node) -> bool {
-    node.description.as_ref().is_some_and(|own| features::contains(own.features(), NODE_OBJECTS))
-}
-
 pub(super) fn can_answer(node: &Node) -> bool {
-    is_ready(node) && knows_question(node)
+    is_ready(node) && node.program().has_extensions()
 }
 
 /// Whether a task is deleted, or will be as soon as it has stopped.

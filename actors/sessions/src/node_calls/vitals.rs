@@ -5,14 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use actors_state::store::View;
 use futures_util::StreamExt;
 use protocol::{
-    features::{self, PROBLEMS},
     id::NodeId,
-    objects::Node,
     swarm::{GetVitalsRequest, NodeVitals},
-    wire::node_status::State,
 };
 
-use super::NodeCalls;
+use super::{NodeCalls, objects::can_answer};
 
 /// How long all nodes may take, and how much each node adds to that.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -37,10 +34,4 @@ impl NodeCalls {
         }
         by_node
     }
-}
-
-fn can_answer(node: &Node) -> bool {
-    let features = node.description.as_ref().map_or("", |description| description.features());
-
-    node.status.state() == State::Ready && features::contains(features, PROBLEMS)
 }

@@ -105,7 +105,7 @@ fn written(target: Target, index: u64, tables: &Tables) -> Object {
     object
 }
 
-/// Keeps the fields of a task that engines and released managers do not know, and drop when they
+/// Keeps the fields of a task that Docker's managers do not know, and drop when they
 /// write it.
 ///
 /// An update never changes the creation index. A member that has started from a snapshot of such a

@@ -11,6 +11,7 @@ use protocol::{
         Cluster, Config, Extension, Kind, Network, Node, Object, Resource, Secret, Service, Task,
         Volume,
     },
+    release::NodeProgram,
 };
 
 use super::{
@@ -112,6 +113,11 @@ impl View {
             Some(node) if !node.hostname().is_empty() => node.hostname(),
             _ => id,
         }
+    }
+
+    /// Returns what a node runs. That is unknown for a node that does not exist.
+    pub fn node_program(&self, id: &str) -> NodeProgram {
+        self.node(&id.into()).map_or(NodeProgram::Unknown, |node| node.program())
     }
 
     /// The service with this name, without regard to case.

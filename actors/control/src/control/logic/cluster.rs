@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use actors_placement::{scheduler::is_engine, singleton::is_live};
+use actors_placement::{docker::docker_manager, singleton::is_live};
 use actors_security::ca::logic::calls::MANAGER_KEYS;
 use actors_sessions::overlay::logic::encryption_obstacle;
 use actors_state::store::{Transaction, View};
@@ -10,15 +10,15 @@ use prost_types::Timestamp;
 use protocol::{
     id::ClusterId,
     image::is_host,
-    objects::{Cluster, Node, Task},
+    objects::{Cluster, Task},
     settings::CLUSTER,
     token::{InvalidToken, JoinToken},
     unlock_key::UnlockKey,
-    wire::{ClusterSpec, EncryptionKey, KeyRotation, NodeRole, RootCa, node_status},
+    wire::{ClusterSpec, EncryptionKey, KeyRotation, RootCa, node_status},
 };
 use rand::{CryptoRng, RngCore};
 
-use super::{features::check_settings, node};
+use super::{docker_managers::check_settings, node};
 use crate::control::{Error, validate::ValidCluster};
 
 pub use actors_state::redaction::cluster as to_response;
@@ -78,7 +78,7 @@ pub fn update(
     Ok(transaction.update(cluster)?)
 }
 
-/// Copies each setting that the new spec omits from the stored spec, so that an older client does not reset the
+/// Copies each setting that the new spec omits from the stored spec, so that a client such as Docker's does not reset the
 /// settings that it does not know.
 fn keep_omitted_settings(stored: &ClusterSpec, spec: &mut ClusterSpec) {
     spec.exec = spec.exec.or(stored.exec);
@@ -156,9 +156,7 @@ fn set_unlock_key(
 fn check_expiry(view: &View, before: &ClusterSpec, after: &ClusterSpec) -> Result<(), Error> {
     let expiry = |spec: &ClusterSpec| spec.ca_config.as_ref()?.node_cert_expiry;
     let is_too_short = expiry(after).is_some_and(|expiry| expiry.seconds < SWARMKIT_EXPIRY_MIN);
-    let is_foreign =
-        |node: &Arc<Node>| node.spec.desired_role() == NodeRole::Manager && is_engine(node);
-    if is_too_short && expiry(after) != expiry(before) && view.nodes().any(is_foreign) {
+    if is_too_short && expiry(after) != expiry(before) && docker_manager(view).is_some() {
         return Err(Error::FailedPrecondition(
             "minimum certificate expiry time is 1h0m0s in a cluster with managers of Docker or SwarmKit"
                 .to_owned(),

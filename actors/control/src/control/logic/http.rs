@@ -2,25 +2,19 @@
 //! published ports that the HTTP proxy needs, invalid HTTP settings of the cluster, and the removal of a route's
 //! secret.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use actors_sessions::ingress::logic::http::{newest_secrets, password_file, settings, shared_name};
+use actors_sessions::ingress::logic::http::{settings, shared_name};
 use actors_state::store::View;
 use protocol::{
-    http::{
-        ROUTES_MAX, TASK_TLS_FEATURE,
-        passwords::{PasswordHash, read_file},
-    },
+    http::ROUTES_MAX,
     objects::Secret,
-    settings::{CLUSTER, SERVICE_PARTS},
+    settings::CLUSTER,
     swarm::HttpRoute,
     wire::{ClusterSpec, NetworkSpec, ServiceSpec, port_config::Protocol},
 };
 
-use super::{
-    features::{check_settings, check_understood},
-    payload::fallback,
-};
+use super::payload::fallback;
 use crate::control::Error;
 
 /// Checks that the routes and ports in the new spec of a service conflict with no other service.
@@ -30,7 +24,6 @@ pub(super) fn check_service(
     before: Option<&ServiceSpec>,
     spec: &ServiceSpec,
 ) -> Result<(), Error> {
-    check_settings(view, SERVICE_PARTS, before, spec)?;
     // A service that an earlier release has accepted like this can still be changed.
     if let Some(reason) = unreachable_network(view, spec)
         && before.is_none_or(|before| unreachable_network(view, before).is_none())
@@ -44,10 +37,6 @@ pub(super) fn check_service(
     };
     if is_unchanged {
         return Ok(());
-    }
-
-    if has_sha2_password(view, spec) {
-        check_understood(view, TASK_TLS_FEATURE, "SHA-2 passwords")?;
     }
 
     let others = || all_specs(view).filter(|other| other.name() != spec.name());
@@ -64,15 +53,6 @@ pub(super) fn check_service(
     }
     check_proxy_ports_free(others(), &proxy_ports, spec.name())?;
     check_routes_free(others(), spec)
-}
-
-fn has_sha2_password(view: &View, spec: &ServiceSpec) -> bool {
-    let names = BTreeSet::from_iter(spec.http.iter().filter_map(HttpRoute::password_secret));
-    let files =
-        names.into_iter().flat_map(|name| password_file(newest_secrets(view).get(name).copied()));
-    let mut users = files.flat_map(|text| read_file(text.as_bytes())).flatten();
-
-    users.any(|(_, hash)| matches!(hash, PasswordHash::Sha2(_)))
 }
 
 /// Says why the containers of a service with routes cannot join the ingress network, through which proxies reach them.
@@ -98,10 +78,6 @@ pub(super) fn check_cluster(view: &View, spec: &ClusterSpec) -> Result<(), Error
     let Some(http) = &spec.http else { return Ok(()) };
     if *http == settings(view) {
         return Ok(());
-    }
-
-    if http.requires_proxy_header() && !settings(view).requires_proxy_header() {
-        check_understood(view, TASK_TLS_FEATURE, "the mode required")?;
     }
 
     // A setting validates a value when it is set, so each value is set in a scratch spec.

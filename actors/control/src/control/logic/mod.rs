@@ -3,9 +3,9 @@
 pub mod attachment;
 pub mod cluster;
 pub mod config;
+pub mod docker_managers;
 pub mod explain;
 pub mod extension;
-pub mod features;
 mod http;
 pub mod network;
 pub mod node;

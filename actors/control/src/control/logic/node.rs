@@ -20,7 +20,7 @@ use protocol::{
     },
 };
 
-use super::features::{check_manager, features};
+use super::docker_managers::check_manager;
 use crate::control::Error;
 
 /// How long the cluster object lists a removed node after its last certificate has expired.
@@ -99,7 +99,7 @@ pub fn update(
         check_demotion(transaction, &stored, managers)?;
         check_image_copies(transaction, &stored.id, managers)?;
     } else if promoted {
-        check_manager(transaction, id, features(&stored))?;
+        check_manager(transaction, id, stored.program())?;
     }
 
     let mut node = Node::clone(&stored);

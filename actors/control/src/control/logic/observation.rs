@@ -21,12 +21,14 @@ pub fn observe(view: &View, service: &Service) -> ServiceObservation {
 
     for task in view.tasks_of_service(&service.id).filter(|task| is_current(service, task)) {
         let node = view.node(&task.node_id);
-        let is_paused = node.is_some_and(|node| node.spec.availability() == Availability::Pause);
+        let is_paused = node.is_some_and(|node| {
+            node.spec.availability() == Availability::Pause || node.is_retired()
+        });
 
         if !is_dirty(task, service, node) {
             up_to_date.push(task.id.to_string());
         } else if is_paused && is_wanted(task) && is_global(service) {
-            // This outdated task stays until its node is active again, so the wait leaves it out.
+            // This outdated task stays until its node is active again or upgraded, so the wait leaves it out.
             continue;
         }
 

@@ -15,11 +15,12 @@ use protocol::{
     remedy,
     swarm::{JobRun, StartRunRequest, Sticky, StopRunRequest},
     wire::{Mount, ServiceSpec, mount},
-    workload::SCHEDULE,
     writers::Writer,
 };
 
-use super::{features::manager_without, service, task_payloads, workloads::check_not_one_off};
+use super::{
+    docker_managers::check_no_docker_manager, service, task_payloads, workloads::check_not_one_off,
+};
 use crate::control::{Error, validate::ValidService};
 
 /// How many one-off jobs of a service can run at once.
@@ -193,7 +194,7 @@ pub fn mount_image_volumes(view: &View, source: &Service, job: &mut ServiceSpec)
     }
 }
 
-/// Refuses one-off jobs if commands are switched off, or if a manager is too old to run such jobs.
+/// Refuses one-off jobs if commands are switched off, or if Docker is a manager.
 fn check_cluster_allows_one_offs(view: &View) -> Result<(), Error> {
     if view.default_cluster().is_some_and(|cluster| cluster.spec.exec == Some(false)) {
         let text =
@@ -201,14 +202,7 @@ fn check_cluster_allows_one_offs(view: &View) -> Result<(), Error> {
         return Err(Error::FailedPrecondition(text.to_owned()));
     }
 
-    // One-off jobs have no feature of their own: a manager that supports schedules also supports them.
-    if let Some(node) = manager_without(view, SCHEDULE.name()) {
-        return Err(Error::FailedPrecondition(format!(
-            "manager {} does not know one-off runs: upgrade or demote it first",
-            node.id
-        )));
-    }
-    Ok(())
+    check_no_docker_manager(view, "does not know one-off runs")
 }
 
 /// Refuses another one-off job for a service that has too many.

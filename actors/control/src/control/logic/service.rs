@@ -29,7 +29,7 @@ use protocol::{
 };
 
 use super::{
-    features::check_settings, http, readonly_devices, restart_counters, updates, workloads,
+    docker_managers::check_settings, http, readonly_devices, restart_counters, updates, workloads,
 };
 use crate::control::{Error, validate::ValidService};
 

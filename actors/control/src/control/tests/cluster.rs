@@ -279,7 +279,7 @@ fn update_without_the_exec_setting_keeps_it() {
     }
 }
 
-/// Updates the cluster with this value of `encrypt_networks`. Older clients send `None`.
+/// Updates the cluster with this value of `encrypt_networks`. Docker's clients send `None`.
 fn send_encryption(view: &View, sent: Option<bool>) -> Result<View, Error> {
     let spec = spec(|spec| spec.encrypt_networks = sent);
     update(view, found(view).meta.version, spec, KeyRotation::default())
@@ -288,7 +288,7 @@ fn send_encryption(view: &View, sent: Option<bool>) -> Result<View, Error> {
 #[test]
 fn encryption_ends_only_on_request() {
     let mut view = stored();
-    // Three updates in a row: one turns encryption on, an older client omits the field, and one turns it off.
+    // Three updates in a row: one turns encryption on, Docker's client omits the field, and one turns it off.
     for (sent, expected) in [(Some(true), true), (None, true), (Some(false), false)] {
         view = send_encryption(&view, sent).unwrap();
         assert_eq!(found(&view).spec.encrypt_networks, Some(expected));

@@ -15,6 +15,7 @@ mod payload;
 mod rebalance;
 mod references;
 mod restarts;
+mod retired;
 mod rows;
 mod service;
 mod size;

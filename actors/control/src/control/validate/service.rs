@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use actors_loops::orchestrator::replicated::REPLICAS_MAX;
 use actors_placement::{
-    singleton::can_store_singletons,
+    docker::docker_manager,
     spec::{SPEC_BYTES_MAX, spec_bytes},
     succession::is_required_by_default,
 };
@@ -13,6 +13,7 @@ use actors_state::store::View;
 use protocol::{
     docker_api::{DEFAULT_ROLE_LABEL, ROLE_LABEL, SocketRole},
     image::is_host,
+    release::ClientProgram,
     settings,
     wire::{ServiceSpec, UpdateConfig, service_spec::Mode},
     writers::{enforce_singleton, enforce_stop_first},
@@ -39,15 +40,19 @@ impl ValidService {
         Self { spec: Arc::new(spec), is_restored: false }
     }
 
-    /// Completes the spec, and checks its settings again. Settings that are given as labels become fields. `level` says
-    /// which settings the client knows; newer settings are copied from the stored service `id`, so that an older client
-    /// does not reset them. The only writer of a volume gets the order stop-first, and on a file server it becomes a
-    /// singleton.
-    pub fn with_settings(mut self, view: &View, id: &str, level: u32) -> Result<Self, Error> {
+    /// Completes the spec, and checks its settings again. Settings that are given as labels become fields. Settings that
+    /// `client` cannot know are copied from the stored service `id`. The only writer of a volume gets the order
+    /// stop-first, and on a file server it becomes a singleton.
+    pub fn with_settings(
+        mut self,
+        view: &View,
+        id: &str,
+        client: ClientProgram,
+    ) -> Result<Self, Error> {
         let stored = view.service(&id.into()).map(|service| &*service.spec);
         let spec = Arc::make_mut(&mut self.spec);
-        settings::resolve(stored, spec, level).map_err(Error::invalid)?;
-        if can_store_singletons(view) {
+        settings::resolve(stored, spec, client).map_err(Error::invalid)?;
+        if docker_manager(view).is_none() {
             enforce_singleton(stored, spec);
         }
         enforce_stop_first(stored, spec, is_required_by_default(view));

@@ -156,7 +156,7 @@ impl VolumeCalls {
     async fn check_space_for(&self, restore: &GroupRestore, node: &str) -> Result<(), Error> {
         let saved = &restore.saved;
 
-        // This fails clearly for a node that is too old to receive volumes.
+        // This fails clearly for a node that cannot receive volumes.
         self.find_with_paths(node, &saved.names(), &restore.paths()).await?;
 
         // A node does not measure for a volume that is in use, so the request has a name that no task mounts.

@@ -2,10 +2,7 @@
 
 use actors_sessions::node_calls::SendMode;
 use actors_state::store::View;
-use protocol::{
-    features::{self, PAUSED_BACKUPS},
-    swarm::LocalVolume,
-};
+use protocol::swarm::LocalVolume;
 
 use super::{group::VolumeGroup, refused, transfer::check_source};
 use crate::control::Error;
@@ -16,10 +13,8 @@ pub(crate) fn obstacle_to_pause(
     group: &VolumeGroup,
     copies: &[LocalVolume],
 ) -> Option<String> {
-    let description =
-        view.node(&group.node.as_str().into()).and_then(|node| node.description.as_ref());
-    if !description.is_some_and(|node| features::contains(node.features(), PAUSED_BACKUPS)) {
-        return Some(format!("node {} needs swarmd 0.6.0", view.node_name(&group.node)));
+    if let Err(reason) = view.node_program(&group.node).check_extensions() {
+        return Some(format!("node {} cannot pause them: {reason}", view.node_name(&group.node)));
     }
 
     if let Some(container) = volumes(copies).flat_map(|copy| &copy.outside_containers).next() {

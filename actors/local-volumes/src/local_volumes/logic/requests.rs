@@ -12,8 +12,7 @@ use actors_placement::bindings::{
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
-    features,
-    local_volume::{FEATURE, is_name},
+    local_volume::is_name,
     objects::{Node, Task},
     reason::StatusReason,
     remedy,
@@ -93,10 +92,9 @@ impl CopyChoice {
         Some(format!("{sibling} has that copy open"))
     }
 
-    /// Whether the chosen node can be asked if it has the copies. A Docker engine or a node of an older release cannot.
+    /// Whether the chosen node can be asked if it has the copies. A Docker engine cannot.
     pub(crate) fn can_be_verified(&self) -> bool {
-        let description = self.target.description.as_ref();
-        description.is_some_and(|description| features::contains(description.features(), FEATURE))
+        self.target.program().is_swarmd()
     }
 
     /// Checks the copies that the chosen node has listed. Users that change their node need all their volumes there.

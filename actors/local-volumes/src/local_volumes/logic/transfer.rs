@@ -9,9 +9,7 @@ use actors_sessions::node_calls::SendMode;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
-    local_volume::FEATURE,
     objects::Task,
-    project_path,
     swarm::{CopyExpectation, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
@@ -22,7 +20,7 @@ use super::{
     refused,
     removal::end_hold,
 };
-use crate::control::{Error, logic::features::manager_without};
+use crate::control::{Error, logic::docker_managers::check_no_docker_manager};
 
 /// How far the tasks of a held group are from their end.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -77,13 +75,7 @@ pub(crate) fn begin_hold(
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<(), Error> {
-    let feature = if group.paths.is_empty() { FEATURE } else { project_path::FEATURE };
-    if let Some(manager) = manager_without(tx, feature) {
-        return Err(refused(format!(
-            "manager {} would start the tasks too early: upgrade or demote it first",
-            manager.id
-        )));
-    }
+    check_no_docker_manager(tx, "would start the tasks too early")?;
 
     group.hold(tx, id)?;
     Ok(group.replace_tasks(tx, now, random)?)

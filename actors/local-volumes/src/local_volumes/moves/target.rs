@@ -113,7 +113,7 @@ impl VolumeCalls {
         copies: &[MeasuredCopy],
         node: &str,
     ) -> Result<(), Error> {
-        // This fails early and clearly for a node that is too old to receive volumes.
+        // This fails early and clearly for a node that cannot receive volumes.
         self.find(node, &group.volumes).await?;
 
         let sizes = copies.iter().map(|copy| copy.disk_bytes);

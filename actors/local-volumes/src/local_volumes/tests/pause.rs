@@ -2,7 +2,7 @@
 
 use std::{slice, sync::Arc};
 
-use protocol::{features::PAUSED_BACKUPS, swarm::ComposeService};
+use protocol::{release::Release, swarm::ComposeService};
 
 use super::*;
 use crate::local_volumes::logic::{
@@ -13,11 +13,8 @@ use crate::local_volumes::logic::{
 /// Returns a cluster whose node `a` can pause containers, and has the data of `db.1`.
 fn cluster_that_can_pause() -> Transaction {
     let mut tx = cluster_bound_to("a");
-    let labels = [("swarm.features".to_owned(), PAUSED_BACKUPS.to_owned())].into();
-    let engine = Some(wire::EngineDescription { labels, ..Default::default() });
-
     let mut node = Node::clone(tx.node(&"a".into()).unwrap());
-    node.description = Some(Arc::new(wire::NodeDescription { engine, ..Default::default() }));
+    node.description = Some(Arc::new(wire::NodeDescription::of_swarmd(Release::own())));
     tx.update(node).unwrap();
     tx
 }

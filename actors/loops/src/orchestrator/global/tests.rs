@@ -8,8 +8,9 @@ use actors_state::store::Store;
 use actors_state::store::{CHANGES_PER_TRANSACTION, Changes, testing};
 use protocol::{
     objects::{Kind, Node, Service, TaskState},
+    release::Release,
     wire::{
-        ContainerSpec, TaskSpec, node_spec::Availability, node_status::State,
+        ContainerSpec, NodeDescription, TaskSpec, node_spec::Availability, node_status::State,
         restart_policy::RestartCondition, service_spec::Mode, task_spec::Runtime,
     },
 };
@@ -59,6 +60,22 @@ fn each_node_that_may_run_a_global_service_gets_one_task() {
     check(GLOBAL, &any, "0:failed>shutdown@n1 0:new@n2", "n1>running");
     check(GLOBAL, &any, "0:running>shutdown@n1 0:new@n2", "n1>ready");
     check(GLOBAL, &any, "0:running>shutdown@n1 0:new>ready@n1 0:new@n2", "");
+}
+
+#[test]
+fn retired_node_keeps_its_task_and_gets_no_new_one() {
+    let needs_beside_retired_n1 = |mode, tasks| {
+        let service = service_in(mode, &spec(RestartCondition::Any, 0));
+        let description = NodeDescription::of_swarmd(Release::of("0.5.0"));
+
+        needs(&commit(&served(&service, tasks), 100, |tx| {
+            change_node(tx, "n1", |node| node.description = Some(description.into()));
+        }))
+    };
+
+    assert_eq!(needs_beside_retired_n1(GLOBAL, ""), "n2>running");
+    assert_eq!(needs_beside_retired_n1(GLOBAL_JOB, ""), "n2>complete");
+    assert_eq!(needs_beside_retired_n1(GLOBAL, "0:running@n1 0:running@n2"), "");
 }
 
 #[test]

@@ -62,7 +62,7 @@ pub(super) fn affects_all(view: &View, changes: &Changes) -> bool {
 }
 
 /// Whether a target is a single task that has exited by itself, and whose service has been removed. A task that the
-/// removal has stopped does not count, because a client such as the `wait` of 0.5 may still poll for its exit code.
+/// removal has stopped does not count, because a client may still poll for its exit code.
 pub(super) fn is_finished_and_removed(view: &View, target: &ReapTarget) -> bool {
     let ReapTarget::Task(id) = target else { return false };
     let Some(task) = view.task(id) else { return false };

@@ -11,10 +11,7 @@ pub(super) mod records;
 
 use actors_state::store::View;
 use protocol::{
-    features,
-    http::FEATURE,
     id::NodeId,
-    objects::Node,
     swarm::{HostCertificate, HttpSettings},
     wire::node_status::State,
 };
@@ -37,18 +34,12 @@ pub(super) fn is_from_acme(stored: &HostCertificate) -> bool {
     choice::is_acme(&stored.issuer)
 }
 
-/// Whether the daemon of a node can serve HTTP routes. Docker engines and older releases do not report that feature.
-pub(super) fn has_proxy(node: &Node) -> bool {
-    let Some(description) = &node.description else { return false };
-    features::contains(description.features(), FEATURE)
-}
-
 /// Returns the nodes whose HTTP proxies should listen. Every state but DOWN counts, because after an election a healthy
 /// node is UNKNOWN until it calls the new leader.
 pub fn listening_nodes(view: &View, settings: &HttpSettings) -> Vec<NodeId> {
     view.nodes()
         .filter(|node| node.status.state() != State::Down)
-        .filter(|node| has_proxy(node) && settings.selects(node))
+        .filter(|node| node.program().has_extensions() && settings.selects(node))
         .map(|node| node.id.clone())
         .collect()
 }

@@ -10,9 +10,9 @@ use actors_sessions::ingress::logic::http::{
 };
 use actors_state::store::View;
 use protocol::{
-    features,
-    http::{NO_TASK, OPTIONS_FEATURE, TASK_TLS_FEATURE, passwords::check_file},
+    http::{NO_TASK, passwords::check_file},
     objects::{Secret, Service},
+    release::NodeProgram,
     swarm::{
         HttpIssuer, HttpOverview, HttpRoute, HttpRouteStatus, HttpSettings, HttpTraffic,
         ProxyStatus, ServiceLoad,
@@ -24,7 +24,7 @@ pub use self::{
     certificates::renew,
     flaws::{CertificateFlaw, CertificateInspector, FlawKind},
 };
-use super::logic::{LOCAL_ISSUER_KEY, has_proxy};
+use super::logic::LOCAL_ISSUER_KEY;
 
 /// How many nodes with problems are named.
 const NODES_MAX: usize = 5;
@@ -200,7 +200,7 @@ impl<'a> OverviewSources<'a> {
             }
         }
 
-        warnings.extend(self.outdated_nodes());
+        warnings.extend(self.nodes_without_proxy());
 
         // Warnings beyond the limit are replaced by a line with their count, unless that line would replace only one.
         if warnings.len() > NODES_MAX + 1 {
@@ -226,34 +226,22 @@ impl<'a> OverviewSources<'a> {
         }
     }
 
-    /// Returns a warning for each listening node whose release lacks something that the routes need.
-    fn outdated_nodes(&self) -> Vec<String> {
-        let routes = || self.view.services().flat_map(|service| &service.spec.http);
-        let needs_options = routes().any(|route| route.is_restricted() || route.is_redirect());
-        let has_restrictions = routes().any(HttpRoute::is_restricted);
-        let needs_task_tls = routes().any(|route| route.task_tls);
-
+    /// Returns a warning for each selected node that runs Docker or a retired `swarmd`.
+    fn nodes_without_proxy(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for node in self.view.nodes().filter(|node| self.settings.selects(node)) {
             let Some(description) = &node.description else { continue };
-            let lacks = |feature| !features::contains(description.features(), feature);
-
-            let consequence = if !has_proxy(node) {
-                &format!("{:.64} serves no routes", description.version())
-            } else if needs_options && lacks(OPTIONS_FEATURE) {
-                "it answers 503 for the hosts with allow, auth or redirect"
-            } else if needs_task_tls && lacks(TASK_TLS_FEATURE) {
-                "it cannot reach tasks with the protocol https or h2"
-            } else if self.settings.requires_proxy_header() && lacks(TASK_TLS_FEATURE) {
-                "it does not require the PROXY header"
-            } else if has_restrictions && lacks(TASK_TLS_FEATURE) {
-                "it lets a CDN store restricted pages, and checks no SHA-2 passwords"
-            } else {
-                continue;
+            let remedy = match description.program() {
+                NodeProgram::Docker => "run swarmd there",
+                NodeProgram::RETIRED => "upgrade it",
+                NodeProgram::Unknown | NodeProgram::Swarmd(_) => continue,
             };
+
             warnings.push(format!(
-                "HTTP on node {:.64}: {consequence}; upgrade it, or exclude it with --http-nodes",
-                description.hostname
+                "HTTP on node {:.64}: {:.64} serves no routes; {remedy}, or exclude it with \
+                 --http-nodes",
+                description.hostname,
+                description.version()
             ));
         }
         warnings

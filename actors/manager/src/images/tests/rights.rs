@@ -3,12 +3,13 @@
 use actors_state::{api::Caller, store::Transaction};
 use protocol::{
     objects::{Node, Service, Task},
+    release::{NodeProgram, ReleaseAge},
     wire::{self, NodeRole},
 };
 
 use super::{admin_image, image, spec, with_images};
 use crate::{
-    control::logic::{features::check_manager, node::check_image_copies},
+    control::logic::{docker_managers::check_manager, node::check_image_copies},
     images::{
         catalog::{check_reader, commit, find},
         retention::remove,
@@ -108,11 +109,10 @@ fn last_holder_of_an_image_cannot_be_demoted() {
 }
 
 #[test]
-fn manager_needs_the_feature_to_join_a_cluster_with_images() {
+fn docker_cannot_join_a_cluster_with_images_as_a_manager() {
     let tx = with_images(1);
-    let can_join_with = |features| check_manager(&tx, "new", features).is_ok();
+    let can_join = |program| check_manager(&tx, "new", program).is_ok();
 
-    // A manager of an older release reports no features.
-    assert!(!can_join_with(""));
-    assert!(can_join_with("images"));
+    assert!(!can_join(NodeProgram::Docker));
+    assert!(can_join(NodeProgram::Swarmd(ReleaseAge::Previous)));
 }

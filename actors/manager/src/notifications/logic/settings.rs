@@ -2,13 +2,12 @@
 
 use actors_state::store::{Transaction, View};
 use protocol::{
-    features::PROBLEMS,
     state::NOTIFICATIONS_KEY,
     swarm::{NotificationLedger, NotificationSettings, SetNotificationsRequest},
 };
 
 use super::failures;
-use crate::control::{Error, logic::features::check_understood};
+use crate::control::{Error, logic::docker_managers::check_no_docker_manager};
 
 const URL_BYTES_MAX: usize = 2_048;
 
@@ -16,7 +15,7 @@ pub fn stored(view: &View) -> NotificationSettings {
     view.state(NOTIFICATIONS_KEY).unwrap_or_default()
 }
 
-/// Refuses a URL that is too long, or that an older manager would ignore as the leader. A test call finds other mistakes.
+/// Refuses a URL that is too long, or that a Docker manager would ignore as the leader. A test call finds other mistakes.
 pub fn check(view: &View, request: &SetNotificationsRequest) -> Result<(), Error> {
     let named = [&request.url, &request.heartbeat_url].into_iter().flatten();
 
@@ -24,7 +23,7 @@ pub fn check(view: &View, request: &SetNotificationsRequest) -> Result<(), Error
         if url.len() > URL_BYTES_MAX {
             return Err(Error::invalid(format!("a URL may have at most {URL_BYTES_MAX} bytes")));
         }
-        check_understood(view, PROBLEMS, "notifications")?;
+        check_no_docker_manager(view, "sends no notifications")?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The problems that nodes report in their vitals.
+//! The problems that nodes report in their vitals, and those of nodes that report none.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,12 @@ use problems::{Draft, subject};
 use protocol::{
     id::NodeId,
     overlay::DataPath,
+    release::Release,
     swarm::{
         NetworkProblem, NodeSummary, NodeVitals, Problem,
         problem::{Cause, Severity},
     },
+    wire::node_status::State,
     workload::utc,
 };
 
@@ -43,6 +45,7 @@ pub(super) fn problems(facts: &ProblemFacts<'_>, earlier: &[Problem]) -> Vec<Pro
     }
 
     found.extend(mute_nodes(facts, earlier));
+    found.extend(retired_nodes(facts));
     found.extend(blocked_traffic(facts));
     found
 }
@@ -65,6 +68,29 @@ fn mute_nodes(facts: &ProblemFacts<'_>, earlier: &[Problem]) -> Vec<Problem> {
                 remedy: "check its load, and read `journalctl -u swarmd` on it".to_owned(),
             };
             found.push(draft.about(subject::node(node)));
+        }
+    }
+    found
+}
+
+/// Reports the nodes whose `swarmd` is too old for this cluster. A node that is not ready may have been upgraded since its
+/// last report.
+fn retired_nodes(facts: &ProblemFacts<'_>) -> Vec<Problem> {
+    let mut found = Vec::new();
+
+    for summary in &facts.summary.nodes {
+        let Some(node) = facts.view.node(&summary.id.as_str().into()) else { continue };
+
+        if node.status.state() == State::Ready && node.is_retired() {
+            let draft = Draft {
+                cause: Cause::OldRelease,
+                severity: Severity::Warning,
+                condition: "swarmd too old",
+                reason: "it keeps its tasks, but gets no new ones and serves no HTTP routes"
+                    .to_owned(),
+                remedy: format!("install swarmd {} on it, and restart the daemon", Release::own()),
+            };
+            found.push(draft.about(subject::node(summary)));
         }
     }
     found

@@ -24,7 +24,7 @@ use super::{
     service,
     task::is_new,
 };
-use crate::{lasting::is_too_old, lasting_address};
+use crate::lasting_address;
 
 /// The key of an object that may need an allocation. Keys are processed in this order. The ingress network
 /// comes first, so that no other network takes its subnet.
@@ -182,11 +182,14 @@ impl AllocatorState {
 
     /// Examines all services when lasting addresses become possible, or impossible.
     fn follow_upgrades(&mut self, before: &View, changes: &Changes) {
-        let is_old_in =
-            |view: &View, id: &NodeId| view.node(id).is_some_and(|node| is_too_old(node));
-        let has_other_release =
-            changes.nodes.keys().any(|id| is_old_in(before, id) != is_old_in(&self.view, id));
-        if !has_other_release
+        let is_obstacle_in = |view: &View, id: &NodeId| {
+            view.node(id).is_some_and(|node| lasting_address::is_obstacle(node))
+        };
+        let has_other_obstacles = changes
+            .nodes
+            .keys()
+            .any(|id| is_obstacle_in(before, id) != is_obstacle_in(&self.view, id));
+        if !has_other_obstacles
             || lasting_address::is_supported(before) == lasting_address::is_supported(&self.view)
         {
             return;

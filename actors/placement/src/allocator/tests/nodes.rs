@@ -46,7 +46,10 @@ fn nodes_of_this_project_take_no_address_of_the_ingress_network() {
         let (r#type, name) = ("Runtime".to_owned(), runtime.to_owned());
         let plugins = vec![wire::PluginDescription { r#type, name }];
         let engine = Some(wire::EngineDescription { plugins, ..Default::default() });
-        let description = Some(wire::NodeDescription { engine, ..Default::default() });
+        let mut description = wire::NodeDescription { engine, ..Default::default() };
+        description.set_own_version();
+
+        let description = Some(description);
         Node::from(wire::Node { id: id.to_owned(), description, ..Default::default() })
     };
     let nodes = (0..300).map(|number| Object::from(own(&format!("n{number}"), "process")));

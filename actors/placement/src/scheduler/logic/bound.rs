@@ -146,7 +146,7 @@ impl SchedulerState {
 
     /// Returns the node on which the task's slot last ran, if the task reuses the volumes that its
     /// image declares with `VOLUME`. This serves the slots that are not bound to such volumes: those of
-    /// several replicas, and those on nodes that are too old to report them.
+    /// several replicas, and those on nodes that do not report them.
     fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'static>> {
         if !image_volumes::may_inherit(&self.view, task) {
             return None;

@@ -7,11 +7,9 @@ use protocol::{
     container_option::GpuRequest,
     device::GPU,
     docker_api::SocketRole,
-    features,
     id::ServiceId,
     image,
     objects::Task,
-    settings,
     swarm::PlacementStrategy,
     wire::{
         self, TaskSpec, generic_resource::Resource, mount, placement_preference::Preference,
@@ -20,6 +18,7 @@ use protocol::{
 };
 
 use super::{
+    extensions::needed_extension,
     filter::architecture,
     side::{ClassNetwork, class_networks, encrypted_ingress, side_keys},
     spread::Draw,
@@ -74,8 +73,8 @@ pub(crate) struct Requirements {
     pub(crate) mounts: Vec<ClusterMount>,
     pub(crate) spread_over: Vec<Label>,
     pub(crate) strategy: PlacementStrategy,
-    /// The features for the settings that the node applies.
-    pub(crate) features: Vec<&'static str>,
+    /// A part of the spec that only `swarmd` supports, in words for users.
+    pub(crate) extension: Option<String>,
     /// The names of the devices that the node must report.
     pub(crate) devices: Vec<String>,
 }
@@ -139,7 +138,7 @@ impl Requirements {
             mounts: mounts.iter().filter_map(cluster_mount).collect(),
             spread_over: placement.preferences.iter().filter_map(label).collect(),
             strategy: placement.strategy(),
-            features: features::of_task(settings::SERVICE, spec),
+            extension: needed_extension(spec),
             devices: devices.map(str::to_owned).collect(),
         }
     }

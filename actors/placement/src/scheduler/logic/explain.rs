@@ -9,7 +9,7 @@ use super::{
     equivalence_class::EquivalenceClass,
     filter::{
         Filter, FilterCounts, describe, engine_fault, first_failure, first_static_failure,
-        fits_platform, is_ready, missing_device, missing_plugin, runs,
+        fits_platform, is_ready, missing_device, missing_extension, missing_plugin, runs,
     },
     node_set::NodeInfo,
     side::NetworkSide,
@@ -44,6 +44,8 @@ pub struct ClosestNode {
 pub enum MissingRequirement {
     /// The node is not ready, or does not accept new tasks.
     Ready { state: i32, availability: i32 },
+    /// The `swarmd` of the node is too old for this cluster.
+    Release,
     /// The node cannot write to its disk.
     Disk { error: String },
     /// The engine of the node is stopped or hung.
@@ -58,6 +60,8 @@ pub enum MissingRequirement {
     Runtime { image: String },
     /// A device.
     Device { name: String },
+    /// Something that only `swarmd` supports.
+    Extension { name: String },
     /// A plugin.
     Plugin { of: String, name: String },
     /// The side that has the overlay networks and the ports of the task.
@@ -80,6 +84,7 @@ impl MissingRequirement {
     pub fn filter(&self) -> Filter {
         match self {
             Self::Ready { .. } => Filter::Ready,
+            Self::Release => Filter::Release,
             Self::Disk { .. } => Filter::Disk,
             Self::Engine(_) => Filter::Engine,
             Self::NanoCpus { .. } | Self::MemoryBytes { .. } | Self::Generic { .. } => {
@@ -87,7 +92,7 @@ impl MissingRequirement {
             }
             Self::Runtime { .. } => Filter::Runtime,
             Self::Device { .. } => Filter::Device,
-            Self::Plugin { .. } => Filter::Plugin,
+            Self::Extension { .. } | Self::Plugin { .. } => Filter::Plugin,
             Self::Side(side) => side.filter(),
             Self::Constraint { .. } => Filter::Constraints,
             Self::Platform { .. } => Filter::Platform,
@@ -110,9 +115,11 @@ impl MissingRequirement {
             | Self::Generic { wanted: Some(wanted), free, .. } => share(*wanted, *free),
             Self::Generic { wanted: None, .. }
             | Self::Ready { .. }
+            | Self::Release
             | Self::Disk { .. }
             | Self::Engine(_)
             | Self::Runtime { .. }
+            | Self::Extension { .. }
             | Self::Plugin { .. }
             | Self::Device { .. }
             | Self::Side(_)
@@ -132,7 +139,7 @@ impl fmt::Display for Explanation {
 }
 
 /// Compares all nodes of a view with the requirements of a task. The closest node is the one that
-/// fails the fewest filters, then one whose disk or engine fails, then the one whose first failed filter is the
+/// fails the fewest filters, then one whose release, disk or engine fails, then the one whose first failed filter is the
 /// latest, then the one that lacks the smallest part of the requirements, then the one with the lowest ID.
 pub fn explain(view: &View, task: &Task) -> Explanation {
     let (kind, places, volumes) =
@@ -153,7 +160,9 @@ pub fn explain(view: &View, task: &Task) -> Explanation {
         let mut filters: Vec<_> = lacks.iter().map(MissingRequirement::filter).collect();
         filters.dedup();
         let missing: u64 = lacks.iter().map(MissingRequirement::missing).sum();
-        let first = filters.first().filter(|first| !matches!(first, Filter::Disk | Filter::Engine));
+        let first = filters
+            .first()
+            .filter(|first| !matches!(first, Filter::Release | Filter::Disk | Filter::Engine));
         let distance = (filters.len(), first.map(|first| Reverse(*first)), missing);
         if nearest.as_ref().is_none_or(|(least, _)| distance < *least) {
             nearest = Some((distance, ClosestNode { node: place.node.id.clone(), lacks }));
@@ -180,6 +189,9 @@ fn missing_requirements(
         let (state, availability) = (node.status.state, node.spec.availability);
         lacks.push(MissingRequirement::Ready { state, availability });
     }
+    if node.is_retired() {
+        lacks.push(MissingRequirement::Release);
+    }
     lacks.extend(node.disk_error().map(|error| MissingRequirement::Disk { error: error.into() }));
     // A node lists no runtime and no plugins of an engine that is down.
     let fault = engine_fault(kind, node);
@@ -188,6 +200,9 @@ fn missing_requirements(
     lack_resources(kind, place, &mut lacks);
     if knows_plugins && !runs(&asks.image, node) {
         lacks.push(MissingRequirement::Runtime { image: asks.image.clone() });
+    }
+    if let Some(name) = missing_extension(kind, node) {
+        lacks.push(MissingRequirement::Extension { name: name.to_owned() });
     }
     if knows_plugins && let Some((of, name)) = missing_plugin(kind, node) {
         lacks.push(MissingRequirement::Plugin { of: of.to_owned(), name: name.to_owned() });

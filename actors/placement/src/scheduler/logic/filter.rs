@@ -4,7 +4,6 @@
 use protocol::{
     condition::{ConditionKind, NodeCondition},
     docker_api::VIEWER_PLUGIN,
-    features,
     image::is_host,
     objects::Node,
     wire::{PluginDescription, node_spec::Availability, node_status::State},
@@ -29,9 +28,6 @@ const VOLUME: &str = "Volume";
 const NETWORK: &str = "Network";
 const LOG: &str = "Log";
 
-/// The type under which a missing feature is reported among the plugins.
-pub const FEATURE: &str = "Feature";
-
 /// The driver of networks that span nodes.
 const OVERLAY: &str = "overlay";
 
@@ -40,6 +36,8 @@ const OVERLAY: &str = "overlay";
 pub enum Filter {
     /// The node is ready and accepts new tasks.
     Ready,
+    /// The `swarmd` of the node is not too old for this cluster.
+    Release,
     /// The node can write to its disk.
     Disk,
     /// The engine of the node is neither stopped nor hung, or the task is a process.
@@ -48,8 +46,8 @@ pub enum Filter {
     Resources,
     /// The node can run the image.
     Runtime,
-    /// The node has the plugins for volumes, networks and logs, and is an engine if only those may run
-    /// the task.
+    /// The node has the plugins for volumes, networks and logs, and runs Docker or `swarmd` if only
+    /// that may run the task.
     Plugin,
     /// The node has the devices of the container.
     Device,
@@ -71,8 +69,9 @@ pub enum Filter {
 
 impl Filter {
     /// All filters, in order.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Ready,
+        Self::Release,
         Self::Disk,
         Self::Engine,
         Self::Resources,
@@ -92,6 +91,7 @@ impl Filter {
     pub fn phrase(self) -> &'static str {
         match self {
             Self::Ready => "not available for new tasks",
+            Self::Release => "swarmd too old",
             Self::Disk => "disk full or not writable",
             Self::Engine => "engine stopped or not answering",
             Self::Resources => protocol::reason::LACK_OF_RESOURCES,
@@ -119,13 +119,15 @@ pub(crate) fn first_static_failure(
     let asks = &kind.requirements;
     let failed = if !is_ready(node) {
         Filter::Ready
+    } else if node.is_retired() {
+        Filter::Release
     } else if node.disk_error().is_some() {
         Filter::Disk
     } else if engine_fault(kind, node).is_some() {
         Filter::Engine
     } else if !runs(&asks.image, node) {
         Filter::Runtime
-    } else if missing_plugin(kind, node).is_some() {
+    } else if missing_extension(kind, node).is_some() || missing_plugin(kind, node).is_some() {
         Filter::Plugin
     } else if missing_device(kind, node).is_some() {
         Filter::Device
@@ -145,6 +147,7 @@ pub(crate) fn first_static_failure(
 pub(crate) fn fits_description(kind: &EquivalenceClass, node: &Node) -> bool {
     let asks = &kind.requirements;
     runs(&asks.image, node)
+        && missing_extension(kind, node).is_none()
         && missing_plugin(kind, node).is_none()
         && missing_device(kind, node).is_none()
         && asks.constraints.iter().all(|one| one.matches(node))
@@ -169,7 +172,10 @@ pub(crate) fn first_failure(
     place: &NodeInfo,
     static_failure: Option<Filter>,
 ) -> Option<Filter> {
-    if matches!(static_failure, Some(Filter::Ready | Filter::Disk | Filter::Engine)) {
+    if matches!(
+        static_failure,
+        Some(Filter::Ready | Filter::Release | Filter::Disk | Filter::Engine)
+    ) {
         return static_failure;
     }
     if kind.requirements.reserves() && !place.load.taken.fits(place.offered(), &kind.requirements) {
@@ -226,15 +232,11 @@ fn runtimes(plugins: &[PluginDescription]) -> impl Iterator<Item = &PluginDescri
 }
 
 /// The type and name of the first required plugin that a node lacks. A node without an engine
-/// description passes, except for a viewer and for features.
+/// description passes, except for a viewer.
 pub(crate) fn missing_plugin<'k>(
     kind: &'k EquivalenceClass,
     node: &Node,
 ) -> Option<(&'static str, &'k str)> {
-    if let Some(name) = missing_feature(kind, node) {
-        return Some((FEATURE, name));
-    }
-
     let is_for_viewers = |plugin| is_plugin(plugin, VIEWER_PLUGIN.0, VIEWER_PLUGIN.1);
     if kind.is_viewer && !plugins(node).unwrap_or_default().iter().any(is_for_viewers) {
         return Some(VIEWER_PLUGIN);
@@ -258,16 +260,12 @@ pub(crate) fn missing_plugin<'k>(
     wanted.into_iter().find(|(of, name)| lacks(of, name))
 }
 
-/// Returns the first feature that the tasks of a class need and that a node does not report. A feature names
-/// a service setting that the node must apply; a Docker engine or an older release would ignore the setting.
-fn missing_feature(kind: &EquivalenceClass, node: &Node) -> Option<&'static str> {
-    let is_reported = |name: &str| {
-        let description = node.description.as_ref();
-        description.is_some_and(|description| features::contains(description.features(), name))
-    };
-    let for_networks = kind.joins_engine_network.then_some(features::NODE_OBJECTS);
+/// Names what the tasks of a class need from `swarmd`, unless the node is known to run it.
+pub(crate) fn missing_extension<'k>(kind: &'k EquivalenceClass, node: &Node) -> Option<&'k str> {
+    let for_networks = kind.joins_engine_network.then_some("joining a network of the engine");
+    let needed = kind.requirements.extension.as_deref().or(for_networks)?;
 
-    kind.requirements.features.iter().copied().chain(for_networks).find(|name| !is_reported(name))
+    (!node.program().is_swarmd()).then_some(needed)
 }
 
 /// Returns the first device that a class needs and that a node does not report.
@@ -343,7 +341,8 @@ fn describe_one(filter: Filter, count: usize, image: &str) -> String {
         Filter::Ready => format!("{count} {nodes} {phrase}"),
         Filter::Runtime => format!("{phrase} {image}"),
         Filter::MaxReplicas => phrase.to_owned(),
-        Filter::Disk
+        Filter::Release
+        | Filter::Disk
         | Filter::Engine
         | Filter::Resources
         | Filter::Plugin
@@ -354,44 +353,5 @@ fn describe_one(filter: Filter, count: usize, image: &str) -> String {
         | Filter::Platform
         | Filter::HostPort
         | Filter::Volumes => format!("{phrase} on {count} {nodes}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::{
-        settings::{RELEASED_LEVEL, Setting},
-        wire,
-    };
-
-    use super::{super::equivalence_class::Requirements, *};
-
-    /// Returns the class of a task that uses a made-up setting. The setting is newer than the last
-    /// release and is applied by nodes, so the task needs a node that reports the feature `name`.
-    fn class_with_setting(name: &'static str) -> EquivalenceClass {
-        let always_set = |_: &wire::ServiceSpec| Some(String::new());
-        let unreleased_level = RELEASED_LEVEL + 1;
-        let mut setting = Setting::new(name, unreleased_level, always_set, |_, _| Ok(()));
-        setting.needs_node = true;
-
-        let features = features::of_task(&[setting], &wire::TaskSpec::default());
-        EquivalenceClass {
-            requirements: Requirements { features, ..Default::default() }.into(),
-            ..EquivalenceClass::of(&wire::Task::default().into())
-        }
-    }
-
-    /// A later setting is newer than the last release. `old_node` stands for that release, and reports no
-    /// features. The scheduler reports a missing feature as a missing plugin.
-    #[test]
-    fn task_with_a_later_setting_needs_a_node_with_its_feature() {
-        // `stacks` is one of the features that `set_own_version` reports.
-        let class = class_with_setting("stacks");
-        let old_node = wire::Node::default();
-        let mut current_node = wire::Node::default();
-        current_node.description.get_or_insert_default().set_own_version();
-
-        assert_eq!(missing_plugin(&class, &old_node.into()), Some((FEATURE, "stacks")));
-        assert_eq!(missing_plugin(&class, &current_node.into()), None);
     }
 }

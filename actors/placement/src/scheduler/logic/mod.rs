@@ -10,6 +10,7 @@ pub(super) mod decision;
 pub(super) mod engine_waits;
 mod equivalence_class;
 pub(super) mod explain;
+mod extensions;
 mod failures;
 pub(super) mod filter;
 mod load;

@@ -8,7 +8,7 @@ use protocol::{
     image::is_host,
     objects::{Node, Task},
     overlay::SIDE_LABEL,
-    wire::{self, node_spec::Availability, node_status::State, task_spec::Runtime},
+    wire::{self, node_status::State, task_spec::Runtime},
 };
 
 use super::{
@@ -155,7 +155,7 @@ impl SideUsage {
         // A node that has yet to report to a new leader counts.
         let fits = |node: &&Node| {
             node.status.state() != State::Down
-                && node.spec.availability() == Availability::Active
+                && node.accepts_new_tasks()
                 && fits_description(kind, node)
         };
         match (engines, swarmd) {

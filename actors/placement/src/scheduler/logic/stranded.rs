@@ -5,8 +5,6 @@ use std::sync::Arc;
 use actors_state::store::View;
 use protocol::{
     constraint::Constraint,
-    features,
-    local_volume::FEATURE,
     objects::{Node, Task},
     remedy,
     wire::node_status::State,
@@ -39,6 +37,9 @@ pub fn remedies_for_node(view: &View, user: &VolumeUser, home: &VolumeHome) -> S
     if !is_usable(node) {
         offered.push(format!("run the task there again with {}", remedy::activate_node(here)));
     }
+    if node.is_retired() {
+        offered.push(format!("upgrade swarmd on {here}"));
+    }
     if offered.is_empty() {
         offered.push(format!(
             "let {here} run the task, or add a node that can and move the data there"
@@ -52,9 +53,6 @@ pub fn remedies_for_node(view: &View, user: &VolumeUser, home: &VolumeHome) -> S
 /// Returns another node that can receive the data in `home`, and suits all services that mount it.
 fn spare_node<'v>(view: &'v View, user: &VolumeUser, home: &VolumeHome) -> Option<&'v Arc<Node>> {
     let constraints = Constraint::parse_all(&shared_constraints(view, user)).unwrap_or_default();
-    let can_receive = |node: &Node| {
-        node.description.as_ref().is_some_and(|own| features::contains(own.features(), FEATURE))
-    };
 
     let next_task = Task {
         spec: Arc::new(user.service.task_spec()?.clone()),
@@ -65,7 +63,7 @@ fn spare_node<'v>(view: &'v View, user: &VolumeUser, home: &VolumeHome) -> Optio
     let leaves_node = |_: &Task| false;
 
     view.nodes()
-        .filter(|node| is_usable(node) && can_receive(node))
+        .filter(|node| is_usable(node) && node.program().has_extensions())
         .filter(|node| constraints.iter().all(|constraint| constraint.matches(node)))
         .take(TRIED_NODES_MAX)
         .filter(|node| !has_data_on(view, &home.volume, node.id.as_str()))

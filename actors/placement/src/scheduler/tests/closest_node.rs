@@ -111,6 +111,7 @@ fn every_failed_filter_has_a_missing_requirement() {
     let mut filters: Vec<_> = miss.lacks.iter().map(MissingRequirement::filter).collect();
     filters.dedup();
     let unused = [
+        Filter::Release,
         Filter::Disk,
         Filter::Engine,
         Filter::Device,

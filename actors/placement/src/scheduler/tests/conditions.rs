@@ -13,7 +13,6 @@ fn node_with(id: &str, kind: ConditionKind) -> Object {
         let docker = wire::PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
         let description = node.description.get_or_insert_default();
         description.engine.get_or_insert_default().plugins.push(docker);
-        description.set_own_version();
         description.set_condition(NodeCondition::new(kind, "details"));
     });
     node.into()

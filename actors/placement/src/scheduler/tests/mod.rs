@@ -12,6 +12,7 @@ mod placement;
 mod preassigned;
 mod rebalance;
 mod released;
+mod retired;
 mod rows;
 mod sides;
 mod spread;
@@ -24,6 +25,7 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::{Node, Object, Task, TaskState, TaskStatus},
+    release::Release,
     wire::{self, node_spec::Availability, node_status::State},
 };
 
@@ -58,6 +60,14 @@ fn node(id: &str, change: impl FnOnce(&mut wire::Node)) -> Node {
         ..Default::default()
     };
     change(&mut node);
+
+    // The test may have replaced the engine, and with it the labels.
+    if let Some(description) = &mut node.description
+        && description.engine.is_some()
+        && description.release() == Release::default()
+    {
+        description.set_own_version();
+    }
     node.into()
 }
 

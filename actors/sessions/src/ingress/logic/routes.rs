@@ -155,7 +155,7 @@ fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
         }
     }
 
-    // Older daemons have no relay. A port that refuses lets clients look for the node with the task.
+    // A node that could not open its relay reports none. A port that refuses lets clients look for the node with the task.
     Some(if is_running && !has_relay { RouteTable::new() } else { routes })
 }
 

@@ -75,7 +75,7 @@ impl CarriedNetwork {
     }
 
     /// Whether this network is sent to a node. An encrypted network is not sent to a node without a WireGuard key: that
-    /// node may run an earlier release, which would carry the network in plain text.
+    /// node could carry the network only in plain text.
     pub(super) fn is_for(&self, node: &RoutingNode) -> bool {
         let can_carry = node.key.is_some() || !self.is_encrypted();
         can_carry && self.is_on(node.host)

@@ -60,7 +60,7 @@ pub(super) struct RoutingNode {
 
 impl RoutingNode {
     /// Reads what a node has reported. Returns `None` if it has no usable data path address, the IP to which
-    /// other machines send its overlay traffic. Docker engines and older releases report none.
+    /// other machines send its overlay traffic. Docker engines report none.
     pub(super) fn of(node: &Node) -> Option<Self> {
         let description = node.description.as_ref()?;
         let DataPath { address, mtu, obstacle } = DataPath::of(description)?;

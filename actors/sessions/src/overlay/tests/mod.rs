@@ -26,7 +26,10 @@ fn node(id: &str, machine: u8, mtu: u32, obstacle: Option<&str>) -> Node {
     let plugins = vec![wire::PluginDescription { r#type: "Runtime".into(), name: "docker".into() }];
     let engine =
         Some(wire::EngineDescription { labels: path.labels(), plugins, ..Default::default() });
-    let description = Some(wire::NodeDescription { engine, ..Default::default() });
+    let mut description = wire::NodeDescription { engine, ..Default::default() };
+    description.set_own_version();
+
+    let description = Some(description);
     let status = wire::NodeStatus { state: node_status::State::Ready.into(), ..Default::default() };
     wire::Node { id: id.into(), description, status: Some(status), ..Default::default() }.into()
 }

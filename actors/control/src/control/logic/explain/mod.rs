@@ -16,9 +16,7 @@ use actors_loops::orchestrator::{
 };
 use actors_placement::{
     bindings::{Claim, claim},
-    scheduler::{
-        ClosestNode, FEATURE_PLUGIN_TYPE, Filter, MissingRequirement, explain, possible_nodes,
-    },
+    scheduler::{ClosestNode, Filter, MissingRequirement, explain, possible_nodes},
     singleton,
 };
 use actors_state::store::View;
@@ -26,6 +24,7 @@ use protocol::{
     constraint::Constraint,
     id::{NodeId, ServiceId},
     objects::{Task, TaskState},
+    release::Release,
     swarm::{self, ExplainRequest, ExplainResponse, FailedFilter, NearestMiss, TaskExplanation},
     wire::{node_spec::Availability, node_status::State, port_config::Protocol},
 };
@@ -161,6 +160,7 @@ fn nearest(view: &View, ClosestNode { node, lacks }: ClosestNode) -> NearestMiss
 fn name(filter: Filter) -> &'static str {
     match filter {
         Filter::Ready => "ready",
+        Filter::Release => "release",
         Filter::Disk => "disk",
         Filter::Engine => "engine",
         Filter::Resources => "resources",
@@ -181,6 +181,7 @@ fn name(filter: Filter) -> &'static str {
 fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::Lack {
     let (text, remedy) = match lack {
         MissingRequirement::Ready { state, availability } => not_ready(*state, *availability),
+        MissingRequirement::Release => retired_release(),
         MissingRequirement::Disk { error } => (
             format!("its disk is full or not writable: {error}"),
             "free space on that disk, or repair it".to_owned(),
@@ -213,6 +214,7 @@ fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::
             format!("it has no device {name}"),
             "attach the device to the node, or remove it from the service".to_owned(),
         ),
+        MissingRequirement::Extension { name } => missing_extension(name),
         MissingRequirement::Plugin { of, name } => missing_plugin(of, name),
         MissingRequirement::Side(side) => networks::lack(view, node, side),
         MissingRequirement::Constraint { expression } => {
@@ -241,12 +243,17 @@ fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::
     swarm::Lack { filter: name(lack.filter()).to_owned(), text, remedy }
 }
 
-/// Describes a missing plugin and its remedy. The scheduler counts the features of swarmd as plugins too.
+fn retired_release() -> (String, String) {
+    let text = "its swarmd is too old for new tasks".to_owned();
+    (text, format!("upgrade swarmd there to {}", Release::own()))
+}
+
+fn missing_extension(name: &str) -> (String, String) {
+    let remedy = "run swarmd in place of Docker there, or do without that".to_owned();
+    (format!("only swarmd supports {name}"), remedy)
+}
+
 fn missing_plugin(kind: &str, name: &str) -> (String, String) {
-    if kind == FEATURE_PLUGIN_TYPE {
-        let remedy = "run the newest swarmd there, or do without the feature";
-        return (format!("it lacks the feature {name}"), remedy.to_owned());
-    }
     (format!("it has no {kind} plugin {name}"), format!("install {name} there, or do without it"))
 }
 

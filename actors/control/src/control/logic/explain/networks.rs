@@ -16,8 +16,7 @@ pub(super) fn lack(view: &View, node: &NodeId, side: &NetworkSide) -> (String, S
             let reason = node.and_then(|node| encryption_obstacle(node).or_else(|| obstacle(node)));
             let text = format!("network {name} is encrypted, and {}", reason.unwrap_or_default());
 
-            let mut remedy =
-                "run swarmd 0.3.0 or newer as root, on a kernel with WireGuard".to_owned();
+            let mut remedy = "run swarmd as root, on a kernel with WireGuard".to_owned();
             if encrypts_networks(view) {
                 remedy += ", or accept plain traffic with \
                            `swarmctl cluster update --encrypt-networks=false`";

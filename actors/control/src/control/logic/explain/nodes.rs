@@ -63,8 +63,9 @@ fn missing_requirements(
         state: state.into(),
         availability: availability.into(),
     });
+    let release = node.is_retired().then_some(MissingRequirement::Release);
     let unmet = constraints.iter().filter(|constraint| !constraint.matches(node));
     let unmet = unmet.map(ToString::to_string);
     let unmet = unmet.map(|expression| MissingRequirement::Constraint { expression });
-    ready.into_iter().chain(unmet).collect()
+    ready.into_iter().chain(release).chain(unmet).collect()
 }

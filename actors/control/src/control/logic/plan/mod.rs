@@ -17,7 +17,7 @@ use actors_state::store::{Transaction, View};
 use protocol::{
     id::ServiceId,
     objects::Service,
-    settings::own_level,
+    release::ClientProgram,
     swarm::{PlanRequest, PlanResponse, PlannedTask, planned_task::Action},
 };
 use rand::RngCore;
@@ -70,8 +70,7 @@ pub fn answer(
 }
 
 /// Writes the spec of a dry run into `tx`, which is never committed, with the checks of the real call. A request
-/// without a service ID creates a service. Returns the ID. With `own_level()`, the client counts as knowing all
-/// settings of this release.
+/// without a service ID creates a service. Returns the ID. Only `swarmctl` plans, so the client knows all settings.
 fn write_spec(
     tx: &mut Transaction,
     request: PlanRequest,
@@ -81,7 +80,11 @@ fn write_spec(
     let PlanRequest { spec, service_id, service_version } = request;
 
     if service_id.is_empty() {
-        let valid = ValidService::try_from(spec)?.with_settings(tx, &service_id, own_level())?;
+        let valid = ValidService::try_from(spec)?.with_settings(
+            tx,
+            &service_id,
+            ClientProgram::Swarmctl,
+        )?;
         let id = ServiceId::random(random);
         task_payloads::check(tx, id.as_str(), &valid)?;
         service::create(tx, id.clone(), &valid, now.wall)?;
@@ -89,7 +92,8 @@ fn write_spec(
     }
 
     let version = validate::version(&service_id, service_version)?;
-    let valid = ValidService::try_from(spec)?.with_settings(tx, &service_id, own_level())?;
+    let valid =
+        ValidService::try_from(spec)?.with_settings(tx, &service_id, ClientProgram::Swarmctl)?;
     task_payloads::check(tx, &service_id, &valid)?;
     service::update(tx, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
     Ok(ServiceId::from(&*service_id))

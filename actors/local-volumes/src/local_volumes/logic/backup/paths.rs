@@ -5,7 +5,6 @@ use actors_placement::bindings::{
 };
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
-    project_path::FEATURE,
     remedy,
     swarm::{
         BackupOmission, FolderState, LocalVolume, MountPlace, ProjectPath, SavedGroup, SavedVolume,
@@ -13,12 +12,11 @@ use protocol::{
     },
 };
 
-use crate::control::logic::features::manager_without;
+use crate::control::logic::docker_managers::docker_manager;
 
-/// Whether a backup can get the paths on a node. An older manager would not hold their tasks.
+/// Whether a backup can get the paths on a node. A Docker manager would not hold their tasks.
 fn are_savable(view: &View, node: &str) -> bool {
-    view.node(&node.into()).is_some_and(|node| node.knows_project_paths())
-        && manager_without(view, FEATURE).is_none()
+    view.node_program(node).has_extensions() && docker_manager(view).is_none()
 }
 
 /// Returns the paths that a backup can get.

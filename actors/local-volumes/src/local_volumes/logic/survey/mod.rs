@@ -13,8 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use actors_placement::bindings::{copies, of_volume, record};
 use actors_state::store::View;
 use protocol::{
-    features,
-    local_volume::FEATURE,
     objects::Node,
     swarm::{CopyRecord, LocalVolume, VolumeRecord},
     wire::node_status::State,
@@ -91,9 +89,12 @@ struct VolumeSurvey<'s> {
     outdated_nodes: BTreeSet<String>,
 }
 
-/// Whether a node lists copies by name. Docker engines and nodes before 0.3 do not.
+/// Whether a node lists copies by name. Docker engines do not.
+///
+/// A retired release counts, because the node may have the newest data. After a restore, the store shows the release
+/// that each node had at the time of the backup.
 pub(crate) fn lists_copies(node: &Node) -> bool {
-    node.description.as_ref().is_some_and(|own| features::contains(own.features(), FEATURE))
+    node.program().is_swarmd()
 }
 
 /// Whether a survey includes a node.

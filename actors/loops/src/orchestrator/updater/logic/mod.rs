@@ -322,7 +322,7 @@ fn is_unplaced(task: &Task) -> bool {
 }
 
 /// Whether the current update of the service has created a task. The spec is compared, too, because a
-/// manager of an earlier release drops the iteration of the service, which then begins again.
+/// Docker manager drops the iteration of the service, which then begins again.
 fn is_of_update(service: &Service, task: &Task) -> bool {
     task.update_iteration != 0
         && task.update_iteration == service.update_iteration
