@@ -59,9 +59,10 @@ impl Error {
             | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
         };
         match status.message() {
-            "" if status.code() == Code::Unimplemented => {
-                Self::new(code, "the leader does not support the request: upgrade the managers")
-            }
+            "" if status.code() == Code::Unimplemented => Self::new(
+                code,
+                "the leader does not support the request: it runs Docker, or an earlier swarmd",
+            ),
             message => Self::new(code, message),
         }
     }

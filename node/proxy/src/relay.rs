@@ -104,7 +104,7 @@ impl TaskRelay {
     }
 
     /// Returns whether `peer`, which has called this machine's address `local`, is this machine or
-    /// a node. While a node or the leader runs an older release that reports no addresses,
+    /// a node. While a node reports no addresses,
     /// `ALL_CALLERS` admits every peer.
     pub(crate) fn admits(&self, peer: IpAddr, local: IpAddr) -> bool {
         let callers = self.callers.load();

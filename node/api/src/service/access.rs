@@ -15,7 +15,10 @@ use actors_security::{
     ca::logic::{Subject, organizational_unit},
 };
 use actors_state::store::View;
-use http::{HeaderMap, Request, header::HeaderValue};
+use http::{
+    HeaderMap, Request,
+    header::{HeaderValue, USER_AGENT},
+};
 use node_os::audit::AuditClient;
 use node_transport::{
     identity::CommittedView,
@@ -24,6 +27,7 @@ use node_transport::{
 use protocol::{
     id::NodeId,
     operator::{Operator, OperatorRole, UNIT as UNIT_OF_OPERATORS},
+    release::{ClientProgram, Release},
     rpc::{self, Rpc},
 };
 use tonic::Status;
@@ -187,6 +191,30 @@ impl Access {
     /// Checks the access of a call before its message is read.
     pub(super) fn check_access(&self, arrival: &IncomingCall) -> Result<(), Status> {
         self.caller(arrival).map(drop)
+    }
+
+    /// Refuses a change by the `swarmctl` of an earlier release, which would drop the fields that it does not know.
+    ///
+    /// The code must not be `Unimplemented`: on that, such a client tries again with the calls of SwarmKit.
+    pub(super) fn check_client(
+        &self,
+        arrival: &IncomingCall,
+        headers: &HeaderMap,
+    ) -> Result<(), Status> {
+        let user_agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+        let is_old =
+            || ClientProgram::of(user_agent.unwrap_or_default()) == ClientProgram::OldSwarmctl;
+        if arrival.rpc.is_read_only || !is_old() {
+            return Ok(());
+        }
+
+        // The refusal names our release, which a caller without access must not learn.
+        self.check_access(arrival)?;
+        Err(Status::failed_precondition(format!(
+            "this swarmctl is older than the manager, and nothing was changed: \
+             upgrade swarmctl to {}",
+            Release::own()
+        )))
     }
 
     fn caller(&self, arrival: &IncomingCall) -> Result<Caller, Status> {

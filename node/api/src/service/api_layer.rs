@@ -1,6 +1,6 @@
-//! The layer that every call passes before a service answers it. It identifies the caller, forwards
-//! leader-only calls to the leader, checks the access of all others, filters what viewers read, and writes the
-//! audit log.
+//! The layer that every call passes before a service answers it. It identifies the caller, refuses the changes of an old
+//! `swarmctl`, forwards leader-only calls to the leader, checks the access of all others, filters what viewers read, and
+//! writes the audit log.
 
 use std::{
     convert::Infallible,
@@ -161,6 +161,10 @@ impl ApiState {
     where
         S: Service<Request<Body>, Response = Response<Body>>,
     {
+        if let Err(status) = self.access.check_client(arrival, request.headers()) {
+            return Ok(status.into_http());
+        }
+
         let proxy = self.proxy.as_ref().filter(|_| arrival.rpc.is_leader_only);
         let mut outcome = match proxy {
             Some(proxy) => proxy.forward(&self.access, arrival, request).await,

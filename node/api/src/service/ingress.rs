@@ -52,13 +52,7 @@ impl ingress_server::Ingress for IngressService {
         let proxy_node =
             if request.get_ref().with_http { Some(calling_node(&request)?) } else { None };
 
-        let updates = match proxy_node {
-            Some(node) if !request.get_ref().with_http_options => {
-                self.handle.listen_without_options(node).await
-            }
-            Some(_) | None => self.handle.listen(proxy_node).await,
-        };
-        let updates = updates.map_err(status)?;
+        let updates = self.handle.listen(proxy_node).await.map_err(status)?;
         let updates =
             updates.map_ok(move |update| RouteUpdate { leader_ip: leader_ip.clone(), ..update });
         Ok(until_shutdown(updates.map_err(status), self.end.clone()))

@@ -88,7 +88,7 @@ impl LocalManagerService {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             // The other manager does not have this gRPC service.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err("it is a Docker engine or an earlier swarmd".to_owned())
+                Err("it is a Docker engine".to_owned())
             }
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_) => Err("it does not answer".to_owned()),

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use actors_loops::roles::{Admission, AdmissionError, Candidate};
-use actors_manager::control::logic::features::check_manager;
+use actors_manager::control::logic::docker_managers::check_manager;
 use actors_runtime::supervision::Recipient;
 use actors_state::{
     raft::{AddMember, GroupMember, RemoveMember},
@@ -14,8 +14,8 @@ use node_transport::{
     remote::{ADDRESS, ExpectedPeer, MemberAddresses, dial, error_chain},
 };
 use protocol::{
-    features,
     id::NodeId,
+    release::{FEATURES_KEY, NodeProgram},
     wire::{
         HealthCheckRequest, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, RaftMember,
         health_check_response::ServingStatus, health_client::HealthClient, raft_membership_server,
@@ -104,8 +104,7 @@ impl raft_membership_server::RaftMembership for Membership {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let node_id = &calling_node(&request)?;
 
-        // A new manager must support the features that the cluster uses. An existing member is not
-        // checked, because it calls `Join` only to announce its address.
+        // An existing member is not checked, because it calls `Join` only to announce its address.
         let is_member = self
             .directory
             .group()
@@ -114,9 +113,10 @@ impl raft_membership_server::RaftMembership for Membership {
             .iter()
             .any(|member| member.node_id == node_id.as_str());
         if !is_member {
-            let header = request.metadata().get(features::METADATA_KEY);
-            let features = header.and_then(|value| value.to_str().ok()).unwrap_or_default();
-            checked(check_manager(&self.admission.store.view(), node_id.as_str(), features))?;
+            let header = request.metadata().get(FEATURES_KEY);
+            let features = header.and_then(|value| value.to_str().ok());
+            let program = NodeProgram::of_joining_manager(features);
+            checked(check_manager(&self.admission.store.view(), node_id.as_str(), program))?;
         }
 
         let candidate = Candidate {

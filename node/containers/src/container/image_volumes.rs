@@ -30,7 +30,7 @@ impl SlotVolumes {
         volumes
     }
 
-    /// An assignment that says nothing, as from an older leader, does not give the volumes up.
+    /// An assignment that says nothing, as from a leader of the previous release, does not give the volumes up.
     pub(super) fn update(&self, task: &wire::Task) {
         if let Some(kept) = task.kept_volumes.as_deref() {
             self.0.replace(Some(kept.clone()));

@@ -143,7 +143,7 @@ impl VolumeFolder {
         Ok(summary::comparison(&merge, record, wanted))
     }
 
-    /// Records the announcement and the rules of a deployment. A client of release 0.4 has no rules, and gets a
+    /// Records the announcement and the rules of a deployment. A request without rules gets a
     /// comparison of the folder as a whole.
     pub(super) fn compare(
         &self,

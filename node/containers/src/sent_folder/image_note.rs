@@ -1,7 +1,6 @@
 //! What a move or a restore passes on of the record of a sent folder.
 //!
-//! The first line names the image. Each further line names a folder that is data. Release 0.5 takes such a note for an
-//! unknown image, and then treats the whole volume as data unless it equals a deployed image.
+//! The first line names the image. Each further line names a folder that is data.
 
 use std::{fs, io, path::Path};
 

@@ -27,7 +27,7 @@ pub(crate) use self::{
     network::{NetworkRequest, NetworkResource},
     service::CountedService,
     swarm::{InitialSpec, SwarmInfo},
-    update::{DOCKER_CLIENT_LEVEL, updated_node, updated_service},
+    update::{updated_node, updated_service},
     volume::{VolumeRequest, VolumeUpdate},
 };
 

@@ -2,17 +2,15 @@
 //! all of it back: that must neither drop the settings of `swarmctl` nor replace tasks.
 
 use protocol::{
+    release::ClientProgram,
     settings,
     wire::{NodeSpec, ServiceSpec, TaskSpec, task_spec::Runtime},
 };
 
-/// The level of Docker's clients for [`settings::keep`]: they know none of our settings.
-pub(crate) const DOCKER_CLIENT_LEVEL: u32 = 0;
-
 /// Returns the spec that replaces `stored` if a client sends `sent`.
 pub(crate) fn updated_service(stored: &ServiceSpec, sent: ServiceSpec) -> ServiceSpec {
     let mut updated = with_hidden_fields(stored.clone(), sent);
-    settings::keep(settings::SERVICE, stored, &mut updated, DOCKER_CLIENT_LEVEL);
+    settings::keep(settings::SERVICE, stored, &mut updated, ClientProgram::Other);
     updated
 }
 

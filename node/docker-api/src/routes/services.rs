@@ -7,6 +7,7 @@ use http::StatusCode;
 use logins::registry_of;
 use protocol::{
     id::Id,
+    release::ClientProgram,
     settings,
     wire::{
         ContainerSpec, CreateServiceRequest, GetServiceRequest, ListNodesRequest,
@@ -29,7 +30,7 @@ use crate::{
     call::{Call, JsonBody},
     cluster::ControlApi,
     error::{Error, Result},
-    json::{CountedService, DOCKER_CLIENT_LEVEL, updated_service},
+    json::{CountedService, updated_service},
     response,
 };
 
@@ -150,7 +151,7 @@ async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpe
         ));
     }
 
-    // A manager of an earlier release, or a Docker engine, would drop the settings that it does not know.
+    // A Docker manager would drop the settings that it does not know.
     let list_managers = async |request| control.list::<Node>(request).await.map(Vec::from_iter);
     let lost_setting =
         spec_warnings::lost_setting(settings::SERVICE, before, &[after], list_managers).await;
@@ -169,8 +170,8 @@ pub(super) async fn create(call: Call, body: JsonBody) -> Result<Response> {
     let control = call.control().await?;
     resolve_networks(&call, &control, &mut spec).await?;
     set_credentials(&call, &mut spec, None);
-    // Labels become settings here, because an older leader would ignore them.
-    settings::resolve(None, &mut spec, DOCKER_CLIENT_LEVEL).map_err(Error::invalid)?;
+    // Labels become settings here, because a Docker leader would ignore them.
+    settings::resolve(None, &mut spec, ClientProgram::Other).map_err(Error::invalid)?;
     let warnings = warnings(&control, &ServiceSpec::default(), &spec).await;
 
     let service: Service = control.one("Create", CreateServiceRequest { spec: Some(spec) }).await?;
@@ -200,7 +201,7 @@ pub(super) async fn update(call: Call, body: JsonBody) -> Result<Response> {
             resolve_networks(&call, &control, &mut sent).await?;
             let mut spec = updated_service(&stored, sent);
             set_credentials(&call, &mut spec, credentials);
-            settings::resolve(Some(&stored), &mut spec, DOCKER_CLIENT_LEVEL)
+            settings::resolve(Some(&stored), &mut spec, ClientProgram::Other)
                 .map_err(Error::invalid)?;
             (spec, Rollback::None)
         }

@@ -49,7 +49,7 @@ async fn protecting_projects(call: &Call, names: Vec<String>) -> Result<BTreeMap
     let path = "/swarm.v1.Projects/FindProtectedVolumes".to_owned();
     match unary(&member.calls, path, FindProtectedVolumesRequest { names }).await {
         Ok(FindProtectedVolumesResponse { projects }) => Ok(projects),
-        // Docker and leaders before 0.6.0 enforce no protection.
+        // A Docker leader enforces no protection.
         Err(status) if status.code() == Code::Unimplemented => Ok(BTreeMap::new()),
         Err(status) => Err(unknown(status.message())),
     }

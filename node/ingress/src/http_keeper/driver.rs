@@ -209,8 +209,8 @@ impl ProxyDriver {
         Ok(self.control()?.ask(command, &self.sockets)?.message)
     }
 
-    /// The same, but a proxy of another program gets no table with restricted routes. One of release 0.3 would serve
-    /// them to everyone (HTTP-8).
+    /// The same, but a proxy of another program gets no table with restricted routes. It outlives its daemon, so
+    /// it may be of release 0.3, which would serve them to everyone (HTTP-8).
     fn ask_safely(&self, command: &mut ProxyCommand) -> io::Result<ProxyReply> {
         if !has_restrictions(command) {
             return self.ask(command);

@@ -174,8 +174,8 @@ pub(super) fn relayed_addresses(ports: &[TaskPort]) -> BTreeMap<u32, String> {
     by_target
 }
 
-/// Lists the IPs of the nodes, which may call the proxy's relay. While a node or the leader runs an
-/// older release that reports no addresses (`is_open`), that list is incomplete, so `ALL_CALLERS`
+/// Lists the IPs of the nodes, which may call the proxy's relay. While a node
+/// reports no addresses (`is_open`), that list is incomplete, so `ALL_CALLERS`
 /// admits every address.
 pub(super) fn relay_callers(callers: &RelayCallers) -> Vec<String> {
     let mut list = Vec::from_iter(callers.addresses.iter().map(ToString::to_string));

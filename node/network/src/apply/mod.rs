@@ -155,7 +155,7 @@ impl MachineNode {
     }
 
     /// Remembers in a file that the cluster encrypts all networks, and refuses an update that lacks
-    /// the setting. A leader can lose the setting by a downgrade or with an earlier backup, and
+    /// the setting. A leader can lose the setting with an earlier backup, and
     /// such a loss must not end the encryption.
     fn check_encryption(&self, wanted: &NetworkUpdate) -> io::Result<()> {
         // The file is `node-ID.encrypted`, in the state directory of the node.
@@ -164,7 +164,7 @@ impl MachineNode {
             Some(true) if !path.exists() => fs::write(path, ""),
             Some(false) => ignore_absent(fs::remove_file(path)),
             None if path.exists() => Err(io::Error::other(
-                "the leader has lost the setting that encrypts all networks: upgrade it, and run \
+                "the leader has lost the setting that encrypts all networks: run \
                  `swarmctl cluster update default --encrypt-networks`, or the same with `=false`",
             )),
             Some(true) | None => Ok(()),

@@ -64,7 +64,7 @@ impl NodeNetwork {
     fn obstacle(&self) -> Option<String> {
         if *self.shared.wanted.borrow() == WantedNetworks::Unsupported {
             return Some(
-                "the leader has no overlay networks for swarmd nodes: upgrade the managers"
+                "the leader runs Docker, which has no overlay networks for swarmd nodes: demote it"
                     .to_owned(),
             );
         }

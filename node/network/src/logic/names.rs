@@ -118,7 +118,7 @@ struct NetworkNames {
 
 /// Returns the stack of a service: `shop` for the service `shop_web` with the alias `web`. If
 /// several aliases fit, the shortest stack name wins. The stack is derived from these names,
-/// because leaders of every release send them.
+/// because the leader sends no names of stacks.
 fn stack_of(service: &OverlayService) -> Option<String> {
     let (name, aliases) = service.names.split_first()?;
     let candidates = aliases.iter().filter_map(|alias| name.strip_suffix(alias)?.strip_suffix('_'));

@@ -84,7 +84,7 @@ impl Fleet {
 
 /// Returns the description of a simulated node, which resembles one with the process executor.
 fn description(number: usize, run: BenchRun) -> wire::NodeDescription {
-    wire::NodeDescription {
+    let mut description = wire::NodeDescription {
         hostname: format!("bench-{number}"),
         platform: Some(wire::Platform { architecture: "x86_64".into(), os: "linux".into() }),
         resources: Some(wire::Resources {
@@ -101,5 +101,7 @@ fn description(number: usize, run: BenchRun) -> wire::NodeDescription {
             }],
         }),
         ..Default::default()
-    }
+    };
+    description.set_own_version();
+    description
 }

@@ -16,8 +16,8 @@ use actors_state::raft::GroupMember;
 use bytes::Bytes;
 use node_os::error_chain::error_chain;
 use protocol::{
-    features,
     id::NodeId,
+    release::{FEATURES, FEATURES_KEY},
     token::JoinToken,
     wire::{
         GetNodeRequest, GetRootCaCertificateRequest, GetUnlockKeyRequest, GetUnlockKeyResponse,
@@ -266,8 +266,7 @@ fn join_request(own_address: &str) -> Request<JoinRequest> {
         request.metadata_mut().insert(ADDRESS, address);
     }
 
-    let own_features = features::own().try_into().expect("names of features are ASCII");
-    request.metadata_mut().insert(features::METADATA_KEY, own_features);
+    request.metadata_mut().insert(FEATURES_KEY, AsciiMetadataValue::from_static(FEATURES));
     request
 }
 

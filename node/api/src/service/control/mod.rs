@@ -27,6 +27,7 @@ use prost_types::Timestamp;
 use protocol::{
     harm,
     id::{ExtensionId, ResourceId, ServiceId},
+    release::ClientProgram,
     settings,
     wire::{self, control_server, update_service_request::Rollback},
 };
@@ -104,11 +105,10 @@ fn answer<'a, T: 'a, W, R>(
     Ok(Response::new(place(Some(shown(found)))))
 }
 
-/// Returns the settings level in the user agent of a call. The level says which of our additional
-/// spec fields the client knows, so that an update can keep the other fields.
-pub(super) fn settings_level<T>(request: &Request<T>) -> u32 {
+/// Returns which program calls, so that an update can keep the settings that its client does not know.
+pub(super) fn client_program<T>(request: &Request<T>) -> ClientProgram {
     let user_agent = request.metadata().get("user-agent").and_then(|value| value.to_str().ok());
-    settings::level_of(user_agent.unwrap_or_default())
+    ClientProgram::of(user_agent.unwrap_or_default())
 }
 
 pub(super) fn checked<T>(verdict: Result<T, Error>) -> Result<T, Status> {
@@ -140,7 +140,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::UpdateClusterRequest>,
     ) -> ControlResult<wire::UpdateClusterResponse> {
-        let level = settings_level(&request);
+        let client = client_program(&request);
         let wire::UpdateClusterRequest { cluster_id: id, cluster_version, mut spec, rotation } =
             request.into_inner();
         let version = checked(validate::version(&id, cluster_version))?;
@@ -149,7 +149,7 @@ impl control_server::Control for Control {
 
         // A client must not reset the settings that it cannot know.
         if let (Ok(stored), Some(sent)) = (cluster::get(&view, &id), &mut spec) {
-            settings::keep(settings::CLUSTER, &stored.spec, sent, level);
+            settings::keep(settings::CLUSTER, &stored.spec, sent, client);
         }
 
         let valid = checked(ValidCluster::try_from(spec))?;
@@ -235,6 +235,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::CreateServiceRequest>,
     ) -> ControlResult<wire::CreateServiceResponse> {
+        let client = client_program(&request);
         let accepted = harm::accepted_by(&request);
         let valid = checked(ValidService::try_from(request.into_inner().spec))?;
         let (id, now) = (ServiceId::random(&mut OsRng), self.now());
@@ -242,9 +243,7 @@ impl control_server::Control for Control {
 
         let created = id.clone();
         let change = move |transaction: &mut Transaction| {
-            // The client's level decides which stored settings stay, and a new service has none.
-            let any_level = 0;
-            let valid = valid.with_settings(transaction, id.as_str(), any_level)?;
+            let valid = valid.with_settings(transaction, id.as_str(), client)?;
             service::create(transaction, id, &valid, now)?;
 
             let change = ServiceChange {
@@ -300,7 +299,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::UpdateServiceRequest>,
     ) -> ControlResult<wire::UpdateServiceResponse> {
-        let level = settings_level(&request);
+        let client = client_program(&request);
         let accepted = harm::accepted_by(&request);
         let (direction, occasion) = match request.get_ref().rollback() {
             Rollback::None => (UpdateKind::Update, Occasion::Deployment),
@@ -316,7 +315,7 @@ impl control_server::Control for Control {
 
         let (updated, now) = (id.clone(), self.now());
         let change = move |transaction: &mut Transaction| {
-            let valid = valid.with_settings(transaction, &id, level)?;
+            let valid = valid.with_settings(transaction, &id, client)?;
             let stored = service::get(transaction, &id)?.clone();
             service::update(transaction, &id, version, &valid, direction, now)?;
 

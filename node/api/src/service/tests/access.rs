@@ -22,6 +22,7 @@ use prost_types::Timestamp;
 use protocol::{
     error_code::ErrorCode,
     objects::{Cluster, Node},
+    release::{Release, USER_AGENT},
     wire::{
         self, IssueNodeCertificateRequest, JoinTokens, NodeRole, node_ca_client::NodeCaClient,
         node_ca_server::NodeCaServer,
@@ -264,6 +265,62 @@ fn refused_call_has_a_reason_and_reaches_no_service() {
             assert!(seen.is_none(), "{path}");
             assert_eq!((status.code(), status.message()), (code, text), "{path}");
         }
+    });
+}
+
+/// What the `swarmctl` of release 0.6 sends.
+const OLD_SWARMCTL: &str = "swarm-settings/5 tonic/0.14.2";
+
+const UPDATE: &str = "/docker.swarmkit.v1.Control/UpdateService";
+
+fn request_by(user_agent: &str, path: &str, peer: Peer) -> Request<Body> {
+    let mut request = request(path, Some(peer));
+    request.headers_mut().insert("user-agent", user_agent.parse().expect("a value"));
+    request
+}
+
+#[test]
+fn old_swarmctl_changes_nothing_directly_or_through_another_manager() {
+    let direct = request_by(OLD_SWARMCTL, UPDATE, manager());
+    let forwarded = request_by(&format!("{OLD_SWARMCTL} tonic/0.14.2"), UPDATE, manager());
+    let forwarded = passed_on(forwarded, "n1", "swarm-manager", "c");
+    let advice = format!("upgrade swarmctl to {}", Release::own());
+
+    run(&view(), async |world| {
+        for request in [direct, forwarded] {
+            let (seen, status) = through(front(&world.store, ApiListener::Network), request).await;
+
+            assert!(seen.is_none());
+            assert_eq!(status.code(), Code::FailedPrecondition);
+            assert!(status.message().ends_with(&advice), "{status:?}");
+        }
+    });
+}
+
+#[test]
+fn old_swarmctl_reads_and_other_clients_write() {
+    run(&view(), async |world| {
+        for (user_agent, path) in [
+            (OLD_SWARMCTL, "/docker.swarmkit.v1.Control/ListServices"),
+            (USER_AGENT, UPDATE),
+            ("grpc-go/1.60.1", UPDATE),
+            ("tonic/0.14.2", SESSION),
+        ] {
+            let request = request_by(user_agent, path, manager());
+            let (seen, status) = through(front(&world.store, ApiListener::Network), request).await;
+
+            assert!(seen.is_some(), "{user_agent}: {status:?}");
+        }
+    });
+}
+
+#[test]
+fn old_swarmctl_without_access_does_not_learn_the_release() {
+    run(&view(), async |world| {
+        let request = request_by(OLD_SWARMCTL, UPDATE, peer(None));
+        let (_, status) = through(front(&world.store, ApiListener::Network), request).await;
+
+        assert_eq!(status.code(), Code::PermissionDenied);
     });
 }
 

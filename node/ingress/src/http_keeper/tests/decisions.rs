@@ -134,7 +134,7 @@ fn relay_gets_the_targets_of_routes_but_no_published_ports() {
     assert_eq!(addresses, [(80, "127.0.0.1:61000 [::1]:61000".to_owned())].into());
 }
 
-/// A relay is open while a node or the leader runs an older release that reports no addresses.
+/// A relay is open while a node reports no addresses.
 #[test]
 fn only_an_open_relay_admits_all_callers() {
     let closed = RelayCallers { is_open: false, addresses: ["192.0.2.1".parse().unwrap()].into() };

@@ -21,7 +21,7 @@ pub(super) struct MemberChannel {
     /// The advertised address of this manager.
     address: Option<AsciiMetadataValue>,
     has_requested_stream: bool,
-    /// Stays `None` if the member does not have the method, like engines and earlier releases.
+    /// Stays `None` if the member does not have the method, like Docker engines.
     stream: Option<AppendStream>,
 }
 

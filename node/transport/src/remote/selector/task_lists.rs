@@ -1,4 +1,4 @@
-//! Converts the task lists of old managers, which do not implement `Assignments`. Each list is complete.
+//! Converts the task lists of SwarmKit's old managers, which do not implement `Assignments`. Each list is complete.
 
 use protocol::wire::{
     Assignment, AssignmentChange, AssignmentsMessage, Task, TasksMessage, assignment::Item,
