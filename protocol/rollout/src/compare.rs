@@ -5,15 +5,13 @@
 use logins::registry_of;
 use protocol::{
     image::ImageReference,
+    release::ClientProgram,
     settings,
     wire::{ContainerSpec, ServiceSpec, TaskSpec},
 };
 
 /// The label with the image of a service as the file names it.
 pub const IMAGE_LABEL: &str = protocol::cluster_image::NAME_LABEL;
-
-/// The level of a client that knows no settings, and can give them only as labels.
-const LEVEL_WITHOUT_SETTINGS: u32 = 0;
 
 /// Returns the image of a service as its compose file has named it, before a digest was added.
 pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
@@ -151,9 +149,9 @@ fn unset_empty<M: Default + PartialEq>(message: &mut Option<M>) {
 /// whether an unused message is empty or absent; either form will do, as long as all specs get the same.
 pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
-    // Older leaders store a setting only as its label, so labels are turned into settings here.
+    // Docker stores a setting only as its label, so labels are turned into settings here.
     // An invalid label is still compared as a label.
-    settings::resolve(None, &mut spec, LEVEL_WITHOUT_SETTINGS).ok();
+    settings::resolve(None, &mut spec, ClientProgram::Other).ok();
 
     for config in spec.update.iter_mut().chain(&mut spec.rollback) {
         unset_empty(&mut config.delay);

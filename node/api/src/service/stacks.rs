@@ -30,7 +30,7 @@ use super::{
     Control,
     access::caller,
     advisor::run_blocking,
-    control::{checked, settings_level},
+    control::{checked, client_program},
     stack_turns::{StackTurns, receive_in_time},
     status::control_error,
 };
@@ -63,7 +63,7 @@ impl StackCalls {
         mode: SubmitMode,
     ) -> StackResult<DeployStackResponse> {
         let caller = caller(&request)?;
-        let level = settings_level(&request);
+        let client = client_program(&request);
         let turn = self.turns.take(&caller).await?;
 
         let request = receive_in_time(collect(request.into_inner())).await?;
@@ -74,7 +74,7 @@ impl StackCalls {
         let prepared = run_blocking(move || {
             let author = author(&view, &caller)?;
             let submission =
-                Submission::deployment(&view, request, author, level, now, &mut OsRng)?;
+                Submission::deployment(&view, request, author, client, now, &mut OsRng)?;
             // After a mere check, the client can still create the objects that the services refer to.
             let needs_objects = mode == SubmitMode::Deploy;
             let verdict = submission.check(&view, needs_objects, &mut OsRng);

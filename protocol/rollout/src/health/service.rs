@@ -134,7 +134,7 @@ pub struct ServiceHealth<'s> {
 }
 
 impl<'s> ServiceHealth<'s> {
-    /// Reads the verdict of the manager. If it is too old to give one, the same function decides here.
+    /// Reads the verdict in a summary. If the summary has none yet, the same function decides here.
     pub fn of(service: &'s ServiceSummary) -> Self {
         let is_judged = service.condition() != ServiceCondition::Unjudged;
         let condition = if is_judged { service.condition() } else { service_condition(service) };

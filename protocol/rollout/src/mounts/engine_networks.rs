@@ -103,8 +103,7 @@ impl MountPlanner<'_> {
 
         Err(format!(
             "its data or its shared network keeps it on node {}, whose Docker lacks the external \
-             network {network}, or whose swarmd is older than 0.6.0: create the network there, or \
-             upgrade that node",
+             network {network}: create the network there",
             self.node_name(home)
         ))
     }

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::{
     constraint::Constraint,
-    container_option::SETTING,
-    features, objects,
+    objects,
     swarm::MountPlace,
     wire::{Mount, Node, ServiceSpec, node_spec::Availability, service_spec::Mode},
 };
@@ -26,10 +25,7 @@ pub fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
     let stored = objects::Node::from(node.clone());
     let meets_constraints = constraints.iter().all(|constraint| constraint.matches(&stored));
 
-    features::contains(description.features(), SETTING)
-        && has_engine
-        && has_devices
-        && meets_constraints
+    description.program().has_extensions() && has_engine && has_devices && meets_constraints
 }
 
 /// Whether a project has a port on one address and a service on the network of its node, which may call that port.

@@ -92,8 +92,7 @@ pub struct ClusterSnapshot<'c> {
     pub new_folder_volumes: BTreeSet<String>,
 }
 
-/// What else is known about the paths of a project. Only for our own programs.
-#[doc(hidden)]
+/// What else is known about the paths of a project.
 #[derive(Default)]
 pub struct PathFacts {
     /// The nodes that lack the absolute paths which the project reads.
@@ -130,10 +129,6 @@ pub struct MountPlan {
     /// The read-only sources that services mount from the project's folder, by the name of the service. Running
     /// containers do not notice if a link in such a path leads to another release.
     pub followed_sources: BTreeMap<String, Vec<PathBuf>>,
-    /// The findings that need no attention, as texts.
-    pub notes: Vec<String>,
-    /// The other findings, as texts.
-    pub warnings: Vec<String>,
 }
 
 /// A writable folder, or a file with data, that reaches its services as a volume.
@@ -161,29 +156,8 @@ pub struct MountRefusal {
     pub reason: String,
 }
 
-/// Rewrites the mounts and constraints of a project's specs, and returns what else the deployment must do.
+/// Rewrites the mounts and constraints of a project's specs. Returns what else the deployment must do, and its findings.
 pub fn plan(
-    project: &ProjectFolder<'_>,
-    specs: Vec<&mut ServiceSpec>,
-    cluster: &ClusterSnapshot<'_>,
-) -> Result<MountPlan, MountRefusal> {
-    plan_with_findings(project, specs, cluster, &DeclaredSources::default())
-        .map(|(plan, _findings)| plan)
-}
-
-/// As [`plan`], and also returns the notes and warnings as findings.
-pub fn plan_with_findings(
-    project: &ProjectFolder<'_>,
-    specs: Vec<&mut ServiceSpec>,
-    cluster: &ClusterSnapshot<'_>,
-    declared: &DeclaredSources,
-) -> Result<(MountPlan, Vec<Finding>), MountRefusal> {
-    plan_with_path_facts(project, specs, cluster, declared, &PathFacts::default())
-}
-
-/// As [`plan_with_findings`], with further facts. Only for our own programs.
-#[doc(hidden)]
-pub fn plan_with_path_facts(
     project: &ProjectFolder<'_>,
     mut specs: Vec<&mut ServiceSpec>,
     cluster: &ClusterSnapshot<'_>,
@@ -230,12 +204,7 @@ pub fn plan_with_path_facts(
     planner.find_services_apart_from_traefik(&planned);
     planner.find_unnamed_traefik_networks(&planned);
 
-    let MountPlanner { mut plan, findings, .. } = planner;
-    for finding in &findings {
-        let texts = if finding.is_warning() { &mut plan.warnings } else { &mut plan.notes };
-        texts.push(finding.to_string());
-    }
-    Ok((plan, findings))
+    Ok((planner.plan, planner.findings))
 }
 
 /// A plan while the services are added to it. The other files of this folder have its steps.

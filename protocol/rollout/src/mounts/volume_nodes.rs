@@ -15,7 +15,7 @@ use super::{MountPlanner, bind_mounts, home::is_active};
 
 impl MountPlanner<'_> {
     /// Returns the node that has the volumes of a service. The bindings of the leader decide. They do not cover the volumes
-    /// that an image declares, and a client that plans for an older leader lacks them, so running tasks stand in.
+    /// that an image declares, so running tasks stand in for those.
     pub(super) fn node_of_volumes(&self, spec: &ServiceSpec) -> Option<&str> {
         self.only_known_node(spec).or_else(|| self.node_of_running_users(spec))
     }

@@ -13,7 +13,7 @@ use protocol::{
     wire::{Service, Task},
 };
 
-use super::snapshot::{ClusterFacts, Executor, wanted_specs};
+use super::snapshot::{ClusterFacts, wanted_specs};
 use crate::{
     health::{ReplicaCondition, has_ended, replica_conditions},
     object::mode::is_global,
@@ -66,13 +66,10 @@ fn is_of_earlier_service(volume: &str, service: &str, cluster: &ClusterFacts<'_>
 
 /// Fails unless a service can be stopped while its volumes are emptied. Otherwise its old image would fill them.
 fn check_renewal(name: &str, cluster: &ClusterFacts<'_>) -> Result<(), String> {
-    // A client that sees an older manager empties the volumes itself.
-    if cluster.executor < Executor::AnyManager {
-        return Err(
-            "nothing was deployed, because the leader needs swarmd 0.5.0 on all managers to empty \
-             volumes: run the command again"
-                .to_owned(),
-        );
+    if !cluster.can_stop_services() {
+        let text = "nothing was deployed, because volumes cannot be emptied while Docker is a \
+                    manager: demote that manager, or omit -V";
+        return Err(text.to_owned());
     }
 
     let Some(service) = cluster.running.get(name) else { return Ok(()) };

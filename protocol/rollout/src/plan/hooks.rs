@@ -9,7 +9,7 @@ use protocol::{
     writers::Writer,
 };
 
-use super::snapshot::{ClusterFacts, Executor};
+use super::snapshot::ClusterFacts;
 use crate::{
     compare,
     group::group_of,
@@ -85,8 +85,5 @@ fn can_stop(spec: &ServiceSpec, cluster: &ClusterFacts<'_>) -> bool {
     let is_single = spec.replicas() == Some(1) && !spec.is_autoscaled();
     let tasks_overlap = spec.has_start_first_order() || spec.uses_canaries();
 
-    is_single
-        && !tasks_overlap
-        && group_of(spec).is_none()
-        && cluster.executor == Executor::AnyManager
+    is_single && !tasks_overlap && group_of(spec).is_none() && cluster.can_stop_services()
 }

@@ -1,5 +1,5 @@
 //! Turns a request and a snapshot of the cluster into the plan of a deployment or a rollback. The leader calls this
-//! and executes the result. A client calls it only under Docker or an older leader.
+//! and executes the result. A client calls it only for a stack that gets no revision, as under Docker.
 
 mod chores;
 mod claims;
@@ -37,7 +37,7 @@ use protocol::{
 pub use self::{
     chores::{emptying_import, stop_obstacle},
     replacements::{describe_cause, force_new_tasks, is_forced},
-    snapshot::{ClusterFacts, Executor},
+    snapshot::ClusterFacts,
     succession::without_routes_of,
     takeover::without_taken_routes,
     writers::{keep_one_writer, keep_one_writer_on_file_server},
@@ -92,9 +92,10 @@ impl Plan {
         let route_holders = takeover::plan(&request, cluster, &mut findings)?;
         let mut chores = chores::plan(&request, cluster, &mut findings)?;
 
+        let has_docker_manager = cluster.has_docker_manager();
         for spec in request.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
             let deployed = cluster.deployed_spec(spec.name());
-            if cluster.can_store_singletons() {
+            if !has_docker_manager {
                 findings.extend(keep_one_writer_on_file_server(deployed, spec));
             }
             findings.extend(keep_one_writer(deployed, spec, cluster.is_required_by_default));
@@ -107,7 +108,7 @@ impl Plan {
             &mounted_files,
             cluster,
             &mut findings,
-        )?;
+        );
 
         let wanted = Vec::from_iter(snapshot::wanted_specs(&request));
         findings.extend(hooks::stop_writers(&wanted, cluster, &mut chores, &mut causes));
@@ -194,7 +195,7 @@ impl Plan {
         occasion: consequences::Occasion,
     ) -> Self {
         let may_wait = options.unwrap_or_default().wait() != Wait::Nothing;
-        self.awaits_successors = may_wait && cluster.executor == Executor::AnyManager;
+        self.awaits_successors = may_wait && !cluster.is_without_revision;
         self.planner = Planner::new(self.services.clone());
 
         let steps = self.steps(&cluster.running);

@@ -6,15 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::{
     compose_project::restarts_with,
     finding::{Finding, FindingCode},
-    remedy,
     swarm::{MountedFiles, ProjectFacts, ReplaceCause, ServiceFacts, StackService},
     wire::{Service, ServiceSpec},
 };
 
-use super::{
-    mounted_files::has_older_task,
-    snapshot::{ClusterFacts, Executor},
-};
+use super::{mounted_files::has_older_task, snapshot::ClusterFacts};
 use crate::{
     compare,
     health::{ReplicaCondition, has_ended, has_failed_update, is_active, replica_conditions},
@@ -62,7 +58,7 @@ pub(super) fn plan(
     mounted: &MountedFiles,
     cluster: &ClusterFacts<'_>,
     findings: &mut Vec<Finding>,
-) -> Result<BTreeMap<String, ReplaceCause>, String> {
+) -> BTreeMap<String, ReplaceCause> {
     let edited = mounted.files.iter().filter(|file| has_older_task(file, cluster));
     let mut search = CauseSearch {
         cluster,
@@ -83,7 +79,7 @@ pub(super) fn plan(
         if let Some(deployed) = cluster.deployed_spec(&name)
             && let Some(cause) = search.cause(spec, own_facts)
         {
-            if let Some(obstacle) = obstacle(spec, cause, cluster)? {
+            if let Some(obstacle) = obstacle(spec, cause, cluster) {
                 findings.push(obstacle);
             } else {
                 if is_forced(cause) {
@@ -97,37 +93,30 @@ pub(super) fn plan(
         search.record(spec);
     }
 
-    Ok(causes)
+    causes
 }
 
-/// Says why a service keeps its tasks despite a cause. That is an error if the user has asked for new ones.
+/// Says why a service keeps its tasks despite a cause.
 fn obstacle(
     spec: &ServiceSpec,
     cause: ReplaceCause,
     cluster: &ClusterFacts<'_>,
-) -> Result<Option<Finding>, String> {
+) -> Option<Finding> {
     let name = spec.name();
-    let need = format!("{name} needs new tasks ({})", describe_cause(cause));
-    let is_requested = cause == ReplaceCause::Forced;
 
     if spec.has_schedule() {
         let statement = "keeps its schedule; each run gets a new task";
-        return Ok(Some(FindingCode::ScheduleKept.of_service(name, statement)));
-    }
-
-    if cluster.executor == Executor::WithoutReruns {
-        let message = format!("{need}, but the leader is too old for that");
-        let remedy = format!("upgrade the managers, or run {}", remedy::replace_tasks(name));
-        let finding = FindingCode::OlderManager.about(name, message).with_remedy(remedy);
-        return if is_requested { Err(finding.to_string()) } else { Ok(Some(finding)) };
+        return Some(FindingCode::ScheduleKept.of_service(name, statement));
     }
 
     // A request goes on to the check of the author's rights, which refuses it.
+    let is_requested = cause == ReplaceCause::Forced;
     if cluster.protected_services.contains(name) && !is_requested {
-        let message = format!("{need}, but only an admin can run it");
-        return Ok(Some(FindingCode::NotPermitted.about(name, message)));
+        let reason = describe_cause(cause);
+        let message = format!("{name} needs new tasks ({reason}), but only an admin can run it");
+        return Some(FindingCode::NotPermitted.about(name, message));
     }
-    Ok(None)
+    None
 }
 
 /// What is known while the services of a deployment are examined in their order. The sets have names of services.
@@ -176,7 +165,6 @@ impl CauseSearch<'_> {
         let tasks = self.cluster.tasks_of(spec.name());
         let replicas = replica_conditions(service, tasks);
         let has_ended = has_ended(service, tasks);
-        let can_spare_tasks = self.cluster.executor >= Executor::LeaderOnly;
 
         if has_ended && !replicas.iter().any(|replica| replica.is_active()) {
             return Some(ReplaceCause::Ended);
@@ -186,18 +174,14 @@ impl CauseSearch<'_> {
         if has_failed_update(service) && self.keeps_tasks(spec) {
             // A resumed update would pass over a broken replica, and go on to break the next.
             let all_serve = replicas.iter().all(|replica| *replica == ReplicaCondition::Serving);
-            let can_resume = can_spare_tasks && all_serve;
-            return Some(if can_resume {
+            return Some(if all_serve {
                 ReplaceCause::ResumedUpdate
             } else {
                 ReplaceCause::FailedUpdate
             });
         }
 
-        if !has_ended || !self.keeps_tasks(spec) {
-            return None;
-        }
-        Some(if can_spare_tasks { ReplaceCause::EndedReplicas } else { ReplaceCause::Ended })
+        (has_ended && self.keeps_tasks(spec)).then_some(ReplaceCause::EndedReplicas)
     }
 
     /// Whether a spec describes the same tasks as the deployed one.

@@ -3,12 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    compose_project::PLANS_FEATURE,
-    features,
     objects::Node,
     swarm::{DeployStackRequest, MountedFiles},
-    wire::{NodeRole, ServiceSpec, Task},
-    writers::SINGLETON_FEATURE,
+    wire::{ServiceSpec, Task},
 };
 
 use super::data::DataSnapshot;
@@ -33,34 +30,9 @@ pub struct ClusterFacts<'c> {
     pub data: DataSnapshot,
     /// Whether the cluster makes `sticky: require` the default.
     pub is_required_by_default: bool,
-    pub executor: Executor,
+    /// Whether the client writes the services itself. It can only write specs, and does not outlast its command.
+    pub is_without_revision: bool,
     pub unix_nanos: i64,
-}
-
-/// Who can execute a plan. That limits which steps it has. The least capable comes first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Executor {
-    /// A leader before 0.4.0, which gives a service new tasks only for a new spec.
-    WithoutReruns,
-    /// A leader before 0.5.0, which only writes specs.
-    WithoutPlans,
-    /// The leader executes plans, but an older manager could succeed it.
-    LeaderOnly,
-    /// Every manager could continue the plan.
-    #[default]
-    AnyManager,
-}
-
-impl Executor {
-    /// Returns who could execute the plan of a recent leader. A manager without a description is taken to be recent.
-    pub fn among<'n>(nodes: impl Iterator<Item = &'n Node>) -> Self {
-        let managers = nodes.filter(|node| node.role == NodeRole::Manager as i32);
-        let mut descriptions = managers.filter_map(|node| node.description.as_ref());
-
-        let are_recent =
-            descriptions.all(|manager| features::contains(manager.features(), PLANS_FEATURE));
-        if are_recent { Self::AnyManager } else { Self::LeaderOnly }
-    }
 }
 
 impl ClusterFacts<'_> {
@@ -72,11 +44,13 @@ impl ClusterFacts<'_> {
         self.running.values().filter_map(|service| service.spec.as_ref())
     }
 
-    pub(super) fn can_store_singletons(&self) -> bool {
-        let managers = self.nodes.iter().filter(|node| node.role == NodeRole::Manager as i32);
-        let mut descriptions = managers.filter_map(|node| node.description.as_ref());
+    pub(super) fn has_docker_manager(&self) -> bool {
+        self.nodes.iter().any(|node| node.is_docker_manager())
+    }
 
-        descriptions.all(|manager| features::contains(manager.features(), SINGLETON_FEATURE))
+    /// Whether a rollout that stops a service is sure to be continued, and so to start the service again.
+    pub(super) fn can_stop_services(&self) -> bool {
+        !self.is_without_revision && !self.has_docker_manager()
     }
 
     pub(super) fn tasks_of(&self, service: &str) -> &[Task] {

@@ -6,16 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    features::{self, PROJECT_COMMANDS},
     finding::{Finding, FindingCode},
     http::restriction,
     swarm::{DeployStackRequest, HttpRoute},
-    wire::{NodeRole, ServiceSpec},
+    wire::ServiceSpec,
 };
 
 use super::{
     claims::shared_route,
-    snapshot::{ClusterFacts, Executor, wanted_specs},
+    snapshot::{ClusterFacts, wanted_specs},
 };
 
 /// The names of the holders, by the name of their taker.
@@ -63,15 +62,10 @@ fn obstacle(
     taker: &ServiceSpec,
     cluster: &ClusterFacts<'_>,
 ) -> Option<&'static str> {
-    let managers = cluster.nodes.iter().filter(|node| node.role == NodeRole::Manager as i32);
-    let mut descriptions = managers.filter_map(|manager| manager.description.as_ref());
-    let has_older_manager = cluster.executor != Executor::AnyManager
-        || descriptions.any(|manager| !features::contains(manager.features(), PROJECT_COMMANDS));
-
     if !is_asked_for {
         Some("use another host or path, or deploy with --take-routes to take it over without a gap")
-    } else if has_older_manager {
-        Some("--take-routes needs swarmd 0.6.0 on all managers, so upgrade them")
+    } else if cluster.is_without_revision {
+        Some("--take-routes needs a revision, and this stack gets none, so remove that route first")
     } else if taker.replicas_max() == Some(0) {
         Some("a service without replicas takes no route over, so give it one")
     } else {

@@ -5,8 +5,8 @@ use protocol::{
     objects::Node,
     swarm::{HttpRoute, LocalVolume, MountedFile, ProjectFacts, ServiceFacts},
     wire::{
-        Annotations, ContainerSpec, Meta, Mount, ReplicatedService, Service, ServiceSpec, Task,
-        TaskSpec,
+        Annotations, ContainerSpec, EngineDescription, Meta, Mount, NodeDescription, NodeRole,
+        ReplicatedService, Service, ServiceSpec, Task, TaskSpec,
         TaskState::{self, Failed, Running as Runs, Shutdown},
         TaskStatus, UpdateStatus,
         mount::Type,
@@ -127,15 +127,6 @@ fn ended_replica_leaves_the_spec_of_the_others() {
 }
 
 #[test]
-fn older_leader_replaces_all_tasks_for_an_ended_replica() {
-    let deployed = spec(WEB);
-    let cluster =
-        ClusterFacts { executor: Executor::WithoutPlans, ..cluster(&deployed, &[Runs, Failed]) };
-
-    assert_eq!(cause_without_change(&cluster), ReplaceCause::Ended);
-}
-
-#[test]
 fn failed_update_is_resumed_only_if_all_replicas_serve() {
     let deployed = spec(WEB);
     let serving = after_failed_update(cluster(&deployed, &[Runs, Runs]));
@@ -192,6 +183,16 @@ fn renamed_service_is_removed_once_its_successor_serves() {
 }
 
 #[test]
+fn renamed_service_without_a_revision_is_removed_first() {
+    let deployed = with_route(spec(WEB));
+    let cluster = ClusterFacts { is_without_revision: true, ..cluster(&deployed, &[Runs]) };
+
+    let plan = plan(with_route(spec("a_site")), &cluster);
+
+    assert_eq!(plan.steps(&cluster.running)[0].successor, "");
+}
+
+#[test]
 fn renamed_service_with_data_is_removed_first() {
     let deployed = with_volume(with_route(spec(WEB)));
     let cluster = cluster(&deployed, &[Runs]);
@@ -216,13 +217,19 @@ fn second_writer_is_refused_without_any_facts_of_the_client() {
 #[test]
 fn renewal_is_refused_while_a_manager_could_not_continue_it() {
     let deployed = spec(WEB);
-    let cluster = ClusterFacts { executor: Executor::LeaderOnly, ..cluster(&deployed, &[Runs]) };
+    let engine = Some(EngineDescription::default());
+    let docker = Node::from(protocol::wire::Node {
+        role: NodeRole::Manager.into(),
+        description: Some(NodeDescription { engine, ..Default::default() }),
+        ..Default::default()
+    });
+    let cluster = ClusterFacts { nodes: vec![&docker], ..cluster(&deployed, &[Runs]) };
     let facts =
         ServiceFacts { renewed_volumes: vec![LocalVolume::default()], ..Default::default() };
 
     let refusal = Plan::of_deployment(request(spec(WEB), facts), &cluster).unwrap_err();
 
-    assert!(refusal.contains("needs swarmd 0.5.0"), "{refusal}");
+    assert!(refusal.contains("while Docker is a manager"), "{refusal}");
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub fn keep_one_writer(
     Some(FindingCode::StopFirst.about(name, format!("service {name}: {notice}")))
 }
 
-/// Makes the only writer of a volume on a file server a singleton, and says so. All managers must know that setting.
+/// Makes the only writer of a volume on a file server a singleton, and says so. No manager may be Docker.
 pub fn keep_one_writer_on_file_server(
     deployed: Option<&ServiceSpec>,
     spec: &mut ServiceSpec,

@@ -1,4 +1,4 @@
-//! Which services a rollout writes, and when. The leader runs the planner; if the leader is too old for rollouts, the
+//! Which services a rollout writes, and when. The leader runs the planner; for a stack without a revision, the
 //! client does.
 //!
 //! A *step* is what a rollout does to one service. The action `Keep` is for a service that already has its planned

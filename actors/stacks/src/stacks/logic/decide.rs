@@ -166,7 +166,7 @@ fn has_lost_all_services(view: &View, stack: &Stack) -> bool {
 }
 
 /// Whether a revision is too old to begin, and none of its services existed or was written. Its client has given up by
-/// now, or has written the services itself because the leader ran a release without rollouts.
+/// now, or has written the services itself because Docker was the leader.
 fn is_stale(stack: &Stack, revision: &StackRevision, now: PlanTime) -> bool {
     let age = now.wall.seconds.saturating_sub(revision.created_at.unwrap_or_default().seconds);
     age > BEGIN_SECONDS_MAX && stack.steps.iter().all(|step| step.service_id.is_empty())

@@ -219,20 +219,9 @@ pub(crate) fn check_places(
     Ok(())
 }
 
-/// Whether `new` says anything else about the paths of nodes. A client of an earlier release drops the fields that it does not
-/// know, which is no such change.
+/// Whether `new` says anything else about the paths of nodes.
 fn changes_bind_mounts(stored: &StackPlaces, new: &StackPlaces) -> bool {
-    let is_kept = |(key, place): (&String, &MountPlace)| {
-        let as_in_last_release = MountPlace { is_checked_by_node: false, ..place.clone() };
-        let as_released = MountPlace {
-            node_id: place.node_id.clone(),
-            path: place.path.clone(),
-            ..Default::default()
-        };
-        new.paths
-            .get(key)
-            .is_some_and(|sent| [place, &as_in_last_release, &as_released].contains(&sent))
-    };
+    let is_kept = |(key, place): (&String, &MountPlace)| new.paths.get(key) == Some(place);
 
     let keeps_folder = new.folder.is_empty() || new.folder == stored.folder;
     let adds_none = places_on_nodes(new).count() == places_on_nodes(stored).count();

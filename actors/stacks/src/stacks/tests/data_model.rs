@@ -164,14 +164,7 @@ impl DataModel {
         request.facts =
             Some(ProjectFacts { data: Some(facts.clone().into()), ..Default::default() });
 
-        Submission::deployment(
-            &self.rig.view,
-            request,
-            admin(),
-            RELEASED_LEVEL,
-            NOW,
-            &mut self.rig.random,
-        )
+        Submission::deployment(&self.rig.view, request, admin(), CLIENT, NOW, &mut self.rig.random)
     }
 
     fn up(&mut self, mut facts: DataFacts) -> TestCaseResult {

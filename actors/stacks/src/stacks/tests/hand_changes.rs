@@ -29,9 +29,7 @@ fn changed_by_hand(change: impl FnOnce(&mut wire::ServiceSpec)) -> StackRig {
 /// Returns the messages about undone changes in the plan of a request.
 fn undone_by(rig: &mut StackRig, request: DeployStackRequest) -> Vec<String> {
     let StackRig { view, random } = rig;
-    // A client of an earlier level does not know routes, and keeps them.
-    let level = u32::MAX;
-    let submission = Submission::deployment(view, request, admin(), level, NOW, random).unwrap();
+    let submission = Submission::deployment(view, request, admin(), CLIENT, NOW, random).unwrap();
 
     let findings = submission.outline().findings.into_iter();
     let undone = findings.filter(|finding| finding.code == FindingCode::ChangeUndone.name());

@@ -28,7 +28,7 @@ use prost_types::Timestamp;
 use protocol::{
     objects::{Extension, Kind, Resource},
     operator::{self, Operator, OperatorRole},
-    settings::RELEASED_LEVEL,
+    release::ClientProgram,
     swarm::{
         DeployStackRequest, DeploymentTicket, RevisionAuthor, RollbackStackRequest, Stack,
         StackPart, StackPlaces, StackRevision, StackService,
@@ -47,6 +47,8 @@ use super::logic::{
 use crate::control::{Error, list, logic::resource};
 
 const NOW: Timestamp = Timestamp { seconds: 0, nanos: 0 };
+
+const CLIENT: ClientProgram = ClientProgram::Swarmctl;
 
 /// The name of the stack in all tests. Its only service is `a_web`.
 const STACK: &str = "a";
@@ -136,7 +138,7 @@ impl StackRig {
     ) -> Result<(), Error> {
         let Self { view, random } = self;
         let submission =
-            Submission::deployment(view, request, author.clone(), RELEASED_LEVEL, NOW, random)?;
+            Submission::deployment(view, request, author.clone(), CLIENT, NOW, random)?;
         self.check(&submission)?;
         self.write(|tx, _| submission.commit(tx))
     }
@@ -336,8 +338,8 @@ fn rollout_ends_when_its_author_is_removed() {
     assert_eq!(rig.view.count(Kind::Service), 0);
 }
 
-/// The control loop first sees the revision after 121 seconds, as if the leader until then ran a release without
-/// rollouts. The client has given up by then, so no service may be created.
+/// The control loop first sees the revision after 121 seconds, as if Docker was the leader until then. The client has
+/// given up by then, so no service may be created.
 #[test]
 fn first_revision_that_no_leader_has_begun_expires_after_two_minutes() {
     let mut rig = StackRig::with_revision(CONTAINER);

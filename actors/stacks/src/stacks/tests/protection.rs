@@ -87,8 +87,7 @@ fn protected_preview_is_warned_of() {
     request.facts = Some(ProjectFacts { data: Some(data.into()), ..Default::default() });
 
     let StackRig { view, random } = &mut rig;
-    let submission =
-        Submission::deployment(view, request, deployer, RELEASED_LEVEL, NOW, random).unwrap();
+    let submission = Submission::deployment(view, request, deployer, CLIENT, NOW, random).unwrap();
 
     let findings = submission.outline().findings;
     let is_about_flag =

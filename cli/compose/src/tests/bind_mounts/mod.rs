@@ -81,6 +81,7 @@ struct Cluster {
 struct Planned {
     stack: Stack,
     plan: MountPlan,
+    warnings: Vec<String>,
 }
 
 impl Cluster {
@@ -106,14 +107,11 @@ impl Cluster {
         let preparation = prepare(request, &self.deployed_project());
         stack.apply_preparation(&preparation)?;
 
-        let mut plan = mount_plan(&preparation);
-        for finding in &preparation.findings {
-            let texts = if finding.is_warning() { &mut plan.warnings } else { &mut plan.notes };
-            texts.push(finding.to_string());
-        }
+        let plan = mount_plan(&preparation);
+        let warnings = preparation.findings.iter().filter(|finding| finding.is_warning());
 
         self.places = plan.places.clone();
-        Ok(Planned { stack, plan })
+        Ok(Planned { stack, plan, warnings: warnings.map(ToString::to_string).collect() })
     }
 
     fn deployed_project(&self) -> DeployedProject {
@@ -147,7 +145,7 @@ impl Cluster {
 
     /// Deploys a new checkout. Returns words for the constraints, mounts, secrets and warnings of the service.
     fn deploy(&mut self, keys: &str, from: Option<&str>) -> String {
-        let Planned { stack, plan } = self.plan(checkout(keys).path(), from).unwrap();
+        let Planned { stack, plan, warnings } = self.plan(checkout(keys).path(), from).unwrap();
         let spec = &stack.services[0].spec;
 
         let mut words = Vec::from_iter(spec.constraints().iter().map(String::as_str));
@@ -155,13 +153,13 @@ impl Cluster {
             spec.container().unwrap().mounts.iter().map(|mount| mount.r#type().as_str_name()),
         );
         words.extend(plan.sent_files.iter().map(|_| "SECRET"));
-        words.extend(plan.warnings.iter().map(|_| "warning"));
+        words.extend(warnings.iter().map(|_| "warning"));
         words.join(" ")
     }
 
     /// Deploys a folder, and returns the text of its warnings.
     fn warnings(&mut self, folder: &Path, from: Option<&str>) -> String {
-        self.plan(folder, from).unwrap().plan.warnings.concat()
+        self.plan(folder, from).unwrap().warnings.concat()
     }
 
     /// Deploys a folder on `n1`, and returns the source of the service's first mount.
@@ -281,9 +279,9 @@ fn data_does_not_follow_the_link_to_the_current_release() {
     let data = release.path().canonicalize().unwrap().join("dir");
     assert_eq!(Path::new(&cluster.mounted_source(&current)), data);
 
-    let plan = cluster.plan(&current, N1).unwrap().plan;
+    let Planned { plan, warnings, .. } = cluster.plan(&current, N1).unwrap();
     assert_eq!(plan.followed_sources["p_a"], [current.join("compose.yml")]);
-    assert_eq!(plan.warnings, [""; 0]);
+    assert_eq!(warnings, [""; 0]);
 }
 
 #[test]
@@ -351,9 +349,9 @@ fn link_in_a_place_of_an_earlier_release_causes_a_warning_and_no_new_task() {
     let mut cluster = Cluster::default();
     cluster.places.paths.insert("./dir".into(), place);
 
-    let plan = cluster.plan(&current, N1).unwrap().plan;
+    let Planned { plan, warnings, .. } = cluster.plan(&current, N1).unwrap();
 
-    assert!(plan.warnings.concat().contains("contains a symbolic link"), "{plan:?}");
+    assert!(warnings.concat().contains("contains a symbolic link"), "{plan:?}");
     assert!(plan.followed_sources.is_empty());
 }
 
@@ -373,11 +371,11 @@ fn service_that_cannot_get_its_mounts_is_refused() {
 fn placement(services: &str, places: StackPlaces) -> Result<String, String> {
     let folder = checkout("");
     fs::write(folder.path().join("compose.yml"), format!("services: {{{services}}}")).unwrap();
-    let Planned { stack, plan } =
+    let Planned { stack, warnings, .. } =
         Cluster { places, ..Default::default() }.plan(folder.path(), LAPTOP)?;
 
     let constraints = stack.services.iter().map(|service| service.spec.constraints().join("+"));
-    Ok(Vec::from_iter(constraints.chain(plan.warnings)).join(" "))
+    Ok(Vec::from_iter(constraints.chain(warnings)).join(" "))
 }
 
 fn with_homes(homes: &[(&str, &str)]) -> StackPlaces {
@@ -446,12 +444,12 @@ fn inner_folder_shares_the_volume_of_the_outer_one_on_recent_engines() {
 
     for (engine_version, part) in [("26.1.5", Some("dir")), ("20.10.24", None)] {
         let mut cluster = Cluster { engine_version, ..Cluster::default() };
-        let Planned { stack, plan } = cluster.plan(folder.path(), LAPTOP).unwrap();
+        let Planned { stack, warnings, .. } = cluster.plan(folder.path(), LAPTOP).unwrap();
 
         let mounts = &stack.services[0].spec.container().unwrap().mounts;
         assert_eq!(mounts[1].project_part(), part);
         assert_eq!(mounts[0].source == mounts[1].source, part.is_some());
-        assert_eq!(plan.warnings.is_empty(), part.is_some());
+        assert_eq!(warnings.is_empty(), part.is_some());
     }
 }
 

@@ -25,6 +25,6 @@ fn service_in_several_networks_must_name_that_of_traefik() {
 
         let planned = Cluster::default().plan(folder.path(), N1).unwrap();
 
-        assert_eq!(planned.plan.warnings.concat().contains("several networks"), expected);
+        assert_eq!(planned.warnings.concat().contains("several networks"), expected);
     }
 }

@@ -11,10 +11,11 @@ use prost_types::Timestamp;
 use protocol::{
     id::Id,
     objects::Kind,
+    release::ClientProgram,
     settings,
     swarm::{
-        DeployStackRequest, RevisionAuthor, RevisionKind, Stack, StackContent, StackPlaces,
-        StackRevision, StackService, rollout_step::Action, stack_revision::State,
+        DeployStackRequest, RevisionAuthor, RevisionKind, Stack, StackContent, StackRevision,
+        StackService, rollout_step::Action, stack_revision::State,
     },
     wire,
 };
@@ -48,20 +49,18 @@ const FACTS_BYTES_MAX: usize = 128 << 10;
 const RESTRICTIONS_BYTES_MAX: usize = 128 << 10;
 
 impl Submission {
-    /// Checks a deployment, and prepares a revision with its specs. `level` says which settings the client knows; newer
-    /// settings keep their present values, so that an older client does not reset them.
+    /// Checks a deployment, and prepares a revision with its specs.
     pub fn deployment(
         view: &View,
         mut request: DeployStackRequest,
         author: RevisionAuthor,
-        level: u32,
+        client: ClientProgram,
         now: Timestamp,
         random: &mut impl RngCore,
     ) -> Result<Self, Error> {
         let name = &request.name;
         check_name(name)?;
         check_services(name, &request.services)?;
-        check_client_knows_places(view, &request)?;
         if let Some(places) = &request.places {
             rights::check_places(view, &author, name, places)?;
         }
@@ -76,7 +75,7 @@ impl Submission {
         submission.revision.options = request.options;
         let payload_ids = existing_payloads(view, mem::take(&mut request.payload_ids));
 
-        resolve_settings(&mut request.services, &cluster.running, level)?;
+        resolve_settings(&mut request.services, &cluster.running, client)?;
         admit_facts(view, &submission.author(), &mut request, &mut cluster)?;
         let is_for_run = request.facts.as_ref().is_some_and(|facts| facts.is_for_run);
         let commit = request.facts.as_ref().map(provenance::commit).unwrap_or_default();
@@ -153,8 +152,8 @@ impl Submission {
         Ok(())
     }
 
-    /// Prepares a revision for services that were deployed without one, as by `docker stack deploy` or an older
-    /// release. It has their present specs, so that a rollback can return to them.
+    /// Prepares a revision for services that were deployed without one, as by `docker stack deploy`. It has their
+    /// present specs, so that a rollback can return to them.
     fn adopt(&mut self, running: &Running, random: &mut impl RngCore) -> Result<(), Error> {
         let services = running.values().map(as_deployed).collect();
         let content = StackContent { services, ..Default::default() };
@@ -251,19 +250,6 @@ fn make_disposable(
     Ok(())
 }
 
-/// Refuses an `up` of release 0.4, which has no facts, if it would take a place for the whole volume of a folder.
-fn check_client_knows_places(view: &View, request: &DeployStackRequest) -> Result<(), Error> {
-    let places: StackPlaces = view.state(&request.name).unwrap_or_default();
-    let has_parts = places.paths.values().any(|place| place.is_file || !place.part_of.is_empty());
-
-    if has_parts && request.facts.is_none() {
-        let text =
-            "this project mounts files or folders within volumes: deploy it with swarmctl 0.5.0";
-        return Err(Error::FailedPrecondition(text.to_owned()));
-    }
-    Ok(())
-}
-
 fn check_stored_facts(plan: &Plan) -> Result<(), Error> {
     if plan.chores.encoded_len() + plan.mounted_files.encoded_len() <= FACTS_BYTES_MAX {
         return Ok(());
@@ -308,16 +294,16 @@ fn check_services(name: &str, services: &[StackService]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Completes each spec. Settings that are given as labels become fields. `level` says which settings the client knows;
-/// newer settings are copied from the running service, so that an older client does not reset them.
+/// Completes each spec. Settings that are given as labels become fields. Those that the client cannot know are copied
+/// from the running service.
 fn resolve_settings(
     services: &mut [StackService],
     running: &Running,
-    level: u32,
+    client: ClientProgram,
 ) -> Result<(), Error> {
     for spec in services.iter_mut().filter_map(|service| service.spec.as_mut()) {
         let before = running.get(spec.name()).and_then(|service| service.spec.as_ref());
-        settings::resolve(before, spec, level).map_err(Error::invalid)?;
+        settings::resolve(before, spec, client).map_err(Error::invalid)?;
     }
     Ok(())
 }
@@ -364,8 +350,8 @@ fn check_stack_count(view: &View, stack: &Stack) -> Result<(), Error> {
     unsupported_beyond(others + 1, STACKS_MAX, "stacks with revisions")
 }
 
-/// Fails with `Unimplemented` if `count` exceeds a limit. A leader too old for revisions returns the same code, so the
-/// client falls back to rolling the stack out itself.
+/// Fails with `Unimplemented` if `count` exceeds a limit of revisions. Docker returns the same code, and in both cases
+/// the client writes the services of a plain stack itself.
 pub fn unsupported_beyond(count: usize, limit: usize, what: &str) -> Result<(), Error> {
     if count > limit {
         return Err(Error::Unimplemented(format!("managers store at most {limit} {what}")));
