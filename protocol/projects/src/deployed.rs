@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    features::COMPOSE_COMMANDS,
+    release::NodeProgram,
     swarm::{
         DependencyCondition, ListLocalVolumesResponse, MissingPaths, MountPlace, NetworkNodes,
         ProjectData, ProjectPath, StackService, command_step::RemovedKind,
     },
     wire::{Node, Service, ServiceSpec, Task, TaskState},
 };
-use rollout::object::{service::name, task::state};
+use rollout::object::{node, service::name, task::state};
 
 /// A project at the moment of a plan.
 #[derive(Debug, Default)]
@@ -97,10 +97,8 @@ impl DeployedProject {
         self.tasks.iter().filter(|task| task.service_id == service.id)
     }
 
-    /// Whether a manager is known to lack a feature.
-    pub(crate) fn has_manager_without(&self, feature: &str) -> bool {
-        let mut managers = self.nodes.iter().filter(|node| node.manager_status.is_some());
-        managers.any(|manager| manager.lacks_feature(feature))
+    pub(crate) fn has_docker_manager(&self) -> bool {
+        self.nodes.iter().any(Node::is_docker_manager)
     }
 
     /// Returns the hostname of a node, or else its ID.
@@ -121,16 +119,24 @@ pub(crate) fn has_started(task: &Task) -> bool {
     matches!(state(task), TaskState::Starting | TaskState::Running)
 }
 
-/// Fails if a manager, or the node of one of these tasks, is too old to operate on containers.
+/// Fails if a manager, or the node of one of these tasks, cannot operate on containers.
 pub fn check_operations(nodes: &[Node], tasks: &[&Task]) -> Result<(), String> {
-    for node in nodes {
+    for node in nodes.iter().filter(|node| node.program() != NodeProgram::Unknown) {
         let has_task = tasks.iter().any(|task| task.node_id == node.id);
-        let takes_part = has_task || node.manager_status.is_some();
+        let takes_part = has_task || node.is_docker_manager();
 
-        if takes_part && node.lacks_feature(COMPOSE_COMMANDS) {
-            let hostname = node.description.clone().unwrap_or_default().hostname;
-            return Err(format!("this needs swarmd 0.5.0 on node {hostname}: upgrade it"));
+        if takes_part && let Err(reason) = node.program().check_extensions() {
+            return Err(format!("node {} cannot do this, because {reason}", node::name(node)));
         }
     }
     Ok(())
+}
+
+/// Returns the error for `stop`, `down` and the like while a manager is Docker, which could not continue them.
+pub fn refusal_beside_docker(manager: &str) -> String {
+    format!(
+        "nothing was changed, because manager {manager} is a Docker engine, which lacks the \
+         commands of projects: use `swarmctl service scale` to stop or start services, and \
+         `swarmctl stack rm` to remove them"
+    )
 }

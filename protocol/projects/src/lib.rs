@@ -2,7 +2,7 @@
 //!
 //! [`deployment`] prepares `up`, `create`, `scale` and rollbacks. [`plan`] and [`execute`] do `stop`, `kill`, `start`,
 //! `restart`, `rm` and `down`. Plans are pure functions, and the executor reaches the cluster only through a trait. The
-//! leader runs them all. Under an older leader, the client does.
+//! leader runs them all. A client only reads their results, and holds a [`MannerLease`] for `up --timeout`.
 
 mod deployed;
 pub mod deployment;
@@ -14,11 +14,11 @@ pub mod protection;
 mod tests;
 
 pub use self::{
-    deployed::{DeployedProject, NamedObject, check_operations},
+    deployed::{DeployedProject, NamedObject, check_operations, refusal_beside_docker},
     edit::edited_spec,
     execute::{
-        Cluster, Fault, Interruption, MannerLease, TaskListing, describe_object, execute,
-        finished_stages,
+        Cluster, Fault, Interruption, MannerLease, TaskAccess, TaskListing, describe_object,
+        execute, finished_stages,
     },
     plan::{check_confirmed, deleted_volumes, needs_volumes, plan, steps},
 };

@@ -9,7 +9,7 @@ use actors_sessions::{
     node_calls::NodeCallError,
 };
 use actors_state::store::{Store, TransactError, Transaction};
-use projects::{Cluster, Fault, Interruption, TaskListing};
+use projects::{Cluster, Fault, Interruption, TaskAccess, TaskListing};
 use protocol::{
     id::NodeId,
     swarm::{
@@ -129,6 +129,41 @@ impl LeaderCluster {
     }
 }
 
+impl TaskAccess for LeaderCluster {
+    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption> {
+        let view = self.store.view();
+        let mut listing = TaskListing::default();
+
+        for service_id in service_ids {
+            for task in view.tasks_of_service(&service_id.as_str().into()) {
+                if is_lost(&view, task) {
+                    listing.lost_nodes.insert(task.node_id.to_string());
+                }
+                listing.tasks.push(Task::from(&**task));
+            }
+        }
+        Ok(listing)
+    }
+
+    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), Fault> {
+        let node_id = NodeId::from(task.node_id.as_str());
+        self.await_report(&node_id).await;
+
+        let operation = Some(Operation::StopManner(manner));
+        let request = ExecStart { task_id: task.id.clone(), operation, ..Default::default() };
+        let view = self.store.view();
+        check_switch(&view).map_err(|error| Fault::Refused(error.to_string()))?;
+
+        let nodes = self.broker.node_calls();
+
+        match timeout(MANNER_TIMEOUT, nodes.call(&view, &node_id, request)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) => Err(Fault::Refused(error.to_string())),
+            Err(_) => Err(Fault::Refused("its node has not answered".to_owned())),
+        }
+    }
+}
+
 impl Cluster for LeaderCluster {
     async fn begin_stage(&self, command: &ProjectCommand) -> Result<(), Interruption> {
         if command.begun_stages > 1 && injected_bug!(CommandLeftToClient) {
@@ -189,39 +224,6 @@ impl Cluster for LeaderCluster {
         let service = service::get(&view, service_id).map_err(|error| fault_of(&error))?;
 
         Ok(observe::snapshot(&view, service))
-    }
-
-    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption> {
-        let view = self.store.view();
-        let mut listing = TaskListing::default();
-
-        for service_id in service_ids {
-            for task in view.tasks_of_service(&service_id.as_str().into()) {
-                if is_lost(&view, task) {
-                    listing.lost_nodes.insert(task.node_id.to_string());
-                }
-                listing.tasks.push(Task::from(&**task));
-            }
-        }
-        Ok(listing)
-    }
-
-    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), Fault> {
-        let node_id = NodeId::from(task.node_id.as_str());
-        self.await_report(&node_id).await;
-
-        let operation = Some(Operation::StopManner(manner));
-        let request = ExecStart { task_id: task.id.clone(), operation, ..Default::default() };
-        let view = self.store.view();
-        check_switch(&view).map_err(|error| Fault::Refused(error.to_string()))?;
-
-        let nodes = self.broker.node_calls();
-
-        match timeout(MANNER_TIMEOUT, nodes.call(&view, &node_id, request)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(Fault::Refused(error.to_string())),
-            Err(_) => Err(Fault::Refused("its node has not answered".to_owned())),
-        }
     }
 
     fn awaits_nodes(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use actors_state::store::{Transaction, View};
 use projects::steps;
+use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     id::Id,
@@ -10,7 +11,11 @@ use protocol::{
     swarm::{
         CommandRequest, ListLocalVolumesResponse, LocalVolume, Project, ProjectCommand,
         ProjectData, ProjectService, RemoveVerb, RestartCounters, RevisionAuthor, RolloutStep,
-        Stack, StackRevision, StartVerb, StopVerb, command_request::Verb, remove_verb::Scope,
+        Stack, StackRevision, StartVerb, StopManner, StopVerb,
+        command_request::Verb,
+        command_step::{Action, RemovedKind},
+        project_command,
+        remove_verb::Scope,
         rollout_step, stack_revision,
     },
     wire::{self, NodeRole, service_spec::Mode, task_spec::Runtime},
@@ -19,6 +24,7 @@ use rand::{SeedableRng, rngs::StdRng};
 use rollout::NAMESPACE_LABEL;
 
 use super::logic::{
+    parts::COMMAND_BYTES_MAX,
     progress,
     submit::{PlannedCommand, find},
     writes,
@@ -58,6 +64,22 @@ impl CommandRig {
     }
 
     fn add_service(&mut self, name: &str, image: &str) {
+        self.add_service_with_id(name, name, image);
+    }
+
+    /// Adds services whose steps need more than two records. Returns the names of all services.
+    fn outgrow_the_record(&mut self) -> Vec<String> {
+        // Long IDs take the place of many thousand services, which would make the tests slow.
+        const ID_BYTES: usize = 4_000;
+
+        for number in 0..=2 * COMMAND_BYTES_MAX / ID_BYTES {
+            let id = format!("{number:0ID_BYTES$}");
+            self.add_service_with_id(&id, &format!("app{number}"), "nginx");
+        }
+        self.view.services().map(|service| service.name().to_owned()).collect()
+    }
+
+    fn add_service_with_id(&mut self, id: &str, name: &str, image: &str) {
         let labels = [(NAMESPACE_LABEL.into(), PROJECT.into())].into();
         let container = wire::ContainerSpec { image: image.into(), ..Default::default() };
         let spec = wire::ServiceSpec {
@@ -75,7 +97,7 @@ impl CommandRig {
         };
 
         let valid = Some(spec).try_into().unwrap();
-        self.write(|tx| service::create(tx, name.into(), &valid, NOW)).unwrap();
+        self.write(|tx| service::create(tx, id.into(), &valid, NOW)).unwrap();
     }
 
     /// Makes a deployer the author of the following commands.
@@ -129,6 +151,33 @@ impl CommandRig {
             self.write(|tx| writes::change_service(tx, command, step, NOW))?;
         }
         Ok(())
+    }
+
+    /// Repeats a request until its last part is done, as a client does. Returns how many parts it has had.
+    fn run_in_parts(&mut self, mut request: CommandRequest) -> usize {
+        for count in 1..10 {
+            request.id = Id::random(&mut self.random).to_string();
+            let planned = self.plan(&request).unwrap();
+            self.write(|tx| planned.commit(tx, NOW)).unwrap();
+
+            let mut part = self.stored(&request.id);
+            assert!(part.encoded_len() <= COMMAND_BYTES_MAX);
+            for step in steps(&part) {
+                if let Some(Action::Remove(kind)) = step.action {
+                    let kind = RemovedKind::try_from(kind).unwrap();
+                    self.write(|tx| writes::remove(tx, &part, kind, step)).unwrap();
+                } else {
+                    self.write(|tx| writes::change_service(tx, &part, step, NOW)).unwrap();
+                }
+            }
+
+            if !part.is_partial {
+                return count;
+            }
+            part.set_state(project_command::State::Completed);
+            self.write(|tx| progress::store(tx, part, NOW)).unwrap();
+        }
+        panic!("the parts make no progress")
     }
 
     /// Returns the request for `down --volumes`, whose files give `db` the volume `data`.
@@ -305,14 +354,67 @@ fn volume_that_another_project_protects_is_not_deleted() {
 }
 
 #[test]
-fn client_executes_the_command_while_a_manager_is_older() {
+fn command_is_refused_with_its_substitutes_while_a_manager_is_docker() {
     let mut rig = CommandRig::new();
     let role = NodeRole::Manager.into();
-    let description = Some(wire::NodeDescription::default());
-    let old_manager = wire::Node { id: "m1".into(), role, description, ..Default::default() };
-    rig.write(|tx| tx.create(Node::from(old_manager))).unwrap();
+    let engine = Some(wire::EngineDescription::default());
+    let description = Some(wire::NodeDescription { engine, ..Default::default() });
+    let docker = wire::Node { id: "m1".into(), role, description, ..Default::default() };
+    rig.write(|tx| tx.create(Node::from(docker))).unwrap();
 
-    assert!(matches!(rig.submit(stop(), &["web"]), Err(Error::Unimplemented(_))));
+    let Err(Error::FailedPrecondition(text)) = rig.submit(stop(), &["web"]) else {
+        panic!("the command must be refused")
+    };
+
+    assert!(text.contains("`swarmctl service scale`"), "{text}");
+    assert!(text.contains("`swarmctl stack rm`"), "{text}");
+}
+
+#[test]
+fn project_that_outgrows_the_record_stops_in_parts() {
+    let mut rig = CommandRig::new();
+    let services = rig.outgrow_the_record();
+    let request = CommandRequest { services, ..rig.request(stop(), &[]) };
+
+    assert_eq!(rig.run_in_parts(request), 3);
+    assert!(rig.view.services().all(|service| service.spec.is_stopped()));
+}
+
+#[test]
+fn project_that_outgrows_the_record_goes_down_in_parts() {
+    let mut rig = CommandRig::new();
+    rig.outgrow_the_record();
+    let verb = RemoveVerb { scope: Scope::WholeProject.into(), ..Default::default() };
+    // With a timeout, each service is first stopped, and then removed.
+    let manner = Some(StopManner { grace_seconds: Some(1), is_kill: false });
+    let request = CommandRequest { manner, ..rig.request(Verb::Remove(verb), &[]) };
+
+    assert_eq!(rig.run_in_parts(request), 5);
+    assert_eq!(rig.view.services().count(), 0);
+}
+
+#[test]
+fn restart_that_outgrows_the_record_is_refused() {
+    let mut rig = CommandRig::new();
+    let services = rig.outgrow_the_record();
+    let request = CommandRequest { services, ..rig.request(restart(), &[]) };
+
+    let Err(Error::FailedPrecondition(text)) = rig.plan(&request) else {
+        panic!("the command must be refused")
+    };
+
+    assert!(text.contains("name fewer services"), "{text}");
+}
+
+#[test]
+fn unfinished_starts_do_not_block_a_stop() {
+    let mut rig = CommandRig::new();
+    for _ in 0..32 {
+        rig.submit(start(), &["web"]).unwrap();
+    }
+
+    assert!(matches!(rig.submit(start(), &["web"]), Err(Error::FailedPrecondition(_))));
+    assert!(rig.submit(stop(), &["web"]).is_ok());
 }
 
 #[test]

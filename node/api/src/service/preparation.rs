@@ -5,9 +5,9 @@ use std::{iter, mem};
 use actors_manager::{
     project_commands::logic::{
         outside_writers,
-        preparation::{self, NodeAnswers, NodeQuestions},
+        preparation::{self, NodeAnswers, NodeQuestions, check_limit},
     },
-    stacks::logic::{rights::author, submit::unsupported_beyond},
+    stacks::logic::rights::author,
 };
 use actors_state::api::Caller;
 use futures_util::stream;
@@ -97,8 +97,8 @@ async fn collect(mut messages: Streaming<PrepareRequest>) -> Result<PrepareReque
         request.unselected_services.extend(next.unselected_services);
 
         let services = request.services.len() + request.unselected_services.len();
-        checked(unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a plan"))?;
-        checked(unsupported_beyond(services, SERVICES_MAX, "services in a plan"))?;
+        checked(check_limit(bytes, CONTENT_BYTES_MAX, "bytes of specs"))?;
+        checked(check_limit(services, SERVICES_MAX, "services"))?;
     }
     Ok(request)
 }

@@ -3,7 +3,6 @@
 use std::mem;
 
 use protocol::{
-    features::COMPOSE_COMMANDS,
     finding::FindingCode,
     swarm::{CreateVerb, DependencyCondition, Preparation, PreparationRefusal, PrepareRequest},
     wire::ServiceSpec,
@@ -19,8 +18,8 @@ pub(super) fn stop_in_advance(
     preparation: &mut Preparation,
 ) -> Result<(), PreparationRefusal> {
     let Some(verb) = request.create else { return Ok(()) };
-    if project.has_manager_without(COMPOSE_COMMANDS) {
-        let reason = "this needs swarmd 0.5.0 on all managers: upgrade them, or use `swarmctl up`";
+    if project.has_docker_manager() {
+        let reason = "no service can be created as stopped while Docker is a manager: demote it";
         return Err(PreparationRefusal { service: String::new(), reason: reason.to_owned() });
     }
 

@@ -7,20 +7,13 @@ mod questions;
 mod rollback;
 
 use protocol::{
-    features::PROJECT_COMMANDS,
     swarm::{Preparation, PreparationRefusal, PrepareRequest, StackService},
     wire::ServiceSpec,
-    writers::SINGLETON_FEATURE,
 };
 use rollout::plan::{keep_one_writer, keep_one_writer_on_file_server};
 
 pub use self::{mounts::mount_plan, questions::NodeQuestions, rollback::restore_sent_folders};
 use crate::{DeployedProject, deployed::spec_of};
-
-/// Whether [`prepare`] could change any service of a request.
-pub fn needs_preparation(request: &PrepareRequest) -> bool {
-    request.checkout.is_some() || specs(&request.services).any(ServiceSpec::has_start_first_order)
-}
 
 /// Returns the specs to deploy and the files to upload, or else a refusal.
 pub fn prepare(request: PrepareRequest, project: &DeployedProject) -> Preparation {
@@ -33,6 +26,7 @@ fn run_steps(
     mut request: PrepareRequest,
     project: &DeployedProject,
 ) -> Result<Preparation, PreparationRefusal> {
+    let has_docker_manager = project.has_docker_manager();
     let mut preparation = Preparation::default();
 
     create::stop_in_advance(&mut request, project, &mut preparation)?;
@@ -42,7 +36,7 @@ fn run_steps(
     for spec in specs_mut(&mut request.services) {
         let deployed = project.service(spec.name()).map(spec_of);
         // The client of a project goes on to decide about the order, which a singleton settles.
-        if spec.is_of_project() && !project.has_manager_without(SINGLETON_FEATURE) {
+        if spec.is_of_project() && !has_docker_manager {
             preparation.findings.extend(keep_one_writer_on_file_server(deployed, spec));
         }
         preparation.findings.extend(keep_one_writer(
@@ -52,8 +46,8 @@ fn run_steps(
         ));
     }
 
-    // An older manager would drop this field, so that every deployment would seem to change the service.
-    if project.has_manager_without(PROJECT_COMMANDS) {
+    // Docker would drop this field, so that every deployment would seem to change the service.
+    if has_docker_manager {
         for spec in specs_mut(&mut request.services) {
             spec.compose = None;
         }

@@ -91,7 +91,7 @@ pub(super) fn replace_bind_mounts(
         files: sources.files,
     };
 
-    let planned = mounts::plan_with_path_facts(
+    let planned = mounts::plan(
         &folder,
         specs_mut(&mut request.services).collect(),
         &cluster,

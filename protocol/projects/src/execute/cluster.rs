@@ -1,4 +1,4 @@
-//! What the executor needs of a cluster. The leader implements it on its store, and a client with SwarmKit's calls.
+//! What the executor needs of a cluster. The leader implements it on its store and its sessions.
 
 use std::collections::BTreeSet;
 
@@ -37,10 +37,20 @@ pub struct TaskListing {
     pub lost_nodes: BTreeSet<String>,
 }
 
+/// The calls of a [`crate::MannerLease`], which a client also makes. Each of them may be repeated.
+#[expect(async_fn_in_trait, reason = "a command runs on one thread")]
+pub trait TaskAccess {
+    /// Lists the tasks of some services, which may have been removed.
+    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption>;
+
+    /// Tells the node of a task how to stop its container, if that happens within a minute.
+    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), Fault>;
+}
+
 /// The calls of the executor. Each of them may be repeated.
 #[expect(async_fn_in_trait, reason = "a command runs on one thread")]
-pub trait Cluster {
-    /// Records or shows that the last of the command's begun stages begins now.
+pub trait Cluster: TaskAccess {
+    /// Records that the last of the command's begun stages begins now.
     async fn begin_stage(&self, command: &ProjectCommand) -> Result<(), Interruption>;
 
     /// Gives the service of a step its [`crate::edited_spec`]. Returns the version of that spec.
@@ -52,12 +62,6 @@ pub trait Cluster {
     async fn delete_volume(&self, copy: &VolumeCopy) -> Result<(), Fault>;
 
     async fn observe(&self, service_id: &str) -> Result<ServiceSnapshot, Fault>;
-
-    /// Lists the tasks of some services, which may have been removed.
-    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption>;
-
-    /// Tells the node of a task how to stop its container, if that happens within a minute.
-    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), Fault>;
 
     /// Whether a failed service may only mean that its nodes have yet to report to a new leader.
     fn awaits_nodes(&self) -> bool;

@@ -15,7 +15,7 @@ use protocol::{
 use rollout::object::task::is_wanted;
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, Interruption};
+use super::cluster::{Interruption, TaskAccess};
 use crate::deployed::has_started;
 
 /// How many nodes are asked at once. All clients share the sessions of a cluster.
@@ -38,7 +38,7 @@ pub struct MannerLease {
 impl MannerLease {
     /// Requests a manner for the started tasks of some services. The default manner needs no request.
     pub async fn begin(
-        cluster: &impl Cluster,
+        cluster: &impl TaskAccess,
         service_ids: Vec<String>,
         manner: StopManner,
     ) -> Result<Self, Interruption> {
@@ -58,7 +58,7 @@ impl MannerLease {
     }
 
     /// Renews the manner until `work` has ended. The tasks that still run then get their own manner again.
-    pub async fn during<T>(self, cluster: &impl Cluster, work: impl Future<Output = T>) -> T {
+    pub async fn during<T>(self, cluster: &impl TaskAccess, work: impl Future<Output = T>) -> T {
         if self.tasks.is_empty() {
             return work.await;
         }
@@ -77,7 +77,7 @@ impl MannerLease {
     }
 
     /// Never returns.
-    async fn keep_renewing<T>(&self, cluster: &impl Cluster) -> T {
+    async fn keep_renewing<T>(&self, cluster: &impl TaskAccess) -> T {
         loop {
             sleep(RENEWAL_INTERVAL).await;
             request(cluster, &self.tasks, self.manner).await;
@@ -86,7 +86,7 @@ impl MannerLease {
 }
 
 /// Requests a manner for each task. Returns a finding for each failure.
-async fn request(cluster: &impl Cluster, tasks: &[Task], manner: StopManner) -> Vec<Finding> {
+async fn request(cluster: &impl TaskAccess, tasks: &[Task], manner: StopManner) -> Vec<Finding> {
     let ask = async |task: &Task| {
         let fault = cluster.request_manner(task, manner).await.err()?;
         let message = format!("task {} keeps its own grace period: {fault}", task.id);

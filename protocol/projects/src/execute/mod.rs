@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use self::waits::StageWait;
 pub use self::{
-    cluster::{Cluster, Fault, Interruption, TaskListing},
+    cluster::{Cluster, Fault, Interruption, TaskAccess, TaskListing},
     manner::MannerLease,
 };
 

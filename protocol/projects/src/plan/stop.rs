@@ -2,7 +2,6 @@
 
 use protocol::{
     container_option::HookPhase,
-    features::COMPOSE_COMMANDS,
     finding::{Finding, FindingCode},
     remedy,
     swarm::{CommandStage, CommandStep, ServiceStop, command_step::Action},
@@ -59,16 +58,10 @@ fn stop_step(project: &DeployedProject, service: &Service) -> CommandStep {
     step
 }
 
-/// Fails for a job that is halfway done, and for a service that a manager before 0.5.0 would keep running.
+/// Fails for a job that is halfway done.
 fn check_can_stop(project: &DeployedProject, service: &Service) -> Result<(), String> {
     let spec = spec_of(service);
-    if spec.is_stopped() {
-        return Ok(());
-    }
-
-    let has_old_manager = project.has_manager_without(COMPOSE_COMMANDS);
-    let is_stoppable_server = !spec.is_job() && !has_old_manager;
-    if is_stoppable_server {
+    if spec.is_stopped() || !spec.is_job() {
         return Ok(());
     }
 

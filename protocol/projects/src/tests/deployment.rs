@@ -6,8 +6,7 @@ use protocol::{
         ProjectCheckout, ProjectPath, StackService, mount_source::Kind,
     },
     wire::{
-        EngineDescription, ManagerStatus, Mount, Node, NodeDescription, PluginDescription,
-        mount::Type,
+        EngineDescription, Mount, Node, NodeDescription, NodeRole, PluginDescription, mount::Type,
     },
 };
 
@@ -73,9 +72,10 @@ fn typed_service_is_left_out_while_a_manager_would_drop_it() {
     };
     assert!(is_kept(&project));
 
+    let docker = Some(EngineDescription::default());
     project.nodes.push(Node {
-        manager_status: Some(ManagerStatus::default()),
-        description: Some(NodeDescription::default()),
+        role: NodeRole::Manager.into(),
+        description: Some(NodeDescription { engine: docker, ..Default::default() }),
         ..Default::default()
     });
     assert!(!is_kept(&project));

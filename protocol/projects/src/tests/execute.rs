@@ -15,7 +15,7 @@ use protocol::{
 use rollout::convergence::ServiceSnapshot;
 
 use super::{remove::removal, request, shop};
-use crate::{Cluster, Fault, Interruption, TaskListing, execute, plan};
+use crate::{Cluster, Fault, Interruption, TaskAccess, TaskListing, execute, plan};
 
 /// A cluster in which the tasks of a service end as soon as the service is changed or removed.
 #[derive(Default)]
@@ -39,6 +39,19 @@ impl RecordingCluster {
         if self.hung_service != Some(&step.name) {
             self.tasks.borrow_mut().retain(|task| task.service_id != step.id);
         }
+    }
+}
+
+impl TaskAccess for RecordingCluster {
+    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption> {
+        let mut tasks = self.tasks.borrow().clone();
+        tasks.retain(|task| service_ids.contains(&task.service_id));
+        Ok(TaskListing { tasks, ..Default::default() })
+    }
+
+    async fn request_manner(&self, task: &Task, _: StopManner) -> Result<(), Fault> {
+        self.calls.borrow_mut().push(format!("manner {}", task.id));
+        Ok(())
     }
 }
 
@@ -69,17 +82,6 @@ impl Cluster for RecordingCluster {
 
     async fn observe(&self, service_id: &str) -> Result<ServiceSnapshot, Fault> {
         Err(Fault::Gone(format!("{service_id} is not found")))
-    }
-
-    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption> {
-        let mut tasks = self.tasks.borrow().clone();
-        tasks.retain(|task| service_ids.contains(&task.service_id));
-        Ok(TaskListing { tasks, ..Default::default() })
-    }
-
-    async fn request_manner(&self, task: &Task, _: StopManner) -> Result<(), Fault> {
-        self.calls.borrow_mut().push(format!("manner {}", task.id));
-        Ok(())
     }
 
     fn awaits_nodes(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The decisions about the commands of projects: `preparation` and `submit` for calls, `writes` and `progress` for the control loop.
 
 pub mod outside_writers;
+pub(super) mod parts;
 pub mod preparation;
 pub(super) mod progress;
 pub(super) mod rights;

@@ -14,18 +14,13 @@ use protocol::{
     swarm::{FolderState, MissingPaths, MountPlace, NetworkNodes, Preparation, PrepareRequest},
     wire::Mount,
 };
-use rollout::mounts::bind_mounts;
+use rollout::{SERVICES_MAX, mounts::bind_mounts};
 
 use super::snapshot;
-use crate::{
-    control::Error,
-    stacks::logic::submit::{check_name, unsupported_beyond},
-};
+use crate::{control::Error, stacks::logic::submit::check_name};
 
-/// The most services and bind mounts of a project that the leader plans, because the plan compares each with all others.
-/// The client plans a larger project itself.
-const SERVICES_MAX: usize = 1000;
-const BIND_MOUNTS_MAX: usize = 2000;
+/// The most bind mounts of a project. The plan compares each with all others.
+const BIND_MOUNTS_MAX: usize = 10_000;
 const EXTERNAL_NETWORKS_MAX: usize = 1000;
 
 /// The longest name that a network of the cluster can have.
@@ -56,13 +51,9 @@ pub fn check(request: &PrepareRequest) -> Result<(), Error> {
 
     let services = request.services.iter().chain(&request.unselected_services);
     let specs = Vec::from_iter(services.filter_map(|service| service.spec.as_ref()));
-    unsupported_beyond(specs.len(), SERVICES_MAX, "services in a plan")?;
+    check_limit(specs.len(), SERVICES_MAX, "services")?;
 
-    unsupported_beyond(
-        request.external_networks.len(),
-        EXTERNAL_NETWORKS_MAX,
-        "external networks in a plan",
-    )?;
+    check_limit(request.external_networks.len(), EXTERNAL_NETWORKS_MAX, "external networks")?;
 
     let names = BTreeSet::from_iter(specs.iter().map(|spec| spec.name()));
     if names.len() != specs.len() {
@@ -70,8 +61,20 @@ pub fn check(request: &PrepareRequest) -> Result<(), Error> {
     }
 
     let mounts = Vec::from_iter(specs.iter().flat_map(|spec| bind_mounts(spec)));
-    unsupported_beyond(mounts.len(), BIND_MOUNTS_MAX, "bind mounts in a plan")?;
-    unsupported_beyond(nested_mounts(&mounts), BIND_MOUNTS_MAX, "nested bind mounts in a plan")
+    check_limit(mounts.len(), BIND_MOUNTS_MAX, "bind mounts")?;
+    check_limit(nested_mounts(&mounts), BIND_MOUNTS_MAX, "nested bind mounts")
+}
+
+/// Fails if a project has more of something than the limit.
+pub fn check_limit(count: usize, limit: usize, what: &str) -> Result<(), Error> {
+    if count <= limit {
+        return Ok(());
+    }
+
+    Err(Error::FailedPrecondition(format!(
+        "nothing was deployed, because a project can have at most {limit} {what}: split it into \
+         several projects"
+    )))
 }
 
 /// Returns how many mounts the plan may add: the reader of a folder also gets each written source inside it.
@@ -178,12 +181,24 @@ mod tests {
     }
 
     #[test]
-    fn client_plans_a_project_whose_mounts_would_multiply() {
-        let readers = vec![bind("/d".into(), true); 100];
+    fn project_whose_mounts_would_multiply_is_refused() {
+        let readers = vec![bind("/d".into(), true); 101];
         let writers = Vec::from_iter((0..100).map(|number| bind(format!("/d/{number}"), false)));
 
         let outcome = check(&request(&[("reader", readers), ("writer", writers)]));
 
-        assert!(matches!(outcome, Err(Error::Unimplemented(_))), "{outcome:?}");
+        assert!(matches!(outcome, Err(Error::FailedPrecondition(_))), "{outcome:?}");
+    }
+
+    #[test]
+    fn project_may_have_as_many_services_as_a_revision() {
+        let check_count = |count: usize| {
+            let names = Vec::from_iter((0..count).map(|number| number.to_string()));
+            let with_mount = |name| (name, vec![bind("/etc/localtime".into(), true)]);
+            check(&request(&Vec::from_iter(names.iter().map(String::as_str).map(with_mount))))
+        };
+
+        assert!(check_count(SERVICES_MAX).is_ok());
+        assert!(matches!(check_count(SERVICES_MAX + 1), Err(Error::FailedPrecondition(_))));
     }
 }

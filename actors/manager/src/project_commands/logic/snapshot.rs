@@ -12,12 +12,11 @@ use actors_placement::{
 use actors_state::store::View;
 use projects::{DeployedProject, NamedObject};
 use protocol::{
-    objects,
     swarm::{
         CommandRequest, PrepareRequest, ProjectCheckout, ProjectData, ProjectPath, Stack,
         StackService, VolumeBinding, command_request::Verb, command_step::RemovedKind,
     },
-    wire::{Annotations, ManagerStatus, Node, NodeRole, Service, Task},
+    wire::{Annotations, Node, Service, Task},
 };
 use rollout::NAMESPACE_LABEL;
 
@@ -31,7 +30,7 @@ fn take_services(view: &View, name: &str) -> DeployedProject {
     DeployedProject {
         name: name.to_owned(),
         services: observe::running(view, name).into_values().collect(),
-        nodes: view.nodes().map(|node| with_manager_status(node)).collect(),
+        nodes: view.nodes().map(|node| Node::from(&**node)).collect(),
         ..Default::default()
     }
 }
@@ -126,13 +125,6 @@ fn newest_revision(view: &View, project: &str) -> Vec<StackService> {
     let Some(newest) = stack.revisions.first() else { return Vec::new() };
 
     content::load(view, project, newest).unwrap_or_default().services
-}
-
-/// Returns a node as a client would list it. A plan only asks whether it has the status of a manager.
-fn with_manager_status(node: &objects::Node) -> Node {
-    let mut listed = Node::from(node);
-    listed.manager_status = (listed.role() == NodeRole::Manager).then(ManagerStatus::default);
-    listed
 }
 
 /// Returns the secrets, configs and networks that a project has created, in this order.

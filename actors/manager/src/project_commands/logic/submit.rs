@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 
 use actors_state::store::{Transaction, View};
 pub use projects::needs_volumes;
-use projects::{deleted_volumes, edited_spec, steps};
-use prost::Message;
+use projects::{deleted_volumes, edited_spec, refusal_beside_docker, steps};
 use prost_types::Timestamp;
 use protocol::{
-    features::PROJECT_COMMANDS,
     id::ID_CHARS,
     swarm::{
         CommandRequest, CommandStep, ListLocalVolumesResponse, ProjectCommand, RevisionAuthor,
@@ -21,13 +19,14 @@ use protocol::{
 use rollout::planner::is_change;
 
 use super::{
+    parts,
     rights::{CommandRights, check_unprotected},
     snapshot,
 };
 use crate::{
     control::{
         Error,
-        logic::{features::manager_without, service, task_payloads},
+        logic::{docker_managers::docker_manager, service, task_payloads},
         validate::ValidService,
     },
     stacks::logic::{
@@ -35,18 +34,18 @@ use crate::{
         ending::{RolloutEnd, finish},
         observe, revisions,
         rights::check_takeover,
-        submit::{check_name, unsupported_beyond},
+        submit::check_name,
     },
 };
-
-/// The largest encoded command. Its errors must still fit into a transaction with it.
-const COMMAND_BYTES_MAX: usize = 256 << 10;
 
 /// How many commands one project keeps. A new one displaces the oldest finished one.
 const COMMANDS_PER_PROJECT_MAX: usize = 32;
 
 /// How many commands all projects keep together.
 const COMMANDS_MAX: usize = 1_000;
+
+/// By how many commands a stop or a removal may exceed both limits. A start can wait without end, and must not block them.
+const RESERVE_FOR_STOPS: usize = 8;
 
 /// A command that is not stored yet. It is planned and checked on a view, outside the store's thread.
 pub struct PlannedCommand {
@@ -61,8 +60,7 @@ pub fn find(view: &View, project: &str, id: &str) -> Option<ProjectCommand> {
 }
 
 impl PlannedCommand {
-    /// Plans a request, and checks that its author may do every step. `Unimplemented` tells the client to execute the
-    /// command itself.
+    /// Plans a request, and checks that its author may do every step.
     pub fn new(
         view: &View,
         request: &CommandRequest,
@@ -70,9 +68,9 @@ impl PlannedCommand {
         volumes: ListLocalVolumesResponse,
     ) -> Result<Self, Error> {
         check_name(&request.project)?;
-        if let Some(manager) = manager_without(view, PROJECT_COMMANDS) {
+        if let Some(manager) = docker_manager(view) {
             let name = view.node_name(manager.id.as_str());
-            return Err(Error::Unimplemented(format!("manager {name} is older than 0.6.0")));
+            return Err(Error::FailedPrecondition(refusal_beside_docker(name)));
         }
 
         let mut project = snapshot::take(view, request);
@@ -81,7 +79,7 @@ impl PlannedCommand {
 
         let mut command = projects::plan(request, &project).map_err(Error::FailedPrecondition)?;
         command.author = Some(author);
-        unsupported_beyond(command.encoded_len(), COMMAND_BYTES_MAX, "bytes in a command")?;
+        parts::check_size(request, &command)?;
 
         let rights = CommandRights::new(view, &command);
         if needs_volumes(request) && project.record.disposable_by.is_empty() {
@@ -113,7 +111,7 @@ impl PlannedCommand {
         present.map(|service| service.id).collect::<BTreeSet<_>>() == self.service_ids
     }
 
-    /// Stores the command, unless an earlier attempt has done so. Earlier requests that contradict it give way.
+    /// Stores the command or its first part, unless an earlier attempt has done so. Earlier requests that contradict it give way.
     pub fn commit(self, tx: &mut Transaction, now: Timestamp) -> Result<(), Error> {
         let ProjectCommand { project, id, .. } = &self.command;
         if id.len() != ID_CHARS || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
@@ -127,11 +125,12 @@ impl PlannedCommand {
             return Err(Error::FailedPrecondition(text));
         }
 
-        make_room(tx, project)?;
+        make_room(tx, &self.command)?;
         self.overrule_earlier_requests(tx, now)?;
 
         let key = commands::key(project, id);
-        Ok(tx.put_state(&key, &ProjectCommand { advanced_at: Some(now), ..self.command })?)
+        let part = parts::first_part(self.command);
+        Ok(tx.put_state(&key, &ProjectCommand { advanced_at: Some(now), ..part })?)
     }
 
     /// Takes the services of this command out of the unfinished commands and the rollout that would undo it.
@@ -216,18 +215,39 @@ fn check_edit(view: &View, step: &CommandStep) -> Result<(), Error> {
     task_payloads::check(view, &step.id, &ValidService::try_from(Some(spec))?)
 }
 
-/// Deletes the oldest finished command if the project has too many. Fails if there is no room even then.
-fn make_room(tx: &mut Transaction, project: &str) -> Result<(), Error> {
-    let stored = commands::of_project(tx, project);
-    let mut count = stored.len() + 1;
+/// Makes room for a command in its project, and in the cluster.
+fn make_room(tx: &mut Transaction, command: &ProjectCommand) -> Result<(), Error> {
+    let is_start = steps(command).any(|step| Intention::of(step) == Some(Intention::Run));
+    let reserve = if is_start { 0 } else { RESERVE_FOR_STOPS };
 
-    let ended = stored.iter().filter(|command| command.state() != State::Running);
-    let oldest = ended.min_by_key(|command| command.advanced_at.unwrap_or_default().seconds);
-    if let Some(oldest) = oldest.filter(|_| count > COMMANDS_PER_PROJECT_MAX) {
-        tx.remove_state::<ProjectCommand>(&commands::key(project, &oldest.id))?;
-        count -= 1;
+    let of_project = commands::key(&command.project, "");
+    for (prefix, limit, owner) in
+        [(of_project.as_str(), COMMANDS_PER_PROJECT_MAX, "project"), ("", COMMANDS_MAX, "cluster")]
+    {
+        let count = tx.states::<ProjectCommand>(prefix).count();
+        if count < limit {
+            continue;
+        }
+
+        if let Some(key) = oldest_ended(tx, prefix) {
+            tx.remove_state::<ProjectCommand>(&key)?;
+        } else if count >= limit + reserve {
+            return Err(Error::FailedPrecondition(format!(
+                "nothing was changed, because the {owner} has {count} unfinished commands: try \
+                 again when some have ended"
+            )));
+        }
     }
+    Ok(())
+}
 
-    unsupported_beyond(count, COMMANDS_PER_PROJECT_MAX, "commands in a project")?;
-    unsupported_beyond(tx.states::<ProjectCommand>("").count() + 1, COMMANDS_MAX, "commands")
+/// Returns the key of the command that has ended first, among the keys with a prefix.
+fn oldest_ended(view: &View, prefix: &str) -> Option<String> {
+    let mut keys = Vec::from_iter(view.states::<ProjectCommand>(prefix).map(|(key, _)| key));
+    keys.sort_by_cached_key(|key| view.state_version::<ProjectCommand>(key));
+
+    let has_ended = |key: &&str| {
+        view.state::<ProjectCommand>(key).is_some_and(|command| command.state() != State::Running)
+    };
+    keys.into_iter().find(has_ended).map(str::to_owned)
 }

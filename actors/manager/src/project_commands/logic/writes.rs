@@ -7,7 +7,7 @@ use projects::{Fault, edited_spec};
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
-    settings::RELEASED_LEVEL,
+    release::ClientProgram,
     swarm::{CommandStep, ProjectCommand, command_step::RemovedKind},
 };
 
@@ -37,9 +37,11 @@ pub(crate) fn change_service(
     if spec != *before.spec {
         CommandRights::new(tx, command).check_step(step)?;
 
-        // The spec is the stored one, so the level of settings makes no difference.
-        let valid =
-            ValidService::try_from(Some(spec))?.with_settings(tx, &step.id, RELEASED_LEVEL)?;
+        let valid = ValidService::try_from(Some(spec))?.with_settings(
+            tx,
+            &step.id,
+            ClientProgram::Swarmctl,
+        )?;
         service::update(tx, &step.id, before.meta.version, &valid, UpdateKind::Update, now)?;
 
         let after = service::get(tx, &step.id)?.clone();
