@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use protocol::{
+    release::{NodeProgram, Release, ReleaseAge},
     swarm::{
         ListLocalVolumesRequest, UnlockManagerRequest, local_node_client::LocalNodeClient,
         local_volumes_client::LocalVolumesClient,
@@ -25,6 +26,9 @@ use super::{
 };
 use crate::{connection::Connection, text};
 
+/// The first release that has `node upgrade`. It also runs beside all releases before it.
+const FIRST_WITH_UPGRADE: &str = "0.6.0";
+
 #[derive(Args)]
 #[command(after_help = "Example:\n  swarmctl node upgrade --package swarmd_0.7.0_amd64.deb")]
 pub(crate) struct UpgradeNodes {
@@ -42,21 +46,20 @@ struct Member<'s> {
     node: Node,
 }
 
-/// The numbers of a release, which compare as releases do.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Release(Vec<u64>);
-
-impl Release {
-    /// Reads a text such as `swarmd 0.6.0 (6b90c7a)`. Any other text counts as older than all releases.
-    fn of(version: &str) -> Self {
-        let number = version.split_whitespace().nth(1).unwrap_or_default();
-
-        Self(number.split('.').map_while(|part| part.parse().ok()).collect())
+impl Member<'_> {
+    /// Returns the release that the node has reported, or else the installed one.
+    fn release(&self) -> Release {
+        reported_release(&self.node).unwrap_or_else(|| release_in(self.server.installed_version()))
     }
+}
 
-    fn of_node(node: &Node) -> Self {
-        Self::of(&node.description.as_ref().map(NodeDescription::version).unwrap_or_default())
-    }
+/// Reads a text such as `swarmd 0.6.0 (6b90c7a)`.
+fn release_in(version: &str) -> Release {
+    Release::of(version.split_whitespace().nth(1).unwrap_or_default())
+}
+
+fn reported_release(node: &Node) -> Option<Release> {
+    node.description.as_ref().map(NodeDescription::release)
 }
 
 pub(crate) async fn run(flags: UpgradeNodes, connection: &Connection) -> Result<(), Error> {
@@ -82,7 +85,7 @@ pub(crate) async fn run(flags: UpgradeNodes, connection: &Connection) -> Result<
 
 /// Returns the nodes that run `swarmd`: first the followers, then the leader, and then the workers.
 fn members_in_order(mut nodes: Vec<Node>, servers: &[Server]) -> Result<Vec<Member<'_>>, Error> {
-    nodes.retain(|node| !node.description.as_ref().is_some_and(NodeDescription::is_engine));
+    nodes.retain(|node| node.program() != NodeProgram::Docker);
     nodes.sort_by_key(|node| {
         let is_leader = node.manager_status.as_ref().is_some_and(|status| status.leader);
         (!is_meant_to_manage(node), is_leader)
@@ -115,18 +118,16 @@ async fn upgrade_all(
     let versions = on_all(members.iter().map(|member| member.server.stage(package))).await?;
     let Some(version) = versions.first() else { return Ok(()) };
 
-    let release = Release::of(version);
-    if let Some(newer) = members.iter().find(|member| Release::of_node(&member.node) > release) {
-        return Err(newer.server.error(format!(
-            "it runs a newer release than {version}, and a downgrade can make its state unreadable"
-        )));
+    let release = release_in(version);
+    for member in members {
+        check_step(member.release(), release).map_err(|problem| member.server.error(problem))?;
     }
 
     let unlock_key = read_unlock_key(client).await?;
     for (position, member) in members.iter().enumerate() {
         let is_current = member.server.installed_version() == version
             && !member.server.needs_restart()
-            && Release::of_node(&member.node) == release;
+            && reported_release(&member.node) == Some(release);
 
         let outcome = if is_current && formation::is_working(&member.node) {
             Box::pin(confirm_current(member, version)).await
@@ -138,6 +139,25 @@ async fn upgrade_all(
         outcome.map_err(|error| with_nodes_left(error, nodes_left))?;
     }
     text::print_line(format!("All nodes run {version}."))
+}
+
+/// Fails unless a node can go from one release to another while its cluster runs.
+fn check_step(present: Release, wanted: Release) -> Result<(), String> {
+    if present > wanted {
+        return Err(format!(
+            "it runs a newer release than {wanted}, and a downgrade can make its state unreadable"
+        ));
+    }
+
+    if present.age_for(wanted) == ReleaseAge::Retired {
+        let next = present.next().max(Release::of(FIRST_WITH_UPGRADE));
+        return Err(format!(
+            "no node was upgraded, because its release {present} cannot run beside {wanted}: first \
+             upgrade to {next} with the swarmctl of that release, or stop swarmd on all nodes, \
+             install {wanted} there, and start them again"
+        ));
+    }
+    Ok(())
 }
 
 /// Adds to the failure of one node how many others the command has not reached.
@@ -187,9 +207,9 @@ async fn upgrade_one(
         unlock(server, key).await?;
     }
 
-    let release = Release::of(version);
+    let release = release_in(version);
     let is_back =
-        async |client: &mut Client, node: &Node| is_back_with_release(client, node, &release).await;
+        async |client: &mut Client, node: &Node| is_back_with_release(client, node, release).await;
     formation::await_node(client, server, &node.id, is_back).await?;
     if is_meant_to_manage(node) {
         await_contact_with_leader(server).await?;
@@ -215,8 +235,8 @@ async fn unlock(server: &Server, key: &str) -> Result<(), Error> {
 }
 
 /// Whether a restarted node works again, and runs this release.
-async fn is_back_with_release(client: &Client, node: &Node, release: &Release) -> bool {
-    Release::of_node(node) == *release
+async fn is_back_with_release(client: &Client, node: &Node, release: Release) -> bool {
+    reported_release(node) == Some(release)
         && formation::is_working(node)
         && answers_leader(client, node).await
 }
@@ -257,12 +277,36 @@ async fn await_contact_with_leader(server: &Server) -> Result<(), Error> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn releases_compare_by_their_numbers() {
-        let ascending = ["", "swarmd before 0.3.0", "swarmd 0.9.1", "swarmd 0.10.0 (6b90c7a)"];
+    fn refusal(present: &str, wanted: &str) -> Option<String> {
+        check_step(Release::of(present), Release::of(wanted)).err()
+    }
 
-        assert!(ascending.map(Release::of).is_sorted());
-        assert_eq!(Release::of("swarmd 0.6.0 (6b90c7a)"), Release::of("swarmd 0.6.0"));
+    #[test]
+    fn release_is_read_from_the_version_of_a_program() {
+        assert_eq!(release_in("swarmd 0.6.0 (6b90c7a)"), Release::of("0.6.0"));
+        assert_eq!(release_in(""), Release::default());
+    }
+
+    #[test]
+    fn node_may_go_to_its_own_release_or_the_next() {
+        for wanted in ["0.9.1", "0.9.2", "0.10.3"] {
+            assert_eq!(refusal("0.9.1", wanted), None, "{wanted}");
+        }
+    }
+
+    #[test]
+    fn downgrade_is_refused() {
+        assert!(refusal("0.10.0", "0.9.1").unwrap().contains("downgrade"));
+    }
+
+    #[test]
+    fn jump_is_refused_with_both_ways_to_do_it() {
+        for (present, next) in [("0.7.2", "0.8.0"), ("0.5.0", "0.6.0"), ("0.3.0", "0.6.0")] {
+            let text = refusal(present, "0.9.0").unwrap();
+
+            assert!(text.contains(&format!("first upgrade to {next} with")), "{text}");
+            assert!(text.contains("stop swarmd on all nodes"), "{text}");
+        }
     }
 
     #[test]
