@@ -133,8 +133,7 @@ fn list_error(status: Status) -> Error {
     if status.code() != Code::Unimplemented {
         return status.into();
     }
-    let text = "this manager or the leader finds extensions only by their ID: \
-                lists and names need a newer swarmd";
+    let text = "this manager or the leader is Docker, which finds extensions only by their ID";
     Error::Failed(text.to_owned())
 }
 
@@ -166,8 +165,8 @@ mod tests {
 
     #[test]
     fn manager_without_lists_is_named() {
-        let old = list_error(Status::unimplemented("this method is not known")).to_string();
-        assert!(old.contains("finds extensions only by their ID"), "{old}");
+        let text = list_error(Status::unimplemented("unknown service")).to_string();
+        assert!(text.contains("finds extensions only by their ID"), "{text}");
         assert_eq!(list_error(Status::unavailable("no leader")).to_string(), "no leader");
     }
 }

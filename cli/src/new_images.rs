@@ -35,7 +35,7 @@ pub(crate) struct PullManner {
 }
 
 impl PullManner {
-    /// Waits for pulls, up to the limit. Returns `None` if the leader cannot ask its nodes, as Docker cannot.
+    /// Waits for pulls, up to the limit. Returns `None` if the leader is Docker or of release 0.6, which lack the calls.
     async fn wait_for<T>(
         self,
         pulls: impl Future<Output = Result<T, Error>>,

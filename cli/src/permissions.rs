@@ -76,8 +76,8 @@ pub(crate) fn control_call(method: &str, request: &impl Message) -> IntendedCall
     call(&format!("/docker.swarmkit.v1.Control/{method}"), request)
 }
 
-/// Fails if the operator may not make one of the calls. A client of the control socket has all rights. An older leader
-/// cannot tell in advance, and refuses each call when it is made.
+/// Fails if the operator may not make one of the calls. A client of the control socket has all rights. So has one that
+/// reaches it over SSH, whose leader may be Docker, which lacks this check.
 pub(crate) async fn check(client: &Client, calls: &[IntendedCall]) -> Result<(), Error> {
     if client.is_local() {
         return Ok(());

@@ -17,7 +17,6 @@ use tokio::{
     signal::ctrl_c,
     time::{Instant, sleep},
 };
-use tonic::Code;
 
 use crate::text;
 
@@ -86,8 +85,6 @@ impl EarlierTasks {
     /// Returns what the user must know after a wait with this outcome.
     fn warning(&self, polled: Result<(), Error>) -> Option<Finding> {
         let message = match polled {
-            // An older leader cannot ask its nodes.
-            Err(error) if error.has_code(Code::Unimplemented) => return None,
             Err(error) => format!("cannot check that the containers are removed: {error}"),
             Ok(()) => {
                 let PlacedTask { id, node_id } = self.tasks.first()?;

@@ -53,7 +53,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
 }
 
-/// Converts the status of a call, and names the feature if the manager does not know it.
+/// Converts the status of a call, and names the feature if Docker lacks it.
 fn call_error(status: Status) -> Error {
     Error::of_call("HTTP routes", status)
 }
@@ -131,7 +131,7 @@ fn listing(overview: &HttpOverview) -> Page {
 
 /// Names the certificate that is served, and the one that is awaited in its place.
 fn certificate_cell(status: &protocol::swarm::HttpRouteStatus) -> String {
-    // The kind is enough for the usual case, and is all that a leader of release 0.3 reports.
+    // The kind is enough for the usual case.
     let is_usual = status.awaited.is_empty() && !status.served.contains("staging");
     let served = if is_usual { &status.issuer } else { &status.served };
     let served = if served.is_empty() { "-" } else { served };

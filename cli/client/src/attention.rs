@@ -28,7 +28,7 @@ impl Client {
         ProblemsClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    /// Returns the leader's list of problems. `None` if the leader or this manager is older than 0.6.
+    /// Returns the leader's list of problems. `None` if the leader or this manager is Docker.
     pub async fn leader_problems(&self) -> Result<Option<ProblemList>, Error> {
         match self.problem_calls().list_problems(ListProblemsRequest {}).await {
             Ok(answer) => Ok(Some(answer.into_inner())),

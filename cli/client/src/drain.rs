@@ -42,7 +42,7 @@ impl Client {
     }
 }
 
-/// The plan for managers of Docker and of earlier releases, which have no call for it.
+/// The plan for Docker, which has no call for it.
 async fn estimate(
     client: &mut Client,
     node_id: &str,

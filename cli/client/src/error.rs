@@ -57,10 +57,16 @@ impl Error {
         Self::Usage(text.into())
     }
 
-    /// Converts the status of a call that not every manager implements; `what` names the missing feature.
+    /// Converts the status of a call that Docker lacks; `what` names the missing feature.
     pub fn of_call(what: &str, status: tonic::Status) -> Self {
-        if status.code() == tonic::Code::Unimplemented && status.message().is_empty() {
-            return Self::Failed(format!("{what} are not supported by this version of swarmd"));
+        // Docker answers "unknown service NAME". Any other text explains itself.
+        let names_no_reason =
+            status.message().is_empty() || status.message().starts_with("unknown ");
+
+        if status.code() == tonic::Code::Unimplemented && names_no_reason {
+            return Self::Failed(format!(
+                "{what} are not supported by Docker: this manager and the leader must run swarmd"
+            ));
         }
         status.into()
     }
@@ -120,7 +126,10 @@ mod tests {
         let check = |status: Status, expected: &str| {
             assert_eq!(Error::of_call("unlock keys", status).to_string(), expected);
         };
-        check(Status::unimplemented(""), "unlock keys are not supported by this version of swarmd");
+        let missing =
+            "unlock keys are not supported by Docker: this manager and the leader must run swarmd";
+        check(Status::unimplemented(""), missing);
+        check(Status::unimplemented("unknown service swarm.v1.LocalManager"), missing);
         check(Status::unimplemented("later"), "later");
         check(Status::unavailable("no leader"), "no leader");
     }

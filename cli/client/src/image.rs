@@ -31,14 +31,10 @@ impl Client {
 
     /// Returns the images of the cluster that a request selects. The default request selects all.
     pub async fn stored_images(&self, request: ImageRequest) -> Result<ImageList, Error> {
-        match self.images().list_images(request).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                let text = "this manager or its leader knows neither Compose projects nor pushed \
-                            images: upgrade the managers to swarmd 0.3.0";
-                Err(Error::Failed(text.to_owned()))
-            }
-            answer => Ok(answer?.into_inner()),
-        }
+        let answer = self.images().list_images(request).await;
+        let missing = |status| Error::of_call("Compose projects and pushed images", status);
+
+        Ok(answer.map_err(missing)?.into_inner())
     }
 
     /// Asks the manager which digest the tag of `image` has now, and returns the image pinned to that digest. The
@@ -65,8 +61,7 @@ impl Client {
 
 /// Whether an error of [`Client::resolve_image`] means that the registry lacks the image.
 pub fn is_absence(error: &Error) -> bool {
-    // Managers before 0.6.0 send only the words of the registry.
-    error.has_code(Code::NotFound) || error.to_string().contains("manifest unknown")
+    error.has_code(Code::NotFound)
 }
 
 /// Converts the platforms of an image to those that the scheduler compares with nodes.

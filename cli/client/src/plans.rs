@@ -18,7 +18,7 @@ impl Client {
         PlansClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    /// Names the services that stop if a node gets a spec or, without one, is removed. Older leaders name none.
+    /// Names the services that stop if a node gets a spec or, without one, is removed. Docker names none.
     pub async fn plan_node_change(&self, node_id: &str, spec: Option<NodeSpec>) -> Vec<Finding> {
         let request = PlanNodeChangeRequest { node_id: node_id.to_owned(), spec };
 

@@ -29,8 +29,8 @@ const HEAD_START: Duration = Duration::from_millis(300);
 /// How long it may take at all. One that has no leader says so earlier.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The end of the error of a leader that knows no operators.
-const OLD_LEADER: &str = "unauthorized forwarded role, expecting: [swarm-manager]";
+/// The end of the error of Docker as the leader, which knows no operators.
+const DOCKER_LEADER: &str = "unauthorized forwarded role, expecting: [swarm-manager]";
 
 impl Client {
     /// Connects with the credential file of an operator to a manager that has a leader. After a root rotation,
@@ -102,8 +102,8 @@ async fn first_answer(
         }
     }
     Err(match denial {
-        Some(status) if status.message().ends_with(OLD_LEADER) => Error::Failed(
-            "the leader is a Docker engine or an earlier swarmd, which refuses operators: use the control socket of a manager".to_owned(),
+        Some(status) if status.message().ends_with(DOCKER_LEADER) => Error::Failed(
+            "the leader is a Docker engine, which refuses operators: use the control socket of a manager".to_owned(),
         ),
         Some(status) => Error::Status(status),
         None if reasons.is_empty() => Error::Failed("the context names no managers".to_owned()),

@@ -139,7 +139,7 @@ impl Client {
     }
 
     /// Returns warnings about the nodes on which the volumes, networks or published ports of a service do not work.
-    /// Failed calls add no warnings, because Docker and earlier releases lack these calls.
+    /// Failed calls add no warnings, because Docker lacks these calls.
     pub async fn service_warnings(&mut self, service_id: &str) -> Vec<String> {
         let mut warnings = self.volume_warnings(service_id).await.warnings;
 

@@ -67,7 +67,7 @@ impl Client {
         let request = ListLocalVolumesRequest { node_id, ..Default::default() };
         match self.local_volumes_client().list_local_volumes(request).await {
             Ok(answer) => Ok(answer.into_inner().volumes),
-            // Nothing is bound to the node, or the leader knows no local volumes.
+            // Nothing is bound to the node, or the leader is Docker.
             Err(status) if [Code::NotFound, Code::Unimplemented].contains(&status.code()) => {
                 Ok(Vec::new())
             }
@@ -96,7 +96,7 @@ impl Client {
         }
     }
 
-    /// Asks which of these volumes no node has. A leader of 0.3 names none.
+    /// Asks which of these volumes no node has.
     pub async fn search_local_volumes(
         &self,
         searched_names: Vec<String>,

@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// Gives a spec the order that the leader will store for it, so that plans and warnings are true.
-    /// This also protects the data under a leader that does not know the rule.
+    /// This also protects the data under Docker, which does not know the rule.
     pub async fn enforce_stop_first(
         &mut self,
         deployed: Option<&ServiceSpec>,

@@ -88,7 +88,7 @@ pub(super) async fn confirm_change(client: &mut Client, prints_key: bool) -> Res
 }
 
 /// Waits until the managers have rewritten their key files, which the unlock key encrypts, and reports the managers
-/// that have not: they would still need the old key after a restart. If the connected manager is too old to know
+/// that have not: they would still need the old key after a restart. If the connected manager is Docker, which lacks
 /// this call, the wait is skipped.
 async fn await_key_files(client: &Client, key: &GetUnlockKeyResponse) -> Result<(), Error> {
     let request = AwaitKeyFilesRequest { cluster_version: key.version.unwrap_or_default().index };

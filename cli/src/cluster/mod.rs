@@ -159,14 +159,14 @@ async fn inspect(client: &mut Client, name: &str, format: Format) -> Result<(), 
 fn check_stored(flag: &str, is_dropped: bool) -> Result<(), Error> {
     if is_dropped {
         return Err(Error::Failed(format!(
-            "the leader does not know the setting {flag} and has stored only the others: upgrade all \
-             managers, then repeat the command"
+            "the leader does not know the setting {flag} and has stored only the others: demote \
+             the managers that are Docker engines, then repeat the command"
         )));
     }
     Ok(())
 }
 
-/// Fails if the spec that the leader has stored lacks a wanted setting. An older leader silently drops the settings
+/// Fails if the spec that the leader has stored lacks a wanted setting. Docker silently drops the settings
 /// that it does not know, which matters only for a value other than the default.
 fn check_all_stored(wanted: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Error> {
     // These settings are off by default.
@@ -209,7 +209,7 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
 }
 
 /// Reads a cluster, writes its changed spec, and prints the warnings about the change. Returns the cluster's ID.
-/// Fails if an older leader has silently dropped a setting that it does not know.
+/// Fails if Docker has silently dropped a setting that it does not know.
 async fn write_spec(
     client: &mut Client,
     name: &str,

@@ -6,7 +6,7 @@ use swarm_client::Error;
 
 use crate::text::{escaped, human, raw};
 
-/// The length of every part of a line but the last is a multiple of this. Docker engines and earlier
+/// The length of every part of a line but the last is a multiple of this. Docker engines and the shims of earlier
 /// releases send parts of this size, and `swarmd` divides lines of more than 1 MiB.
 const PART_BYTES: usize = 16 << 10;
 

@@ -45,7 +45,6 @@ pub(super) async fn create(
     warnings.extend(spec_warnings::warnings(&spec));
     warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
     warnings.extend(client.second_writers(&before, &spec).await.iter().map(ToString::to_string));
-    spec_warnings::check_route_options(client, &[&spec]).await?;
     warnings.extend(client.lost_setting(SERVICE, &before, &[&spec]).await);
 
     if manner.dry_run {

@@ -331,7 +331,7 @@ async fn statuses(
         return Ok(shown.map(|status| (status.service_id.clone(), status)).collect());
     }
 
-    // SwarmKit and earlier releases do not say which tasks are lost.
+    // SwarmKit does not say which tasks are lost.
     let nodes = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
     let running = statuses.iter().map(|status| (status.service_id.clone(), status.running_tasks));
     let mut running = running.collect();

@@ -2,7 +2,6 @@
 
 use protocol::swarm::{RebalanceRequest, RebalanceResponse};
 use swarm_client::{Client, Error, resolve::NodeNames};
-use tonic::{Code, Status};
 
 use crate::{
     output::{Format, json},
@@ -21,7 +20,8 @@ pub(super) async fn rebalance(
 ) -> Result<(), Error> {
     let service_id = client.service(name).await?.id;
     let request = RebalanceRequest { service_id, dry_run };
-    let answer = client.updates.rebalance(request).await.map_err(error)?.into_inner();
+    let answer = client.updates.rebalance(request).await;
+    let answer = answer.map_err(|status| Error::of_call("moves of tasks", status))?.into_inner();
     if format == Format::Json {
         return json::print(&json::ours("RebalanceResponse", &answer));
     }
@@ -29,13 +29,6 @@ pub(super) async fn rebalance(
     let ids = answer.moves.iter().flat_map(|one| [&*one.from_node_id, &*one.to_node_id]);
     nodes.request(client, ids).await;
     text::print(&page(&answer, &nodes))
-}
-
-/// Converts an error. Managers without this call reject it with different texts.
-fn error(status: Status) -> Error {
-    let is_unknown = status.code() == Code::Unimplemented;
-    let status = if is_unknown { Status::unimplemented("") } else { status };
-    Error::of_call("moves of tasks", status)
 }
 
 fn page(answer: &RebalanceResponse, nodes: &NodeNames) -> Page {
@@ -83,15 +76,5 @@ mod tests {
         );
         let expected = "No task moves\nTasks that stay until they are an hour old: 5\n";
         assert_eq!(page(&none, &nodes), expected);
-    }
-
-    #[test]
-    fn older_managers_cause_one_clear_error() {
-        let expected = "moves of tasks are not supported by this version of swarmd";
-        for text in ["", "this method is not known"] {
-            assert_eq!(error(Status::unimplemented(text)).to_string(), expected);
-        }
-        let refused = Status::failed_precondition("its strategy is binpack");
-        assert_eq!(error(refused).to_string(), "its strategy is binpack");
     }
 }

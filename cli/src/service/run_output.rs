@@ -8,33 +8,15 @@ use std::{
 use protocol::{
     finding::{Finding, FindingCode},
     remedy,
-    wire::{ContainerSpec, Node, Task, TaskState},
+    wire::{ContainerSpec, Task, TaskState},
 };
 use swarm_client::{Client, Error, object::task::state};
-use tonic::Status;
 
 use crate::{
     logs,
     task::exec::{self, StreamFlags},
     text,
 };
-
-/// Fails if the leader would ignore `-i` and `-t`, and run the command with an empty input.
-pub(super) async fn check_leader(client: &mut Client) -> Result<(), Error> {
-    let is_leader = |node: &&Node| node.manager_status.as_ref().is_some_and(|status| status.leader);
-    let nodes = client.all_nodes().await?;
-
-    // A leader that has only just started has no description yet.
-    let leader = nodes.iter().find(is_leader).filter(|leader| leader.description.is_some());
-    match leader {
-        Some(leader) if leader.can_attach_runs() => Ok(()),
-        Some(_) => Err(Error::Failed(
-            "-i and -t need a newer swarmd on the leader: upgrade it, or use `swarmctl task exec`"
-                .to_owned(),
-        )),
-        None => Err(Status::unavailable("the version of the leader is not known yet").into()),
-    }
-}
 
 /// Whether the output of a task can be asked for. A task that expects a client waits for it while it is starting.
 pub(super) fn is_available(task: &Task) -> bool {
@@ -61,12 +43,11 @@ pub(super) async fn show_command(
     flags: StreamFlags,
 ) -> Result<ShownOutput, Error> {
     let node = client.until_answered(async |client| client.node(&task.node_id).await).await?;
-    if expects_client(task) && node.can_attach_runs() {
+    let Err(reason) = node.program().check_extensions() else {
         return attach(client, task, flags).await;
-    }
+    };
 
-    let outdated = if expects_client(task) { "the node of the task" } else { "the leader" };
-    let cause = format!("{outdated} needs a newer swarmd; until then, use `swarmctl task exec`");
+    let cause = format!("the node of the task cannot connect it to swarmctl, because {reason}");
     if flags.interactive || flags.tty {
         return Err(Error::Failed(format!("the command runs without input or terminal: {cause}")));
     }

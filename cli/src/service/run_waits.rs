@@ -66,13 +66,13 @@ fn is_unplaced_for_good(task: &Task) -> bool {
         && !may_pass.iter().any(|reason| obstacle.message.contains(reason))
 }
 
-/// Says why a task waits. The scheduler reports a node that is too old for `-i` and `-t` as one without a plugin.
+/// Says why a task waits. The scheduler reports a node that cannot serve `-i` and `-t` as one without a plugin.
 fn describe_wait(reason: &str, streams: StreamFlags) -> String {
-    let needs_new_node = streams.interactive || streams.tty;
-    if needs_new_node && reason.contains("missing plugin") {
+    let needs_swarmd = streams.interactive || streams.tty;
+    if needs_swarmd && reason.contains("missing plugin") {
         return format!(
-            "-i and -t need a swarmd newer than 0.3 on the node of the task: if it is older, upgrade \
-             it, or press Ctrl-C and use `swarmctl task exec`; the task waits: {reason}"
+            "-i and -t do not work on a node that is a Docker engine: there, press Ctrl-C and use \
+             `docker exec`; the task waits: {reason}"
         );
     }
     format!("the task waits: {reason}")
@@ -83,13 +83,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_plugin_suggests_an_upgrade_only_for_a_run_that_needs_one() {
+    fn missing_plugin_names_docker_only_for_a_run_that_needs_swarmd() {
         for interactive in [true, false] {
             let streams = StreamFlags { interactive, tty: false };
 
             let said = describe_wait("no suitable node (missing plugin on 1 node)", streams);
 
-            assert_eq!(said.contains("upgrade"), interactive, "{said}");
+            assert_eq!(said.contains("Docker"), interactive, "{said}");
         }
     }
 }

@@ -202,11 +202,9 @@ async fn show_waits_or_exit(
 /// Starts one run. All attempts have the same request ID, so a repetition after a lost answer starts no other.
 async fn start(client: &mut Client, flags: &RunFlags) -> Result<StartedRun, Error> {
     flags.streams.check()?;
-    if flags.streams.interactive || flags.streams.tty {
-        if !flags.is_one_off() {
-            return Err(Error::usage("-i and -t need a command: name it after `--`"));
-        }
-        client.until_answered(run_output::check_leader).await?;
+    let needs_command = flags.streams.interactive || flags.streams.tty;
+    if needs_command && !flags.is_one_off() {
+        return Err(Error::usage("-i and -t need a command: name it after `--`"));
     }
 
     let request_id = Id::random(&mut rand::rngs::OsRng).as_str().to_owned();

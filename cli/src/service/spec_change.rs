@@ -288,13 +288,11 @@ async fn write(
         let message = format!("service {}: {notice}", spec.name());
         text::findings::print(&[FindingCode::Singleton.general(message)]);
     }
-    let notice = client.enforce_stop_first(Some(&before), &mut spec).await;
-    if let Some(notice) = &notice {
+    if let Some(notice) = client.enforce_stop_first(Some(&before), &mut spec).await {
         let message = format!("service {}: {notice}", spec.name());
         text::findings::print(&[FindingCode::StopFirst.general(message)]);
     }
 
-    spec_warnings::check_route_options(client, &[&spec]).await?;
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(warnings_of_new_spec(client, &before, &spec).await);
     let mut findings = client.plan_spec_change(&before, &spec, change.occasion()).await;
@@ -325,12 +323,6 @@ async fn write(
     };
     let request = harm::accepting(request, &accepted);
     let after = client.control.update_service(request).await?.into_inner().service;
-    // In a rollback, the leader selects the spec, and one of 0.3 does not change its order.
-    let written = after.as_ref().and_then(|after| after.spec.as_ref());
-    if notice.is_some() && written.is_some_and(ServiceSpec::has_start_first_order) {
-        let message = "the leader has restored start-first all the same: upgrade the managers";
-        text::findings::print(&[FindingCode::OlderManager.general(message)]);
-    }
     text::findings::print(&findings);
 
     // `rollback --to` is sent as an ordinary update, so the manager may have started canaries (a trial). A rollback

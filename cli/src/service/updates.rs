@@ -2,7 +2,7 @@
 
 use protocol::swarm::{EarlierSpec, HistoryRequest, PauseRequest, ResumeRequest};
 use swarm_client::{Client, Error};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::text;
 
@@ -35,25 +35,6 @@ pub(super) async fn history(client: &mut Client, id: &str) -> Result<Vec<Earlier
     Ok(client.updates.history(request).await.map_err(error)?.into_inner().specs)
 }
 
-/// Converts an error. Managers without these calls reject them with different texts.
 fn error(status: Status) -> Error {
-    let is_unknown = status.code() == Code::Unimplemented;
-    let status = if is_unknown { Status::unimplemented("") } else { status };
     Error::of_call("the history of services and pausing their updates", status)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_managers_cause_one_clear_error() {
-        let expected = "the history of services and pausing their updates are not supported by \
-                        this version of swarmd";
-        for text in ["", "this method is not known", "unknown service swarm.v1.Updates"] {
-            assert_eq!(error(Status::unimplemented(text)).to_string(), expected);
-        }
-        let refused = Status::failed_precondition("service s1 is not being updated");
-        assert_eq!(error(refused).to_string(), "service s1 is not being updated");
-    }
 }

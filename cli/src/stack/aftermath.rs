@@ -82,7 +82,7 @@ impl EndedDeployment<'_> {
         if self.has_succeeded && self.has_waited {
             findings.extend(differences::hidden_outputs(self.stack, &tasks));
         }
-        findings.extend(differences::unchecked_dependencies(client, self.stack, &tasks).await?);
+        findings.extend(differences::unchecked_dependencies(self.stack, &tasks));
         Ok(())
     }
 

@@ -28,7 +28,7 @@ pub(super) async fn started_tasks(
     Ok(tasks)
 }
 
-/// Fails if a manager or the node of one of these tasks knows no operations.
+/// Fails if a manager or the node of one of these tasks cannot operate on containers.
 pub(super) async fn check_nodes(client: &mut Client, tasks: &[Task]) -> Result<(), Error> {
     let nodes = client.all_nodes().await?;
     check_operations(&nodes, &Vec::from_iter(tasks)).map_err(Error::Failed)

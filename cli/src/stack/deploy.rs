@@ -108,7 +108,6 @@ async fn attempt(
     let mut prepared = preparation.await?;
 
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
-    spec_warnings::check_route_options(client, &specs).await?;
     for warning in spec_warnings::of_stack(client, &specs).await {
         findings.push(FindingCode::Spec.general(warning));
     }

@@ -1,8 +1,8 @@
 //! One deployment: plans it, writes its networks, secrets and configs, and passes its services to the leader.
 //!
 //! The leader stores the services as a revision of the stack, and rolls them out. It identifies the deployment by a
-//! ticket that it has issued before. If it answers `Unimplemented`, the deployment begins again with the submitter for
-//! older leaders. Secrets and configs are together called payloads.
+//! ticket that it has issued before. Without a ticket, as under Docker, this process writes the services of a plain
+//! stack itself. Secrets and configs are together called payloads.
 
 use std::{mem, time::Duration};
 
@@ -13,7 +13,10 @@ use compose::{
 use protocol::{
     container_option::HookPhase,
     finding::FindingCode,
-    swarm::{CompareFolderRequest, DeployStackRequest, RolloutOptions, rollout_options::Wait},
+    swarm::{
+        CompareFolderRequest, DeployStackRequest, DeploymentPlan, RolloutOptions,
+        rollout_options::Wait,
+    },
     wire::{CreateNetworkRequest, ServiceSpec},
 };
 use rollout::planner::Planner;
@@ -25,12 +28,10 @@ use super::{
     folder_calls::announce as announce_folder,
     follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
     images::ImageResolution,
-    older_leader::{OlderLeader, OwnRenewals},
     options::DeployOptions,
     plan, prune,
     report::Report,
-    rights,
-    submitter::{PlanningLeader, Submitter},
+    rights, submitter, without_revision,
 };
 use crate::{
     accept, annotations,
@@ -44,10 +45,9 @@ const REPLANS_MAX: u32 = 5;
 pub(super) struct Deployment<'d> {
     stack: &'d Stack,
     flags: &'d DeployOptions,
-    /// The first message for the leader.
+    /// The first message for the leader. It has a ticket as long as the stack is to get a revision.
     request: DeployStackRequest,
     view: RolloutView,
-    renewals: OwnRenewals,
     /// What the nodes with sent folders are told once the plan has passed its checks.
     announcements: &'d [CompareFolderRequest],
     report: &'d mut Report,
@@ -81,15 +81,7 @@ impl<'d> Deployment<'d> {
             ..request
         };
 
-        Self {
-            stack,
-            flags,
-            renewals: OwnRenewals::default(),
-            announcements,
-            request,
-            view,
-            report,
-        }
+        Self { stack, flags, announcements, request, view, report }
     }
 
     /// Deploys the stack, or with `--dry-run` only plans that.
@@ -99,11 +91,10 @@ impl<'d> Deployment<'d> {
         }
         if let Some(facts) = &mut self.request.facts {
             facts.prunes_payloads = self.flags.prune_secrets;
-            self.renewals = OwnRenewals::take(client, facts).await?;
         }
 
         if self.flags.manner.dry_run {
-            return self.plan_without_submitting(client).await.map(drop);
+            return self.checked_plan(client).await.map(drop);
         }
 
         let outcome = self.roll_out(client).await;
@@ -136,35 +127,7 @@ impl<'d> Deployment<'d> {
 
     /// Submits the stack, and follows its rollout.
     async fn roll_out(&mut self, client: &mut Client) -> Result<(), Error> {
-        // Only a leader that stores revisions issues a ticket.
-        if self.request.ticket.is_none() {
-            return Box::pin(self.roll_out_under_older_leader(client)).await;
-        }
-
-        match self.submit_with_retries(client, &mut PlanningLeader).await {
-            Err(error) if error.has_code(Code::Unimplemented) => {
-                Box::pin(self.roll_out_under_older_leader(client)).await
-            }
-            submitted => self.follow(client, submitted?).await,
-        }
-    }
-
-    /// Plans the writes in this process, submits them, and follows the rollout.
-    async fn roll_out_under_older_leader(&mut self, client: &mut Client) -> Result<(), Error> {
-        let mut leader = OlderLeader::new(&self.request, self.flags);
-        let outcome = match self.submit_with_retries(client, &mut leader).await {
-            Ok(submission) => self.follow(client, submission).await,
-            Err(error) => Err(error),
-        };
-
-        if outcome.is_err() {
-            OlderLeader::withdraw_overwrites(client, &self.request).await;
-        }
-        outcome
-    }
-
-    async fn follow(&mut self, client: &mut Client, submission: Submission) -> Result<(), Error> {
-        let Submission { plan, revision } = submission;
+        let Submission { plan, revision } = self.submit_with_retries(client).await?;
         let local_plan = LocalPlan {
             planner: Planner::new(plan.messages()),
             pruned: plan.pruned.iter().map(name).collect(),
@@ -174,17 +137,11 @@ impl<'d> Deployment<'d> {
     }
 
     /// Submits the stack. It plans again if the leader is lost, or if another client creates an object first.
-    async fn submit_with_retries(
-        &mut self,
-        client: &mut Client,
-        leader: &mut impl Submitter,
-    ) -> Result<Submission, Error> {
+    async fn submit_with_retries(&mut self, client: &mut Client) -> Result<Submission, Error> {
         let mut replans = 0;
         loop {
-            match client.until_answered(async |client| self.submit(client, leader).await).await {
+            match client.until_answered(async |client| self.submit(client).await).await {
                 Err(error) if is_name_taken(&error) && replans < REPLANS_MAX => replans += 1,
-                // The caller needs this code to fall back.
-                Err(error) if error.has_code(Code::Unimplemented) => return Err(error),
                 // `submit` prints "Removing service" before any service is removed, so the error corrects that.
                 Err(error) if self.has_pruned_services() => {
                     return Err(Error::Failed(format!("{error}; pruned services may still run")));
@@ -200,14 +157,10 @@ impl<'d> Deployment<'d> {
     }
 
     /// Plans the deployment, writes the objects that services refer to, and passes the services to the leader.
-    async fn submit(
-        &mut self,
-        client: &mut Client,
-        leader: &mut impl Submitter,
-    ) -> Result<Submission, Error> {
-        let mut plan = self.checked_plan(client, leader).await?;
+    async fn submit(&mut self, client: &mut Client) -> Result<Submission, Error> {
+        let mut plan = self.checked_plan(client).await?;
 
-        if let Err(error) = Box::pin(self.fetch_images(client, leader, &mut plan)).await {
+        if let Err(error) = Box::pin(self.fetch_images(client, &plan)).await {
             // The report must not list changes, because none has been made.
             self.report.changes = None;
             return Err(error);
@@ -217,20 +170,81 @@ impl<'d> Deployment<'d> {
             self.view.announce_removal(name(service))?;
         }
         self.write_inputs(client, &mut plan).await?;
-        self.renewals.run(client, &self.stack.name, &mut self.report.findings).await?;
 
-        let revision =
-            leader.submit(client, &self.request, &plan, &mut self.report.findings).await?;
+        let revision = self.store_revision(client, &plan).await?;
         Ok(Submission { plan, revision })
     }
 
-    /// Has nodes get the new images, and the leader check the plan again with the volumes that these declare.
-    async fn fetch_images(
+    /// Returns the steps of the rollout, or the reason why the stack cannot be deployed. Writes nothing.
+    async fn check(
         &mut self,
         client: &mut Client,
-        leader: &mut impl Submitter,
-        plan: &mut StackPlan,
-    ) -> Result<(), Error> {
+        plan: &StackPlan,
+    ) -> Result<DeploymentPlan, Error> {
+        if self.request.ticket.is_none() {
+            self.check_needs_no_revision(
+                "this manager or its leader is Docker, which stores none",
+            )?;
+        } else {
+            match submitter::check(client, &self.request, plan).await {
+                Err(error) if error.has_code(Code::Unimplemented) => self.forgo_revision(&error)?,
+                checked => return checked,
+            }
+        }
+
+        Box::pin(without_revision::check(client, &self.request, plan)).await
+    }
+
+    /// Returns `None` if the leader stores no revision.
+    async fn store_revision(
+        &mut self,
+        client: &Client,
+        plan: &StackPlan,
+    ) -> Result<Option<SubmittedRevision>, Error> {
+        if self.request.ticket.is_none() {
+            return Ok(None);
+        }
+
+        match submitter::submit(client, &self.request, plan, &mut self.report.findings).await {
+            Err(error) if error.has_code(Code::Unimplemented) => {
+                self.forgo_revision(&error)?;
+                Ok(None)
+            }
+            submitted => submitted.map(Some),
+        }
+    }
+
+    /// Goes on without the revision that the leader has declined, and warns of that.
+    fn forgo_revision(&mut self, refusal: &Error) -> Result<(), Error> {
+        self.check_needs_no_revision(&refusal.to_string())?;
+        self.request.ticket = None;
+
+        self.report.findings.push(FindingCode::OlderManager.general(format!(
+            "{refusal}: no revision is stored, and the rollout continues only while this command \
+             runs"
+        )));
+        Ok(())
+    }
+
+    /// Fails if the deployment cannot do without a revision. `reason` says why it gets none.
+    fn check_needs_no_revision(&self, reason: &str) -> Result<(), Error> {
+        if self.stack.project_folder.is_some() {
+            return Err(Error::Failed(format!(
+                "no service was changed, because a project needs revisions, and {reason}"
+            )));
+        }
+
+        if self.flags.rollback_on_failure || self.flags.prune_secrets {
+            return Err(Error::Failed(format!(
+                "--rollback-on-failure and --prune-secrets need revisions, and {reason}: deploy \
+                 without these flags"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Has nodes get the new images, and the leader check the plan again with the volumes that these declare.
+    async fn fetch_images(&mut self, client: &mut Client, plan: &StackPlan) -> Result<(), Error> {
         let limit = self.view.limit.unwrap_or(Duration::MAX);
         let manner = PullManner { limit, is_quiet: self.flags.manner.quiet };
         let mut images = new_images::fetch(client, plan, manner).await?;
@@ -243,7 +257,7 @@ impl<'d> Deployment<'d> {
         }
         known.extend(images);
 
-        for finding in leader.check(client, &self.request, plan).await?.findings {
+        for finding in self.check(client, plan).await?.findings {
             if !self.report.findings.contains(&finding) {
                 self.report.findings.push(finding);
             }
@@ -253,7 +267,7 @@ impl<'d> Deployment<'d> {
 
     /// Checks the stack and writes the objects that its services refer to, but no service. Returns their specs.
     pub(super) async fn stage(mut self, client: &mut Client) -> Result<Vec<ServiceSpec>, Error> {
-        let mut plan = self.plan_without_submitting(client).await?;
+        let mut plan = self.checked_plan(client).await?;
         self.write_inputs(client, &mut plan).await?;
 
         Ok(plan.messages().into_iter().filter_map(|service| service.spec).collect())
@@ -272,36 +286,19 @@ impl<'d> Deployment<'d> {
         Ok(())
     }
 
-    /// Returns the checked plan, from the leader or else from this process.
-    async fn plan_without_submitting(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
-        if self.request.ticket.is_some() {
-            match self.checked_plan(client, &mut PlanningLeader).await {
-                Err(error) if error.has_code(Code::Unimplemented) => {}
-                planned => return planned,
-            }
-        }
-
-        let mut leader = OlderLeader::new(&self.request, self.flags);
-        Box::pin(self.checked_plan(client, &mut leader)).await
-    }
-
     /// Plans the deployment and has the leader check the plan, so that nothing is written for an invalid stack.
-    async fn checked_plan(
-        &mut self,
-        client: &mut Client,
-        leader: &mut impl Submitter,
-    ) -> Result<StackPlan, Error> {
+    async fn checked_plan(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
         let orphans = if self.request.prune { Orphans::Pruned } else { Orphans::Kept };
         let resolution = self.image_resolution();
         let recorded = self.request.restrictions.clone();
         let findings = &mut self.report.findings;
         let planning =
             plan::plan(client, self.stack.clone(), recorded, orphans, resolution, findings);
-        let mut plan = planning.await?;
+        let plan = planning.await?;
         // The leader never sees the data of a config before it is written.
         accept::check(&plan.findings, &self.flags.acceptance.harms.codes)?;
 
-        let outline = leader.check(client, &self.request, &mut plan).await?;
+        let outline = self.check(client, &plan).await?;
         rights::check_plan(client, &plan).await?;
 
         // Only the first plan is recorded: a plan after a retry lacks the objects that are already written.

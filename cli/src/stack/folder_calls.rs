@@ -12,7 +12,7 @@ use protocol::{
     },
 };
 use swarm_client::{Client, Error};
-use tonic::Code;
+use tonic::Status;
 
 /// The question what a merge with a local folder would do.
 pub(super) struct MergeQuestion {
@@ -22,7 +22,7 @@ pub(super) struct MergeQuestion {
 }
 
 impl MergeQuestion {
-    /// Returns the answer of each node. Under an older leader, the nodes compare the folder as a whole.
+    /// Returns the answer of each node. A failed call counts as the answer of a node that cannot tell.
     pub(super) async fn ask(&self, client: &Client) -> Vec<FolderComparison> {
         let part = |piece| CompareFolderRequest {
             listing_part: self.listing.slice_ref(piece),
@@ -31,36 +31,16 @@ impl MergeQuestion {
         let parts = self.listing.chunks(PART_BYTES_MAX).map(part);
         let messages = Vec::from_iter(iter::once(self.request.clone()).chain(parts));
 
-        match FolderMergesClient::new(client.channel.clone())
-            .preview_merge(stream::iter(messages))
-            .await
-        {
+        let mut leader = FolderMergesClient::new(client.channel.clone());
+        match leader.preview_merge(stream::iter(messages)).await {
             Ok(answer) => answer.into_inner().copies,
-            Err(status) if status.code() == Code::Unimplemented => {
-                compare(client, CompareFolderRequest { rules: None, ..self.request.clone() }).await
-            }
-            Err(status) => vec![FolderComparison {
-                failure: Error::from(status).to_string(),
-                ..Default::default()
-            }],
+            Err(status) => failed_answer(status),
         }
     }
 }
 
-/// Asks the nodes that have a volume. A failed call counts as the answer of a node that cannot tell.
-pub(super) async fn compare(
-    client: &Client,
-    request: CompareFolderRequest,
-) -> Vec<FolderComparison> {
-    let failure = match SentFoldersClient::new(client.channel.clone()).compare_folder(request).await
-    {
-        Ok(answer) => return answer.into_inner().copies,
-        Err(status) if status.code() == Code::Unimplemented => {
-            "the managers need swarmd 0.4.0".to_owned()
-        }
-        Err(status) => Error::from(status).to_string(),
-    };
-    vec![FolderComparison { failure, ..Default::default() }]
+fn failed_answer(status: Status) -> Vec<FolderComparison> {
+    vec![FolderComparison { failure: Error::from(status).to_string(), ..Default::default() }]
 }
 
 /// Tells the nodes the next image and the rules of a folder. Fails if none has got them.
@@ -68,7 +48,11 @@ pub(super) async fn announce(
     client: &Client,
     announcement: &CompareFolderRequest,
 ) -> Result<(), Error> {
-    let answers = compare(client, announcement.clone()).await;
+    let mut leader = SentFoldersClient::new(client.channel.clone());
+    let answers = match leader.compare_folder(announcement.clone()).await {
+        Ok(answer) => answer.into_inner().copies,
+        Err(status) => failed_answer(status),
+    };
     let has_arrived = answers.iter().any(|answer| answer.failure.is_empty());
 
     match answers.first() {

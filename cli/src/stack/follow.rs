@@ -265,10 +265,10 @@ impl RolloutView {
     ) -> Result<(), Error> {
         if let Some(revision) = revision {
             if revision.is_unchanged() {
-                return self.await_unchanged(client, plan.ok_or_else(older_leader_error)?).await;
+                return self.await_unchanged(client, plan.ok_or_else(docker_leader_error)?).await;
             }
             match self.follow_leader(client, revision).await {
-                // A manager that knows no rollouts has become the leader, so this process takes over below.
+                // Docker has become the leader, so this process takes over below.
                 Err(error) if error.has_code(Code::Unimplemented) => {}
                 outcome => return outcome,
             }
@@ -276,9 +276,9 @@ impl RolloutView {
 
         // Only a leader can roll back.
         if self.on_failure == OnFailure::RollBack {
-            return Err(older_leader_error());
+            return Err(docker_leader_error());
         }
-        let plan = plan.ok_or_else(older_leader_error)?;
+        let plan = plan.ok_or_else(docker_leader_error)?;
         self.take_over(client, plan).await?;
         self.run_steps(client, &plan.planner).await
     }
@@ -469,10 +469,9 @@ async fn read_stack(client: &mut Client, name: &str) -> Result<Stack, Error> {
     Ok(answer.into_inner().stack.unwrap_or_default())
 }
 
-/// Returns the error for a leader that knows no rollouts, when this process cannot take over: only a leader can
-/// roll back. The stored revision waits for a newer leader.
-fn older_leader_error() -> Error {
-    let text = "an older manager has become the leader: the rollout continues when a manager with a \
-         newer swarmd leads";
+/// Returns the error for Docker as the new leader, when this process cannot take over: only a leader can roll back. The
+/// stored revision waits for the next leader.
+fn docker_leader_error() -> Error {
+    let text = "Docker has become the leader: the rollout continues when swarmd leads again";
     Error::Failed(text.to_owned())
 }

@@ -1,4 +1,4 @@
-//! Writes the services of a stack from this process, when the leader (Docker or an older swarmd) cannot roll it out.
+//! Writes the services of a stack from this process, when the stack gets no revision, as under Docker.
 //!
 //! Each service has one step. `Operation::Apply` completes the step. `Operation::ReleasePorts` can come first, and
 //! only takes away the published ports that move to another service.

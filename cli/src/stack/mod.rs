@@ -15,7 +15,6 @@ mod follow;
 mod images;
 mod local;
 mod objects;
-mod older_leader;
 mod options;
 mod plan;
 mod project;
@@ -26,10 +25,10 @@ mod revisions;
 mod rights;
 mod staging;
 mod submitter;
-
 #[cfg(test)]
 mod tests;
 mod unhealthy_notes;
+mod without_revision;
 
 use std::collections::BTreeMap;
 

@@ -98,7 +98,7 @@ pub(super) async fn networks(
 }
 
 /// Returns what the leader has stored about a stack, and a ticket, which identifies the deployment that begins now.
-/// An older leader or Docker stores no stacks; the answer is then empty and has no ticket.
+/// Docker stores no stacks; the answer is then empty and has no ticket.
 pub(super) async fn stored_stack(
     client: &mut Client,
     name: &str,

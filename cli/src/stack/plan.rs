@@ -7,17 +7,14 @@ use std::{
 
 use compose::{
     PayloadSet, Stack,
-    plan::{
-        Orphans, PayloadWrite, PlannedService, PresentPayloads, StackPlan, StackSnapshot,
-        remove_unresolved,
-    },
+    plan::{Orphans, PayloadWrite, PlannedService, PresentPayloads, StackPlan, StackSnapshot},
 };
 use protocol::{
     container_option,
     finding::{Finding, FindingCode},
     http::passwords,
     settings,
-    swarm::{HttpRoute, PlanRequest, StackRestrictions},
+    swarm::{HttpRoute, StackRestrictions},
     wire::{ContainerSpec, ServiceSpec, list_secrets_request::Filters},
 };
 use swarm_client::{
@@ -25,7 +22,6 @@ use swarm_client::{
     object::service::name,
     payload::{PayloadKind, versions},
 };
-use tonic::Code;
 
 use super::{
     images::{self, ImageResolution},
@@ -132,7 +128,7 @@ async fn check_managers_keep_restrictions(client: &Client, plan: &StackPlan) -> 
         if let Some(reason) = client.lost_setting(table, &before, &[&service.wanted.spec]).await {
             let text = format!(
                 "the service would run without its restrictions, such as the address of a port, \
-                 because {reason}; deploy it once all managers run this release"
+                 because {reason}; deploy it once all managers run swarmd"
             );
             return Err(service.wanted.place.diagnostic(text).into());
         }
@@ -160,48 +156,4 @@ fn postponed_settings(plan: &StackPlan) -> Option<Finding> {
         objects::listed(names)
     );
     Some(FindingCode::SettingsPostponed.general(message))
-}
-
-/// Has a manager without revisions check each service.
-pub(super) async fn check_each(client: &mut Client, plan: &StackPlan) -> Result<(), Error> {
-    // The files have no conflicts of their own, so all present ports of these services are free or stay theirs.
-    let changed = plan.services.iter().filter(|service| service.spec.is_some());
-    let written = plan.pruned.iter().chain(changed.flat_map(|service| &service.running));
-    let declared = written.flat_map(|service| &service.spec).flat_map(ServiceSpec::ports);
-    let allocated = plan
-        .pruned
-        .iter()
-        .flat_map(|service| &service.endpoint)
-        .flat_map(|endpoint| &endpoint.ports);
-    let freed =
-        declared.chain(allocated).map(|port| (port.published_port, port.protocol)).collect();
-
-    for service in &plan.services {
-        check(client, service, &freed).await?;
-    }
-    Ok(())
-}
-
-/// Has a manager check the spec of a service. `freed` are the ports that the deployment makes free.
-async fn check(
-    client: &mut Client,
-    service: &PlannedService,
-    freed: &BTreeSet<(u32, i32)>,
-) -> Result<(), Error> {
-    let (Some(mut spec), place) = (service.spec.clone(), &service.wanted.place) else {
-        return Ok(());
-    };
-    let running = service.running.clone().unwrap_or_default();
-    remove_unresolved(&mut spec);
-    let ports = &mut spec.endpoint.get_or_insert_default().ports;
-    ports.retain(|port| !freed.contains(&(port.published_port, port.protocol)));
-    let service_version = running.meta.and_then(|meta| meta.version);
-    let request = PlanRequest { spec: Some(spec), service_id: running.id, service_version };
-    let Err(status) = client.advisor.plan(request).await else { return Ok(()) };
-    // SwarmKit's managers cannot plan. A service that has just changed is read again for its update.
-    let is_unknown = status.code() == Code::Unimplemented;
-    match Error::from(status) {
-        error if is_unknown || error.is_conflict() => Ok(()),
-        error => Err(place.diagnostic(error).into()),
-    }
 }

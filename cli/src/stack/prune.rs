@@ -1,5 +1,5 @@
-//! `--prune-secrets`: the leader prunes when a rollout completes. This covers a command that ends before that, a
-//! deployment that needs no rollout, and older leaders.
+//! `--prune-secrets`: the leader prunes when a rollout completes. This covers a command that ends before that, and a
+//! deployment that needs no rollout.
 
 use protocol::{
     finding::{Finding, FindingCode},

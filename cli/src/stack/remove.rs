@@ -53,16 +53,13 @@ pub(super) async fn remove(
         errors: Vec::new(),
     };
 
-    let mut forgotten = Vec::new();
     for stack in stacks {
         // Without revisions, no rollout creates the removed services again.
         let answer = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await;
-        if removal.may_continue(stack, answer.err())? {
-            removal.remove_services(client, stack).await?;
-            forgotten.push(stack);
-        }
+        answer.map(drop).or_else(ignore_lack_of_revisions)?;
+        removal.remove_services(client, stack).await?;
     }
-    for stack in &forgotten {
+    for stack in stacks {
         removal.remove_payloads(client, stack, PayloadKind::Secret).await?;
         removal.remove_payloads(client, stack, PayloadKind::Config).await?;
     }
@@ -72,7 +69,7 @@ pub(super) async fn remove(
     {
         removal.errors.push(error);
     }
-    for stack in forgotten {
+    for stack in stacks {
         removal.remove_networks(client, stack).await?;
     }
 
@@ -80,6 +77,11 @@ pub(super) async fn remove(
         text::report_line(format!("Nothing found in stack: {stack}"));
     }
     Error::combined(removal.errors)
+}
+
+/// Docker lacks the call that deletes revisions, and has none.
+fn ignore_lack_of_revisions(status: Status) -> Result<(), Error> {
+    if status.code() == Code::Unimplemented { Ok(()) } else { Err(status.into()) }
 }
 
 /// The progress of one `stack rm`.
@@ -92,22 +94,6 @@ struct StackRemoval<'s> {
 }
 
 impl StackRemoval<'_> {
-    /// Whether the objects of a stack may be removed after the call that deletes its revisions. An older leader
-    /// refuses an operator only at this call: that stack then stays whole, and the others are removed completely.
-    fn may_continue(&mut self, stack: &str, failure: Option<Status>) -> Result<bool, Error> {
-        match failure {
-            None => Ok(true),
-            // A leader that lacks the call has no revisions.
-            Some(status) if status.code() == Code::Unimplemented => Ok(true),
-            Some(status) if status.code() == Code::PermissionDenied => {
-                self.empty_stacks.remove(stack);
-                self.record_failure("stack", stack, &status.into());
-                Ok(false)
-            }
-            Some(status) => Err(status.into()),
-        }
-    }
-
     /// Removes the services of a stack, and records them so that the caller can wait until their tasks have
     /// stopped.
     async fn remove_services(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
@@ -193,7 +179,7 @@ async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), 
 }
 
 /// Removes a network. A manager refuses that until it has marked the tasks of removed services.
-pub(super) async fn remove_network(client: &mut Client, id: &str) -> Result<(), Error> {
+async fn remove_network(client: &mut Client, id: &str) -> Result<(), Error> {
     let start = Instant::now();
     loop {
         let request = RemoveNetworkRequest { network_id: id.to_owned(), ..Default::default() };
@@ -220,30 +206,13 @@ pub(super) async fn remove_network(client: &mut Client, id: &str) -> Result<(), 
 mod tests {
     use super::*;
 
-    fn removal_of(stack: &str) -> StackRemoval<'_> {
-        StackRemoval {
-            empty_stacks: [stack].into(),
-            removed_services: Vec::new(),
-            errors: Vec::new(),
-        }
-    }
-
-    #[test]
-    fn denied_stack_stays_and_fails_the_command() {
-        let mut removal = removal_of("shop");
-
-        let denial = Status::permission_denied("ask an admin");
-        assert!(!removal.may_continue("shop", Some(denial)).unwrap());
-
-        assert!(removal.empty_stacks.is_empty());
-        assert!(Error::combined(removal.errors).is_err());
-    }
-
     #[test]
     fn stack_is_removed_under_a_leader_without_revisions() {
-        let mut removal = removal_of("shop");
+        assert!(ignore_lack_of_revisions(Status::unimplemented("")).is_ok());
+    }
 
-        assert!(removal.may_continue("shop", Some(Status::unimplemented(""))).unwrap());
-        assert!(removal.errors.is_empty());
+    #[test]
+    fn stack_stays_if_its_revisions_stay() {
+        assert!(ignore_lack_of_revisions(Status::permission_denied("ask an admin")).is_err());
     }
 }

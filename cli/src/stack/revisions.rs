@@ -7,7 +7,6 @@ use protocol::swarm::{
 use rollout::planner::is_change;
 use serde_json::json;
 use swarm_client::{Client, Error};
-use tonic::Code;
 
 use super::{
     changes::{ChangeAction, ObjectChange},
@@ -39,14 +38,8 @@ async fn read_revision(
         revision: number.unwrap_or_default(),
     };
 
-    match client.stacks.get(request).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            let text = "this manager or its leader does not support revisions: upgrade the managers to \
-                 0.3.0";
-            Err(Error::Failed(text.to_owned()))
-        }
-        answer => Ok(answer?.into_inner()),
-    }
+    let answer = client.stacks.get(request).await;
+    Ok(answer.map_err(|status| Error::of_call("revisions", status))?.into_inner())
 }
 
 /// Returns the number, age, author, state and message of a revision, which `stack history` and `inspect` both show.

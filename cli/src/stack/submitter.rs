@@ -1,9 +1,12 @@
 //! Passes the services of a deployment to the leader, which plans their writes and stores them as a revision.
+//!
+//! `request` is always the first message, which has no services. A leader that stores no such revision answers
+//! `Unimplemented`.
 
 use compose::plan::{PlannedService, StackPlan};
 use protocol::{
     finding::Finding,
-    swarm::{DeployStackRequest, DeployStackResponse, DeploymentPlan},
+    swarm::{DeployStackRequest, DeploymentPlan},
 };
 use rollout::SERVICE_KEY;
 use swarm_client::{Client, Error};
@@ -12,59 +15,36 @@ use tonic::Status;
 
 use super::follow::SubmittedRevision;
 
-/// What a deployment asks of its leader. `request` is always the first message, which has no services.
-pub(super) trait Submitter {
-    /// Returns the steps of the rollout, or the reason why the stack cannot be deployed. Writes nothing.
-    async fn check(
-        &mut self,
-        client: &mut Client,
-        request: &DeployStackRequest,
-        plan: &mut StackPlan,
-    ) -> Result<DeploymentPlan, Error>;
-
-    /// Stores a revision. Returns `None` if the leader stores none, so that this process must write the services.
-    async fn submit(
-        &mut self,
-        client: &mut Client,
-        request: &DeployStackRequest,
-        plan: &StackPlan,
-        findings: &mut Vec<Finding>,
-    ) -> Result<Option<SubmittedRevision>, Error>;
+/// Returns the steps of the rollout, or the reason why the stack cannot be deployed. Writes nothing.
+pub(super) async fn check(
+    client: &Client,
+    request: &DeployStackRequest,
+    plan: &StackPlan,
+) -> Result<DeploymentPlan, Error> {
+    let answer = client.plans().plan_deployment(messages(request, plan)).await;
+    Ok(answer.map_err(|status| refusal(plan, status))?.into_inner())
 }
 
-/// A leader that plans deployments. Any other answers `Unimplemented`.
-pub(super) struct PlanningLeader;
+/// Stores a revision, which has the ID of the ticket.
+pub(super) async fn submit(
+    client: &Client,
+    request: &DeployStackRequest,
+    plan: &StackPlan,
+    findings: &mut Vec<Finding>,
+) -> Result<SubmittedRevision, Error> {
+    let answer = client.plans().deploy(messages(request, plan)).await;
+    let answer = answer.map_err(|status| refusal(plan, status))?.into_inner();
 
-impl Submitter for PlanningLeader {
-    async fn check(
-        &mut self,
-        client: &mut Client,
-        request: &DeployStackRequest,
-        plan: &mut StackPlan,
-    ) -> Result<DeploymentPlan, Error> {
-        let answer = client.plans().plan_deployment(messages(request, plan)).await;
-        Ok(answer.map_err(|status| refusal(plan, status))?.into_inner())
-    }
+    // The leader has planned again, and tasks may have ended since its first plan.
+    findings.extend(answer.plan.unwrap_or_default().findings);
 
-    async fn submit(
-        &mut self,
-        client: &mut Client,
-        request: &DeployStackRequest,
-        plan: &StackPlan,
-        findings: &mut Vec<Finding>,
-    ) -> Result<Option<SubmittedRevision>, Error> {
-        let answer = client.plans().deploy(messages(request, plan)).await;
-        let mut answer = answer.map_err(|status| refusal(plan, status))?.into_inner();
-
-        // The leader has planned again, and tasks may have ended since its first plan.
-        findings.extend(answer.plan.take().unwrap_or_default().findings);
-        Ok(Some(submitted_revision(request, answer)))
-    }
+    let id = request.ticket.clone().unwrap_or_default().id;
+    Ok(SubmittedRevision { id, stack: answer.stack.unwrap_or_default() })
 }
 
 /// Returns the request for the leader. Each service has a message of its own, so that a large stack does
 /// not exceed the size limit of one message.
-pub(super) fn messages(
+fn messages(
     request: &DeployStackRequest,
     plan: &StackPlan,
 ) -> impl Stream<Item = DeployStackRequest> + use<> {
@@ -78,17 +58,8 @@ pub(super) fn messages(
     tokio_stream::iter(messages)
 }
 
-/// Returns the revision that a request has stored. It has the ID of the ticket.
-pub(super) fn submitted_revision(
-    request: &DeployStackRequest,
-    answer: DeployStackResponse,
-) -> SubmittedRevision {
-    let id = request.ticket.clone().unwrap_or_default().id;
-    SubmittedRevision { id, stack: answer.stack.unwrap_or_default() }
-}
-
 /// Converts a refusal by the leader. If it concerns one service, the error names the file and line of that service.
-pub(super) fn refusal(plan: &StackPlan, status: Status) -> Error {
+fn refusal(plan: &StackPlan, status: Status) -> Error {
     match refused_service(plan, &status) {
         Some(service) => service.wanted.place.diagnostic(Error::from(status)).into(),
         None => status.into(),

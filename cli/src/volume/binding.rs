@@ -6,7 +6,7 @@ use tonic::{Response, Status};
 
 use crate::text;
 
-/// Converts the status of a call, and names the feature if the manager does not know it.
+/// Converts the status of a call, and names the feature if Docker lacks it.
 pub(super) fn call_error(status: Status) -> Error {
     Error::of_call("volume data", status)
 }

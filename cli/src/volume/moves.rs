@@ -7,10 +7,7 @@ use clap::Args;
 use protocol::{
     finding::{Finding, FindingCode},
     remedy,
-    swarm::{
-        BindVolumeRequest, CancelMoveRequest, FollowMoveRequest, ListVolumeWarningsRequest,
-        LocalVolume, MoveProgress,
-    },
+    swarm::{BindVolumeRequest, CancelMoveRequest, FollowMoveRequest, LocalVolume, MoveProgress},
 };
 use swarm_client::{
     Client, Error,
@@ -62,7 +59,6 @@ pub(super) async fn run(client: &mut Client, flags: MoveVolume) -> Result<(), Er
 
 /// Moves each volume that a service is bound to off a node, before the node is drained.
 pub(crate) async fn move_all(client: &mut Client, node_id: &str) -> Result<(), Error> {
-    check_leader_knows_bindings(client).await?;
     cancelling_on_ctrl_c(client, async |moves| moves.move_off(node_id).await).await
 }
 
@@ -115,7 +111,7 @@ async fn cancelling_on_ctrl_c(
 /// Begins moves, one at a time, and follows them.
 struct MoveClient<'c> {
     client: &'c mut Client,
-    /// The request that cancels the present move. A move that ends with its call needs none.
+    /// The request that cancels the present move, if there is one.
     cancellation: Option<CancelMoveRequest>,
 }
 
@@ -179,10 +175,10 @@ impl MoveClient<'_> {
     /// Has the leader move a volume, and prints the progress until the move has ended.
     async fn move_volume(&mut self, mut request: BindVolumeRequest) -> Result<(), Error> {
         let name = request.name.clone();
-        request.outlives_call = can_follow_moves(self.client).await?;
+        request.outlives_call = true;
         // Until the leader has sent the ID, the name of the volume identifies the move.
         let by_name = CancelMoveRequest { name: name.clone(), move_id: String::new() };
-        self.cancellation = request.outlives_call.then_some(by_name);
+        self.cancellation = Some(by_name);
 
         let begun = self.client.volume_data().move_volume(request).await;
         let mut reports = begun.map_err(call_error)?.into_inner();
@@ -211,11 +207,7 @@ impl MoveClient<'_> {
         sleep(RETRY_DELAY).await;
         let follow = async |client: &Client| {
             let request = FollowMoveRequest { move_id: move_id.clone() };
-            match client.volume_moves().follow_move(request).await {
-                Ok(reports) => Ok(reports.into_inner()),
-                Err(status) if status.code() == Code::Unimplemented => Err(lost_connection()),
-                Err(status) => Err(status.into()),
-            }
+            Ok(client.volume_moves().follow_move(request).await.map_err(call_error)?.into_inner())
         };
         call_leader(self.client, &may_continue(&name), follow).await
     }
@@ -236,18 +228,9 @@ fn moves_with(other: &LocalVolume, moved: &LocalVolume) -> bool {
 
 /// Cancels a move, and returns the leader's description of the result.
 async fn cancel(client: &mut Client, request: CancelMoveRequest) -> Result<String, Error> {
-    let call = async |client: &Client| match client
-        .volume_moves()
-        .cancel_move(request.clone())
-        .await
-    {
-        Ok(change) => Ok(change.into_inner().message),
-        Err(status) if status.code() == Code::Unimplemented => {
-            let text =
-                "a manager is too old to cancel moves: interrupt the command that began the move";
-            Err(Error::Failed(text.to_owned()))
-        }
-        Err(status) => Err(Error::from(status)),
+    let call = async |client: &Client| {
+        let change = client.volume_moves().cancel_move(request.clone()).await;
+        Ok(change.map_err(call_error)?.into_inner().message)
     };
     call_leader(client, &may_continue(&request.name), call).await
 }
@@ -312,26 +295,6 @@ impl ProgressPrinter {
     }
 }
 
-/// Whether the leader, and the manager that forwards to it, know the calls that follow and cancel a move. Otherwise a
-/// move must end with its call, or Ctrl-C could not cancel it.
-async fn can_follow_moves(client: &mut Client) -> Result<bool, Error> {
-    let probe = async |client: &Client| {
-        match client.volume_moves().follow_move(FollowMoveRequest::default()).await {
-            // A leader that knows the call refuses the empty ID.
-            Err(status) if status.code() == Code::FailedPrecondition => Ok(true),
-            // If the caller has no right to move either, the call that begins the move says so.
-            Err(status)
-                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-            {
-                Ok(false)
-            }
-            Err(status) => Err(Error::from(status)),
-            Ok(_) => Ok(true),
-        }
-    };
-    call_leader(client, "try again later", probe).await
-}
-
 /// Describes the present step of a move, with the amount of data once some is sent.
 fn progress_line(progress: &MoveProgress) -> String {
     if progress.sent_bytes == 0 {
@@ -342,14 +305,4 @@ fn progress_line(progress: &MoveProgress) -> String {
     // The archive can be larger than the volume is on disk.
     let total = human::bytes(progress.disk_bytes.max(progress.sent_bytes).cast_signed());
     format!("{}: {sent} of about {total}", progress.message)
-}
-
-/// Fails if the leader is too old to know bindings. Such a leader lists all volumes as unbound, so a drain would
-/// move nothing and still succeed. The empty request only tests whether the call exists, so other errors do not
-/// matter.
-async fn check_leader_knows_bindings(client: &Client) -> Result<(), Error> {
-    match client.volume_data().list_volume_warnings(ListVolumeWarningsRequest::default()).await {
-        Err(status) if status.code() == Code::Unimplemented => Err(call_error(status)),
-        Ok(_) | Err(_) => Ok(()),
-    }
 }

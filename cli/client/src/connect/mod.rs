@@ -163,7 +163,7 @@ impl Client {
 
     /// Streams the changes of objects: all of a kind, or those that meet a condition. Begins now, or
     /// after the version `resume_from`. Then it contains the old objects, if the manager has them.
-    /// Also returns the version after which it begins, which earlier managers do not say.
+    /// Also returns the version after which it begins, which SwarmKit does not say.
     pub async fn changes(
         &mut self,
         kinds: impl IntoIterator<Item = (&'static str, Option<By>)>,
@@ -241,8 +241,8 @@ async fn channel(
     });
 
     // The user agent tells the leader that a setting which this client omits is to be removed.
-    let endpoint = Endpoint::from_static("http://swarm-manager")
-        .user_agent(protocol::release::USER_AGENT)?;
+    let endpoint =
+        Endpoint::from_static("http://swarm-manager").user_agent(protocol::release::USER_AGENT)?;
     let endpoint = match target {
         Target::Socket(_) => endpoint,
         Target::Context(..) | Target::Ssh(_) => endpoint

@@ -105,7 +105,7 @@ impl ServicePoller {
         Ok((seen, changed))
     }
 
-    /// Puts the snapshot together from listings, for Docker and for leaders before 0.5.0.
+    /// Puts the snapshot together from listings, for Docker.
     async fn assemble(&mut self, client: &mut Client) -> Result<ServiceSnapshot, Error> {
         let id = self.id.clone();
         let request = GetServiceRequest { service_id: id.clone(), insert_defaults: false };

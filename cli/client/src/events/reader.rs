@@ -36,7 +36,7 @@ pub trait ChangeSource {
     type Changes;
 
     /// Begins a watch after a version, or now. Also returns the version after which it begins, but
-    /// earlier managers do not say it.
+    /// SwarmKit does not say it.
     async fn watch(&mut self, after: Option<u64>) -> Result<(Self::Changes, Option<u64>), Status>;
 
     /// Waits for the next changes. The caller may stop waiting, and call it again.
@@ -149,7 +149,7 @@ impl<S: ChangeSource> ChangeReader<S> {
         if let Some(oldest) = oldest.and_then(|oldest| oldest.to_str().ok()?.parse().ok()) {
             return Ok(oldest);
         }
-        // An earlier manager does not say it. Each error skips half of the versions that are left, so
+        // SwarmKit does not say it. Each error skips half of the versions that are left, so
         // at least half of the changes that the manager still has are read.
         let left = newest(source).await?.saturating_sub(self.position);
         Ok(self.position + left.div_ceil(2).max(1))
@@ -175,7 +175,7 @@ pub async fn newest(source: &mut impl ChangeSource) -> Result<u64, Error> {
     if let (_, Some(version)) = source.watch(None).await? {
         return Ok(version);
     }
-    // An earlier manager does not say it, but rejects every later version.
+    // SwarmKit does not say it, but rejects every later version.
     let (mut known, mut unknown) = (0, u64::MAX);
     while unknown - known > 1 {
         let middle = known + (unknown - known) / 2;

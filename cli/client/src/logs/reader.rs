@@ -142,7 +142,7 @@ impl<S: LogSource> LogReader<S> {
     /// errors are returned.
     async fn retry(&mut self, source: &mut S, what: &str, status: Status) -> Result<(), Error> {
         let failed = |error: Error| Error::Failed(format!("{what}: {error}"));
-        let error = Error::of_call("logs", status);
+        let error = Error::from(status);
         if !self.progress.options.follow {
             return Err(failed(error));
         }
@@ -359,8 +359,7 @@ mod tests {
         };
         let expected = "cluster not available: no leader".to_owned();
         assert_eq!(refused(Status::unavailable("no leader")).await, (31, expected));
-        let expected =
-            "failed to subscribe to logs: logs are not supported by this version of swarmd";
+        let expected = "failed to subscribe to logs: this manager does not support the request";
         assert_eq!(refused(Status::unimplemented("")).await, (1, expected.to_owned()));
     }
 }

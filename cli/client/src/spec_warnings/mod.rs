@@ -10,10 +10,7 @@ mod workloads;
 
 use protocol::{settings::SERVICE, wire::ServiceSpec};
 
-pub use self::{
-    file_targets::taken_targets,
-    lost_settings::{check_route_options, lost_setting},
-};
+pub use self::{file_targets::taken_targets, lost_settings::lost_setting};
 use crate::{Client, writers::overlap_warning};
 
 /// Returns the warnings that a spec has and the one before it had not.
@@ -35,7 +32,7 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
 }
 
 /// Returns all warnings for the services of a stack. The specs are compared with an empty one, so that every
-/// deployment repeats the warning about a setting that Docker or an older manager would drop.
+/// deployment repeats the warning about a setting that Docker would drop.
 pub async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
     let mut found = Vec::new();
     for spec in specs {

@@ -71,8 +71,8 @@ fn add_setting(
         return Err(node.error("another key has the same meaning: remove one of them"));
     }
 
-    // `FEATURE` is the key `http`. Its value `default` means no routes, and is left to `setting.set` below.
-    if name == protocol::http::FEATURE && node.as_text() != Some(settings::DEFAULT) {
+    // The value `default` means no routes, and is left to `setting.set` below.
+    if name == "http" && node.as_text() != Some(settings::DEFAULT) {
         let routes = node.one_or_more().iter().map(|item| route(item, scope));
         spec.set_http(routes.collect::<Result<_>>()?);
         return Ok(());

@@ -69,8 +69,7 @@ impl StackPlan {
                 Ok(())
             }
             (Some(network), None) if is_project && network.is_of_engine() => Err(place.diagnostic(
-                "this is a network in the Docker of a node, and the leader cannot find that node: \
-                 upgrade the managers to swarmd 0.6.0",
+                "this is a network in the Docker of a node, and the leader cannot find that node",
             )),
             (Some(_), _) => Ok(()),
         }
@@ -88,7 +87,7 @@ fn describe_missing_network(stack: &Stack, name: &str) -> String {
 
     format!(
         "{error}; to join a network in the Docker of a node instead, deploy as an admin while \
-         that node is up, with swarmd 0.6.0 on it and on the managers"
+         that node is up"
     )
 }
 

@@ -98,11 +98,6 @@ pub(super) async fn save(
     writers: WriterHandling,
     sink: &mut BackupSink,
 ) -> Result<(), Error> {
-    if writers == WriterHandling::Pause && !plan.can_pause {
-        let finding =
-            FindingCode::OlderManager.general("the leader cannot pause tasks, so it stops them");
-        text::findings::print(&[finding.with_remedy("upgrade the managers to 0.6.0")]);
-    }
     if writers != WriterHandling::KeepRunning {
         text::findings::print_all(&FindingCode::VolumeTransfer.for_each_of(&plan.stop_warnings));
     }

@@ -119,7 +119,7 @@ async fn update(
     let updated = client.control.update_cluster(request).await?.into_inner().cluster;
     let root = updated.and_then(|cluster| cluster.root_ca).unwrap_or_default();
     if arguments.exclude_down && root.root_rotation.as_ref().is_some_and(|it| !it.exclude_down) {
-        let message = "the leader does not know --exclude-down, and waits for all nodes";
+        let message = "the leader is Docker, which lacks --exclude-down and waits for all nodes";
         text::findings::print(&[FindingCode::OlderManager.general(message)]);
     }
     Ok(root)

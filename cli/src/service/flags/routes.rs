@@ -1,6 +1,6 @@
 //! `--http`. It is not generated like the flags of swarmd's other settings, because it edits a list.
 
-use protocol::{http::FEATURE, settings::DEFAULT, swarm::HttpRoute, wire::ServiceSpec};
+use protocol::{settings::DEFAULT, swarm::HttpRoute, wire::ServiceSpec};
 use swarm_client::Error;
 
 use super::{
@@ -9,8 +9,11 @@ use super::{
 };
 use crate::value::{self, Invalid};
 
+/// The name of the setting, and of its flag.
+const SETTING: &str = "http";
+
 pub(super) const FLAGS: &[Flag] = &[Flag::new(
-    FEATURE,
+    SETTING,
     "Routes that every node serves over HTTPS (HOST[/PATH][:TARGET], or \
      host=,path=,target=,tls=,protocol=,strip=,prefix_redirects=,timeout=,\
      affinity=,compress=,redirect=,allow=,auth=)",
@@ -31,9 +34,9 @@ fn edit_routes(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
     let keys = edit.apply(&mut routes, each(parse_route), HttpRoute::name)?;
 
     // The routes are set as text, so that the label `swarm.http` changes too if the service has that label.
-    // `FEATURE` is the name of the setting, and `default` removes the setting.
+    // `default` removes the setting.
     let text = routes.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");
     let text = if text.is_empty() { DEFAULT } else { &text };
-    declared_setting(FEATURE).set_with_label(spec, text).map_err(Error::usage)?;
+    declared_setting(SETTING).set_with_label(spec, text).map_err(Error::usage)?;
     Ok(keys)
 }

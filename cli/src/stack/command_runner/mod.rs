@@ -1,13 +1,13 @@
 //! Has the leader plan and execute `stop`, `kill`, `start`, `restart`, `rm` and `down`, and shows how far it has come.
 //!
-//! Under Docker or an older leader, this process runs the same planner and executor (`fallback.rs`).
+//! The leader stores a very large stop or removal in *parts*. This process repeats its request for each of them.
 
-mod cluster;
-mod fallback;
+mod manner;
 mod progress;
 
 use std::time::Duration;
 
+use projects::refusal_beside_docker;
 use protocol::{
     id::Id,
     swarm::{
@@ -18,18 +18,22 @@ use protocol::{
 use rand::rngs::OsRng;
 use swarm_client::{
     Client, Error,
+    connect::ANSWER_BYTES_MAX,
     convergence::{POLL_TIMEOUT, within},
+    object::node,
     pace::poll_pause,
 };
 use tokio::time::{Instant, sleep};
 use tonic::{Code, transport::Channel};
 
-pub(super) use self::{cluster::with_manner, progress::CommandProgress};
+pub(super) use self::{manner::with_manner, progress::CommandProgress};
 use super::objects;
 use crate::remnants::EarlierTasks;
 use crate::text;
 
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+const REST_NOT_DONE: &str = "the further parts of the command were not begun: run it again";
 
 /// Returns a request with a new ID, which names no services yet.
 pub(super) fn new_request(project: &str, verb: Verb) -> CommandRequest {
@@ -42,7 +46,7 @@ pub(super) fn new_request(project: &str, verb: Verb) -> CommandRequest {
 }
 
 fn leader(client: &Client) -> ProjectsClient<Channel> {
-    ProjectsClient::new(client.channel.clone())
+    ProjectsClient::new(client.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
 /// Returns what a request would do now.
@@ -51,11 +55,22 @@ pub(super) async fn plan(
     request: &CommandRequest,
 ) -> Result<ProjectCommand, Error> {
     match leader(client).plan(request.clone()).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            fallback::plan(client, request).await
-        }
-        answer => Ok(answer?.into_inner()),
+        Ok(planned) => Ok(planned.into_inner()),
+        Err(status) => Err(explain_refusal(client, status.into()).await),
     }
+}
+
+/// Names the reason and the way out if the leader does not execute commands, or not this one.
+async fn explain_refusal(client: &mut Client, error: Error) -> Error {
+    if !error.has_code(Code::Unimplemented) {
+        return error;
+    }
+
+    let nodes = client.all_nodes().await.unwrap_or_default();
+    Error::Failed(match nodes.iter().find(|node| node.is_docker_manager()) {
+        Some(manager) => refusal_beside_docker(node::name(manager)),
+        None => format!("nothing was changed, because {error}: upgrade swarmd on the managers"),
+    })
 }
 
 /// Does what a request asks for. Returns the completed command, or all its errors.
@@ -70,20 +85,50 @@ pub(super) async fn run(
         earlier_tasks = client.until_answered(read).await?;
     }
 
-    let submit = async |client: &mut Client| Ok(leader(client).submit(request.clone()).await?);
-    let ended = match client.until_answered(submit).await {
-        Ok(stored) => follow(client, stored.into_inner(), progress).await?,
-        Err(error) if error.has_code(Code::Unimplemented) => {
-            Box::pin(fallback::run(client, request, progress)).await?
-        }
-        Err(error) => return Err(error),
-    };
-    progress.show(&ended)?;
+    let mut ended = run_part(client, request, progress).await?;
+    while ended.is_partial {
+        progress.begin_next_part();
+        let repetition =
+            CommandRequest { id: Id::random(&mut OsRng).to_string(), ..request.clone() };
 
-    Error::combined(ended.errors.iter().cloned().map(Error::Failed).collect())?;
+        let next = run_part(client, &repetition, progress).await?;
+        ended.is_partial = next.is_partial;
+        ended.stages.extend(next.stages);
+    }
 
     earlier_tasks.await_removal(client).await?;
     Ok(ended)
+}
+
+/// Has the leader store a command or its next part, and follows that to its end.
+async fn run_part(
+    client: &mut Client,
+    request: &CommandRequest,
+    progress: &CommandProgress,
+) -> Result<ProjectCommand, Error> {
+    let submit = async |client: &mut Client| Ok(leader(client).submit(request.clone()).await?);
+    let stored = match client.until_answered(submit).await {
+        Ok(stored) => stored.into_inner(),
+        Err(error) => return Err(explain_refusal(client, error).await),
+    };
+
+    // A leader of release 0.6 that continues the command drops this field.
+    let is_partial = stored.is_partial;
+    if is_partial {
+        text::report_line(
+            "The project is large, so the command needs swarmctl until its last part",
+        );
+    }
+
+    let ended = follow(client, stored, progress).await?;
+    progress.show(&ended)?;
+
+    let mut errors = Vec::from_iter(ended.errors.iter().cloned().map(Error::Failed));
+    if is_partial && !errors.is_empty() {
+        errors.push(Error::Failed(REST_NOT_DONE.to_owned()));
+    }
+    Error::combined(errors)?;
+    Ok(ProjectCommand { is_partial, ..ended })
 }
 
 /// Shows the steps of a stored command until it has ended.
@@ -105,14 +150,17 @@ async fn follow(
         sleep(poll_pause(began.elapsed(), last_poll)).await;
 
         let poll_began = Instant::now();
-        let answer = client.until_answered(&poll).await.map_err(explain_end_of_wait)?;
-        command = answer.into_inner();
+        let answer = client.until_answered(&poll).await;
+        command = answer.map_err(|error| explain_end_of_wait(error, &command))?.into_inner();
         last_poll = poll_began.elapsed();
     }
     Ok(command)
 }
 
-fn explain_end_of_wait(error: Error) -> Error {
+fn explain_end_of_wait(error: Error, command: &ProjectCommand) -> Error {
+    if command.is_partial {
+        return Error::Failed(format!("no longer waiting: {error}; {REST_NOT_DONE}"));
+    }
     if error.has_code(Code::NotFound) {
         return error;
     }

@@ -17,35 +17,31 @@ use crate::text;
 /// What the user has seen of one command.
 #[derive(Default)]
 pub(crate) struct CommandProgress {
-    is_silent: bool,
     shown_findings: RefCell<Vec<Finding>>,
     shown_stages: Cell<usize>,
 }
 
 impl CommandProgress {
-    /// Returns a progress that prints nothing, for a command that is a part of another.
-    pub(crate) fn silent() -> Self {
-        Self { is_silent: true, ..Self::default() }
-    }
-
     /// Prints those of some findings that are new.
     pub(crate) fn show_findings(&self, findings: &[Finding]) {
         let mut shown = self.shown_findings.borrow_mut();
         let new =
             Vec::from_iter(findings.iter().filter(|finding| !shown.contains(finding)).cloned());
 
-        if !new.is_empty() && !self.is_silent {
+        if !new.is_empty() {
             text::findings::print_all(&new);
         }
         shown.extend(new);
     }
 
+    /// Prepares for the next part of a command, whose stages count from the beginning.
+    pub(super) fn begin_next_part(&self) {
+        self.shown_stages.set(0);
+    }
+
     /// Prints the new findings of a command, and the steps of the stages that have begun since the last call.
     pub(super) fn show(&self, command: &ProjectCommand) -> Result<(), Error> {
         self.show_findings(&command.findings);
-        if self.is_silent {
-            return Ok(());
-        }
 
         let begun_stages = command.begun_stages as usize;
         let shown_stages = self.shown_stages.replace(begun_stages);

@@ -8,16 +8,14 @@ use std::{
 
 use clap::Args;
 use protocol::{
-    exec::SETTINGS_FEATURE,
-    features,
     finding::FindingCode,
     remedy,
     swarm::stack_revision,
-    wire::{ListNodesRequest, Service, Task, TaskState},
+    wire::{Service, Task, TaskState},
 };
 use rollout::health::TaskCondition;
 use swarm_client::{
-    Client, Error,
+    Error,
     object::task::{created, is_wanted, state},
     resolve::NodeNames,
 };
@@ -27,7 +25,7 @@ use super::target::DeployedProject;
 use crate::{
     connection::Connection,
     stack::{
-        containers::started_tasks,
+        containers::{check_nodes, started_tasks},
         files::ProjectFiles,
         objects::{self, spec_of},
     },
@@ -116,7 +114,8 @@ pub(super) async fn exec(
 
     flags.settings.env = files.with_values(&flags.settings.env);
     if flags.settings != CommandSettings::default() {
-        check_applies_settings(&mut project.client, &task.node_id).await?;
+        // A node that drops the settings would run the command as another user.
+        check_nodes(&mut project.client, slice::from_ref(&task)).await?;
     }
 
     let streams = flags.streams.flags();
@@ -201,22 +200,6 @@ fn task_for_command<'t>(
         let may_answer = condition.is_alive() || condition == TaskCondition::Starting;
         (!may_answer, !is_wanted(task), !condition.is_serving(), task.slot, created(task))
     })
-}
-
-/// Fails if the node of a task or a manager would drop the settings of a command, and so run it as another user.
-async fn check_applies_settings(client: &mut Client, node_id: &str) -> Result<(), Error> {
-    let nodes = client.control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
-
-    for node in nodes.iter().filter(|node| node.id == node_id || node.manager_status.is_some()) {
-        let description = node.description.clone().unwrap_or_default();
-        if !features::contains(description.features(), SETTINGS_FEATURE) {
-            return Err(Error::Failed(format!(
-                "--user, --workdir and --env need swarmd 0.4.0 on node {}: upgrade it",
-                description.hostname
-            )));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

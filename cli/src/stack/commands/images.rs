@@ -6,7 +6,7 @@ use clap::Args;
 use compose::{Build, Dependencies, Stack};
 use protocol::{finding::FindingCode, image::is_host, wire::ServiceSpec};
 use rollout::compare::named_image;
-use swarm_client::{Client, Error, object::task::image};
+use swarm_client::{Error, object::task::image};
 
 use super::{SelectedServices, up::PullPolicy};
 use crate::{
@@ -191,27 +191,6 @@ pub(super) fn has_default_name(stack: &Stack, image: &str) -> bool {
 fn warn_of(failures: &[Error]) {
     let texts = Vec::from_iter(failures.iter().map(ToString::to_string));
     text::findings::print_all(&FindingCode::ImageUnresolved.for_each_of(&texts));
-}
-
-/// Builds and pushes the image of a deployed service for `run --build` under an older manager, and returns its reference.
-pub(super) async fn build_for_run(
-    client: &mut Client,
-    files: &ProjectFiles,
-    service: &str,
-) -> Result<String, Error> {
-    let mut stack = files.stack_without_warnings()?;
-    stack.services.retain(|one| one.spec.name() == service);
-    if stack.services.is_empty() || !stack.builds.contains_key(service) {
-        return Err(Error::usage(format!(
-            "--build needs the key `build` in service {service}; if the service has a profile, \
-             activate it with --profile"
-        )));
-    }
-
-    let is_quiet = true;
-    let pusher = Pusher::new(client, is_quiet).await?;
-    ProjectImages::new(client, &pusher, false).build(&mut stack, BuildOutput::Always).await?;
-    Ok(image(stack.services[0].spec.task.as_ref()).to_owned())
 }
 
 /// Checks that the registries have the images, and has the next `up` follow their tags. A failed look-up does not stop

@@ -1,6 +1,7 @@
 //! Builds the request for a command, with what the compose files say about its project.
 
 use compose::{DataSettings, Declared, Stack};
+use prost::Message;
 use protocol::{
     swarm::{CommandRequest, Project, ProjectService, command_request::Verb, project::Protection},
     wire::Service,
@@ -10,8 +11,11 @@ use swarm_client::object::service::name;
 use super::target::DeployedProject;
 use crate::stack::{command_runner, files::ProjectFiles};
 
+/// The largest request that still has the files. Managers accept 4 MiB.
+const WITH_FILES_BYTES_MAX: usize = 3 << 20;
+
 /// Returns the request that applies a verb to some services. The files only add dependencies, so they may be absent or
-/// broken.
+/// broken, and a very large project does without them.
 pub(super) fn for_services(
     project: &DeployedProject,
     files: &ProjectFiles,
@@ -21,11 +25,15 @@ pub(super) fn for_services(
     let with_all_profiles = files.with_all_profiles().stack_without_warnings();
     let stack = with_all_profiles.or_else(|_| files.stack_without_warnings());
 
-    CommandRequest {
+    let mut request = CommandRequest {
         files: stack.as_ref().ok().map(project_from_files),
         services: services.iter().map(|service| name(service).to_owned()).collect(),
         ..command_runner::new_request(&project.name, verb)
+    };
+    if request.encoded_len() > WITH_FILES_BYTES_MAX {
+        request.files = None;
     }
+    request
 }
 
 /// Returns the dependencies and the mount sources of each service, the external volumes, and the protection. The source

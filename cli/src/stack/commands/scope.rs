@@ -32,7 +32,6 @@ impl RemovalScope<'_> {
         }
 
         let Some(of_other_profiles) = self.files.services_of_other_profiles_if_known()? else {
-            // Release 0.3 removes the whole project in this case.
             let message = "no compose file was found: --profile is ignored, and `down` applies to all services";
             findings.push(FindingCode::IneffectiveFlag.general(message));
             return Ok(None);

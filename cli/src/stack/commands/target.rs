@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use compose::project_service_name;
 use protocol::{
-    features::COMPOSE_COMMANDS,
     remedy,
     wire::{RemoveServiceRequest, Service, Task},
 };
@@ -42,8 +41,8 @@ impl DeployedProject {
         // A project is named after its folder by default, so an unrelated stack can have the same name.
         if !services.is_empty() && !services.iter().any(is_compose) {
             return Err(Error::Failed(format!(
-                "stack {name} is not from `swarmctl up`: use the commands of `swarmctl stack`, \
-                 such as {}",
+                "stack {name} is not from `swarmctl up`: use `swarmctl service scale`, and the \
+                 commands of `swarmctl stack`, such as {}",
                 remedy::remove_stack(&name)
             )));
         }
@@ -129,14 +128,6 @@ impl DeployedProject {
         }
 
         earlier_tasks.await_removal(&mut self.client).await
-    }
-
-    /// Whether every manager knows runs from files, and stops of services that have no fixed number of replicas.
-    pub(super) async fn has_recent_managers(&mut self) -> Result<bool, Error> {
-        let nodes = self.client.all_nodes().await?;
-        Ok(!nodes
-            .iter()
-            .any(|node| node.manager_status.is_some() && node.lacks_feature(COMPOSE_COMMANDS)))
     }
 
     /// Returns the IDs of the services with these keys, or of all if there are no keys.

@@ -4,22 +4,14 @@ use std::collections::BTreeSet;
 
 use compose::{Condition, Stack, StackService};
 use protocol::{
-    features::PROJECT_COMMANDS,
     finding::{Finding, FindingCode},
     remedy,
     wire::{Task, TaskState},
 };
-use swarm_client::{
-    Client, Error,
-    object::task::{is_running, is_wanted, service_name, state},
-};
+use swarm_client::object::task::{is_running, is_wanted, service_name, state};
 
 /// Warns of each `service_healthy` dependency that runs without a health check, which Compose refuses.
-pub(crate) async fn unchecked_dependencies(
-    client: &mut Client,
-    stack: &Stack,
-    tasks: &[Task],
-) -> Result<Vec<Finding>, Error> {
+pub(crate) fn unchecked_dependencies(stack: &Stack, tasks: &[Task]) -> Vec<Finding> {
     let mut findings = Vec::new();
 
     for name in awaited_with(stack, Condition::Healthy) {
@@ -29,16 +21,11 @@ pub(crate) async fn unchecked_dependencies(
             continue;
         }
 
-        // An older node does not say whether the image has a check.
-        if client.node(&task.node_id).await?.lacks_feature(PROJECT_COMMANDS) {
-            continue;
-        }
-
         let statement = "has no health check, so `service_healthy` only waits until it stays up";
         let finding = FindingCode::HealthUnchecked.of_service(name, statement);
         findings.push(finding.with_remedy("add a `healthcheck`, or use `service_started`"));
     }
-    Ok(findings)
+    findings
 }
 
 /// Names the services that have done their work and ended. Compose would have shown their output. `tasks` are sorted with

@@ -28,7 +28,7 @@ use protocol::{
     swarm::{DataFacts, GetStackResponse, ProjectFacts, StackPlaces},
     wire::Service,
 };
-use rollout::mounts::moves::record_checked_places;
+use rollout::{mounts::moves::record_checked_places, plan::keep_one_writer};
 use swarm_client::{Client, Error, object::service::name};
 
 pub(super) use self::{
@@ -167,7 +167,7 @@ async fn prepare_plain_stack(
     if *send_files || *reset_mounts || !overwrite.is_empty() {
         return Err(Error::usage("--send-files, --reset-mounts and --overwrite need --compose"));
     }
-    preparation::apply(client, stack, StackPlaces::default(), options, findings).await?;
+    findings.extend(keep_single_writers(client, stack, running).await);
 
     let absent = external_volumes::search(client, stack, running).await;
     accept::check(&absent, &options.acceptance.harms.codes)?;
@@ -177,4 +177,26 @@ async fn prepare_plain_stack(
     let data = Some(Box::new(DataFacts { leaving_services, ..Default::default() }));
     let facts = ProjectFacts { data, ..facts::of_command(stack, options) };
     Ok(PreparedProject { facts, ..Default::default() })
+}
+
+/// Gives the services of a plain stack the order that the leader would store. Without a revision, only this does so.
+async fn keep_single_writers(
+    client: &mut Client,
+    stack: &mut Stack,
+    running: &[Service],
+) -> Vec<Finding> {
+    let mut specs = Vec::from_iter(stack.services.iter_mut().map(|service| &mut service.spec));
+    specs.retain(|spec| spec.has_start_first_order());
+    if specs.is_empty() {
+        return Vec::new();
+    }
+
+    let is_required_by_default = client.is_required_by_default().await;
+    let mut findings = Vec::new();
+    for spec in specs {
+        let deployed = running.iter().find(|service| name(service) == spec.name());
+        let deployed = deployed.map(objects::spec_of);
+        findings.extend(keep_one_writer(deployed, spec, is_required_by_default));
+    }
+    findings
 }

@@ -1,9 +1,9 @@
-//! Has the leader plan the mounts of a stack, and gives the services their prepared specs.
+//! Has the leader plan the mounts of a project, and gives the services their prepared specs.
 
 use std::{collections::BTreeMap, iter, mem};
 
 use compose::Stack;
-use projects::deployment::{mount_plan, needs_preparation};
+use projects::deployment::mount_plan;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::{
@@ -12,19 +12,17 @@ use protocol::{
 };
 use rollout::mounts::MountPlan;
 use swarm_client::{Client, Error, connect::ANSWER_BYTES_MAX};
-use tonic::Code;
 
-use crate::stack::{older_leader, options::DeployOptions};
+use crate::stack::options::DeployOptions;
 
 /// What the leader has answered beside the specs.
-#[derive(Default)]
 pub(super) struct PlannedMounts {
     pub(super) plan: MountPlan,
     /// What the nodes have said about the directly mounted paths.
     pub(super) folder_states: BTreeMap<String, FolderState>,
 }
 
-/// Rewrites the specs of a stack, and returns the files to send. `places` are the recorded ones.
+/// Rewrites the specs of a project, and returns the files to send. `places` are the recorded ones.
 pub(super) async fn apply(
     client: &mut Client,
     stack: &mut Stack,
@@ -45,18 +43,9 @@ pub(super) async fn apply(
         create: options.create,
         ..stack.prepare_request(options.mounts.local_node(client))
     };
-    if !needs_preparation(&request) {
-        return Ok(PlannedMounts::default());
-    }
 
     let answer = client.until_answered(async |client| ask_leader(client, request.clone()).await);
-    let mut preparation = match answer.await {
-        Err(error) if error.has_code(Code::Unimplemented) => {
-            older_leader::await_health_checks(stack);
-            older_leader::prepare(client, request).await?
-        }
-        answer => answer?,
-    };
+    let mut preparation = answer.await?;
 
     stack.apply_preparation(&preparation).map_err(Error::Failed)?;
     findings.append(&mut preparation.findings);

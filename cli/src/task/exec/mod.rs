@@ -331,7 +331,7 @@ fn failure(status: Status, has_attached: bool) -> Error {
     let is_unknown = status.code() == Code::Unimplemented;
     let error = Error::from(status);
     if is_unknown {
-        Error::Failed("this manager or the leader has no exec: both need a newer swarmd".to_owned())
+        Error::Failed("this manager or the leader is Docker, which has no exec".to_owned())
     } else if has_attached {
         Error::Failed(format!("exec interrupted, the command may not have finished: {error}"))
     } else {
@@ -346,8 +346,8 @@ mod tests {
     #[test]
     fn errors_say_whether_the_command_has_started() {
         let text = |status, has_attached| failure(status, has_attached).to_string();
-        let old = text(Status::unimplemented("this method is not known"), false);
-        assert!(old.starts_with("this manager or the leader has no exec"), "{old}");
+        let of_docker = text(Status::unimplemented("unknown service"), false);
+        assert!(of_docker.ends_with("Docker, which has no exec"), "{of_docker}");
         assert_eq!(text(Status::unavailable("no leader"), false), "no leader");
         assert_eq!(
             text(Status::unavailable("no leader"), true),

@@ -174,7 +174,7 @@ impl Feeds {
         self.polled(&self.routes, WHOLE_CLUSTER, SAMPLE_INTERVAL, ask).await
     }
 
-    /// Returns the leader's last list of problems. An older leader has none.
+    /// Returns the leader's last list of problems. Docker has none.
     pub(crate) async fn problems(&self) -> Polled<Option<ProblemList>> {
         let ask = |client: Client| async move { client.leader_problems().await };
         self.polled(&self.problems, WHOLE_CLUSTER, REFRESH_INTERVAL, ask).await

@@ -14,10 +14,8 @@ use std::{
 use clap::Args;
 use prost::Message;
 use protocol::{
-    features::PROJECT_COMMANDS,
-    finding::FindingCode,
     swarm::{ContainerPath, exec_start::Operation},
-    wire::{Node, Task, TaskState, TaskStatus},
+    wire::{Task, TaskState, TaskStatus},
 };
 use swarm_client::{
     Client, Error,
@@ -122,9 +120,6 @@ impl CopyFiles {
         let tasks = self.receivers(&mut project, key).await?;
         let client = &mut project.client;
         check_nodes(client, &tasks).await?;
-        if self.archive {
-            warn_of_older_nodes(client, &tasks).await?;
-        }
 
         let given = if self.source == STREAM { Some(blocking(read_input).await?) } else { None };
         for task in &tasks {
@@ -214,20 +209,6 @@ impl CopyFiles {
         let packed = blocking(move || Ok(archive::pack(&source, &name))).await?;
         Ok((folder.display().to_string(), packed.map_err(unreadable)?))
     }
-}
-
-/// Warns if a manager or the node of a task ignores `--archive`, as those before 0.6.0 do.
-async fn warn_of_older_nodes(client: &mut Client, tasks: &[Task]) -> Result<(), Error> {
-    let is_involved = |node: &&Node| {
-        node.manager_status.is_some() || tasks.iter().any(|task| task.node_id == node.id)
-    };
-
-    let nodes = client.all_nodes().await?;
-    if nodes.iter().filter(is_involved).any(|node| node.lacks_feature(PROJECT_COMMANDS)) {
-        let finding = FindingCode::IneffectiveFlag.general("older nodes ignore --archive");
-        text::findings::print(&[finding.with_remedy("upgrade the nodes to swarmd 0.6.0")]);
-    }
-    Ok(())
 }
 
 /// Returns the path that the copy of `source` gets. It goes into an existing folder, unless only its content is meant.

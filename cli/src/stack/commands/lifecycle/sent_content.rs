@@ -78,7 +78,7 @@ async fn is_from_last_checkout(
 ) -> Result<bool, Error> {
     let record = objects::stored_stack(&mut project.client, &project.name).await?.data;
 
-    // A leader before 0.5 records no origin.
+    // A project that was last deployed before release 0.5 has no recorded origin.
     let Some(last) = record.and_then(|record| record.origin) else { return Ok(true) };
     Ok(stack.project_folder.as_ref().is_some_and(|folder| is_last_checkout(folder, &last)))
 }

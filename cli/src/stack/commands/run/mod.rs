@@ -6,16 +6,14 @@ mod overrides;
 use clap::Args;
 use protocol::{
     compose_container::labels_of_run,
-    finding::FindingCode,
     swarm::RunOptions,
-    wire::{Mount, Service, ServiceSpec, mount},
+    wire::{Mount, ServiceSpec, mount},
 };
-use swarm_client::{Error, object::service::name};
+use swarm_client::Error;
 
 use self::overrides::Overrides;
 use super::{
     exec::{ComposeStreams, service_and_command},
-    images,
     target::DeployedProject,
     up::PullPolicy,
 };
@@ -104,15 +102,12 @@ pub(super) async fn run(
     let is_plain = run.command.is_empty() && !flags.changes_settings();
     if is_plain && project.service(&key).is_ok_and(|service| spec_of(service).has_schedule()) {
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
-    } else if project.has_recent_managers().await? {
+    } else {
         let additions = flags.overrides.read(&project.client, files.outline()?.as_ref())?;
         run.mounts_local_paths = additions.pins().next().is_some();
 
         let options = flags.options(&mut project, &key, additions, &files, connection).await?;
         run.options = Some(Box::new(options));
-    } else {
-        let service = project.service(&key)?.clone();
-        flags.use_deployed_spec(&mut run, &mut project, &service, &files).await?;
     }
 
     run.service = project.service(&key)?.id.clone();
@@ -182,36 +177,5 @@ impl RunInProject {
             RunOptions { spec, labels, is_removed: self.rm && self.detach, keeps_aliases: false };
         self.overrides.apply(&additions, &mut options)?;
         Ok(options)
-    }
-
-    /// Completes a run for managers before 0.5.0, which can only copy the deployed spec.
-    async fn use_deployed_spec(
-        &self,
-        run: &mut RunFlags,
-        project: &mut DeployedProject,
-        service: &Service,
-        files: &ProjectFiles,
-    ) -> Result<(), Error> {
-        if !self.overrides.is_empty() {
-            return Err(Error::Failed(
-                "these flags need swarmd 0.5.0 on all managers: upgrade them".to_owned(),
-            ));
-        }
-
-        let finding = FindingCode::OlderManager
-            .general("this command uses the deployed service, and not the compose files");
-        text::findings::print(&[finding.with_remedy("upgrade the managers")]);
-
-        if self.preparation.build {
-            run.image =
-                Some(images::build_for_run(&mut project.client, files, name(service)).await?);
-        }
-        if run.command.is_empty()
-            && run.entrypoint.is_none()
-            && let Some(container) = spec_of(service).container()
-        {
-            run.command.clone_from(&container.args);
-        }
-        Ok(())
     }
 }

@@ -78,7 +78,7 @@ impl DeployedService {
             return Some((&report.place, report.anonymous_paths.iter().collect()));
         }
 
-        // The slot adopts the anonymous volumes that a task of `stack deploy` reports. Older nodes report nothing.
+        // The slot adopts the anonymous volumes that a task of `stack deploy` reports. Docker and release 0.6 report nothing.
         let running = self.running_task.as_ref()?;
         if self.report.as_ref().is_some_and(|report| report.place.task_id == running.task_id) {
             return None;
@@ -107,19 +107,6 @@ impl DeployedService {
             FindingCode::DataAtRisk.of_service(name, statement).with_remedy(remedy)
         };
         anonymous_paths.into_iter().map(describe).collect()
-    }
-
-    /// Warns if a service that has no report runs with volumes of its image, so that the plan's promise does not hold.
-    pub(super) fn unreported(&self, paths: &[String]) -> Option<Finding> {
-        let has_volumes = would_be_bound(&self.spec) && !unmounted(&self.spec, paths).is_empty();
-        if !has_volumes || self.running_task.is_none() {
-            return None;
-        }
-
-        let statement =
-            "the volumes of its image are not bound yet, so it may start empty on another node";
-        let remedy = "upgrade its node and the managers";
-        Some(FindingCode::DataAtRisk.of_service(self.spec.name(), statement).with_remedy(remedy))
     }
 }
 

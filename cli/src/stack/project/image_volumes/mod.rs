@@ -132,10 +132,7 @@ impl ImageVolumes {
 
     fn report_service(&mut self, service: &DeployedService) {
         let spec = &service.spec;
-        let Some(report) = &service.report else {
-            let paths = self.paths_of(spec).unwrap_or_default();
-            return self.findings.extend(service.unreported(&paths));
-        };
+        let Some(report) = &service.report else { return };
 
         self.findings.extend(logic::describe(spec, &report.paths));
 

@@ -104,13 +104,6 @@ fn anonymous_volume_of_a_stack_is_named_although_its_task_reports_nothing() {
 }
 
 #[test]
-fn running_task_without_a_report_is_not_bound() {
-    let on_old_node = DeployedService { report: None, ..running(spec(1)) };
-
-    assert_says(on_old_node.unreported(&[PATH.into()]).as_slice(), "not bound yet");
-}
-
-#[test]
 fn unknown_image_defers_start_first() {
     let mut volumes = ImageVolumes::default();
     let mut wanted = start_first(1);

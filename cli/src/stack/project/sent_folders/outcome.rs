@@ -29,10 +29,7 @@ pub(super) fn planned(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
 
     for copy in copies {
         let node = &copy.node_name;
-        let Some(merge) = &copy.merge else {
-            findings.extend((copy.state() == State::Outdated).then(|| older_rules(key, node)));
-            continue;
-        };
+        let Some(merge) = &copy.merge else { continue };
 
         for (verb, paths) in [("Replacing", &merge.replaced), ("Deleting", &merge.deleted)] {
             if let Some(paths) = paths {
@@ -63,14 +60,6 @@ pub(super) fn planned(key: &str, copies: &[FolderComparison]) -> Vec<Finding> {
         }
     }
     findings
-}
-
-fn older_rules(key: &str, node: &str) -> Finding {
-    let message =
-        format!("node {node} updates {key} without regard to .gitignore and x-swarm.files");
-    FindingCode::OlderManager
-        .about(key, message)
-        .with_remedy("upgrade it and the managers to 0.5.0")
 }
 
 pub(super) fn overwritten(key: &str, volume: &str) -> Finding {
