@@ -175,10 +175,11 @@ impl ServiceChanges {
 
     /// Returns the paths in the container that `--mount-rm` names.
     pub(crate) fn unmounted_paths(&self) -> Vec<String> {
-        let records = items(&self.given, "mount-rm").unwrap_or_default();
-        let mounts = records.iter().flat_map(|record| value::mount(record));
+        let texts = items(&self.given, "mount-rm").unwrap_or_default();
+        // An item is a record, or only its path.
+        let path_of = |text: String| value::mount(&text).map_or(text, |mount| mount.target);
 
-        mounts.map(|mount| mount.target).collect()
+        texts.into_iter().map(path_of).collect()
     }
 
     /// Returns a warning for each flag that has replaced a list and dropped items of it.

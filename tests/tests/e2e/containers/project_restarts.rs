@@ -112,7 +112,7 @@ fn long_import_without_restart_is_not_repeated() {
 
     machine.run("up --detach");
 
-    await_output(&machine.manager, "service ps shop_import", "FAILED");
+    await_output(&machine.manager, "service ps shop_import", "Failed");
     assert_eq!(machine.run("run --rm --quiet import cat /d/runs").matches("run\n").count(), 1);
 }
 
