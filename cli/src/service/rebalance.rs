@@ -46,9 +46,6 @@ fn page(answer: &RebalanceResponse, nodes: &NodeNames) -> Page {
         let left_out = answer.left_out;
         page.line(format!("... and {left_out} more tasks: run the command again in a minute"));
     }
-    if answer.recent > 0 {
-        page.line(format!("Tasks that stay until they are an hour old: {}", answer.recent));
-    }
     page
 }
 
@@ -66,15 +63,14 @@ mod tests {
             to_node_id: "n2".to_owned(),
             ..TaskMove::default()
         };
-        let some = RebalanceResponse { moves: vec![one], left_out: 2, recent: 0 };
-        let none = RebalanceResponse { recent: 5, ..RebalanceResponse::default() };
+        let some = RebalanceResponse { moves: vec![one], left_out: 2 };
+        let none = RebalanceResponse::default();
         let nodes = NodeNames::default();
         assert_eq!(
             page(&some, &nodes),
             "Slot  From  To\n----  ----  --\n3     n1    n2\n\
              ... and 2 more tasks: run the command again in a minute\n"
         );
-        let expected = "No task moves\nTasks that stay until they are an hour old: 5\n";
-        assert_eq!(page(&none, &nodes), expected);
+        assert_eq!(page(&none, &nodes), "No task moves\n");
     }
 }

@@ -1,7 +1,9 @@
 //! Columns of text. A cell ends with a tab. A column is as wide as its widest cell in consecutive lines that
 //! have this column.
 
-use std::iter::repeat_n;
+use std::io::Write;
+
+use tabwriter::TabWriter;
 
 use super::Page;
 
@@ -24,61 +26,13 @@ impl Layout {
 
     /// Aligns the cells of a page. The last cell of a line belongs to no column.
     pub(crate) fn align(self, page: &Page) -> Page {
-        let cells = cells(page);
-        let widths = widths(&cells);
-        let mut aligned = String::with_capacity(page.len());
-        for (cell, block) in cells {
-            let Some(block) = block else {
-                aligned.push_str(cell);
-                aligned.push('\n');
-                continue;
-            };
-            let width = (widths[block] + self.padding).max(self.width_min);
-            // A width in a format string may not exceed 65,535.
-            aligned.push_str(cell);
-            aligned.extend(repeat_n(' ', width - cell.chars().count()));
-        }
-        Page::aligned(aligned)
-    }
-}
+        let width_min = self.width_min.saturating_sub(self.padding);
+        let mut writer = TabWriter::new(Vec::new()).minwidth(width_min).padding(self.padding);
+        writer.write_all(page.as_bytes()).expect("writing to memory cannot fail");
 
-/// The cells of a text in order, each with its block: the cells of one column in consecutive lines.
-/// The last cell of a line has none.
-fn cells(text: &str) -> Vec<(&str, Option<usize>)> {
-    let mut cells = Vec::new();
-    let mut count = 0;
-    // The blocks of the current line by column. A line that has a column has all columns before it,
-    // so a shorter line ends the blocks on the right.
-    let mut blocks = Vec::new();
-    for line in text.lines() {
-        let mut columns = 0;
-        let mut rest = line;
-        while let Some((cell, after)) = rest.split_once('\t') {
-            if columns == blocks.len() {
-                blocks.push(count);
-                count += 1;
-            }
-            cells.push((cell, Some(blocks[columns])));
-            columns += 1;
-            rest = after;
-        }
-        cells.push((rest, None));
-        blocks.truncate(columns);
+        let aligned = writer.into_inner().expect("writing to memory cannot fail");
+        Page::aligned(String::from_utf8(aligned).expect("only spaces were added"))
     }
-    cells
-}
-
-/// The number of characters in the widest cell of each block.
-fn widths(cells: &[(&str, Option<usize>)]) -> Vec<usize> {
-    let mut widths = Vec::new();
-    for (cell, block) in cells {
-        let Some(block) = *block else { continue };
-        if block == widths.len() {
-            widths.push(0);
-        }
-        widths[block] = widths[block].max(cell.chars().count());
-    }
-    widths
 }
 
 /// A table whose header consists of the column names and, by default, a line under each.

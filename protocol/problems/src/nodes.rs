@@ -145,7 +145,6 @@ fn cause_of(kind: ConditionKind) -> Cause {
         ConditionKind::VolumeDiskFull | ConditionKind::VolumeDiskLow => Cause::VolumeDisk,
         ConditionKind::MemoryLow => Cause::MemoryLow,
         ConditionKind::Unreachable => Cause::Isolation,
-        _ => Cause::Unknown,
     }
 }
 

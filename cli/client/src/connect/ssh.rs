@@ -136,7 +136,7 @@ pub fn describe_failure(stderr: &[u8]) -> String {
     if cause.contains("sudo: ") {
         format!("{cause}; log in as root, or let this user run sudo without a password")
     } else if cause.contains("on-server") || cause.contains("swarmctl: not found") {
-        "it lacks swarmctl 0.6.0: install that with `swarmctl node add` or `node upgrade`"
+        "it lacks a recent swarmctl: install that with `swarmctl node add` or `node upgrade`"
             .to_owned()
     } else if cause.is_empty() {
         "the connection has ended".to_owned()

@@ -46,7 +46,7 @@ pub(super) fn option_values(node: &Node, kind: OptionKind) -> Result<Vec<String>
         OptionKind::Pairs => {
             field.pairs()?.iter().map(|(key, value)| format!("{key}={value}")).collect()
         }
-        OptionKind::Number | OptionKind::Text | OptionKind::Word(_) | _ => vec![field.text()?],
+        OptionKind::Number | OptionKind::Text | OptionKind::Word(_) => vec![field.text()?],
     })
 }
 

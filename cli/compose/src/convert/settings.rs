@@ -1,6 +1,7 @@
 //! `x-swarm`: the settings that Docker does not have.
 
 use protocol::{
+    release::ClientProgram,
     settings::{self, SERVICE},
     swarm::HttpRoute,
     wire::ServiceSpec,
@@ -34,8 +35,7 @@ pub(super) fn add(
     }
     // This turns labels such as `swarm.strategy` into settings. The other arguments matter only in an update.
     let stored_spec = None;
-    let client_level = 0;
-    settings::resolve(stored_spec, spec, client_level).map_err(|why| service.error(why))?;
+    settings::resolve(stored_spec, spec, ClientProgram::Other).map_err(|why| service.error(why))?;
 
     if spec.has_schedule()
         && let Some(mode) = deploy_key("mode")

@@ -52,8 +52,6 @@ fn write_field(host: &mut Value, field: HostConfigField<'_>) -> Result<(), Strin
         HostConfigValue::Text(text) => *target = text.into(),
         HostConfigValue::ListItem(item) => *target = texts(target).chain([item]).collect(),
         HostConfigValue::MapEntry { key, value } => target[key] = value.into(),
-        // A kind of value that this code does not know must not be dropped silently.
-        _ => return Err(format!("this node cannot set {} of a container", field.name)),
     }
     Ok(())
 }

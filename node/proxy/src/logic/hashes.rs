@@ -70,8 +70,6 @@ pub(crate) fn verify(password: &[u8], hash: &PasswordHash) -> bool {
             let Some((setting, hash)) = text.rsplit_once('$') else { return false };
             sha2_hash(password, setting).is_some_and(|computed| is_equal(computed, hash))
         }
-        // A kind of hash that this program does not know lets no one in.
-        _ => false,
     }
 }
 

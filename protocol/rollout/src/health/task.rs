@@ -131,7 +131,7 @@ impl<'t> TaskCondition<'t> {
             ContainerObstacle::NoListener if has_been_ready => unready(ObstacleKind::Route),
             ContainerObstacle::NoListener => unready(ObstacleKind::NoListener),
             ContainerObstacle::HealthCheck if !has_been_ready => unready(ObstacleKind::HealthCheck),
-            ContainerObstacle::HealthCheck | _ => without_obstacle,
+            ContainerObstacle::HealthCheck => without_obstacle,
         }
     }
 

@@ -36,7 +36,7 @@ pub fn plan(view: &View, id: &str, now: PlanTime) -> Result<RebalanceResponse, E
     let moves = now_possible.take_while(|one| capacity.reserve([&*one.task])).map(to_response);
     let moves: Vec<_> = moves.collect();
     let left_out = (planned.len() - moves.len()) as u64;
-    Ok(RebalanceResponse { moves, left_out, recent: 0 })
+    Ok(RebalanceResponse { moves, left_out })
 }
 
 fn to_response(PlannedMove { task, to }: &PlannedMove) -> TaskMove {

@@ -60,7 +60,7 @@ fn planned_moves_start_once() {
     let planned = plan(&view, "s1").unwrap();
     let moves = planned.moves.iter().map(|one| (&*one.from_node_id, &*one.to_node_id));
     assert_eq!(moves.collect::<Vec<_>>(), [("small", "new"); 2]);
-    assert_eq!((planned.left_out, planned.recent), (0, 0));
+    assert_eq!(planned.left_out, 0);
     let view = write(&view, |transaction| rebalance::start(transaction, &planned.moves)).unwrap();
     let marked = view.tasks().filter(|task| task.must_move).map(|task| task.slot);
     let mut slots: Vec<_> = planned.moves.iter().map(|one| one.slot).collect();
@@ -73,13 +73,13 @@ fn planned_moves_start_once() {
 #[test]
 fn moves_beyond_the_limit_have_to_wait() {
     let planned = plan(&with_tasks(300, 0), "s1").unwrap();
-    assert_eq!((planned.moves.len(), planned.left_out, planned.recent), (100, 50, 0));
+    assert_eq!((planned.moves.len(), planned.left_out), (100, 50));
 }
 
 #[test]
 fn request_moves_tasks_that_an_update_has_just_created() {
     let planned = plan(&with_tasks(4, 1), "s1").unwrap();
-    assert_eq!((planned.moves.len(), planned.left_out, planned.recent), (2, 0, 0));
+    assert_eq!((planned.moves.len(), planned.left_out), (2, 0));
 }
 
 #[test]

@@ -56,7 +56,7 @@ impl VolumeCalls {
         let view = self.store.view();
         let written = if request.with_project_paths { paths::savable(&view) } else { Vec::new() };
 
-        let mut catalog = VolumeCatalog { can_pause: true, ..catalog::plan(&view, &written) };
+        let mut catalog = catalog::plan(&view, &written);
         if view.services().any(|service| service.spec.group().is_some()) {
             let warnings = catalog.groups.iter().flat_map(|saved| stop_warnings(&view, saved));
             catalog.stop_warnings = warnings.collect();

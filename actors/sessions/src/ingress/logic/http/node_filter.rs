@@ -71,7 +71,6 @@ mod tests {
             settings: Some(HttpSettings::default()),
             services: [("web".to_owned(), service)].into(),
             hosts: [("a".to_owned(), HttpHost::default())].into(),
-            ..Default::default()
         }
     }
 

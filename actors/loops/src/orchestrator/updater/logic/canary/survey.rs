@@ -77,8 +77,6 @@ impl<'v> SurveyedSlot<'_, 'v> {
                 !tasks.iter().any(|other| service.role_of(other) == TaskRole::Regular)
             }
             TaskRole::Withdrawn => true,
-            // `TaskRole` is non-exhaustive. A task with an unknown role is left alone.
-            _ => false,
         }
     }
 
