@@ -34,6 +34,10 @@ fn refuse_unsafe_upgrades(machines: &Machines) {
     machines.offer_daemon("0.1.0");
     assert_has(&machines.refused("swarmctl node upgrade"), "a downgrade");
 
+    machines.offer_daemon("9.0.0");
+    let jump = machines.refused("swarmctl node upgrade");
+    assert_has(&jump, "cannot run beside 9.0.0: first upgrade to");
+
     machines.offer_daemon(&version_of_build("refused"));
     assert_has(&machines.refused("swarmctl node upgrade"), "would have no majority");
 }

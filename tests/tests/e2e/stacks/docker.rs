@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use protocol::writers::COMPOSE_LABEL;
+
 use super::{Project, assert_has, example};
 use crate::{
     checks::require,
@@ -96,6 +98,7 @@ fn stack_that_docker_has_deployed_keeps_its_tasks() {
         "need revisions",
     );
     services_can_swap_their_ports(&project);
+    project_commands_are_refused_with_advice(&project, &engine);
 
     assert_has(&project.run("stack rm d p"), "Removing network d_front");
     assert_eq!(engine.docker("stack ls --format {{.Name}}"), "");
@@ -110,6 +113,26 @@ fn services_can_swap_their_ports(project: &Project<'_>) {
         let file = format!("services: {{x: {}, y: {}}}", service(port_of_x), service(port_of_y));
         project.write("p.yml", &file);
         project.run("stack deploy -c p.yml --resolve-image never p");
+    }
+}
+
+/// Checks the plain stack `d`, and the stack `p` as a project from the time before the engine became the leader.
+fn project_commands_are_refused_with_advice(project: &Project<'_>, engine: &Engine) {
+    for service in ["p_x", "p_y"] {
+        let flags = format!("--detach --no-resolve-image --label-add {COMPOSE_LABEL}=true");
+        retry_docker(engine, &format!("service update {flags} {service}"));
+    }
+
+    for (stack, reason) in [("d", "is not from `swarmctl up`"), ("p", "is a Docker engine")] {
+        let versions = project.versions(stack);
+
+        for command in ["stop", "down"] {
+            let refusal = project.error_of(&format!("-p {stack} {command}"));
+            for part in [reason, "swarmctl service scale", "swarmctl stack rm"] {
+                assert_has(&refusal, part);
+            }
+        }
+        assert_eq!(project.versions(stack), versions);
     }
 }
 

@@ -6,6 +6,7 @@ use actors::{agent::simulated::EngineFault, control::logic::service};
 use protocol::{
     compose_project::NEEDS_HEALTHY_LABEL,
     objects::{Kind, Node, Task, TaskState},
+    release::Release,
     wire::{self, NodeRole, update_status::UpdateState},
     writers::COMPOSE_LABEL,
 };
@@ -297,20 +298,40 @@ fn application_waits_for_its_database_after_a_reboot() {
     });
 }
 
+/// Stores the manager `other`, which takes no part in the cluster.
+async fn store_manager(world: &mut DataWorld, description: wire::NodeDescription) {
+    let role = NodeRole::Manager.into();
+    let manager = wire::Node {
+        id: "other".into(),
+        role,
+        spec: Some(wire::NodeSpec { desired_role: role, ..Default::default() }),
+        description: Some(description),
+        ..Default::default()
+    };
+
+    world.write(|tx| Ok(tx.create(Node::from(manager))?)).await.expect("a manager leads");
+}
+
+/// A restored backup lists such managers, and they never return.
 #[test]
-fn running_task_gets_its_permit_when_the_last_old_manager_is_gone() {
+fn stored_manager_of_a_retired_release_withholds_no_permit() {
     with_world(1, async |world| {
-        let old = wire::Node {
-            id: "old".into(),
-            role: NodeRole::Manager.into(),
-            description: Some(Default::default()),
-            ..Default::default()
-        };
-        let old = wire::Node {
-            spec: Some(wire::NodeSpec { desired_role: old.role, ..Default::default() }),
-            ..old
-        };
-        world.write(|tx| Ok(tx.create(Node::from(old))?)).await.unwrap();
+        store_manager(world, wire::NodeDescription::of_swarmd(Release::of("0.4.0"))).await;
+        deploy(world, "", "").await;
+
+        let task = newest_task(world);
+        crash(world, &task).await;
+
+        assert_eq!(newest_task(world).restart_count(), 1);
+    });
+}
+
+#[test]
+fn running_task_gets_its_permit_when_the_last_docker_manager_is_gone() {
+    with_world(1, async |world| {
+        let docker =
+            wire::NodeDescription { engine: Some(Default::default()), ..Default::default() };
+        store_manager(world, docker).await;
         deploy(world, "", "").await;
         let first = newest_task(world);
         crash(world, &first).await;
@@ -318,7 +339,7 @@ fn running_task_gets_its_permit_when_the_last_old_manager_is_gone() {
         let second = newest_task(world);
         assert_ne!(second.id, first.id);
 
-        world.write(|tx| Ok(tx.remove(Kind::Node, &"old".into())?)).await.unwrap();
+        world.write(|tx| Ok(tx.remove(Kind::Node, &"other".into())?)).await.unwrap();
         world.watch(2).await;
         crash(world, &second).await;
 
