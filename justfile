@@ -51,7 +51,7 @@ test-released:
     set -euo pipefail
     SWARM_TEST_RELEASED=$(.ci/released dev)
     export SWARM_TEST_RELEASED
-    {{engine_tests}} released:: -- --include-ignored
+    {{engine_tests}} -- --include-ignored released:: the_last_release an_earlier_release
 
 # The end-to-end tests with the engine of Debian unstable and its containerd store: `just test-new-engine routers::`. Needs root.
 [positional-arguments]
