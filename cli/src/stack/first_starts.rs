@@ -87,7 +87,7 @@ impl StartingService<'_> {
                 Ok(None)
             }
             StartProgress::Failed(why) => Err(failure(name, &why)),
-            StartProgress::Started | _ => Ok(None),
+            StartProgress::Started => Ok(None),
         }
     }
 }

@@ -52,8 +52,22 @@ pub struct Setting<S> {
 
 impl<S> Setting<S> {
     /// A setting without a generated flag.
-    pub const fn new(name: &'static str, beside_docker: BesideDocker, get: Getter<S>, set: Setter<S>) -> Self {
-        Self { name, aliases: &[], heading: "", help: "", beside_docker, needs_node: false, get, set }
+    pub const fn new(
+        name: &'static str,
+        beside_docker: BesideDocker,
+        get: Getter<S>,
+        set: Setter<S>,
+    ) -> Self {
+        Self {
+            name,
+            aliases: &[],
+            heading: "",
+            help: "",
+            beside_docker,
+            needs_node: false,
+            get,
+            set,
+        }
     }
 
     /// Returns the value of the setting in a spec; `None` if it is not set.

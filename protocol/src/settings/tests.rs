@@ -77,13 +77,15 @@ impl Update {
 
 #[test]
 fn client_that_cannot_know_a_field_keeps_it() {
-    let update = Update { stored: only_field("binpack"), sent: NEITHER, client: ClientProgram::Other };
+    let update =
+        Update { stored: only_field("binpack"), sent: NEITHER, client: ClientProgram::Other };
     update.assert_stores(only_field("binpack"));
 }
 
 #[test]
 fn client_that_knows_a_field_removes_it_by_omission() {
-    let update = Update { stored: only_field("binpack"), sent: NEITHER, client: ClientProgram::Swarmctl };
+    let update =
+        Update { stored: only_field("binpack"), sent: NEITHER, client: ClientProgram::Swarmctl };
     update.assert_stores(NEITHER);
 }
 
@@ -91,22 +93,31 @@ fn client_that_knows_a_field_removes_it_by_omission() {
 /// it.
 #[test]
 fn field_that_is_sent_counts_at_any_level() {
-    let update =
-        Update { stored: only_field("binpack"), sent: only_field("spread"), client: ClientProgram::Other };
+    let update = Update {
+        stored: only_field("binpack"),
+        sent: only_field("spread"),
+        client: ClientProgram::Other,
+    };
     update.assert_stores(only_field("spread"));
 }
 
 #[test]
 fn new_label_replaces_the_field() {
-    let update =
-        Update { stored: only_field("binpack"), sent: only_label("spread"), client: ClientProgram::Other };
+    let update = Update {
+        stored: only_field("binpack"),
+        sent: only_label("spread"),
+        client: ClientProgram::Other,
+    };
     update.assert_stores(both("spread"));
 }
 
 #[test]
 fn label_with_default_removes_the_field() {
-    let update =
-        Update { stored: only_field("binpack"), sent: only_label(DEFAULT), client: ClientProgram::Other };
+    let update = Update {
+        stored: only_field("binpack"),
+        sent: only_label(DEFAULT),
+        client: ClientProgram::Other,
+    };
     update.assert_stores(only_label(DEFAULT));
 }
 
@@ -119,8 +130,11 @@ fn client_that_cannot_know_a_field_removes_it_with_its_label() {
 
 #[test]
 fn client_that_knows_a_field_can_remove_only_its_label() {
-    let update =
-        Update { stored: both("binpack"), sent: only_field("binpack"), client: ClientProgram::Swarmctl };
+    let update = Update {
+        stored: both("binpack"),
+        sent: only_field("binpack"),
+        client: ClientProgram::Swarmctl,
+    };
     update.assert_stores(only_field("binpack"));
 }
 
@@ -137,8 +151,11 @@ fn label_follows_a_changed_field() {
 #[test]
 fn label_from_before_an_upgrade_is_applied() {
     let from_older_leader = only_label("binpack");
-    let update =
-        Update { stored: from_older_leader, sent: from_older_leader, client: ClientProgram::Swarmctl };
+    let update = Update {
+        stored: from_older_leader,
+        sent: from_older_leader,
+        client: ClientProgram::Swarmctl,
+    };
     update.assert_stores(both("binpack"));
 }
 
@@ -152,8 +169,11 @@ fn invalid_stored_label_blocks_no_update() {
 
 #[test]
 fn invalid_new_label_is_refused() {
-    let update =
-        Update { stored: NEITHER, sent: only_label("no-such-strategy"), client: ClientProgram::Other };
+    let update = Update {
+        stored: NEITHER,
+        sent: only_label("no-such-strategy"),
+        client: ClientProgram::Other,
+    };
     assert_eq!(
         update.resolved().unwrap_err(),
         "the label swarm.strategy must be spread, binpack or default"

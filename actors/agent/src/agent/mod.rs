@@ -62,7 +62,6 @@ use task::TaskRunner;
 use traits::{Executor, ManagerSelector, Payloads, SessionUpdate, TaskDatabase};
 use volumes::AssignedVolumes;
 
-
 /// The delay before a failed cleanup of unknown tasks is retried.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(10);
 

@@ -33,7 +33,6 @@ pub use super::{
     volumes::traits::{NodeStorage, StorageError, StorageFuture, TransferOutput, TransferResponse},
 };
 
-
 /// The response of a manager to one request. Dropping it cancels the request.
 pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;
 

@@ -42,7 +42,6 @@ use self::{
 };
 pub use self::{root_change::RootChange, rotator::RootRotator, traits::Signer};
 
-
 /// The reads of a pass that a signature counts as. It takes a tenth of a millisecond, and other actors run after
 /// about thirty.
 const READS_PER_SIGNATURE: usize = 60;

@@ -64,7 +64,6 @@ use logic::{
 };
 use status_writer::{WriterState, node_update};
 
-
 /// The time between two checks of the deadlines, unless the heartbeat period is shorter.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

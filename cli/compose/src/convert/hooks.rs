@@ -32,18 +32,19 @@ fn read(item: &Node) -> Result<Hook> {
         item.fields(["command", "user", "privileged", "working_dir", "environment"])?;
     let command = command.required(item, "command")?;
 
-    let mut hook = Hook::default();
-    hook.command = match command.as_text() {
+    let words = match command.as_text() {
         Some(_) => command.parsed(notation::words)?,
         None => command.unless_null().texts()?,
     };
-    if hook.command.is_empty() {
+    if words.is_empty() {
         return Err(command.error("the command is empty: name a program"));
     }
 
-    hook.user = user.read(Node::text)?.map(str::to_owned);
-    hook.directory = working_dir.read(Node::text)?.map(str::to_owned);
-    hook.env = container::environment(environment)?;
-    hook.is_privileged = privileged.flag()?;
-    Ok(hook)
+    Ok(Hook {
+        command: words,
+        user: user.read(Node::text)?.map(str::to_owned),
+        directory: working_dir.read(Node::text)?.map(str::to_owned),
+        env: container::environment(environment)?,
+        is_privileged: privileged.flag()?,
+    })
 }

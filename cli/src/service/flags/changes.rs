@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use protocol::{
     container_option::SETTING,
+    release::ClientProgram,
     settings::SERVICE,
     wire::{ServiceSpec, service_spec::Mode},
 };
@@ -158,8 +159,8 @@ impl ServiceChanges {
 
         // This turns labels into settings. The other arguments matter only in an update.
         let stored_spec = None;
-        let client_level = 0;
-        let labels_applied = protocol::settings::resolve(stored_spec, &mut spec, client_level);
+        let labels_applied =
+            protocol::settings::resolve(stored_spec, &mut spec, ClientProgram::Other);
         labels_applied.is_ok() && spec.has_schedule()
     }
 

@@ -29,7 +29,7 @@ pub(super) fn apply(
     // Flags name their fields as the Engine API does, so they are written to the JSON form.
     let mut host_json = json!(body.host_config);
     for field in flags.host_config_fields() {
-        write_field(&mut host_json, field?)?;
+        write_field(&mut host_json, field?);
     }
     let mut host: HostConfig =
         serde_json::from_value(host_json).map_err(|error| error.to_string())?;
@@ -44,7 +44,7 @@ pub(super) fn apply(
 
 /// Writes one flag to a `HostConfig` in its JSON form. An item of a list or a map is added to the
 /// present items.
-fn write_field(host: &mut Value, field: HostConfigField<'_>) -> Result<(), String> {
+fn write_field(host: &mut Value, field: HostConfigField<'_>) {
     let target = &mut host[field.name];
     match field.value {
         HostConfigValue::On => *target = true.into(),
@@ -53,7 +53,6 @@ fn write_field(host: &mut Value, field: HostConfigField<'_>) -> Result<(), Strin
         HostConfigValue::ListItem(item) => *target = texts(target).chain([item]).collect(),
         HostConfigValue::MapEntry { key, value } => target[key] = value.into(),
     }
-    Ok(())
 }
 
 /// Returns the devices that a container names by their paths, in the form for the engine.

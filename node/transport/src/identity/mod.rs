@@ -53,7 +53,6 @@ pub use self::{
     tls::{CommittedView, Credentials, anonymous_config},
 };
 
-
 /// The verified identity of a node: its key matches its certificate, which a trusted root has signed.
 pub struct Identity {
     /// The certificate and its contents.

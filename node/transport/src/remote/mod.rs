@@ -30,4 +30,3 @@ pub use node_os::error_chain::error_chain;
 
 pub use self::dial::start_http2;
 pub use self::raft_transport::ADDRESS;
-

@@ -56,8 +56,7 @@ fn running(stack: Stack) -> StackSnapshot {
 
 /// Returns the names of the services to which the leader gives new tasks.
 fn replaced(wanted: Stack, cluster: StackSnapshot) -> Vec<String> {
-    let mut leader = ClusterFacts::default();
-    leader.running = cluster.services.clone();
+    let leader = ClusterFacts { running: cluster.services.clone(), ..Default::default() };
 
     let services = leader.running.keys().map(|name| (name.clone(), Default::default())).collect();
     let request = DeployStackRequest {

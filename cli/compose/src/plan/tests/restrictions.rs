@@ -30,8 +30,7 @@ impl TestCluster {
             restrictions: self.record.clone(),
             ..Default::default()
         };
-        let mut leader = ClusterFacts::default();
-        leader.running = self.services.clone();
+        let leader = ClusterFacts { running: self.services.clone(), ..Default::default() };
 
         let planned = StackPlan::new(wanted, snapshot, Orphans::Kept);
         let mut plan = planned.map_err(|refusal| refusal.to_string())?;
