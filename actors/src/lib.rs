@@ -9,10 +9,5 @@ pub use actors_manager::{
 pub use actors_placement::{allocator, bindings, scheduler};
 pub use actors_runtime::{csi, environment, injected_bug, injected_bugs, supervised, supervision};
 pub use actors_security::{access, ca};
-pub use actors_sessions::{dispatcher, gossip, ingress, log_broker, node_calls, overlay};
+pub use actors_sessions::{dispatcher, exec, gossip, ingress, log_broker, node_calls, overlay};
 pub use actors_state::{log, managers, raft, store, watch};
-
-/// The exec broker.
-pub mod exec {
-    pub use actors_sessions::exec::*;
-}

@@ -3,12 +3,12 @@
 //! Without `restart`, the files of a project do not say whether a service is a server or a step such as an import, which
 //! must not be repeated. So a version of the service is restarted only after it has stayed up once.
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::time::Duration;
 
 use crate::{
     defaults,
     objects::{Task, TaskState, unix_nanos},
-    reason::PROGRAM_EXIT,
+    reason::{OUT_OF_MEMORY, PROGRAM_EXIT},
     wire::{self, Annotations, ContainerStatus, Endpoint, TaskSpec},
 };
 
@@ -19,20 +19,22 @@ const SERVER_STAYING_TIME: Duration = defaults::UPDATE_MONITOR;
 /// The same for any other program, which may be a long import.
 const OTHER_STAYING_TIME: Duration = Duration::from_secs(3600);
 
-/// The exit codes of a program that a signal has ended.
-const SIGNAL_CODES: RangeInclusive<i32> = 129..=159;
+/// The exit codes after SIGKILL and SIGTERM.
+const KILL_CODES: [i32; 2] = [137, 143];
 
-/// Returns how long the program of a task must have been ready to count as a server.
+/// Returns how long the program of a task must have been ready to count as a server. `error` is that of its status.
 pub fn staying_time(
     spec: &TaskSpec,
     endpoint: Option<&Endpoint>,
     container: Option<&ContainerStatus>,
+    error: &str,
 ) -> Duration {
     let has_ports = endpoint.is_some_and(|endpoint| !endpoint.ports.is_empty());
     let is_reachable = has_ports || !spec.http_targets.is_empty();
     let is_checked = container.is_some_and(|status| status.has_health_check);
-    // A step that fails says so with an exit code of its own.
-    let was_killed = container.is_some_and(|status| SIGNAL_CODES.contains(&status.exit_code));
+    // An import that lacks memory would lack it again.
+    let was_killed = container.is_some_and(|status| KILL_CODES.contains(&status.exit_code))
+        && !error.contains(OUT_OF_MEMORY);
 
     if is_reachable || is_checked || was_killed { SERVER_STAYING_TIME } else { OTHER_STAYING_TIME }
 }
@@ -97,7 +99,9 @@ impl Task {
 
         let nanos = u64::try_from(time.saturating_sub(self.ready_since())).unwrap_or(0);
         let container = self.status.container.as_deref();
-        Duration::from_nanos(nanos) >= staying_time(&self.spec, self.endpoint.as_deref(), container)
+        let endpoint = self.endpoint.as_deref();
+        Duration::from_nanos(nanos)
+            >= staying_time(&self.spec, endpoint, container, &self.status.err)
     }
 
     fn reported_at(&self) -> i64 {
@@ -172,6 +176,15 @@ mod tests {
                 assert_eq!(task.has_failed_only_try(), is_final, "{task:?}");
             }
         }
+    }
+
+    #[test]
+    fn lack_of_memory_is_a_failure_of_the_program() {
+        let killed = ContainerStatus { exit_code: 137, ..Default::default() };
+        let mut task = with_container(failed_after(60), killed);
+        task.status.err = format!("{PROGRAM_EXIT} (137): {OUT_OF_MEMORY}").into();
+
+        assert!(task.has_failed_only_try());
     }
 
     #[test]

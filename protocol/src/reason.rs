@@ -36,6 +36,9 @@ pub const DATA_AWAITED: &str = "waiting for its data";
 /// How SwarmKit's error for the exit of a program begins. The exit code does not tell, because a container that cannot start has one too.
 pub const PROGRAM_EXIT: &str = "task: non-zero exit";
 
+/// Part of the error of a program that the kernel has killed for lack of memory.
+pub const OUT_OF_MEMORY: &str = "out of memory";
+
 /// The beginnings of errors whose colon does not yet introduce the cause.
 const ERROR_PREFIXES: [&str; 2] = ["task: ", "dockerexec: "];
 

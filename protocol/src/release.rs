@@ -149,7 +149,8 @@ impl ClientProgram {
     /// it, and also drops our settings, so the call rightly counts as that of another client.
     pub fn of(user_agent: &str) -> Self {
         let value_of = |name| user_agent.split(' ').find_map(|word| word.strip_prefix(name));
-        if value_of("swarm-settings/").is_none() {
+        // No `swarmctl` has sent the number 1, but users' own programs do.
+        if value_of("swarm-settings/").is_none_or(|number| number == "1") {
             return Self::Other;
         }
 
@@ -282,6 +283,12 @@ mod tests {
         }
     }
 
+    /// When this fails, delete what exists for 0.6: [`FEATURES`], and each use of [`ReleaseAge::Previous`] outside this file.
+    #[test]
+    fn previous_release_is_0_6() {
+        assert_eq!(Release::of("0.6.0").age_for(Release::own()), ReleaseAge::Previous);
+    }
+
     #[test]
     fn client_is_known_by_its_user_agent_also_after_forwarding() {
         for (user_agent, program) in [
@@ -290,6 +297,7 @@ mod tests {
             ("swarm-settings/5 swarmctl/0.6.0".to_owned(), ClientProgram::OldSwarmctl),
             ("grpc-go/1.6 tonic/0.14".to_owned(), ClientProgram::Other),
             ("tonic/0.14".to_owned(), ClientProgram::Other),
+            ("swarm-settings/1 grpc-python/1.6".to_owned(), ClientProgram::Other),
         ] {
             assert_eq!(ClientProgram::of(&user_agent), program, "{user_agent}");
         }

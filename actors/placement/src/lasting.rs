@@ -4,16 +4,10 @@ use actors_state::store::{Changes, ObjectChange, View};
 use protocol::{
     compose_project::is_of_project,
     objects::{Node, Service, Task},
-    release::NodeProgram,
     wire::TaskSpec,
 };
 
 use crate::{docker::docker_manager, pull::needs_image};
-
-/// Whether a node is known to lack restart permits and lasting addresses.
-pub(crate) fn lacks_lasting_containers(node: &Node) -> bool {
-    matches!(node.program(), NodeProgram::Docker | NodeProgram::RETIRED)
-}
 
 /// Whether the last manager that ran Docker, which knows no permits, has been replaced or demoted.
 pub fn enables_permits(view: &View, changes: &Changes) -> bool {

@@ -6,11 +6,12 @@ use actors_state::store::View;
 use protocol::{
     compose_project::is_of_project,
     objects::{Node, Service, Task, TaskState},
-    wire::{Mount, NodeRole, endpoint::VirtualIp},
+    release::NodeProgram,
+    wire::{Mount, endpoint::VirtualIp, node_status::State},
 };
 
 use crate::{
-    lasting::{has_one_replica, is_group_member, lacks_lasting_containers},
+    lasting::{has_one_replica, is_group_member},
     lost::is_lost,
     pull::needs_image,
     singleton::is_live,
@@ -37,10 +38,10 @@ pub fn is_supported(view: &View) -> bool {
 
 /// Whether a node keeps the cluster from having lasting addresses.
 pub(crate) fn is_obstacle(node: &Node) -> bool {
-    // A restored backup lists managers that never return.
-    let is_former_manager = || node.role == i32::from(NodeRole::Manager) && node.is_retired();
+    // A restored backup lists nodes that never return.
+    let is_retired_and_present = node.is_retired() && node.status.state() != State::Down;
 
-    lacks_lasting_containers(node) && !is_former_manager()
+    node.program() == NodeProgram::Docker || is_retired_and_present
 }
 
 /// Returns the addresses that the allocator has reserved for a service.
@@ -116,7 +117,7 @@ pub fn is_held_by_other(view: &View, task: &Task) -> bool {
 mod tests {
     use protocol::{
         release::Release,
-        wire::{self, NodeDescription},
+        wire::{self, NodeDescription, NodeRole},
     };
 
     use super::*;
@@ -134,7 +135,9 @@ mod tests {
         assert!(is_obstacle(&node(NodeRole::Worker, docker())));
         assert!(is_obstacle(&node(NodeRole::Manager, docker())));
         assert!(is_obstacle(&node(NodeRole::Worker, retired())));
-        assert!(!is_obstacle(&node(NodeRole::Manager, retired())));
+        let mut lost = node(NodeRole::Worker, retired());
+        lost.status.set_state(State::Down);
+        assert!(!is_obstacle(&lost));
         assert!(!is_obstacle(&node(NodeRole::Worker, NodeDescription::of_swarmd(Release::own()))));
     }
 }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
+    release::NodeProgram,
     swarm::RestartPermit,
     wire::{Mount, mount::Type},
 };
@@ -14,10 +15,7 @@ use crate::{
     bindings::pinned::pinned_service,
     docker::docker_manager,
     kept_container,
-    lasting::{
-        confirmation_request, has_one_replica, is_group_member, is_project_server,
-        lacks_lasting_containers,
-    },
+    lasting::{confirmation_request, has_one_replica, is_group_member, is_project_server},
     singleton::is_singleton,
 };
 
@@ -26,7 +24,8 @@ pub fn permit(view: &View, task: &Task) -> Option<RestartPermit> {
     if task.status.state > TaskState::RUNNING || !is_project_server(view, task) {
         return None;
     }
-    if lacks_lasting_containers(view.node(&task.node_id)?) || docker_manager(view).is_some() {
+    if view.node(&task.node_id)?.program() == NodeProgram::Docker || docker_manager(view).is_some()
+    {
         return None;
     }
 

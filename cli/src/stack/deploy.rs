@@ -86,6 +86,7 @@ async fn attempt(
 
     let client = &mut connection.open().await?;
     let stored = command_runner::await_removal(client, &stack.name).await?;
+    objects::check_leader_release(&stored)?;
     client.check_reads_values().await?;
     let running = objects::services(client, &stack.name).await?;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use compose::{NAMESPACE_LABEL, plan::is_of_stack};
 use protocol::{
+    release::{Release, ReleaseAge},
     swarm::{GetStackRequest, GetStackResponse},
     wire::{
         ListNetworksRequest, ListServicesRequest, Network, Service, ServiceSpec, Task,
@@ -108,6 +109,21 @@ pub(super) async fn stored_stack(
         Err(status) if status.code() == Code::Unimplemented => Ok(GetStackResponse::default()),
         answer => Ok(answer?.into_inner()),
     }
+}
+
+/// Fails if the leader is of an earlier release, which would ignore parts of a deployment and its harms.
+pub(super) fn check_leader_release(stored: &GetStackResponse) -> Result<(), Error> {
+    let is_docker = stored.ticket.is_none();
+    let age = Release::of(&stored.leader_release).age_for(Release::own());
+    if is_docker || age == ReleaseAge::Current {
+        return Ok(());
+    }
+
+    Err(Error::Failed(
+        "nothing was deployed, because the leader's swarmd is older than this swarmctl: upgrade \
+         the managers with `swarmctl node upgrade`"
+            .to_owned(),
+    ))
 }
 
 pub(super) fn spec_of(service: &Service) -> &ServiceSpec {

@@ -195,8 +195,11 @@ pub(super) async fn roll_back(
     acceptance: &Acceptance,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
+    let stored = read_revision(client, name, number).await?;
+    objects::check_leader_release(&stored)?;
+
     // The leader issues a ticket with every read. The ticket's ID becomes the ID of the new revision.
-    let ticket = read_revision(client, name, number).await?.ticket.unwrap_or_default();
+    let ticket = stored.ticket.unwrap_or_default();
     let id = ticket.id.clone();
     let mut view = RolloutView::new(name, manner, OnFailure::Stop);
 

@@ -72,6 +72,7 @@ async fn write_inputs(
     report: &mut Report,
 ) -> Result<Vec<ServiceSpec>, Error> {
     let stored = objects::stored_stack(client, &stack.name).await?;
+    objects::check_leader_release(&stored)?;
     client.check_reads_values().await?;
     let running = objects::services(client, &stack.name).await?;
 

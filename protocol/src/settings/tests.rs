@@ -51,7 +51,7 @@ impl FieldAndLabel<'_> {
     }
 }
 
-/// An update of a service by a client that knows the settings up to `client`.
+/// An update of a service by a client.
 struct Update {
     stored: FieldAndLabel<'static>,
     sent: FieldAndLabel<'static>,
@@ -89,7 +89,7 @@ fn client_that_knows_a_field_removes_it_by_omission() {
     update.assert_stores(NEITHER);
 }
 
-/// A client that announces no client, such as a user's own gRPC program, may still know the field and send
+/// Another client than `swarmctl`, such as a user's own gRPC program, may still know the field and send
 /// it.
 #[test]
 fn field_that_is_sent_counts_at_any_level() {

@@ -129,7 +129,6 @@ impl DataWorld {
         let request = BindVolumeRequest {
             name: "a_data".into(),
             node_id: target.into(),
-            outlives_call: self.random.gen_bool(0.7),
             ..Default::default()
         };
         let (unread_progress, _) = mpsc::channel(1);

@@ -394,6 +394,17 @@ fn project_that_outgrows_the_record_goes_down_in_parts() {
 }
 
 #[test]
+fn deletion_of_volumes_is_never_done_in_parts() {
+    let mut rig = CommandRig::new();
+    rig.outgrow_the_record();
+    let request = rig.down_with_volumes();
+
+    let refusal = rig.plan(&request).err().unwrap().to_string();
+
+    assert!(refusal.contains("first remove the services"), "{refusal}");
+}
+
+#[test]
 fn restart_that_outgrows_the_record_is_refused() {
     let mut rig = CommandRig::new();
     let services = rig.outgrow_the_record();

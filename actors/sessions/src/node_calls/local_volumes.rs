@@ -9,6 +9,7 @@ use actors_state::store::View;
 use futures_util::StreamExt;
 use protocol::{
     id::NodeId,
+    release::Release,
     swarm::{
         ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, ProjectPath,
         RemoveLocalVolumeRequest, UnansweredNodes,
@@ -98,8 +99,13 @@ impl NodeCalls {
         limit: Duration,
     ) -> Result<Vec<LocalVolume>, NodeCallError> {
         let node_id = NodeId::from(node);
-        if view.node(&node_id).is_none_or(|node| node.description.is_none()) {
-            return Err(NodeCallError::of_node(view, &node_id, "it is not in the cluster"));
+        let refusal = |reason| NodeCallError::of_node(view, &node_id, reason);
+
+        let description = view.node(&node_id).and_then(|node| node.description.as_ref());
+        let description = description.ok_or_else(|| refusal("it is not in the cluster"))?;
+        // A `swarmd` that names no release would ignore the names, so existing data could be missed.
+        if description.program().is_swarmd() && description.release() == Release::default() {
+            return Err(refusal("its swarmd is too old, so upgrade it"));
         }
 
         let request = ListLocalVolumesRequest {

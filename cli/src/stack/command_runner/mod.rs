@@ -91,7 +91,9 @@ pub(super) async fn run(
         let repetition =
             CommandRequest { id: Id::random(&mut OsRng).to_string(), ..request.clone() };
 
-        let next = run_part(client, &repetition, progress).await?;
+        let next = run_part(client, &repetition, progress).await.map_err(|error| {
+            Error::Failed(format!("earlier parts of the command are done; in this part: {error}"))
+        })?;
         ended.is_partial = next.is_partial;
         ended.stages.extend(next.stages);
     }

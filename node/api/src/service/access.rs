@@ -136,6 +136,21 @@ impl IncomingCall {
     }
 }
 
+fn is_old_swarmctl(headers: &HeaderMap) -> bool {
+    let user_agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+
+    ClientProgram::of(user_agent.unwrap_or_default()) == ClientProgram::OldSwarmctl
+}
+
+/// An old `swarmctl` may call a method that we have retired. On `Unimplemented`, it would do the work itself.
+fn unknown_method(headers: &HeaderMap) -> Status {
+    if is_old_swarmctl(headers) {
+        Status::failed_precondition("the manager no longer has this method: upgrade swarmctl")
+    } else {
+        Status::unimplemented("this method is not known")
+    }
+}
+
 impl Access {
     /// Determines the method and the peer of a call, and removes the headers that only managers may send.
     pub(super) fn identify<B>(&self, request: &mut Request<B>) -> Result<IncomingCall, Status> {
@@ -161,7 +176,7 @@ impl Access {
             }
             None => ForwardedHeaders::default(),
         };
-        let rpc = rpc.ok_or_else(|| Status::unimplemented("this method is not known"))?;
+        let rpc = rpc.ok_or_else(|| unknown_method(request.headers()))?;
         let here = peer.as_ref().map(|peer| peer.local_ip);
         let (address, here) = match &forwarded {
             Some(_) => (address, here.filter(|here| !here.is_loopback())),
@@ -201,10 +216,7 @@ impl Access {
         arrival: &IncomingCall,
         headers: &HeaderMap,
     ) -> Result<(), Status> {
-        let user_agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
-        let is_old =
-            || ClientProgram::of(user_agent.unwrap_or_default()) == ClientProgram::OldSwarmctl;
-        if arrival.rpc.is_read_only || !is_old() {
+        if arrival.rpc.is_read_only || !is_old_swarmctl(headers) {
             return Ok(());
         }
 

@@ -91,7 +91,6 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         "Problems/SetNotifications" => Notifications,
         "Plans/Deploy"
         | "Projects/Submit"
-        | "Stacks/Deploy"
         | "Stacks/Rollback"
         | "Stacks/Forget"
         | "HttpRoutes/RenewHost"

@@ -16,10 +16,11 @@ use actors_manager::{
 };
 use actors_state::store::{Transaction, View};
 use prost::Message;
+use protocol::release::Release;
 use protocol::swarm::{
-    CheckStackResponse, DeployStackRequest, DeployStackResponse, DeploymentPlan, DeploymentTicket,
-    ForgetStackRequest, ForgetStackResponse, GetStackRequest, GetStackResponse, ListUnusedRequest,
-    ListUnusedResponse, PlanNodeChangeRequest, PlanNodeChangeResponse, RollbackStackRequest, Stack,
+    DeployStackRequest, DeployStackResponse, DeploymentPlan, DeploymentTicket, ForgetStackRequest,
+    ForgetStackResponse, GetStackRequest, GetStackResponse, ListUnusedRequest, ListUnusedResponse,
+    PlanNodeChangeRequest, PlanNodeChangeResponse, RollbackStackRequest, Stack,
     plans_server::Plans, stacks_server::Stacks,
 };
 use rand::rngs::OsRng;
@@ -180,27 +181,10 @@ impl Stacks for StackCalls {
         run_blocking(move || {
             let _turn = turn;
             let answer = read::get(&view, request.get_ref())?;
-            Ok(GetStackResponse { ticket: Some(read::ticket(&view, now, &mut OsRng)), ..answer })
+            let ticket = Some(read::ticket(&view, now, &mut OsRng));
+            Ok(GetStackResponse { ticket, leader_release: Release::own().to_string(), ..answer })
         })
         .await
-    }
-
-    /// Validates a deployment without storing it, so that a client learns of a refusal before it creates the
-    /// objects that the services need.
-    async fn check(
-        &self,
-        request: Request<Streaming<DeployStackRequest>>,
-    ) -> StackResult<CheckStackResponse> {
-        self.submit(request, SubmitMode::Check).await?;
-        Ok(Response::new(CheckStackResponse {}))
-    }
-
-    /// Stores a deployment as a new revision. The answer does not wait for the rollout.
-    async fn deploy(
-        &self,
-        request: Request<Streaming<DeployStackRequest>>,
-    ) -> StackResult<DeployStackResponse> {
-        self.submit(request, SubmitMode::Deploy).await
     }
 
     /// Deploys an earlier revision again. A dry run returns the resulting stack without storing it.
@@ -275,6 +259,8 @@ impl Stacks for StackCalls {
 
 #[tonic::async_trait]
 impl Plans for StackCalls {
+    /// Validates a deployment without storing it, so that a client learns of a refusal before it creates the
+    /// objects that the services need.
     async fn plan_deployment(
         &self,
         request: Request<Streaming<DeployStackRequest>>,
@@ -283,6 +269,7 @@ impl Plans for StackCalls {
         Ok(checked.map(|answer| answer.plan.unwrap_or_default()))
     }
 
+    /// Stores a deployment as a new revision. The answer does not wait for the rollout.
     async fn deploy(
         &self,
         request: Request<Streaming<DeployStackRequest>>,

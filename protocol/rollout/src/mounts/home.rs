@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use protocol::{
     constraint::Constraint,
     objects,
+    release::NodeProgram,
     swarm::MountPlace,
     wire::{Mount, Node, ServiceSpec, node_spec::Availability, service_spec::Mode},
 };
@@ -25,7 +26,7 @@ pub fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
     let stored = objects::Node::from(node.clone());
     let meets_constraints = constraints.iter().all(|constraint| constraint.matches(&stored));
 
-    description.program().has_extensions() && has_engine && has_devices && meets_constraints
+    description.program().is_swarmd() && has_engine && has_devices && meets_constraints
 }
 
 /// Whether a project has a port on one address and a service on the network of its node, which may call that port.
@@ -65,7 +66,9 @@ fn is_spread(spec: &ServiceSpec) -> bool {
 
 pub(super) fn is_active(node: &Node) -> bool {
     let availability = node.spec.as_ref().map(|spec| spec.availability());
-    !node::is_down(node) && availability == Some(Availability::Active)
+    let is_retired = node.program() == NodeProgram::RETIRED;
+
+    !node::is_down(node) && !is_retired && availability == Some(Availability::Active)
 }
 
 impl MountPlanner<'_> {
@@ -298,5 +301,29 @@ impl MountPlanner<'_> {
     /// Returns the name of a node, or its ID if it was removed.
     pub(super) fn node_name(&self, id: &str) -> String {
         self.node(id).map_or(id, node::name).to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        release::Release,
+        wire::{NodeDescription, NodeSpec, PluginDescription, TaskSpec, task_spec::Runtime},
+    };
+
+    use super::*;
+
+    #[test]
+    fn retired_node_stays_a_home_but_becomes_none() {
+        let mut description = NodeDescription::of_swarmd(Release::of("0.5.0"));
+        let engine = PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
+        description.engine.get_or_insert_default().plugins.push(engine);
+        let spec = Some(NodeSpec::default());
+        let node = Node { description: Some(description), spec, ..Default::default() };
+        let runtime = Some(Runtime::Container(Default::default()));
+        let task = Some(TaskSpec { runtime, ..Default::default() });
+
+        assert!(can_run(&node, &ServiceSpec { task, ..Default::default() }));
+        assert!(!is_active(&node));
     }
 }

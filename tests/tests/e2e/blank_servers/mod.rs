@@ -74,6 +74,7 @@ fn managers_of_the_last_release_are_backed_up_and_upgraded_over_ssh() {
     });
 
     machines.install_on_laptop(Version::UnderTest);
+    assert_has(&machines.refused("swarmctl up --detach"), "`swarmctl node upgrade`");
     let contents = machines.run(
         "echo a-passphrase-for-this-test >passphrase
         swarmctl cluster backup --volumes --require-complete --passphrase-file passphrase saved

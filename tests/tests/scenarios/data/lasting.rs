@@ -326,6 +326,29 @@ fn stored_manager_of_a_retired_release_withholds_no_permit() {
     });
 }
 
+/// Such a node gets no new task, so without a permit one crash would end its service.
+#[test]
+fn retired_worker_keeps_the_permits_of_its_tasks() {
+    with_world(1, async |world| {
+        deploy(world, "", "").await;
+        let task = newest_task(world);
+
+        let node_id = task.node_id.clone();
+        let retired = world.write(move |tx| {
+            let mut node = Node::clone(tx.node(&node_id).expect("its node"));
+            node.description = Some(wire::NodeDescription::of_swarmd(Release::of("0.5.0")).into());
+            Ok(tx.update(node)?)
+        });
+        retired.await.expect("a manager leads");
+
+        // The first restart makes the leader send the assignment again.
+        crash(world, &task).await;
+        crash(world, &task).await;
+
+        assert_eq!(newest_task(world).restart_count(), 2);
+    });
+}
+
 #[test]
 fn running_task_gets_its_permit_when_the_last_docker_manager_is_gone() {
     with_world(1, async |world| {

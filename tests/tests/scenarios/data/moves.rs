@@ -22,7 +22,7 @@ impl Route {
     }
 
     fn request(&self) -> BindVolumeRequest {
-        BindVolumeRequest { outlives_call: true, ..bind_to(self.target) }
+        bind_to(self.target)
     }
 }
 
@@ -68,17 +68,6 @@ fn move_survives_its_client() {
         let route = unattended_move(world).await;
 
         assert_eq!(settled_host(world).await, route.target);
-    });
-}
-
-#[test]
-fn move_of_a_released_client_ends_with_its_call() {
-    with_world(1, async |world| {
-        let route = Route::of_new_database(world).await;
-
-        lose_client(world, bind_to(route.target)).await;
-
-        assert_eq!(settled_host(world).await, route.source);
     });
 }
 

@@ -18,40 +18,10 @@ use crate::{
 /// How often a call reads the move that it follows.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Why the reports about a move have ended, if the move has not failed.
-enum FollowEnd {
-    Moved,
-    /// Only the next leader knows the outcome.
-    LeadershipLost,
-}
-
 impl VolumeCalls {
-    /// Moves a volume and those that are mounted with it, and reports the progress. Dropping the future ends the move,
-    /// unless the request has `outlives_call`.
+    /// Begins to move a volume and those that are mounted with it, or finds the move that the same request has begun.
+    /// Reports its progress. The move goes on if the future is dropped.
     pub async fn move_volume(
-        mut self,
-        request: BindVolumeRequest,
-        progress: mpsc::Sender<MoveProgress>,
-    ) -> Result<(), Error> {
-        if request.outlives_call {
-            return self.move_beyond_call(request, progress).await;
-        }
-
-        // This call keeps its handle on the lease, so the lease ends with the call.
-        let lease = self.lease(&request.name)?;
-        let id = lease.id.clone();
-        self.write(move |tx| moves::create(tx, &id, &request)).await?;
-
-        match self.report(&lease.id, &progress).await? {
-            FollowEnd::Moved => Ok(()),
-            FollowEnd::LeadershipLost => Err(refused(
-                "the leader was lost or has changed: `swarmctl volume ls` shows where the volume is bound",
-            )),
-        }
-    }
-
-    /// Begins a move that needs no client, or finds the move that the same request has begun, and follows it.
-    async fn move_beyond_call(
         mut self,
         request: BindVolumeRequest,
         progress: mpsc::Sender<MoveProgress>,
@@ -91,7 +61,7 @@ impl VolumeCalls {
         let move_id = self.stored_move(&id)?.id;
         progress.send(MoveProgress { move_id, ..Default::default() }).await.ok();
 
-        self.report(&id, &progress).await.map(drop)
+        self.report(&id, &progress).await
     }
 
     fn stored_move(&self, id: &str) -> Result<VolumeMove, Error> {
@@ -106,11 +76,7 @@ impl VolumeCalls {
     }
 
     /// Sends the steps of a move as they are committed. A slow reader misses no step, and does not delay the move.
-    async fn report(
-        &self,
-        id: &str,
-        progress: &mpsc::Sender<MoveProgress>,
-    ) -> Result<FollowEnd, Error> {
+    async fn report(&self, id: &str, progress: &mpsc::Sender<MoveProgress>) -> Result<(), Error> {
         let mut reported = VolumeMove::default();
         while moves::is_open(&reported) {
             sleep(FOLLOW_INTERVAL).await;
@@ -121,7 +87,7 @@ impl VolumeCalls {
             }
 
             if moves::is_open(&stored) && self.has_lost_leadership(id).await {
-                return Ok(FollowEnd::LeadershipLost);
+                return Ok(());
             }
             reported = stored;
         }
@@ -136,7 +102,7 @@ impl VolumeCalls {
             progress.send(MoveProgress { message, ..Default::default() }).await.ok();
         }
         progress.send(MoveProgress { message, is_complete: true, ..Default::default() }).await.ok();
-        Ok(FollowEnd::Moved)
+        Ok(())
     }
 
     /// Whether this manager may never learn the end of an open move. The lease ends with the control loop, and only a

@@ -14,6 +14,7 @@ use actors_state::{
 };
 use protocol::{
     objects::{Node, Service, Task, TaskState},
+    release::Release,
     wire::{self, node_status::State, service_spec::Mode},
     workload::SCHEDULE,
 };
@@ -421,6 +422,28 @@ fn run_is_blocked_while_the_node_of_its_singleton_is_down() {
 
         assert_eq!(job.listed_runs(), [expected]);
     }
+}
+
+#[test]
+fn global_run_waits_for_a_node_whose_stored_release_may_be_outdated() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    let mut global = job.stored().clone();
+    Arc::make_mut(&mut global.spec).mode = Some(Mode::GlobalJob(Default::default()));
+    job.tx.update(global).unwrap();
+    let description = Some(wire::NodeDescription::of_swarmd(Release::of("0.5.0")));
+    job.tx
+        .create(Node::from(wire::Node { id: "n".into(), description, ..Default::default() }))
+        .unwrap();
+
+    job.set_clock(10);
+    job.end_task(TaskState::COMPLETE);
+    assert_eq!(job.listed_runs(), ["10 running"]);
+
+    let mut reported = Node::clone(job.tx.node(&"n".into()).unwrap());
+    reported.status.set_state(State::Ready);
+    job.tx.update(reported).unwrap();
+    job.reconcile();
+    assert_eq!(job.listed_runs(), ["10 succeeded"]);
 }
 
 #[test]

@@ -5,6 +5,8 @@
 
 use std::mem;
 
+use actors_placement::singleton::is_live;
+use actors_state::store::View;
 use projects::needs_volumes;
 use prost::Message;
 use protocol::swarm::{
@@ -31,9 +33,14 @@ pub(super) fn check_size(request: &CommandRequest, command: &ProjectCommand) -> 
         return Ok(());
     }
 
+    let remedy = if needs_volumes(request) {
+        "first remove the services with `swarmctl down`, and then delete their volumes"
+    } else {
+        "name fewer services at a time"
+    };
     Err(Error::FailedPrecondition(format!(
         "nothing was changed, because the steps of this command need {} KiB, and the limit is {} \
-         KiB: name fewer services at a time",
+         KiB: {remedy}",
         bytes.div_ceil(1 << 10),
         COMMAND_BYTES_MAX >> 10
     )))
@@ -45,8 +52,7 @@ fn has_parts(request: &CommandRequest) -> bool {
     match &request.verb {
         Some(Verb::Stop(_)) => true,
         Some(Verb::Remove(removal)) => match removal.scope() {
-            Scope::WholeProject => true,
-            Scope::NamedServices => !needs_volumes(request),
+            Scope::WholeProject | Scope::NamedServices => !needs_volumes(request),
             Scope::ServicesWithoutRuns | Scope::EndedServices => false,
         },
         Some(Verb::Start(_)) | None => false,
@@ -54,14 +60,18 @@ fn has_parts(request: &CommandRequest) -> bool {
 }
 
 /// Returns a command that has passed [`check_size`] as it is stored: whole if it fits, and otherwise its first part.
-pub(super) fn first_part(mut command: ProjectCommand) -> ProjectCommand {
+pub(super) fn first_part(view: &View, mut command: ProjectCommand) -> ProjectCommand {
     if command.encoded_len() <= COMMAND_BYTES_MAX {
         return command;
     }
 
-    // Without the services that earlier parts have stopped, each part makes progress.
+    // Without the services that earlier parts have stopped, each part makes progress. One whose task has not
+    // ended must still be awaited.
+    let has_live_task = |step: &CommandStep| {
+        view.tasks_of_service(&step.id.as_str().into()).any(|task| is_live(task))
+    };
     for stage in &mut command.stages {
-        stage.steps.retain(|step| !step.changes_nothing);
+        stage.steps.retain(|step| !step.changes_nothing || has_live_task(step));
         stage.steps.iter_mut().for_each(limit_hook_tasks);
     }
     command.stages.retain(|stage| !stage.steps.is_empty());

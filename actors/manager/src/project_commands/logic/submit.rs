@@ -129,7 +129,7 @@ impl PlannedCommand {
         self.overrule_earlier_requests(tx, now)?;
 
         let key = commands::key(project, id);
-        let part = parts::first_part(self.command);
+        let part = parts::first_part(tx, self.command);
         Ok(tx.put_state(&key, &ProjectCommand { advanced_at: Some(now), ..part })?)
     }
 

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
+use actors_state::store::View;
 use protocol::{
     constraint::Constraint,
     id::NodeId,
@@ -110,10 +111,13 @@ impl SchedulerState {
             };
 
             // The node is only preferred, so the task does not wait for it indefinitely.
+            let has_data =
+                |view: &View| node.volume.is_some() || has_image_volumes(view, task, &node.id);
             let waits = if failed == Filter::Engine {
-                let has_data =
-                    node.volume.is_some() || has_image_volumes(&self.view, task, &node.id);
-                has_data && self.engine_waits.wait_for(&node.id, now)
+                has_data(&self.view) && self.engine_waits.wait_for(&node.id, now)
+            } else if failed == Filter::Release {
+                // The node works, and its late upgrade must not cost the task its data.
+                has_data(&self.view)
             } else {
                 self.fits_soon(task, &node.id, failed, steps)
             };

@@ -1,5 +1,7 @@
 //! Nodes that get no tasks, or only those of SwarmKit, because of the program that they run.
 
+use protocol::{container_option::KEEP_IMAGE_VOLUMES, swarm::DeclaredVolumes};
+
 use super::*;
 use crate::scheduler::MissingRequirement;
 
@@ -13,6 +15,15 @@ fn docker(id: &str) -> Node {
 
 fn swarmd(id: &str) -> Node {
     node(id, |node| node.description = Some(wire::NodeDescription::of_swarmd(Release::own())))
+}
+
+/// A current node that runs containers.
+fn docker_host(id: &str) -> Node {
+    let mut description = wire::NodeDescription::of_swarmd(Release::own());
+    let plugin = wire::PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
+    description.engine.get_or_insert_default().plugins.push(plugin);
+
+    node(id, |node| node.description = Some(description))
 }
 
 fn missing_on(node: Node, task: &Task) -> Vec<MissingRequirement> {
@@ -35,6 +46,30 @@ fn tasks_go_to_the_other_nodes() {
     let objects = [retired("a").into(), plain("b").into(), task("t").into(), task("u").into()];
 
     assert_eq!(outcome(objects), ["t@b", "u@b"]);
+}
+
+#[test]
+fn task_waits_for_a_retired_node_that_has_the_volumes_of_its_image() {
+    let mut container = wire::ContainerSpec { image: "db".to_owned(), ..Default::default() };
+    container.add_option(KEEP_IMAGE_VOLUMES, "true").expect("a known option");
+    let runtime = wire::task_spec::Runtime::Container(container);
+    let next = asking("t", |spec| spec.runtime = Some(runtime));
+
+    let image_volumes = Some(DeclaredVolumes::new(&["/data".to_owned()]).into());
+    let container = Some(wire::ContainerStatus { image_volumes, ..Default::default() }.into());
+    let failed = Task {
+        id: "old".into(),
+        node_id: "a".into(),
+        running_since: 1,
+        desired_state: TaskState::SHUTDOWN,
+        status: TaskStatus { state: TaskState::FAILED, container, ..TaskStatus::default() },
+        ..next.clone()
+    };
+
+    let placed =
+        outcome([retired("a").into(), docker_host("b").into(), failed.into(), next.into()]);
+
+    assert!(placed[0].contains("swarmd too old"), "{placed:?}");
 }
 
 #[test]

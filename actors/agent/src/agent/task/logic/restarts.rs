@@ -118,8 +118,8 @@ impl Restart<'_> {
             return;
         }
         if let Some(spec) = self.task.spec.as_ref().filter(|_| self.task.is_tried_once()) {
-            let needed =
-                staying_time(spec, self.task.endpoint.as_ref(), Some(container_of(status)));
+            let container = Some(&*container_of(status));
+            let needed = staying_time(spec, self.task.endpoint.as_ref(), container, &exit.error);
             self.record.has_stayed_up |= exit.ready_time() >= needed;
             if cause == Cause::Crash && !self.record.has_stayed_up {
                 self.record.has_failed_only_try = true;

@@ -9,9 +9,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use actors_placement::{lost::is_lost, singleton::waiting_for};
 use actors_state::store::View;
 use protocol::{
-    objects::{Service, Task, TaskState},
+    objects::{Node, Service, Task, TaskState},
     reason::without_cause,
     swarm::JobRun,
+    wire::node_status::State,
     wire::service_spec::Mode,
     workload::TaskRole,
 };
@@ -220,7 +221,11 @@ fn are_all_instances_over(view: &View, job: &Service, instances: &RunTasks<'_>) 
         return (0..mode.total_completions).all(|slot| is_over(Instance::Slot(slot)));
     }
 
-    let mut nodes = view.nodes().filter(|node| accepts_global_tasks(job, node));
+    // After a restore or an upgrade, the stored release of a node is outdated until the node reports.
+    let may_be_upgraded = |node: &Node| node.is_retired() && node.status.state() == State::Unknown;
+
+    let mut nodes =
+        view.nodes().filter(|node| accepts_global_tasks(job, node) || may_be_upgraded(node));
     !instances.is_empty() && nodes.all(|node| is_over(Instance::Node(node.id.clone())))
 }
 
