@@ -99,7 +99,7 @@ pub(super) fn check_stop_and_down(manager: &Daemon, engine: &Engine) {
     manager.swarmctl("-p shop stop");
     assert_eq!(engine.docker("ps --quiet --filter name=shop_"), "");
 
-    manager.swarmctl("-p shop down");
+    manager.swarmctl("-p shop down --remove-orphans");
     let services = manager.swarmctl("service ls");
     assert!(!services.contains("shop_"), "{services}");
 }
