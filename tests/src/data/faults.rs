@@ -90,7 +90,7 @@ impl DataWorld {
             (6, _) => _ = self.set_availability(node, Availability::Drain).await,
             (7, Some(leader)) => self.cut_power(leader),
             (8, Some(leader)) => self.cut_off(leader),
-            // This kills the clients of moves. Only some moves outlive their calls.
+            // This kills the clients of moves. The moves go on.
             (9, _) => self.cluster.abort_background(),
             (10..=13, Some(_)) => self.begin_move(node),
             (14, _) => self.cancel_move("a_data").await,

@@ -6,7 +6,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     id::Id,
-    objects::{Extension, Node, Resource},
+    objects::{Extension, Node, Resource, Task, TaskState},
     operator::{self, Operator, OperatorRole},
     swarm::{
         CommandRequest, ListLocalVolumesResponse, LocalVolume, Project, ProjectCommand,
@@ -378,6 +378,22 @@ fn project_that_outgrows_the_record_stops_in_parts() {
 
     assert_eq!(rig.run_in_parts(request), 3);
     assert!(rig.view.services().all(|service| service.spec.is_stopped()));
+}
+
+#[test]
+fn tasks_on_a_lost_node_do_not_hold_up_the_parts_of_a_stop() {
+    let mut rig = CommandRig::new();
+    let services = rig.outgrow_the_record();
+    let ids = Vec::from_iter(rig.view.services().map(|service| service.id.clone()));
+    for service_id in ids {
+        let id = format!("of-{service_id}").into();
+        let mut task = Task { id, service_id, node_id: "gone".into(), ..Default::default() };
+        task.status.state = TaskState::RUNNING;
+        rig.write(|tx| tx.create(task)).unwrap();
+    }
+    let request = CommandRequest { services, ..rig.request(stop(), &[]) };
+
+    assert_eq!(rig.run_in_parts(request), 3);
 }
 
 #[test]

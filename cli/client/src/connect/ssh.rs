@@ -60,6 +60,7 @@ impl FromStr for SshDestination {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        // `[USER@]HOST` is no URL, and reaches `ssh` as it is written.
         let is_allowed = |letter: char| letter.is_alphanumeric() || "-_.@:[]%".contains(letter);
         let login = text.strip_prefix("ssh://").unwrap_or(text);
         if login.is_empty() || login.starts_with('-') || !login.chars().all(is_allowed) {

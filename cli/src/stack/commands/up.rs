@@ -26,6 +26,7 @@ use crate::{
         deploy::deploy_stack,
         files::{ProjectFiles, without_refusals},
         images::ImageResolution,
+        objects,
         objects::spec_of,
         options::{BuildPolicy, DeployOptions},
     },
@@ -179,7 +180,9 @@ pub(super) async fn run(
 
     if flags.no_recreate && !flags.no_start {
         // A service that is being removed must not count as deployed.
-        command_runner::await_removal(&mut connection.open().await?, &stack.name).await?;
+        let stored =
+            command_runner::await_removal(&mut connection.open().await?, &stack.name).await?;
+        objects::check_leader_release(&stored)?;
         flags.start_deployed(&mut stack, &files, connection).await?;
     }
 

@@ -8,7 +8,7 @@ use protocol::{
     swarm::StoredImage,
     wire::{Platform, Service, ServiceSpec},
 };
-use rollout::{compare::named_image, mounts::can_run};
+use rollout::{compare::named_image, mounts::can_start};
 use swarm_client::{Client, Error, image::PinnedImage};
 
 use super::pack;
@@ -139,7 +139,7 @@ impl<'p> ProjectImages<'p> {
 
     /// Returns the platform of the oldest node that can run a service.
     pub(super) fn platform(&self, spec: &ServiceSpec) -> Platform {
-        let mut suitable = self.pusher.nodes.iter().filter(|node| can_run(node, spec));
+        let mut suitable = self.pusher.nodes.iter().filter(|node| can_start(node, spec));
         suitable.find_map(platform_of).unwrap_or(self.pusher.platform.clone())
     }
 

@@ -14,7 +14,7 @@ use super::{FileKind, MountPlanner, RESET_ADVICE, bind_mounts, node_needs::Needs
 use crate::{group::group_of, object::node};
 
 /// Whether a node could run the containers of a service, as far as the node describes itself.
-pub fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
+pub(super) fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
     let Some(description) = &node.description else { return false };
     let Some(container) = spec.container() else { return false };
 
@@ -27,6 +27,11 @@ pub fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
     let meets_constraints = constraints.iter().all(|constraint| constraint.matches(&stored));
 
     description.program().is_swarmd() && has_engine && has_devices && meets_constraints
+}
+
+/// Whether a node could also get new tasks of the service, which a retired `swarmd` does not.
+pub fn can_start(node: &Node, spec: &ServiceSpec) -> bool {
+    can_run(node, spec) && node.program() != NodeProgram::RETIRED
 }
 
 /// Whether a project has a port on one address and a service on the network of its node, which may call that port.
@@ -308,22 +313,22 @@ impl MountPlanner<'_> {
 mod tests {
     use protocol::{
         release::Release,
-        wire::{NodeDescription, NodeSpec, PluginDescription, TaskSpec, task_spec::Runtime},
+        wire::{NodeDescription, NodeSpec, TaskSpec, task_spec::Runtime},
     };
 
     use super::*;
 
     #[test]
     fn retired_node_stays_a_home_but_becomes_none() {
-        let mut description = NodeDescription::of_swarmd(Release::of("0.5.0"));
-        let engine = PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
-        description.engine.get_or_insert_default().plugins.push(engine);
+        let description = NodeDescription::of_swarmd(Release::of("0.5.0"));
         let spec = Some(NodeSpec::default());
         let node = Node { description: Some(description), spec, ..Default::default() };
         let runtime = Some(Runtime::Container(Default::default()));
         let task = Some(TaskSpec { runtime, ..Default::default() });
+        let service = ServiceSpec { task, ..Default::default() };
 
-        assert!(can_run(&node, &ServiceSpec { task, ..Default::default() }));
+        assert!(can_run(&node, &service));
+        assert!(!can_start(&node, &service));
         assert!(!is_active(&node));
     }
 }

@@ -10,7 +10,7 @@ use protocol::{
 
 use super::{
     MountPlanner, bind_mounts,
-    home::{can_run, has_address, is_active, port_addresses},
+    home::{can_start, has_address, is_active, port_addresses},
 };
 use crate::object::{listed, node};
 
@@ -79,7 +79,7 @@ impl MountPlanner<'_> {
     }
 
     fn candidates(&self, spec: &ServiceSpec) -> Vec<&Node> {
-        self.cluster.nodes.iter().filter(|node| can_run(node, spec)).collect()
+        self.cluster.nodes.iter().filter(|node| can_start(node, spec)).collect()
     }
 
     /// Chooses a node for a service if only some of its nodes have what it needs.

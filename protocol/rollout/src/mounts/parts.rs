@@ -9,7 +9,7 @@ use protocol::{
     wire::{Mount, ServiceSpec},
 };
 
-use super::{FileKind, MountPlanner, home::can_run};
+use super::{FileKind, MountPlanner, home::can_start};
 
 impl MountPlanner<'_> {
     /// Returns the key of the folder of whose volume a source without a place becomes a part.
@@ -67,7 +67,7 @@ impl MountPlanner<'_> {
     }
 
     pub(super) fn all_nodes_mount_inner_folders(&self, spec: &ServiceSpec) -> bool {
-        let suitable = self.cluster.nodes.iter().filter(|node| can_run(node, spec));
+        let suitable = self.cluster.nodes.iter().filter(|node| can_start(node, spec));
         let nodes = Vec::from_iter(suitable.filter_map(|node| node.description.as_ref()));
 
         !nodes.is_empty() && nodes.iter().all(|node| node.mounts_inner_folders())

@@ -7,7 +7,10 @@ use protocol::{
     docker_api::is_engine_socket, finding::FindingCode, swarm::StackPlaces, wire::ServiceSpec,
 };
 
-use super::{MountPlanner, RESET_ADVICE, can_run, home::is_active};
+use super::{
+    MountPlanner, RESET_ADVICE,
+    home::{can_run, is_active},
+};
 
 /// The label that tells Traefik in which network it reaches a container.
 const NETWORK_LABEL: &str = "traefik.docker.network";

@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use actors_placement::singleton::is_live;
+use actors_placement::{lost::is_lost, singleton::is_live};
 use actors_state::store::View;
 use projects::needs_volumes;
 use prost::Message;
@@ -33,7 +33,9 @@ pub(super) fn check_size(request: &CommandRequest, command: &ProjectCommand) -> 
         return Ok(());
     }
 
-    let remedy = if needs_volumes(request) {
+    let is_whole =
+        |verb: &Verb| matches!(verb, Verb::Remove(all) if all.scope() == Scope::WholeProject);
+    let remedy = if request.verb.as_ref().is_some_and(is_whole) {
         "first remove the services with `swarmctl down`, and then delete their volumes"
     } else {
         "name fewer services at a time"
@@ -66,9 +68,10 @@ pub(super) fn first_part(view: &View, mut command: ProjectCommand) -> ProjectCom
     }
 
     // Without the services that earlier parts have stopped, each part makes progress. One whose task has not
-    // ended must still be awaited.
+    // ended must still be awaited, unless its node is down.
     let has_live_task = |step: &CommandStep| {
-        view.tasks_of_service(&step.id.as_str().into()).any(|task| is_live(task))
+        view.tasks_of_service(&step.id.as_str().into())
+            .any(|task| is_live(task) && !is_lost(view, task))
     };
     for stage in &mut command.stages {
         stage.steps.retain(|step| !step.changes_nothing || has_live_task(step));

@@ -29,7 +29,9 @@ use crate::{
         Claim, VolumeHome, VolumeUser, claim, copies, has_data_on, has_image_volumes,
         image_volumes, shared_constraints,
     },
-    group, singleton, succession,
+    group, singleton,
+    spec::satisfies_constraints,
+    succession,
 };
 
 /// A node that can run a task, and the cluster volumes that the task gets there.
@@ -110,14 +112,15 @@ impl SchedulerState {
                 Err(failed) => failed,
             };
 
-            // The node is only preferred, so the task does not wait for it indefinitely.
+            // The node is only preferred, so the task does not wait for a fault there to end.
             let has_data =
                 |view: &View| node.volume.is_some() || has_image_volumes(view, task, &node.id);
             let waits = if failed == Filter::Engine {
                 has_data(&self.view) && self.engine_waits.wait_for(&node.id, now)
             } else if failed == Filter::Release {
                 // The node works, and its late upgrade must not cost the task its data.
-                has_data(&self.view)
+                let is_allowed = |own: &Node| satisfies_constraints(&task.spec, own);
+                has_data(&self.view) && self.view.node(&node.id).is_some_and(|own| is_allowed(own))
             } else {
                 self.fits_soon(task, &node.id, failed, steps)
             };

@@ -17,15 +17,6 @@ fn swarmd(id: &str) -> Node {
     node(id, |node| node.description = Some(wire::NodeDescription::of_swarmd(Release::own())))
 }
 
-/// A current node that runs containers.
-fn docker_host(id: &str) -> Node {
-    let mut description = wire::NodeDescription::of_swarmd(Release::own());
-    let plugin = wire::PluginDescription { r#type: "Runtime".into(), name: "docker".into() };
-    description.engine.get_or_insert_default().plugins.push(plugin);
-
-    node(id, |node| node.description = Some(description))
-}
-
 fn missing_on(node: Node, task: &Task) -> Vec<MissingRequirement> {
     let mut tx = Transaction::begin(&View::default());
     tx.create(node).unwrap();
@@ -66,8 +57,7 @@ fn task_waits_for_a_retired_node_that_has_the_volumes_of_its_image() {
         ..next.clone()
     };
 
-    let placed =
-        outcome([retired("a").into(), docker_host("b").into(), failed.into(), next.into()]);
+    let placed = outcome([retired("a").into(), swarmd("b").into(), failed.into(), next.into()]);
 
     assert!(placed[0].contains("swarmd too old"), "{placed:?}");
 }

@@ -298,6 +298,20 @@ fn old_swarmctl_changes_nothing_directly_or_through_another_manager() {
 }
 
 #[test]
+fn retired_method_is_not_unimplemented_for_an_old_swarmctl() {
+    run(&view(), async |world| {
+        for (user_agent, code) in
+            [(OLD_SWARMCTL, Code::FailedPrecondition), (USER_AGENT, Code::Unimplemented)]
+        {
+            let request = request_by(user_agent, "/swarm.v1.Stacks/Deploy", manager());
+            let (_, status) = through(front(&world.store, ApiListener::Network), request).await;
+
+            assert_eq!(status.code(), code, "{user_agent}");
+        }
+    });
+}
+
+#[test]
 fn old_swarmctl_reads_and_other_clients_write() {
     run(&view(), async |world| {
         for (user_agent, path) in [
