@@ -25,11 +25,16 @@ pub(crate) struct EventHistory {
     last_signal_at: Option<Instant>,
     /// Whether the engine has reported the end of a `docker stop`. That event can precede the exit or follow it.
     has_stop_event: bool,
+    /// Whether the container has started again since its stop. A subscriber may still have to judge that stop.
+    has_later_run: bool,
 }
 
 impl EventHistory {
     pub(crate) fn record_signal(&mut self) {
         self.last_signal_at = Some(Instant::now());
+        if self.has_later_run && !self.has_gap {
+            self.record_restarted();
+        }
 
         // A new stream repeats old events, and those may be signals that ended nothing.
         if self.stop == StopProgress::NotBegun && !self.has_gap {
@@ -49,6 +54,10 @@ impl EventHistory {
         }
     }
 
+    pub(crate) fn record_start(&mut self) {
+        self.has_later_run = self.is_stopped();
+    }
+
     pub(crate) fn record_gap(&mut self) {
         self.has_gap = true;
     }
@@ -65,6 +74,7 @@ impl EventHistory {
         if self.is_stopped() {
             self.stop = StopProgress::NotBegun;
             self.has_stop_event = false;
+            self.has_later_run = false;
         }
     }
 
@@ -92,5 +102,26 @@ impl EventHistory {
     /// may have done so in the meantime, so it counts only if the engine was seen to stop it.
     pub(crate) fn has_ended_with_engine(self, is_expected_to_finish: bool) -> bool {
         self.has_gap && (self.is_stopped() || !is_expected_to_finish)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A daemon that starts gets the events of both runs at once.
+    #[test]
+    fn kill_after_a_restart_is_no_stop() {
+        let mut history = EventHistory::default();
+        history.record_signal();
+        history.record_exit();
+        history.record_stop_event();
+        history.record_start();
+        assert!(history.is_stopped_on_request());
+
+        history.record_signal();
+        history.record_exit();
+
+        assert!(history.is_stopped() && !history.is_stopped_on_request());
     }
 }

@@ -167,6 +167,7 @@ impl ContainerEvents {
                     match answers::text(&event["Action"]) {
                         "kill" => record_quietly(sender, EventHistory::record_signal),
                         "die" => sender.send_modify(EventHistory::record_exit),
+                        "start" => sender.send_modify(EventHistory::record_start),
                         "stop" => sender.send_modify(EventHistory::record_stop_event),
                         _ => sender.send_modify(|_| {}),
                     }
