@@ -44,7 +44,10 @@ fn incomplete_copy_of_sent_files_is_made_again_once_its_volume_is_removed() {
     // The text advises the release only "if the task then waits for its data".
     let waits_for_data = eventually("a task that runs, or waits for its data", || {
         let explanation = operator.manager.output_or_error("service explain shop_db")?;
-        let waits = explanation.contains("is missing on m3");
+        // A task that is creating its container at that moment makes the engine create the volume again.
+        let waits = ["is missing on m3", "was deleted and recreated"]
+            .iter()
+            .any(|text| explanation.contains(text));
         let runs = !home.engine.running("shop_db")?.is_empty();
 
         if waits || runs { Ok(waits) } else { Err(explanation) }
