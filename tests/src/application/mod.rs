@@ -29,6 +29,7 @@
 //!     world.isolate_nodes(&["node-4"]);
 //!     world.watch(Duration::from_secs(5)).await;
 //!     world.lose_nodes(&["node-5"]);
+//!     world.watch(Duration::from_secs(60)).await;
 //!     world.restore_nodes().await;
 //!     world.until_running("shop_web", 3).await;
 //!     assert_eq!(running(&world.view(), "shop_web"), 3);
