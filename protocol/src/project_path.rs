@@ -64,6 +64,14 @@ impl Mount {
     }
 }
 
+impl crate::wire::ServiceSpec {
+    /// Returns the bind mounts of the service.
+    pub fn bind_mounts(&self) -> impl Iterator<Item = &Mount> {
+        let mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+        mounts.filter(|mount| mount.r#type() == Type::Bind)
+    }
+}
+
 impl TaskSpec {
     /// Whether the task has a bind mount, and a home as `swarmctl up` sets it.
     pub fn may_mount_project_paths(&self) -> bool {

@@ -13,7 +13,6 @@ use protocol::{
         mount_source::{Declaration, Kind},
     },
 };
-use rollout::mounts::bind_mounts;
 
 use crate::{Condition, FileRole, SECRET_BYTES_MAX, Stack, StackService};
 
@@ -69,7 +68,7 @@ impl Stack {
         let services = self.services.iter().chain(&self.unselected);
         let mut sources = BTreeMap::new();
 
-        for mount in services.flat_map(|service| bind_mounts(&service.spec)) {
+        for mount in services.flat_map(|service| service.spec.bind_mounts()) {
             let path = Path::new(&mount.source);
             let source = MountSource {
                 written_path: self.relative_sources.get(&mount.source).cloned(),

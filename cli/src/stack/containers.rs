@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use projects::check_operations;
+use project_plan::check_operations;
 use protocol::{
     exec::DATA_BYTES_MAX,
     swarm::{

@@ -42,7 +42,7 @@ impl StackPlaces {
     ) -> Vec<ProjectPath> {
         let pinned = self.services.iter().filter(|(_, recorded)| *recorded == node_id);
         let specs = pinned.filter_map(|(name, _)| deployed_spec(name));
-        let mounts = specs.flat_map(bind_mounts).collect();
+        let mounts = specs.flat_map(ServiceSpec::bind_mounts).collect();
 
         ProjectOnNode { project, node_id, places: self, mounts }.paths(record)
     }
@@ -132,7 +132,7 @@ impl ProjectOnNode<'_> {
 impl ServiceSpec {
     /// Returns those of the paths of a project of which this service sees any files.
     pub fn seen_paths(&self, mut paths: Vec<ProjectPath>) -> Vec<ProjectPath> {
-        let mut sources = Vec::from_iter(bind_mounts(self).map(|mount| mount.source.as_str()));
+        let mut sources = Vec::from_iter(self.bind_mounts().map(|mount| mount.source.as_str()));
         sources.retain(|source| paths.iter().any(|path| path.provides(source)));
 
         paths.retain(|path| {
@@ -142,9 +142,4 @@ impl ServiceSpec {
         });
         paths
     }
-}
-
-fn bind_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
-    mounts.filter(|mount| mount.r#type() == Type::Bind)
 }

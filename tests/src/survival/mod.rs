@@ -12,7 +12,7 @@ use std::{env, fs, path::PathBuf};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{ArgGroup, Args};
 use compose::{Diagnostic, Project, Stack};
-use projects::{DeployedProject, deployment::prepare};
+use project_plan::{DeployedProject, deployment::prepare};
 
 use self::{
     report::{SurvivalReport, TrialResult},

@@ -9,7 +9,7 @@ use actors_sessions::{
     node_calls::NodeCallError,
 };
 use actors_state::store::{Store, TransactError, Transaction};
-use projects::{Cluster, Fault, Interruption, TaskAccess, TaskListing};
+use project_plan::{Cluster, Fault, Interruption, TaskAccess, TaskListing};
 use protocol::{
     id::NodeId,
     swarm::{
@@ -72,7 +72,7 @@ impl LeaderCluster {
         if progress::is_abandoned(&command, self.environment.clock.now()) {
             progress::give_up(&mut command);
         } else {
-            projects::execute(&mut command, self).await?;
+            project_plan::execute(&mut command, self).await?;
         }
         self.store_progress(command).await
     }

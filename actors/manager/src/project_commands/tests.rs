@@ -1,7 +1,7 @@
 //! Tests of the submission of commands, and of their writes. The story `commands` of the simulation covers the loop.
 
 use actors_state::store::{Transaction, View};
-use projects::steps;
+use project_plan::steps;
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
@@ -336,7 +336,7 @@ fn volume_is_deleted_only_if_the_user_has_confirmed_it() {
     assert!(planned.check_confirmed(&request).is_err());
 
     let Some(Verb::Remove(removal)) = &mut request.verb else { unreachable!() };
-    removal.confirmed_volumes = projects::deleted_volumes(&planned.command).cloned().collect();
+    removal.confirmed_volumes = project_plan::deleted_volumes(&planned.command).cloned().collect();
     assert!(planned.check_confirmed(&request).is_ok());
 }
 

@@ -9,7 +9,7 @@ use protocol::{
     swarm::{ProjectPath, StackPlaces},
     wire::ServiceSpec,
 };
-use rollout::{NAMESPACE_LABEL, mounts::bind_mounts};
+use rollout::NAMESPACE_LABEL;
 
 use super::project_paths;
 use crate::spec::satisfies_constraints;
@@ -86,7 +86,7 @@ impl PinnedService {
         let name = self.service.name();
 
         let is_copied = |source: &str| self.paths.iter().any(|path| path.provides(source));
-        let mut sources = bind_mounts(&self.service.spec).map(|mount| &mount.source);
+        let mut sources = self.service.spec.bind_mounts().map(|mount| &mount.source);
         if let Some(source) = sources.find(|source| !is_system_path(source) && !is_copied(source)) {
             return Some(format!(
                 "{name} mounts {source}, which is outside its recorded project folder"

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use futures_util::future::LocalBoxFuture;
-use projects::{Fault, Interruption, MannerLease, TaskAccess, TaskListing};
+use project_plan::{Fault, Interruption, MannerLease, TaskAccess, TaskListing};
 use protocol::{
     swarm::{StopManner, exec_start::Operation},
     wire::{Service, Task, list_tasks_request::Filters},

@@ -7,7 +7,7 @@ mod progress;
 
 use std::time::Duration;
 
-use projects::refusal_beside_docker;
+use project_plan::refusal_beside_docker;
 use protocol::{
     id::Id,
     swarm::{

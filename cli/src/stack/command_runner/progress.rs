@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use projects::describe_object;
+use project_plan::describe_object;
 use protocol::{
     finding::Finding,
     swarm::{

@@ -7,7 +7,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use compose::{Dependencies, Stack};
-use projects::{deleted_volumes, steps};
+use project_plan::{deleted_volumes, steps};
 use protocol::{
     container_option::volume_name,
     local_volume::SLOT_SUFFIX,

@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, path::Path};
 
 use compose::{Build, Declared, Stack};
+use project_plan::mounts::can_start;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::StoredImage,
     wire::{Platform, Service, ServiceSpec},
 };
-use rollout::{compare::named_image, mounts::can_start};
+use rollout::compare::named_image;
 use swarm_client::{Client, Error, image::PinnedImage};
 
 use super::pack;

@@ -3,12 +3,14 @@
 use std::{collections::BTreeMap, env, fs, path::Path, time::SystemTime};
 
 use compose::{Stack, is_empty_folder};
+use project_plan::mounts::moves::{
+    LocalDisk, PathChanges, expects_data_in, folder_of, record_folder,
+};
 use protocol::{
     finding::Finding,
     swarm::{DataFacts, FolderState, ProjectData, ProjectOrigin, StackPlaces},
     wire::Task,
 };
-use rollout::mounts::moves::{LocalDisk, PathChanges, expects_data_in, folder_of, record_folder};
 use swarm_client::{Client, Error, object::task::is_running};
 
 use super::{copied_folder, origin};

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, env};
 
 use compose::Stack;
+use project_plan::mounts::MountPlan;
 use protocol::{
     finding::Finding,
     swarm::{ProjectFacts, ReplaceCause, ServiceFacts},
     wire::{Service, ServiceSpec, Task},
 };
-use rollout::mounts::MountPlan;
 use swarm_client::{
     Client, Error,
     object::{service, task::is_running},

@@ -23,12 +23,13 @@ mod sent_folders;
 mod stale_mounts;
 
 use compose::Stack;
+use project_plan::mounts::moves::record_checked_places;
 use protocol::{
     finding::Finding,
     swarm::{DataFacts, GetStackResponse, ProjectFacts, StackPlaces},
     wire::Service,
 };
-use rollout::{mounts::moves::record_checked_places, plan::keep_one_writer};
+use rollout::plan::keep_one_writer;
 use swarm_client::{Client, Error, object::service::name};
 
 pub(super) use self::{

@@ -11,7 +11,6 @@ use protocol::{
     wire::{Mount, ServiceSpec},
 };
 use ring::digest::{SHA256, digest};
-use rollout::mounts::bind_mounts;
 
 /// Larger files are taken to be data.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -24,12 +23,12 @@ const STATE_ENDINGS: [&str; 4] = [".ini", ".json", ".txt", ".xml"];
 
 /// Returns the files of a service that runs on this machine.
 pub(super) fn read(spec: &ServiceSpec, stack: &Stack) -> Vec<MountedFile> {
-    bind_mounts(spec).filter(|mount| has_settings(mount, stack)).filter_map(read_file).collect()
+    spec.bind_mounts().filter(|mount| has_settings(mount, stack)).filter_map(read_file).collect()
 }
 
 /// Whether a mount has settings: its program reads it at each start, and no task of the project changes it.
 fn has_settings(mount: &Mount, stack: &Stack) -> bool {
-    let mut all_mounts = stack.services.iter().flat_map(|service| bind_mounts(&service.spec));
+    let mut all_mounts = stack.services.iter().flat_map(|service| service.spec.bind_mounts());
     let is_written = all_mounts.any(|other| other.source == mount.source && may_be_written(other));
 
     !is_written && !mount.target.starts_with(INIT_SCRIPTS)

@@ -8,7 +8,7 @@ use std::{
 
 use compose::Stack;
 use protocol::{local_volume::is_system_path, wire::ServiceSpec};
-use rollout::{group::words, mounts::bind_mounts};
+use rollout::group::words;
 
 /// Larger files are taken to be data.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -37,7 +37,8 @@ fn mounted_texts(spec: &ServiceSpec) -> Vec<String> {
         let facts = fs::metadata(path);
         facts.is_ok_and(|facts| facts.is_file() && facts.len() <= FILE_BYTES_MAX)
     };
-    let sources = bind_mounts(spec).map(|mount| &mount.source).filter(|path| !is_system_path(path));
+    let sources =
+        spec.bind_mounts().map(|mount| &mount.source).filter(|path| !is_system_path(path));
 
     sources.filter(is_small_file).filter_map(|path| fs::read_to_string(path).ok()).collect()
 }

@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, iter, mem};
 
 use compose::Stack;
-use projects::deployment::mount_plan;
+use project_plan::deployment::mount_plan;
+use project_plan::mounts::MountPlan;
 use protocol::{
     finding::{Finding, FindingCode},
     swarm::{
         FolderState, Preparation, PrepareRequest, StackPlaces, projects_client::ProjectsClient,
     },
 };
-use rollout::mounts::MountPlan;
 use swarm_client::{Client, Error, connect::ANSWER_BYTES_MAX};
 
 use crate::stack::options::DeployOptions;

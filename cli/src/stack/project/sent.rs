@@ -6,12 +6,12 @@ use std::{
 };
 
 use compose::{Declared, NAMESPACE_LABEL, Stack, StackService};
+use project_plan::mounts::{MountPlan, SentFile};
 use protocol::{
     container_option::{Instruction, volume_name},
     finding::{Finding, FindingCode},
     wire::{Annotations, FileTarget, SecretReference, SecretSpec, secret_reference::Target},
 };
-use rollout::mounts::{MountPlan, SentFile};
 use swarm_client::Error;
 
 use super::pack::{self, SecretFile};

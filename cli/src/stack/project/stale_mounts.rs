@@ -14,7 +14,6 @@ use protocol::{
     remedy,
     wire::{Mount, Service, Task},
 };
-use rollout::mounts::bind_mounts;
 use swarm_client::object::task::{is_running, is_wanted};
 
 use super::mounted_files::INIT_SCRIPTS;
@@ -54,7 +53,7 @@ pub(super) fn follows_replaced_folders(
         return false;
     };
 
-    let mounts = bind_mounts(spec).filter(|mount| !is_system_path(&mount.source));
+    let mounts = spec.bind_mounts().filter(|mount| !is_system_path(&mount.source));
     let replaced = mounts.filter(|mount| is_replaced(mount, first_start));
     let (read_only, writable): (Vec<_>, Vec<_>) = replaced.partition(|mount| mount.readonly);
 

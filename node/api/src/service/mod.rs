@@ -241,7 +241,7 @@ impl Services {
             FolderMergesServer::new(folder_merges::MergePreviews::new(volumes.clone()));
         let sent_folders = SentFoldersServer::new(volumes.clone());
         let volume_moves = VolumeMovesServer::new(volumes.clone());
-        let projects = ProjectsServer::new(projects::ProjectCalls::new(volumes.clone()));
+        let projects = ProjectsServer::new(project_plan::ProjectCalls::new(volumes.clone()));
         let volumes = LocalVolumesServer::new(volumes);
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),

@@ -11,10 +11,7 @@ use protocol::{
     wire::{Mount, ServiceSpec},
 };
 
-use crate::{
-    group::{group_of, words},
-    mounts::bind_mounts,
-};
+use crate::group::{group_of, words};
 
 /// From how many similar services a number in their names is enough. Two are often separate databases.
 const NUMBERED_MEMBERS_MIN: usize = 3;
@@ -71,7 +68,7 @@ fn first_data_mount(spec: &ServiceSpec) -> Option<&Mount> {
         !mount.readonly && !is_system_path(&mount.source) && !mount.is_named_like_configuration()
     };
 
-    volume.or_else(|| bind_mounts(spec).find(is_data))
+    volume.or_else(|| spec.bind_mounts().find(is_data))
 }
 
 /// Whether the names of enough services differ only in their digits, such as `db1`, `db2` and `db3`.

@@ -7,7 +7,7 @@ use std::mem;
 
 use actors_placement::{lost::is_lost, singleton::is_live};
 use actors_state::store::View;
-use projects::needs_volumes;
+use project_plan::needs_volumes;
 use prost::Message;
 use protocol::swarm::{
     CommandRequest, CommandStep, ProjectCommand, command_request::Verb, command_step::Action,

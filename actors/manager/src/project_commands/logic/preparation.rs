@@ -6,7 +6,7 @@ use std::{
 };
 
 use actors_state::store::View;
-pub use projects::deployment::NodeQuestions;
+pub use project_plan::deployment::NodeQuestions;
 use protocol::{
     finding::Finding,
     local_volume::is_name,
@@ -14,7 +14,7 @@ use protocol::{
     swarm::{FolderState, MissingPaths, MountPlace, NetworkNodes, Preparation, PrepareRequest},
     wire::Mount,
 };
-use rollout::{SERVICES_MAX, mounts::bind_mounts};
+use rollout::SERVICES_MAX;
 
 use super::snapshot;
 use crate::{control::Error, stacks::logic::submit::check_name};
@@ -60,7 +60,7 @@ pub fn check(request: &PrepareRequest) -> Result<(), Error> {
         return Err(Error::invalid("each service must come once"));
     }
 
-    let mounts = Vec::from_iter(specs.iter().flat_map(|spec| bind_mounts(spec)));
+    let mounts = Vec::from_iter(specs.iter().flat_map(|spec| spec.bind_mounts()));
     check_limit(mounts.len(), BIND_MOUNTS_MAX, "bind mounts")?;
     check_limit(nested_mounts(&mounts), BIND_MOUNTS_MAX, "nested bind mounts")
 }
@@ -138,7 +138,7 @@ pub fn prepare(view: &View, request: PrepareRequest, answers: NodeAnswers) -> Pr
     project.engine_networks = answers.networks;
     project.engine_networks.retain(|name, nodes| !nodes.ids.is_empty() || is_of_engine(view, name));
 
-    let mut preparation = projects::deployment::prepare(request, &project);
+    let mut preparation = project_plan::deployment::prepare(request, &project);
     preparation.findings.extend(answers.warning);
     for (path, state) in answers.folder_states {
         preparation.folder_states.insert(path, state.into());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use actors_state::store::{Transaction, View};
-use projects::Interruption;
+use project_plan::Interruption;
 use prost_types::Timestamp;
 use protocol::swarm::{ProjectCommand, project_command::State};
 

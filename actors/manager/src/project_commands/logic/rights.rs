@@ -3,7 +3,7 @@
 
 use actors_security::access::logic::deployer;
 use actors_state::store::View;
-use projects::{edited_spec, protection::check_none_protected};
+use project_plan::{edited_spec, protection::check_none_protected};
 use prost::Message;
 use protocol::{
     rpc,

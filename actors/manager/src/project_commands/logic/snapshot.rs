@@ -10,7 +10,7 @@ use actors_placement::{
     succession::is_required_by_default,
 };
 use actors_state::store::View;
-use projects::{DeployedProject, NamedObject};
+use project_plan::{DeployedProject, NamedObject};
 use protocol::{
     swarm::{
         CommandRequest, PrepareRequest, ProjectCheckout, ProjectData, ProjectPath, Stack,

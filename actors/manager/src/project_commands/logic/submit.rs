@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use actors_state::store::{Transaction, View};
-pub use projects::needs_volumes;
-use projects::{deleted_volumes, edited_spec, refusal_beside_docker, steps};
+pub use project_plan::needs_volumes;
+use project_plan::{deleted_volumes, edited_spec, refusal_beside_docker, steps};
 use prost_types::Timestamp;
 use protocol::{
     id::ID_CHARS,
@@ -77,7 +77,8 @@ impl PlannedCommand {
         project.volumes = volumes;
         project.may_delete_any_volume = !author.is_deployer;
 
-        let mut command = projects::plan(request, &project).map_err(Error::FailedPrecondition)?;
+        let mut command =
+            project_plan::plan(request, &project).map_err(Error::FailedPrecondition)?;
         command.author = Some(author);
         parts::check_size(request, &command)?;
 
@@ -102,7 +103,7 @@ impl PlannedCommand {
 
     /// Fails if the command would delete a volume to which the user has not agreed.
     pub fn check_confirmed(&self, request: &CommandRequest) -> Result<(), Error> {
-        projects::check_confirmed(request, &self.command).map_err(Error::FailedPrecondition)
+        project_plan::check_confirmed(request, &self.command).map_err(Error::FailedPrecondition)
     }
 
     /// Whether the project still has the services for which the command was planned.

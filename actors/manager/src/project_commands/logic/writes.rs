@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actors_state::store::{Transaction, View};
-use projects::{Fault, edited_spec};
+use project_plan::{Fault, edited_spec};
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use actors_state::store::{Transaction, View};
-use projects::finished_stages;
+use project_plan::finished_stages;
 use protocol::swarm::{
     CommandStage, CommandStep, ProjectCommand, command_step::Action, project_command::State,
 };
@@ -48,7 +48,7 @@ fn unfinished(view: &View, project: &str) -> Vec<ProjectCommand> {
 }
 
 fn is_removal(command: &ProjectCommand) -> bool {
-    projects::steps(command).any(|step| matches!(step.action, Some(Action::Remove(_))))
+    project_plan::steps(command).any(|step| matches!(step.action, Some(Action::Remove(_))))
 }
 
 /// Whether `down` or `rm` is at work in a project.

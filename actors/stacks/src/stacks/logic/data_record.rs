@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actors_placement::bindings::of_volume;
 use actors_state::store::{self, Transaction, View};
-use projects::protection::protected_volumes;
+use project_plan::protection::protected_volumes;
 use prost::Message;
 use protocol::{
     finding::FindingCode,

@@ -10,6 +10,7 @@ use actors_placement::{
     succession::is_required_by_default,
 };
 use actors_state::store::View;
+use project_plan::mounts::relocation::{self, move_pin};
 use protocol::{
     finding::{Finding, FindingCode},
     http::restriction,
@@ -18,11 +19,7 @@ use protocol::{
     wire::{ServiceSpec, node_status::State},
     writers::enforce_stop_first,
 };
-use rollout::{
-    NAMESPACE_LABEL, isolation,
-    mounts::relocation::{self, move_pin},
-    plan::data::follow_moves,
-};
+use rollout::{NAMESPACE_LABEL, isolation, plan::data::follow_moves};
 
 use super::{content, kept_volumes};
 
@@ -54,7 +51,7 @@ pub(super) fn adapt(view: &View, content: &mut StackContent) -> Vec<Finding> {
     }
 
     let deployed = Vec::from_iter(view.services().map(|service| &**service));
-    projects::deployment::restore_sent_folders(&mut content.services, &deployed);
+    project_plan::deployment::restore_sent_folders(&mut content.services, &deployed);
     findings
 }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use actors_security::access::logic::deployer::{DeployerLimits, check_sent_folder};
 use actors_state::{api::Caller, store::View};
+use project_plan::mounts::relocation::pinned_node;
 use prost::Message;
 use protocol::{
     objects::Kind,
@@ -17,10 +18,7 @@ use protocol::{
     },
     wire::ServiceSpec,
 };
-use rollout::{
-    mounts::relocation::pinned_node,
-    planner::{Planner, is_change},
-};
+use rollout::planner::{Planner, is_change};
 
 use super::{content, revisions};
 use crate::control::Error;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use actors_placement::bindings;
+use project_plan::mounts::relocation::move_pin;
 use protocol::{
     objects::Service,
     swarm::{Sticky, VolumeBinding},
     wire::{ServiceSpec, update_config::UpdateOrder},
 };
-use rollout::mounts::relocation::move_pin;
 
 use super::*;
 use crate::control::{
@@ -198,7 +198,7 @@ fn rollback_restores_a_folder_that_only_another_service_has_changed() {
             vec![StackService { spec: Some(with_folder("a_web", version)), ..Default::default() }];
         let deployed = Vec::from_iter(rig.view.services().map(|service| &**service));
 
-        projects::deployment::restore_sent_folders(&mut services, &deployed);
+        project_plan::deployment::restore_sent_folders(&mut services, &deployed);
         services.remove(0).spec.unwrap()
     };
 

@@ -12,7 +12,8 @@ use std::{
     path::Path,
 };
 
-use projects::{
+use project_plan::mounts::MountPlan;
+use project_plan::{
     DeployedProject,
     deployment::{mount_plan, prepare},
 };
@@ -23,7 +24,6 @@ use protocol::{
         TaskState, mount::Type, node_status::State, task_spec::Runtime,
     },
 };
-use rollout::mounts::MountPlan;
 use tempfile::TempDir;
 
 use crate::{Dependencies, Options, Stack, convert, load_as_compose, read_file};

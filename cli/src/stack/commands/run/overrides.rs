@@ -12,7 +12,6 @@ use protocol::{
     swarm::RunOptions,
     wire::{ContainerSpec, ServiceSpec, port_config::PublishMode},
 };
-use rollout::mounts::bind_mounts;
 use serde_json::{Value, json};
 use swarm_client::{Client, Error};
 
@@ -91,7 +90,7 @@ impl Overrides {
         let loaded = compose::load_as_compose(&options, Some(name), &reader)?;
         let mut spec = compose::convert(loaded, name)?.services.remove(0).spec;
 
-        if client.is_local() && bind_mounts(&spec).next().is_some() {
+        if client.is_local() && spec.bind_mounts().next().is_some() {
             spec.add_pin(&client.node_id);
         }
         Ok(spec)

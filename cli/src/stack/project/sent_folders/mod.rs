@@ -10,6 +10,7 @@ use std::{
 };
 
 use compose::{DataSettings, Stack};
+use project_plan::mounts::{MountPlan, SentFolder};
 use prost::Message;
 use protocol::{
     container_option::Instruction,
@@ -17,10 +18,7 @@ use protocol::{
     swarm::{CompareFolderRequest, FolderComparison, folder_comparison::State},
     wire::{Service, ServiceSpec, Task},
 };
-use rollout::{
-    health::TaskCondition,
-    mounts::{MountPlan, SentFolder},
-};
+use rollout::health::TaskCondition;
 use swarm_client::{
     Client, Error,
     object::task::{is_wanted, service_name},

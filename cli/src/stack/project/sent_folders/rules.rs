@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, fs, os::unix::ffi::OsStrExt, path::Path};
 
 use compose::{DataSettings, FileRole, Stack};
+use project_plan::mounts::{MountPlan, SentFolder};
 use prost::Message;
 use protocol::{
     finding::{Finding, FindingCode},
     sent_folder::RULES_BYTES_MAX,
     swarm::{FolderListing, FolderRules},
 };
-use rollout::mounts::{MountPlan, SentFolder};
 use swarm_client::Error;
 
 use crate::stack::project::origin;

@@ -5,13 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use project_plan::mounts::relocation;
 use protocol::{
     project_path::volume_of,
     swarm::{FolderState, ProjectData, ProjectPath, Relocation, SentFolderRecord, StackPlaces},
     wire::{self, Mount, ServiceSpec, mount::Type},
 };
 use rollout::{
-    mounts::{bind_mounts, relocation},
     plan::data::{DataSnapshot, record_after_removal},
     planner::Running,
 };
@@ -134,7 +134,7 @@ impl ModelCluster {
             return false;
         }
 
-        for mount in bind_mounts(spec) {
+        for mount in spec.bind_mounts() {
             self.disk.create_folder(Path::new(&mount.source));
         }
         self.check_folders(spec)
@@ -143,7 +143,7 @@ impl ModelCluster {
     fn check_folders(&mut self, spec: &ServiceSpec) -> bool {
         let annotations = spec.annotations.clone().unwrap_or_default();
 
-        bind_mounts(spec).filter(|mount| !mount.readonly).all(|mount| {
+        spec.bind_mounts().filter(|mount| !mount.readonly).all(|mount| {
             let path = Path::new(&mount.source);
             let start = FolderStart {
                 path,
@@ -210,7 +210,7 @@ impl ModelCluster {
         );
 
         let is_copied = |mount: &Mount| paths.iter().any(|path| path.provides(&mount.source));
-        let can_move = pinned.iter().all(|service| bind_mounts(&service.spec).all(is_copied));
+        let can_move = pinned.iter().all(|service| service.spec.bind_mounts().all(is_copied));
         if pinned.is_empty() || !can_move || !paths.iter().all(|path| self.has_data(path)) {
             return;
         }

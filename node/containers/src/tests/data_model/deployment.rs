@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use projects::{
+use project_plan::mounts::moves::{
+    PathChanges, expects_data_in, record_checked_places, record_folder,
+};
+use project_plan::{
     DeployedProject,
     deployment::{NodeQuestions, prepare},
 };
@@ -12,10 +15,7 @@ use protocol::{
     swarm::{CreateVerb, DataFacts, FolderState, FolderUpload, Preparation},
     wire::{self, TaskState, node_status::State},
 };
-use rollout::{
-    mounts::moves::{PathChanges, expects_data_in, record_checked_places, record_folder},
-    plan::data::plan_data,
-};
+use rollout::plan::data::plan_data;
 
 use super::{
     DisabledRule,

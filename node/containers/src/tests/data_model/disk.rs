@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rollout::mounts::moves::LocalDisk;
+use project_plan::mounts::moves::LocalDisk;
 
 use crate::{mounts::folder_places::FolderFacts, sent_folder::testing::Tokens};
 

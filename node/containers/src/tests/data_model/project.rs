@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use project_plan::mounts::moves::LocalDisk;
 use protocol::{
     swarm::{
         MountSource, PrepareRequest, ProjectCheckout, ProjectOrigin, StackService,
@@ -14,10 +15,7 @@ use protocol::{
         task_spec::Runtime,
     },
 };
-use rollout::{
-    NAMESPACE_LABEL,
-    mounts::{bind_mounts, moves::LocalDisk},
-};
+use rollout::NAMESPACE_LABEL;
 
 use super::disk::ModelDisk;
 
@@ -115,12 +113,12 @@ impl Checkout<'_> {
             Selection::All | Selection::Unnamed(_) => (left_out, Vec::new()),
         };
 
-        let described = selected.iter().chain(&unselected).flat_map(bind_mounts);
+        let described = selected.iter().chain(&unselected).flat_map(ServiceSpec::bind_mounts);
         let sources = described.map(|mount| (mount.source.clone(), self.source(mount)));
 
         let is_for_data =
             |mount: &&Mount| !mount.readonly && self.disk.lacks_files(Path::new(&mount.source));
-        let unused_data = inactive.iter().flat_map(bind_mounts).filter(is_for_data);
+        let unused_data = inactive.iter().flat_map(ServiceSpec::bind_mounts).filter(is_for_data);
 
         let checkout = ProjectCheckout {
             folder: self.folder.display().to_string(),

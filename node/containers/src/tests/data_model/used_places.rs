@@ -5,8 +5,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rollout::mounts::bind_mounts;
-
 use super::cluster::{MANAGER, ModelCluster, volume_names};
 
 /// The places that the project had at one moment.
@@ -39,7 +37,7 @@ impl UsedPlaces {
         let places = self.folder_keys.iter().filter_map(|key| cluster.places.paths.get(key));
         let folders = Vec::from_iter(places.map(|place| PathBuf::from(&place.path)));
         let is_earlier_folder = |source: &str| folders.iter().any(|path| path == Path::new(source));
-        if bind_mounts(spec).any(|mount| is_earlier_folder(&mount.source)) {
+        if spec.bind_mounts().any(|mount| is_earlier_folder(&mount.source)) {
             nodes.insert(MANAGER);
         }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use actors_loops::orchestrator::task::is_global;
 use actors_placement::bindings::{MAIN, copies, of_volume, record, users_on};
 use actors_state::store::View;
+use project_plan::mounts::relocation::pinned_node;
 use protocol::{
     swarm::{
         BackupOmission, CopyFault, LocalVolume, ProjectPath, SavedGroup, SavedVolume,
@@ -12,7 +13,6 @@ use protocol::{
     },
     wire::node_status::State,
 };
-use rollout::mounts::relocation::pinned_node;
 
 use super::{paths, unsaved};
 use crate::local_volumes::logic::{

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use actors_placement::bindings::{VolumeUser, pinned::generated_pin, users_on};
 use actors_state::store::{Error, Transaction, View};
+use project_plan::mounts::relocation::{move_pin, record_data};
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
@@ -14,13 +15,7 @@ use protocol::{
     wire::ServiceSpec,
 };
 use rand::RngCore;
-use rollout::{
-    NAMESPACE_LABEL,
-    mounts::{
-        bind_mounts,
-        relocation::{move_pin, record_data},
-    },
-};
+use rollout::NAMESPACE_LABEL;
 
 use super::services::rewrite;
 
@@ -129,7 +124,7 @@ impl PinChange {
         let others = places.services.keys().filter_map(|name| tx.service_named(name));
         let of_others = others
             .filter(|other| self.is_pinned(tx, other))
-            .flat_map(|other| bind_mounts(&other.spec));
+            .flat_map(|other| other.spec.bind_mounts());
         let awaited = BTreeSet::from_iter(of_others.map(|mount| &mount.source));
 
         let moved = places.paths.values_mut().filter(|place| !awaited.contains(&place.path));
@@ -153,7 +148,7 @@ impl PinChange {
             format!("service {} is now pinned to {}", service.name(), view.node_name(&self.target));
 
         let mut paths =
-            Vec::from_iter(bind_mounts(&service.spec).map(|mount| mount.source.as_str()));
+            Vec::from_iter(service.spec.bind_mounts().map(|mount| mount.source.as_str()));
         paths.retain(|source| {
             !is_system_path(source) && !restored.iter().any(|path| path.provides(source))
         });

@@ -10,6 +10,7 @@ use actors_placement::bindings::{
     MAIN, key, of_volume, pinned::pinned_service, project_paths, record,
 };
 use actors_state::store::{Transaction, View};
+use project_plan::mounts::relocation;
 use prost_types::Timestamp;
 use protocol::{
     objects::Node,
@@ -24,7 +25,6 @@ use protocol::{
 };
 use rand::RngCore;
 use rollout::NAMESPACE_LABEL;
-use rollout::mounts::{bind_mounts, relocation};
 
 use super::services::rewrite;
 use crate::{
@@ -128,7 +128,7 @@ fn outsider_of<'v>(view: &'v View, path: &ProjectPath) -> Option<&'v Arc<Service
     };
     view.services().find(|service| {
         is_of_other_project(service)
-            && bind_mounts(&service.spec).any(sees_path)
+            && service.spec.bind_mounts().any(sees_path)
             && is_on_node(service)
     })
 }

@@ -34,7 +34,7 @@ use protocol::{
 };
 
 use self::sources::Sources;
-pub use self::{deployed::DeployedMounts, home::can_start, sources::bind_mounts};
+pub use self::{deployed::DeployedMounts, home::can_start};
 
 /// The way out that errors and warnings about places name.
 const RESET_ADVICE: &str =

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use protocol::{finding::FindingCode, local_volume::is_system_path, wire::ServiceSpec};
 
-use super::{MountPlanner, bind_mounts, home::is_global};
+use super::{MountPlanner, home::is_global};
 
 impl MountPlanner<'_> {
     /// Warns if a service calls the machine that it runs on, and could run on any.
@@ -75,7 +75,7 @@ impl MountPlanner<'_> {
             return;
         }
 
-        for mount in bind_mounts(spec) {
+        for mount in spec.bind_mounts() {
             let key = self.sources.key(mount);
             let is_data_of_node = self.sources.is_of_node(mount) && !is_system_path(key);
             let has_place = self.plan.places.paths.contains_key(key);

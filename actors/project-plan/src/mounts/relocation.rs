@@ -10,7 +10,7 @@ use protocol::{
     wire::{Mount, ServiceSpec, mount::Type},
 };
 
-use super::{sources::bind_mounts, volume_mount::VolumePlace};
+use super::volume_mount::VolumePlace;
 
 /// How many relocations a record keeps for rollbacks.
 const RELOCATIONS_MAX: usize = 64;
@@ -42,7 +42,7 @@ pub fn apply(relocation: &Relocation, spec: &mut ServiceSpec) {
     // In an earlier revision, a service may have had another name.
     let is_named = relocation.services.iter().any(|name| name == spec.name());
     let has_data =
-        bind_mounts(spec).any(|mount| provider(paths, mount).is_some_and(|path| path.is_written));
+        spec.bind_mounts().any(|mount| provider(paths, mount).is_some_and(|path| path.is_written));
     if !(is_named || has_data)
         || !change_home(spec, &relocation.from_node_id, &relocation.to_node_id)
     {

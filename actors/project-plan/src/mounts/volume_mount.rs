@@ -11,7 +11,7 @@ use protocol::{
 };
 
 use super::home::is_global;
-use crate::NAMESPACE_LABEL;
+use rollout::NAMESPACE_LABEL;
 
 /// Where the content of a source is.
 pub(super) struct VolumePlace<'p> {

@@ -10,7 +10,6 @@ use protocol::{
     swarm::{ListLocalVolumesResponse, PrepareRequest, ProjectCheckout, StackPlaces},
     wire::{ServiceSpec, service_spec::Mode},
 };
-use rollout::mounts::bind_mounts;
 
 use super::specs;
 
@@ -78,7 +77,7 @@ fn has_own_placement(spec: &ServiceSpec) -> bool {
 fn read_paths_of_node(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<String> {
     let mut paths = Vec::new();
 
-    for mount in bind_mounts(spec).filter(|mount| mount.readonly) {
+    for mount in spec.bind_mounts().filter(|mount| mount.readonly) {
         let source = checkout.sources.get(&mount.source);
         let is_relative = source.is_some_and(|source| source.written_path.is_some());
         let is_of_project = is_relative || Path::new(&mount.source).starts_with(&checkout.folder);
@@ -92,7 +91,8 @@ fn read_paths_of_node(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<Str
 
 /// Returns the writable sources of a service within the project folder, without their links.
 fn written_paths_of_checkout(spec: &ServiceSpec, checkout: &ProjectCheckout) -> Vec<String> {
-    let written = bind_mounts(spec)
+    let written = spec
+        .bind_mounts()
         .filter(|mount| !mount.readonly && Path::new(&mount.source).starts_with(&checkout.folder));
     let sources = written.filter_map(|mount| checkout.sources.get(&mount.source));
 

@@ -14,7 +14,7 @@ use protocol::{
 };
 
 use super::{
-    FileKind, MountPlanner, MountRefusal, bind_mounts, deployed::MountChange, home::is_global,
+    FileKind, MountPlanner, MountRefusal, deployed::MountChange, home::is_global,
     rewrite::secret_of, sources::key_of,
 };
 
@@ -74,7 +74,7 @@ impl MountPlanner<'_> {
         let mut by_path = BTreeMap::<&Path, SharedSource<'s>>::new();
 
         for spec in specs {
-            for mount in bind_mounts(spec).filter(|mount| !self.sources.is_of_node(mount)) {
+            for mount in spec.bind_mounts().filter(|mount| !self.sources.is_of_node(mount)) {
                 let unused = SharedSource { mount, uses: Vec::new() };
                 by_path.entry(Path::new(&mount.source)).or_insert(unused).uses.push((spec, mount));
             }

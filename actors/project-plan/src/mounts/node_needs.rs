@@ -9,10 +9,10 @@ use protocol::{
 };
 
 use super::{
-    MountPlanner, bind_mounts,
+    MountPlanner,
     home::{can_start, has_address, is_active, port_addresses},
 };
-use crate::object::{listed, node};
+use rollout::object::{listed, node};
 
 /// Something that only some nodes may have.
 #[derive(Clone, Copy)]
@@ -45,7 +45,7 @@ impl MountPlanner<'_> {
     fn needs<'s>(&self, spec: &'s ServiceSpec) -> Vec<NodeNeed<'s>> {
         let mut needs = Vec::from_iter(port_addresses(spec).into_iter().map(NodeNeed::Address));
 
-        for mount in bind_mounts(spec) {
+        for mount in spec.bind_mounts() {
             let is_only_read = self.sources.is_of_node(mount) && !self.sources.is_writable(mount);
             if is_only_read && !is_system_path(&mount.source) {
                 needs.push(NodeNeed::Path(&mount.source));

@@ -8,6 +8,7 @@ mod deployed;
 pub mod deployment;
 mod edit;
 mod execute;
+pub mod mounts;
 mod plan;
 pub mod protection;
 #[cfg(test)]

@@ -1,10 +1,14 @@
-//! Has [`rollout::mounts`] replace the bind mounts of a project by paths of nodes, volumes and secrets.
+//! Has [`crate::mounts`] replace the bind mounts of a project by paths of nodes, volumes and secrets.
 
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
 };
 
+use crate::mounts::{
+    self, ClusterSnapshot, DeclaredSources, DeployedMounts, FileFacts, FileKind, MountPlan,
+    MountRefusal, PathFacts, ProjectFolder, SentFile, SentFolder,
+};
 use protocol::{
     swarm::{
         DirectMounts, FileUpload, FolderUpload, Preparation, PreparationRefusal, PrepareRequest,
@@ -13,13 +17,7 @@ use protocol::{
     },
     wire::{Node, ServiceSpec},
 };
-use rollout::{
-    mounts::{
-        self, ClusterSnapshot, DeclaredSources, DeployedMounts, FileFacts, FileKind, MountPlan,
-        MountRefusal, PathFacts, ProjectFolder, SentFile, SentFolder, bind_mounts,
-    },
-    object::service::name,
-};
+use rollout::object::service::name;
 
 use super::{specs, specs_mut};
 use crate::DeployedProject;
@@ -127,7 +125,7 @@ fn check_described(
     checkout: &ProjectCheckout,
 ) -> Result<(), PreparationRefusal> {
     let has_all_sources =
-        bind_mounts(spec).all(|mount| checkout.sources.contains_key(&mount.source));
+        spec.bind_mounts().all(|mount| checkout.sources.contains_key(&mount.source));
     if spec.container().is_some() && has_all_sources {
         return Ok(());
     }

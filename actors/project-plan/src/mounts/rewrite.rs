@@ -14,8 +14,7 @@ use protocol::{
 };
 
 use super::{
-    FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder, bind_mounts,
-    volume_mount::VolumePlace,
+    FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder, volume_mount::VolumePlace,
 };
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
@@ -57,7 +56,7 @@ impl MountPlanner<'_> {
         self.plan.places.services.insert(name.clone(), home.clone().unwrap_or_default());
         if self.is_local(home.as_deref()) {
             self.note_followed_sources(spec);
-            if bind_mounts(spec).any(|mount| self.sources.key(mount).starts_with("./")) {
+            if spec.bind_mounts().any(|mount| self.sources.key(mount).starts_with("./")) {
                 self.plan.places.folder = self.project.path.display().to_string();
             }
         }
@@ -111,7 +110,7 @@ impl MountPlanner<'_> {
     /// Lists the read-only sources of a local service. Release 0.3 has recorded writable paths with their links. With
     /// such a path, a new task could get other data too, so there is a warning instead.
     fn note_followed_sources(&mut self, spec: &ServiceSpec) {
-        let of_project = || bind_mounts(spec).filter(|mount| !self.sources.is_of_node(mount));
+        let of_project = || spec.bind_mounts().filter(|mount| !self.sources.is_of_node(mount));
         let data_behind_link = of_project().find(|mount| {
             let is_linked = self.project.files[&mount.source].resolved != mount.source;
             is_linked && self.recorded_place(mount).is_some_and(|place| place.path == mount.source)

@@ -19,7 +19,7 @@ use super::{
     incomplete_move::{IncompleteMove, MovedPath},
     sources::{starts_writer, writes_to},
 };
-use crate::moved_paths::follow_moves;
+use rollout::moved_paths::follow_moves;
 
 /// What has happened to the recorded paths of a node.
 #[derive(Debug, Default)]
@@ -332,7 +332,7 @@ mod tests {
             moved_folders: changes.moved_folders,
             ..Default::default()
         };
-        let plan = crate::plan::data::plan_data(
+        let plan = rollout::plan::data::plan_data(
             &[],
             &[],
             &facts,

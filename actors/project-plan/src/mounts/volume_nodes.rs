@@ -11,7 +11,7 @@ use protocol::{
     wire::{Mount, ServiceSpec},
 };
 
-use super::{MountPlanner, bind_mounts, home::is_active};
+use super::{MountPlanner, home::is_active};
 
 impl MountPlanner<'_> {
     /// Returns the node that has the volumes of a service. The bindings of the leader decide. They do not cover the volumes
@@ -81,7 +81,7 @@ impl MountPlanner<'_> {
         let runs_elsewhere = recorded_home.is_some_and(|home| !self.is_local(Some(home)));
         let gets_files_sent = self.cluster.local_node.is_none() || runs_elsewhere;
         let of_sources =
-            bind_mounts(spec).filter_map(|mount| self.volume_of_source(mount, gets_files_sent));
+            spec.bind_mounts().filter_map(|mount| self.volume_of_source(mount, gets_files_sent));
 
         named.map(|mount| mount.source.clone()).chain(of_sources).collect()
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use protocol::wire::{Mount, Service, ServiceSpec, Task};
 
-use crate::object::task::is_wanted;
-use crate::second_writer::keeps_declared_volumes;
+use rollout::object::task::is_wanted;
+use rollout::second_writer::keeps_declared_volumes;
 
 /// The mounts of a deployed service, and where its tasks are.
 #[derive(Debug, Default)]

@@ -12,15 +12,9 @@ use protocol::{
 
 use super::{DeployedMounts, ProjectFolder};
 
-/// Returns the bind mounts of a service.
-pub fn bind_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
-    mounts.filter(|mount| mount.r#type() == Type::Bind)
-}
-
 /// Whether a spec mounts exactly this path, and can write to it.
 pub(super) fn writes_to(spec: &ServiceSpec, path: &str) -> bool {
-    bind_mounts(spec).any(|mount| mount.source == path && !mount.readonly)
+    spec.bind_mounts().any(|mount| mount.source == path && !mount.readonly)
 }
 
 /// Whether a spec starts tasks that can write to a path.
@@ -46,7 +40,7 @@ impl Sources {
     ) -> Self {
         let mut keys = BTreeMap::new();
         let mut writable = BTreeSet::new();
-        for mount in specs.iter().flat_map(|spec| bind_mounts(spec)) {
+        for mount in specs.iter().flat_map(|spec| spec.bind_mounts()) {
             let key = key_of(&mount.source, project);
             if !mount.readonly && !is_system_path(&key) {
                 writable.insert(mount.source.clone());

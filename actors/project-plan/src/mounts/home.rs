@@ -10,8 +10,8 @@ use protocol::{
     wire::{Mount, Node, ServiceSpec, node_spec::Availability, service_spec::Mode},
 };
 
-use super::{FileKind, MountPlanner, RESET_ADVICE, bind_mounts, node_needs::NeedsVerdict};
-use crate::{group::group_of, object::node};
+use super::{FileKind, MountPlanner, RESET_ADVICE, node_needs::NeedsVerdict};
+use rollout::{group::group_of, object::node};
 
 /// Whether a node could run the containers of a service, as far as the node describes itself.
 pub(super) fn can_run(node: &Node, spec: &ServiceSpec) -> bool {
@@ -80,7 +80,7 @@ impl MountPlanner<'_> {
     /// Whether a service has anything that could tie it to a node.
     pub(super) fn may_need_home(&self, spec: &ServiceSpec) -> bool {
         has_port_address(spec)
-            || bind_mounts(spec).next().is_some()
+            || spec.bind_mounts().next().is_some()
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
             || self.network_group(spec).is_some()
@@ -158,7 +158,7 @@ impl MountPlanner<'_> {
 
     /// Returns the node that earlier deployments have recorded for a service or its mounts. Fails if there are two.
     pub(super) fn recorded_home(&self, spec: &ServiceSpec) -> Result<Option<String>, String> {
-        let places = bind_mounts(spec).filter_map(|mount| self.recorded_place(mount));
+        let places = spec.bind_mounts().filter_map(|mount| self.recorded_place(mount));
         let of_service = self.plan.places.services.get(spec.name());
 
         let mut homes = BTreeSet::from_iter(places.map(|place| &place.node_id));
@@ -199,9 +199,9 @@ impl MountPlanner<'_> {
             return false;
         }
 
-        let has_mounts = bind_mounts(spec).next().is_some();
+        let has_mounts = spec.bind_mounts().next().is_some();
         let has_only_files =
-            has_mounts && bind_mounts(spec).all(|mount| self.is_sendable_file(mount));
+            has_mounts && spec.bind_mounts().all(|mount| self.is_sendable_file(mount));
         let has_other_reason = has_port_address(spec)
             || self.follows_folder_volume(spec)
             || self.uses_loopback(spec)
@@ -248,13 +248,13 @@ impl MountPlanner<'_> {
     /// Whether an earlier deployment has decided on a service or on one of its mounts.
     fn has_records(&self, spec: &ServiceSpec) -> bool {
         self.plan.places.services.contains_key(spec.name())
-            || bind_mounts(spec).any(|mount| self.recorded_place(mount).is_some())
-            || bind_mounts(spec).any(|mount| self.sent_folder_around(mount).is_some())
+            || spec.bind_mounts().any(|mount| self.recorded_place(mount).is_some())
+            || spec.bind_mounts().any(|mount| self.sent_folder_around(mount).is_some())
     }
 
     /// Whether a service mounts a writable path of a node that has no place yet.
     fn has_new_data_on_node(&self, spec: &ServiceSpec) -> bool {
-        bind_mounts(spec).any(|mount| {
+        spec.bind_mounts().any(|mount| {
             let holds_data = self.sources.is_writable(mount) && self.sources.is_of_node(mount);
             holds_data && self.recorded_place(mount).is_none()
         })

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use protocol::{swarm::FolderState, wire::ServiceSpec};
 
-use super::sources::{bind_mounts, starts_writer, writes_to};
+use super::sources::{starts_writer, writes_to};
 
 /// The disk of the machine that deploys a project.
 pub trait LocalDisk {
@@ -95,7 +95,7 @@ impl IncompleteMove {
 fn sees(spec: &ServiceSpec, path: &str) -> bool {
     let path = Path::new(path);
 
-    bind_mounts(spec).any(|mount| {
+    spec.bind_mounts().any(|mount| {
         let source = Path::new(&mount.source);
         source.starts_with(path) || path.starts_with(source)
     })

@@ -9,7 +9,7 @@ use protocol::{
     wire::{Mount, ServiceSpec},
 };
 
-use super::{FileKind, MountPlanner, bind_mounts, home::is_global};
+use super::{FileKind, MountPlanner, home::is_global};
 
 impl MountPlanner<'_> {
     /// Also mounts each written folder inside the read-only folders of a service, if its data is not in this checkout.
@@ -17,7 +17,7 @@ impl MountPlanner<'_> {
         let is_only_read =
             |mount: &&Mount| !self.sources.is_of_node(mount) && !self.sources.is_writable(mount);
 
-        for outer in Vec::from_iter(bind_mounts(spec).filter(is_only_read).cloned()) {
+        for outer in Vec::from_iter(spec.bind_mounts().filter(is_only_read).cloned()) {
             // A mount in between is meant to hide the data.
             let mut nested = self.data_inside(&outer);
             nested.retain(|inner| {
