@@ -5,9 +5,11 @@ use clap::Subcommand;
 use prost_types::Timestamp;
 use protocol::{
     finding::{Finding, FindingCode},
-    http::LOST_CHAIN,
     pem_file::PemFile,
-    swarm::{HttpOverview, HttpRoute, HttpTraffic, ListHttpRoutesRequest, RenewHostRequest},
+    swarm::{
+        HttpOverview, HttpRoute, HttpTraffic, ListHttpRoutesRequest, RenewHostRequest,
+        route_reason::Kind,
+    },
 };
 use swarm_client::{
     Client, Error,
@@ -178,9 +180,11 @@ pub(crate) async fn renewal_findings(client: &Client, name: &str, data: &[u8]) -
             continue;
         }
 
+        let lost_chain =
+            status.reasons().into_iter().find(|reason| reason.kind() == Kind::LostChain);
         let problem = match &flaw {
             Some(flaw) => Some(format!("the new version is not served, because it {flaw}")),
-            None => status.problems.iter().find(|text| text.starts_with(LOST_CHAIN)).cloned(),
+            None => lost_chain.as_ref().map(ToString::to_string),
         };
         if let Some(problem) = problem {
             let message = format!("{}: {problem}", status.url);
@@ -210,9 +214,7 @@ pub(crate) fn findings(overview: &HttpOverview, with_urls: bool) -> Vec<Finding>
         }
 
         // Right after a deployment, a route without tasks is no problem: the tasks may still be starting.
-        for problem in
-            status.problems.iter().filter(|text| !text.starts_with(protocol::http::NO_TASK))
-        {
+        for problem in status.reasons().iter().filter(|reason| reason.kind() != Kind::NoTask) {
             findings.push(
                 FindingCode::RouteProblem.about(&status.service, format!("{url}: {problem}")),
             );

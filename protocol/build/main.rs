@@ -50,6 +50,7 @@ const FILES: &[&str] = &[
     "swarm/v1/restarts.proto",
     "swarm/v1/sent_folders.proto",
     "swarm/v1/stacks.proto",
+    "swarm/v1/status_reasons.proto",
     "swarm/v1/summary.proto",
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
@@ -95,6 +96,7 @@ const OWN: &[&str] = &[
     "swarm/v1/replication.proto",
     "swarm/v1/sent_folders.proto",
     "swarm/v1/stacks.proto",
+    "swarm/v1/status_reasons.proto",
     "swarm/v1/summary.proto",
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
@@ -158,6 +160,7 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.Task.compose_service")
         .boxed(".docker.swarmkit.v1.Task.kept_volumes")
         .boxed(".docker.swarmkit.v1.Task.restart_permit")
+        .boxed(".docker.swarmkit.v1.UpdateStatus.recorded_reason")
         .boxed(".swarm.v1.StartRunRequest.options")
         .boxed(".swarm.v1.CompareFolderRequest.rules")
         .boxed(".swarm.v1.ExecOutput.output.vitals")

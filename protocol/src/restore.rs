@@ -6,15 +6,14 @@ use prost::Message;
 
 use crate::{
     state::State,
-    swarm::{ProjectCommand, ProjectData, RestoredFolders, VolumeRecord, data_use::Kind},
+    swarm::{
+        NodeReason, ProjectCommand, ProjectData, RestoredFolders, VolumeRecord, data_use::Kind,
+    },
     wire::{NodeRole, Resource, StoreSnapshot, node_status},
 };
 
-/// The status message of a worker that has not registered since the restore. It has more time for that than
-/// after an election, because an operator may have to give it the address of the new manager.
-pub const RESTORED_NODE_MESSAGE: &str = "expected after the restore of a backup";
-
-/// How long that is, from the start of the manager.
+/// How long a worker has to register after a restore, from the start of the manager. That is more time than after an
+/// election, because an operator may have to give it the address of the new manager.
 pub const RETURN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// How far a restored or repaired log begins after its source. Clients may hold later versions of the lost cluster, and those
@@ -31,7 +30,7 @@ pub fn mark_objects(objects: &mut StoreSnapshot) {
     for status in workers.filter_map(|node| node.status.as_mut()) {
         if status.state() != node_status::State::Down {
             status.set_state(node_status::State::Unknown);
-            RESTORED_NODE_MESSAGE.clone_into(&mut status.message);
+            status.set_reason(NodeReason::Restored);
         }
     }
 }

@@ -20,6 +20,13 @@ const HIDDEN: [&str; 2] = [
     "docker.swarmkit.v1.AcceptancePolicy.RoleAdmissionPolicy.Secret.data",
 ];
 
+/// The typed reasons of statuses. They are left out, because the sentences beside them say the same.
+const REASONS: [&str; 3] = [
+    "docker.swarmkit.v1.NodeStatus.recorded_reason",
+    "docker.swarmkit.v1.UpdateStatus.recorded_reason",
+    "swarm.v1.HttpRouteStatus.recorded_reasons",
+];
+
 /// Raft IDs are random 64-bit numbers, of which many JSON parsers keep only 53 bits. They are written as
 /// strings.
 const RAFT_ID: &str = "raft_id";
@@ -70,6 +77,7 @@ fn object(message: &DynamicMessage) -> Value {
         // Unset messages are left out; fields with a default value are always included.
         (!field.supports_presence() || message.has_field(field))
             && !HIDDEN.contains(&field.full_name())
+            && !REASONS.contains(&field.full_name())
     });
     let pairs = fields.map(|field| {
         let value = message.get_field(&field);

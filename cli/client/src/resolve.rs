@@ -8,7 +8,6 @@ use std::{
 
 use protocol::{
     remedy,
-    restore::RESTORED_NODE_MESSAGE,
     swarm::{ListNetworkWarningsRequest, ListVolumeWarningsRequest, ListVolumeWarningsResponse},
     wire::{
         Cluster, GetClusterRequest, GetNetworkRequest, GetNodeRequest, GetServiceRequest,
@@ -239,7 +238,7 @@ impl NodeNames {
     /// because what the store says about its tasks is as old as the backup.
     pub fn add(&mut self, node: Node) {
         let is_awaited = node.status.as_ref().is_some_and(|status| {
-            status.state() != node_status::State::Ready && status.message == RESTORED_NODE_MESSAGE
+            status.state() != node_status::State::Ready && status.is_awaited_after_restore()
         });
         if node::is_down(&node) || is_awaited {
             self.down.insert(node.id.clone());
@@ -270,7 +269,7 @@ mod tests {
 
     #[test]
     fn task_of_a_node_that_has_not_returned_since_a_restore_is_lost() {
-        let message = RESTORED_NODE_MESSAGE.to_owned();
+        let message = "expected after the restore of a backup".to_owned();
         let status = Some(protocol::wire::NodeStatus { message, ..Default::default() });
 
         let mut nodes = NodeNames::default();

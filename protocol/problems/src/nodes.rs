@@ -4,7 +4,7 @@ use protocol::{
     condition::{ConditionKind, NodeCondition},
     remedy,
     swarm::{
-        ClusterSummary, MemberSummary, NodeSummary, Problem,
+        ClusterSummary, MemberSummary, NodeReason, NodeSummary, Problem,
         problem::{Cause, Severity},
         problem_subject::Kind,
     },
@@ -68,10 +68,12 @@ fn silent_node(node: &NodeSummary, standing: Standing) -> Problem {
     let subject = subject::node(node);
     let is_down = state_of(node) == State::Down;
 
-    // The dispatcher's words for a missing heartbeat vary with its own state, which tells an operator nothing.
-    let message = node.status.as_ref().map_or("", |status| &status.message);
-    let is_silent = message.is_empty() || message.starts_with("heartbeat failure") || !is_down;
-    let mut reason = if is_silent { "it sends no heartbeats" } else { message }.to_owned();
+    // Every reason of the dispatcher is a missing heartbeat. They differ by its own state, which tells an operator nothing.
+    let status = node.status.clone().unwrap_or_default();
+    let has_foreign_reason =
+        is_down && status.reason() == NodeReason::Unspecified && !status.message.is_empty();
+    let mut reason =
+        if has_foreign_reason { status.message } else { "it sends no heartbeats".to_owned() };
 
     let mut remedy = "start the server, or read `journalctl -u swarmd` on it".to_owned();
     match standing {

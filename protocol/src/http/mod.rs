@@ -19,10 +19,3 @@ pub use self::{
 
 /// The path at which every proxy answers a balancer's probe, for any host and without one.
 pub const PROBE_PATH: &str = "/.well-known/swarm-ready";
-
-/// The problem of a route without tasks.
-pub const NO_TASK: &str = "no task is running and healthy";
-
-/// The beginning of the problem of a route whose certificate has lost its chain.
-pub const LOST_CHAIN: &str =
-    "its certificate has no intermediates, although an earlier one had them";

@@ -246,7 +246,7 @@ fn history() -> impl Strategy<Value = swarm::SpecHistory> {
 pub(super) fn service() -> impl Strategy<Value = wire::Service> {
     let update =
         (any::<i32>(), option::of(timestamp()), text()).prop_map(|(state, started_at, message)| {
-            wire::UpdateStatus { state, started_at, completed_at: None, message }
+            wire::UpdateStatus { state, started_at, message, ..Default::default() }
         });
     let job = (option::of(version()), option::of(timestamp())).prop_map(
         |(job_iteration, last_execution)| wire::JobStatus { job_iteration, last_execution },
@@ -302,8 +302,9 @@ pub(super) fn node() -> impl Strategy<Value = wire::Node> {
         });
     let description =
         text().prop_map(|hostname| wire::NodeDescription { hostname, ..Default::default() });
-    let status = (any::<i32>(), text(), text())
-        .prop_map(|(state, message, addr)| wire::NodeStatus { state, message, addr });
+    let status = (any::<i32>(), text(), text()).prop_map(|(state, message, addr)| {
+        wire::NodeStatus { state, message, addr, ..Default::default() }
+    });
     let certificate = (any::<i32>(), bytes(), text())
         .prop_map(|(role, csr, cn)| wire::Certificate { role, csr, cn, ..Default::default() });
     (

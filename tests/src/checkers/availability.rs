@@ -17,10 +17,6 @@ use crate::{
     storage::SINGLE,
 };
 
-/// The part of an update status that reports old tasks which stop first although the order is
-/// START_FIRST.
-const NO_ROOM: &str = "first: no room";
-
 /// Checks the tasks that a transaction has stopped.
 pub fn check(Transition { before, after, changes }: &Transition, counts: &Counts) {
     for (id, change) in &changes.tasks {
@@ -76,7 +72,7 @@ fn has_pulled(task: &Task) -> bool {
 
 /// Whether old tasks of a service stop first because no node has room for the new ones.
 pub(super) fn lacks_room(service: &Service) -> bool {
-    service.update_status.as_ref().is_some_and(|status| status.message.contains(NO_ROOM))
+    service.update_status.as_ref().is_some_and(|status| status.reason().stopped_first > 0)
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use actors_state::store::View;
 use protocol::{
     objects::Node,
     remedy::{self, RemedyCommand},
-    restore::RESTORED_NODE_MESSAGE,
     swarm::{CopyFault, CopyRecord, copy_expectation::Phase},
     wire::{node_spec::Availability, node_status::State},
 };
@@ -227,7 +226,7 @@ pub fn for_lost_node(view: &View, home: &VolumeHome, spare: Option<&str>) -> Str
             remedies.append(&mut unmarkable);
             remedies.push("join its machine again".to_owned());
         }
-        Some(node) if node.status.message == RESTORED_NODE_MESSAGE => {
+        Some(node) if node.status.is_awaited_after_restore() => {
             remedies.push("start that node and give it the address of this manager".to_owned());
         }
         Some(node) if node.status.state() != State::Down => return "wait for it".to_owned(),

@@ -2,7 +2,7 @@
 
 use actix::{AsyncContext, Context};
 use actors_state::managers::weighted_peers::weighted_peers;
-use protocol::{id::NodeId, wire::node_status::State};
+use protocol::{id::NodeId, swarm::NodeReason, wire::node_status::State};
 
 use super::{
     Dispatcher, POLL_INTERVAL, PartitionStatus,
@@ -10,10 +10,6 @@ use super::{
     now,
     status_writer::node_update,
 };
-
-const SILENT: &str = "heartbeat failure";
-const HELD: &str = "heartbeat failure; nothing is replaced while so many nodes are silent";
-const NEVER_RETURNED: &str = r#"heartbeat failure for node in "unknown" state"#;
 
 impl Dispatcher {
     /// Checks the deadlines, the managers and the network keys, and schedules the next check.
@@ -60,10 +56,14 @@ impl Dispatcher {
         self.end_stale_streams();
         for expiry in self.registry.expire(self.check_interval, now) {
             match expiry {
-                NodeExpiry::Down(node) => self.mark_node_lost(node, State::Down, SILENT),
-                NodeExpiry::Suspended(node) => self.mark_node_lost(node, State::Unknown, HELD),
+                NodeExpiry::Down(node) => {
+                    self.mark_node_lost(node, State::Down, NodeReason::Silent)
+                }
+                NodeExpiry::Suspended(node) => {
+                    self.mark_node_lost(node, State::Unknown, NodeReason::SilentInPartition)
+                }
                 NodeExpiry::NotReturned(node) => {
-                    self.mark_node_lost(node, State::Down, NEVER_RETURNED)
+                    self.mark_node_lost(node, State::Down, NodeReason::NeverReturned)
                 }
                 NodeExpiry::Orphaned(node) => self.pending_updates.add_orphaned_node(node),
             }
@@ -113,8 +113,8 @@ impl Dispatcher {
         self.deliver(Vec::from_iter(self.connections.keys().cloned()), ctx);
     }
 
-    fn mark_node_lost(&mut self, node: NodeId, state: State, why: &'static str) {
+    fn mark_node_lost(&mut self, node: NodeId, state: State, reason: NodeReason) {
         self.connections.remove(&node);
-        self.pending_updates.add_node_update(node, node_update(state, why));
+        self.pending_updates.add_node_update(node, node_update(state, reason));
     }
 }

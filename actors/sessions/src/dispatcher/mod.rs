@@ -40,10 +40,10 @@ use actors_state::{
 use node_connection::{NodeConnection, SessionData};
 use prost_types::Timestamp;
 use protocol::defaults;
-use protocol::restore;
 use protocol::{
     id::{NodeId, SessionId, TaskId},
     objects::TaskStatus,
+    swarm::NodeReason,
     wire::{self, node_status::State},
 };
 use rand::rngs::StdRng;
@@ -66,8 +66,6 @@ use status_writer::{WriterState, node_update};
 
 /// The time between two checks of the deadlines, unless the heartbeat period is shorter.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-const NEW_LEADER: &str = r#"Node moved to "unknown" state due to leadership change in cluster"#;
 
 /// The dispatcher's actor.
 pub struct Dispatcher {
@@ -230,7 +228,7 @@ impl Dispatcher {
         let change = NodeUpdate {
             addr: addr.map(|addr| addr.to_string()),
             description: request.description.map(Arc::new),
-            ..node_update(State::Ready, "")
+            ..node_update(State::Ready, NodeReason::Unspecified)
         };
         self.pending_updates.add_node_update(node.clone(), change);
         let (committed, answer) = oneshot::channel();
@@ -295,13 +293,13 @@ impl Actor for Dispatcher {
         for node in self.store.view().nodes() {
             match node.status.state() {
                 State::Down => self.registry.add_down_node(node.id.clone(), now()),
-                State::Unknown if node.status.message == restore::RESTORED_NODE_MESSAGE => {
+                State::Unknown if node.status.is_awaited_after_restore() => {
                     self.registry.expect_restored_node(node.id.clone(), now());
                 }
                 State::Unknown | State::Ready | State::Disconnected => {
                     self.registry.expect_node(node.id.clone(), now());
-                    self.pending_updates
-                        .add_node_update(node.id.clone(), node_update(State::Unknown, NEW_LEADER));
+                    let update = node_update(State::Unknown, NodeReason::NewLeader);
+                    self.pending_updates.add_node_update(node.id.clone(), update);
                 }
             }
         }

@@ -7,7 +7,7 @@ use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use actors_runtime::supervision::fail;
 use actors_state::store::{self, TransactError};
 use futures_util::future::join_all;
-use protocol::wire::node_status::State;
+use protocol::{swarm::NodeReason, wire::node_status::State};
 use tokio::sync::oneshot;
 
 use super::{
@@ -129,7 +129,7 @@ impl Dispatcher {
     }
 }
 
-/// Returns an update that changes only the state and the message of a node.
-pub(super) fn node_update(state: State, message: &'static str) -> NodeUpdate {
-    NodeUpdate { state, message, addr: None, description: None }
+/// Returns an update that changes only the state of a node, and its reason.
+pub(super) fn node_update(state: State, reason: NodeReason) -> NodeUpdate {
+    NodeUpdate { state, reason, addr: None, description: None }
 }

@@ -20,6 +20,7 @@ use protocol::{
     id::{ConfigId, SecretId, ServiceId},
     objects::{Kind, List, Meta, Network, Service},
     settings::SERVICE,
+    swarm::update_reason,
     wire::{
         self, JobStatus, PortConfig, ServiceSpec, UpdateStatus, Version, port_config::PublishMode,
         service_spec::Mode, update_status::UpdateState,
@@ -258,13 +259,11 @@ fn roll_back(service: &mut Service, now: Timestamp) -> Result<(), Error> {
     };
     service.previous_spec = Some(std::mem::replace(&mut service.spec, previous));
     std::mem::swap(&mut service.spec_version, &mut service.previous_spec_version);
+
+    let reason = update_reason::Kind::RollbackRequested.into();
+    let status = UpdateStatus::new(UpdateState::RollbackStarted, reason, Some(now));
     // A job begins another iteration instead, and nothing would ever complete a rollback.
-    service.update_status = (!is_job(service)).then(|| UpdateStatus {
-        state: UpdateState::RollbackStarted.into(),
-        started_at: Some(now),
-        completed_at: None,
-        message: "manually requested rollback".to_owned(),
-    });
+    service.update_status = (!is_job(service)).then_some(status);
     Ok(())
 }
 

@@ -11,14 +11,12 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
-    swarm::{HistoryResponse, PromoteRequest},
+    swarm::{HistoryResponse, PromoteRequest, update_reason::Kind},
     wire::{UpdateStatus, update_status::UpdateState},
     workload::RolloutPhase,
 };
 
 use super::service;
-use rollout::health::PAUSED_BY_USER;
-
 use crate::control::{Error, validate::SERVICE_HISTORY_MAX};
 
 /// How many earlier specs of a service are kept unless the cluster says otherwise.
@@ -65,12 +63,7 @@ pub fn pause(transaction: &mut Transaction, id: &str, now: Timestamp) -> Result<
         }
     };
     let started_at = status.started_at.or(Some(now));
-    service.update_status = Some(UpdateStatus {
-        state: state.into(),
-        started_at,
-        completed_at: None,
-        message: PAUSED_BY_USER.to_owned(),
-    });
+    service.update_status = Some(UpdateStatus::new(state, Kind::PausedByUser.into(), started_at));
     Ok(transaction.update(service)?)
 }
 
@@ -82,9 +75,9 @@ fn not_updated(id: &str) -> Error {
 pub fn resume(transaction: &mut Transaction, id: &str, now: Timestamp) -> Result<(), Error> {
     let mut service = Service::clone(service::get(transaction, id)?);
     let status = service.update_status.take().unwrap_or_default();
-    let (state, message) = match status.state() {
-        UpdateState::Paused => (UpdateState::Updating, "update in progress"),
-        UpdateState::RollbackPaused => (UpdateState::RollbackStarted, "rollback in progress"),
+    let (state, kind) = match status.state() {
+        UpdateState::Paused => (UpdateState::Updating, Kind::Updating),
+        UpdateState::RollbackPaused => (UpdateState::RollbackStarted, Kind::RollingBack),
         UpdateState::Unknown
         | UpdateState::Updating
         | UpdateState::Completed
@@ -95,20 +88,15 @@ pub fn resume(transaction: &mut Transaction, id: &str, now: Timestamp) -> Result
             )));
         }
     };
-    if status.message != PAUSED_BY_USER {
+    if !status.is_paused_by_user() {
         // The updater counts the failures of one iteration, so it would pause again at once. The next
         // iteration begins without failures. Tasks that are up to date stay, because the spec has the
         // same version. A user's pause has no failure to forget: the iteration goes on, and tasks that
         // are still starting count towards the parallelism.
         service.update_iteration = next_iteration(&service);
     }
-    service.update_status = Some(UpdateStatus {
-        state: state.into(),
-        // The pause does not count towards the progress deadline.
-        started_at: Some(now),
-        completed_at: None,
-        message: message.to_owned(),
-    });
+    // The pause does not count towards the progress deadline.
+    service.update_status = Some(UpdateStatus::new(state, kind.into(), Some(now)));
     Ok(transaction.update(service)?)
 }
 

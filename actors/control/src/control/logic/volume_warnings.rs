@@ -24,7 +24,6 @@ use actors_state::store::View;
 use protocol::{
     objects::{Service, Task},
     reason::StatusReason,
-    restore::RESTORED_NODE_MESSAGE,
     swarm::LocalVolume,
     template::{Context, expand},
     wire::{Driver, Mount, node_status::State},
@@ -92,7 +91,7 @@ pub fn first_awaited(view: &View, service: &Service) -> Option<String> {
 /// Whether a node is down or removed, or has not returned since the restore of a backup.
 fn is_lost(view: &View, node_id: &str) -> bool {
     view.node(&node_id.into()).is_none_or(|node| {
-        node.status.state() == State::Down || node.status.message == RESTORED_NODE_MESSAGE
+        node.status.state() == State::Down || node.status.is_awaited_after_restore()
     })
 }
 

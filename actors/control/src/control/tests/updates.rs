@@ -122,6 +122,7 @@ fn updated(state: Option<UpdateState>, message: &str) -> View {
         started_at: Some(Timestamp::default()),
         completed_at: None,
         message: message.to_owned(),
+        recorded_reason: None,
     });
     let service = Service { update_status, ..stored(&view).clone() };
     write(&view, |transaction| transaction.update(service)).unwrap()

@@ -16,7 +16,6 @@ use protocol::{
     objects::{Node, Task},
     reason::StatusReason,
     remedy,
-    restore::RESTORED_NODE_MESSAGE,
     swarm::{BindVolumeRequest, CopyFault, LocalVolume, VolumeRecord},
     wire::node_status::State,
 };
@@ -268,7 +267,7 @@ fn check_can_give_up(view: &View, group: &VolumeGroup, name: &str) -> Result<(),
 /// not count, because a release is the way to stop waiting for that node. Nor do tasks that wait for their data.
 fn task_using(view: &View, group: &VolumeGroup) -> Option<Arc<Task>> {
     let node = view.node(&group.node.as_str().into())?;
-    if node.status.state() == State::Down || node.status.message == RESTORED_NODE_MESSAGE {
+    if node.status.state() == State::Down || node.status.is_awaited_after_restore() {
         return None;
     }
     group.live_tasks(view).into_iter().find(|task| task.reason() != Some(StatusReason::DataAwaited))

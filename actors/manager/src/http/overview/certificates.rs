@@ -6,12 +6,9 @@
 use actors_sessions::ingress::logic::http::{secret_pem, standing_in_wildcard};
 use actors_state::{api::Error, store::Transaction};
 use protocol::{
-    http::{
-        LOST_CHAIN,
-        authority::{is_staging, short_name},
-    },
+    http::authority::{is_staging, short_name},
     remedy,
-    swarm::{HostCertificate, HttpRoute, HttpRouteStatus},
+    swarm::{HostCertificate, HttpRoute, HttpRouteStatus, RouteReason},
 };
 
 use super::OverviewSources;
@@ -57,10 +54,9 @@ impl OverviewSources<'_> {
         if let Some(Ok(pem)) = &content
             && choice::has_lost_chain(&stored, pem)
         {
-            status.problems.push(format!(
-                "{LOST_CHAIN}, so clients may refuse it: put the certificates of its authority \
-                 behind it in secret {secret}"
-            ));
+            let advice =
+                format!("put the certificates of its authority behind it in secret {secret}");
+            status.add_problem(RouteReason::lost_chain(advice));
         }
 
         let problem = match (error, expires_at) {
@@ -69,10 +65,10 @@ impl OverviewSources<'_> {
             (None, Some(time)) if time < self.now + EXPIRY_NOTICE => "expires within 14 days",
             (None, _) => return,
         };
-        status.problems.push(format!(
+        status.add_problem(RouteReason::other(format!(
             "the certificate in secret {secret} {problem}: add a version with \
              `swarmctl secret create --replace`"
-        ));
+        )));
     }
 
     /// Adds the issuer, the expiry and any problem of a certificate that the leader obtains to `status`. An overdue
@@ -108,13 +104,14 @@ impl OverviewSources<'_> {
             CertificateSource::Fallback => self.problem_without_acme(&stored, &route.host),
             CertificateSource::Local | CertificateSource::Secret { .. } => None,
         };
-        status.problems.extend(problem);
+        if let Some(problem) = problem {
+            status.add_problem(RouteReason::other(problem));
+        }
 
         if is_from_acme(&stored) && choice::has_lost_chain(&stored, &stored.pem) {
-            status.problems.push(format!(
-                "{LOST_CHAIN}, so clients may refuse it: check the ACME server, and run {}",
-                remedy::renew_certificate(&route.host)
-            ));
+            let renewal = remedy::renew_certificate(&route.host);
+            let advice = format!("check the ACME server, and run {renewal}");
+            status.add_problem(RouteReason::lost_chain(advice));
         }
 
         let is_missing =

@@ -10,12 +10,12 @@ use actors_sessions::ingress::logic::http::{
 };
 use actors_state::store::View;
 use protocol::{
-    http::{NO_TASK, passwords::check_file},
+    http::passwords::check_file,
     objects::{Secret, Service},
     release::NodeProgram,
     swarm::{
         HttpIssuer, HttpOverview, HttpRoute, HttpRouteStatus, HttpSettings, HttpTraffic,
-        ProxyStatus, ServiceLoad,
+        ProxyStatus, RouteReason, ServiceLoad,
     },
     workload::RolloutPhase,
 };
@@ -113,15 +113,15 @@ impl<'a> OverviewSources<'a> {
 
         // A service that is autoscaled to zero has no task on purpose.
         if serving_tasks == 0 && !service.spec.is_asleep() && !route.is_redirect() {
-            status.problems.push(NO_TASK.to_owned());
+            status.add_problem(RouteReason::no_task());
         } else if let Some(problem) = self.connection_problem(route) {
-            status.problems.push(problem);
+            status.add_problem(RouteReason::other(problem));
         }
 
         if let Some(name) = route.password_secret()
             && let Some(problem) = self.password_problem(name)
         {
-            status.problems.push(problem);
+            status.add_problem(RouteReason::other(problem));
         }
 
         self.add_certificate(&mut status, route);

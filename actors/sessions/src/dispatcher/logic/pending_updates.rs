@@ -18,6 +18,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::{NodeId, TaskId},
     objects::{Node, SharedNodeId, Task, TaskState, TaskStatus, unix_nanos},
+    swarm::NodeReason,
     wire::{self, node_status::State},
 };
 
@@ -34,8 +35,7 @@ const REMOVED: &str = "Task belonged to a node that has been deleted";
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct NodeUpdate {
     pub(crate) state: State,
-    /// The reason for the state.
-    pub(crate) message: &'static str,
+    pub(crate) reason: NodeReason,
     /// The address from which the node calls; `None` keeps the stored one.
     pub(crate) addr: Option<String>,
     /// `None` keeps the stored description.
@@ -286,11 +286,10 @@ fn with_status(task: &Task, status: &TaskStatus, stamp: &AppliedBy) -> Option<Ta
 }
 
 fn with_change(node: &Node, change: &NodeUpdate) -> Option<Node> {
-    let status = wire::NodeStatus {
-        state: change.state.into(),
-        message: change.message.to_owned(),
-        addr: change.addr.as_ref().unwrap_or(&node.status.addr).clone(),
-    };
+    let addr = change.addr.as_ref().unwrap_or(&node.status.addr).clone();
+    let mut status = wire::NodeStatus { state: change.state.into(), addr, ..Default::default() };
+    status.set_reason(change.reason);
+
     let description = change.description.as_ref().or(node.description.as_ref()).cloned();
     if status == node.status && description == node.description {
         return None;

@@ -7,6 +7,7 @@ use prost::Message;
 use protocol::{
     id::TaskId,
     objects::{Task, TaskState, TaskStatus},
+    swarm::NodeReason,
     wire::{self, node_status::State},
 };
 
@@ -24,7 +25,12 @@ fn status(state: TaskState, message: &str) -> TaskStatus {
 }
 
 fn ready() -> NodeUpdate {
-    NodeUpdate { state: State::Ready, message: "", addr: None, description: None }
+    NodeUpdate {
+        state: State::Ready,
+        reason: NodeReason::Unspecified,
+        addr: None,
+        description: None,
+    }
 }
 
 /// Writes all pending updates, and returns the view after it.
@@ -112,7 +118,7 @@ fn node_update_keeps_fields_that_it_does_not_set() {
     let came = NodeUpdate { addr, description: Some(description.clone()), ..ready() };
     intake.add_node_update("n".into(), came);
     let view = written(&view, &mut intake);
-    let down = NodeUpdate { state: State::Down, message: "heartbeat failure", ..ready() };
+    let down = NodeUpdate { state: State::Down, reason: NodeReason::Silent, ..ready() };
     intake.add_node_update("n".into(), down);
     let view = written(&view, &mut intake);
     let found = view.node(&"n".into()).expect("it exists");
@@ -120,6 +126,7 @@ fn node_update_keeps_fields_that_it_does_not_set() {
         state: State::Down.into(),
         message: "heartbeat failure".to_owned(),
         addr: "10.0.0.7".to_owned(),
+        recorded_reason: NodeReason::Silent.into(),
     };
     assert_eq!((&found.status, &found.description), (&expected, &Some(description)));
 }

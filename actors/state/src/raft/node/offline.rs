@@ -108,7 +108,7 @@ mod tests {
         let repaired = as_restored(&builder.finish(7)).unwrap();
 
         let status = &repaired.node(&"worker".into()).unwrap().status;
-        assert_eq!(status.message, restore::RESTORED_NODE_MESSAGE);
+        assert!(status.is_awaited_after_restore());
         assert_eq!(repaired.index(), 7 + restore::INDEX_GAP);
     }
 }

@@ -24,13 +24,15 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
         // While canaries run, the message of the status says what the update waits for.
         UpdateState::Updating if is_on_trial => Vec::new(),
         UpdateState::Updating | UpdateState::RollbackStarted => {
-            // The updater adds to its message when tasks stop before their successors start.
-            let stops_first = status.message.split_once("; ").map(|(_, clause)| clause.to_owned());
-            stops_first.into_iter().chain(waits(view, service)).collect()
+            let mut clauses = status.reason().further_clauses();
+            clauses.extend(waits(view, service));
+            clauses
         }
         UpdateState::Paused | UpdateState::RollbackPaused => {
             let mut clauses = vec![format!("{}: {remedy}", status.message)];
-            if let Some(task) = failed_task(view, &status.message) {
+            // After a start-first update, the old task of its slot still runs, so no other part of the explanation
+            // shows the failure.
+            if let Some(task) = view.task(&status.reason().failed_task_id.as_str().into()) {
                 clauses.push(format!("the cause is {}", described(view, task)));
             }
             clauses
@@ -39,13 +41,6 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
             Vec::new()
         }
     }
-}
-
-/// Returns the task that has paused an update, which only the message of the status records. After a start-first
-/// update, the old task of its slot still runs, so no other part of the explanation shows the failure.
-fn failed_task<'v>(view: &'v View, message: &str) -> Option<&'v Task> {
-    let (_, id) = message.rsplit_once(" of task ")?;
-    view.task(&id.into()).map(AsRef::as_ref)
 }
 
 /// How many outdated tasks are left, and what the next step waits for.

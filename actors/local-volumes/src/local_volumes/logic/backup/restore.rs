@@ -19,7 +19,6 @@ use protocol::{
     id::ServiceId,
     objects::Node,
     remedy,
-    restore::RESTORED_NODE_MESSAGE,
     swarm::{
         CopyFault, CopyRecord, LocalVolume, ProjectPath, RestoreGroupRequest, SavedGroup,
         SavedVolume, VolumeBinding,
@@ -410,8 +409,7 @@ fn may_return(view: &View, id: &str) -> bool {
             && joined_at(other) > joined_at(node)
     };
 
-    let is_replaced =
-        node.status.message == RESTORED_NODE_MESSAGE && view.nodes().any(is_successor);
+    let is_replaced = node.status.is_awaited_after_restore() && view.nodes().any(is_successor);
     !is_ready(view, id) && !is_replaced
 }
 

@@ -18,6 +18,7 @@ use protocol::{
     http::restriction,
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
+    swarm::{UpdateReason, update_reason::Kind},
     wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
     writers::enforce_stop_first,
 };
@@ -103,8 +104,8 @@ pub(crate) fn apply(
         UpdateStep::Canary(step) => {
             return canary::steps::apply(tx, &service, step, capacity, now, random);
         }
-        UpdateStep::Pause(message) => paused(&service, message),
-        UpdateStep::RollBack(message) => rolled_back(tx, &service, message, now),
+        UpdateStep::Pause(reason) => paused(&service, reason.clone()),
+        UpdateStep::RollBack(reason) => rolled_back(tx, &service, reason.clone(), now),
         UpdateStep::Complete => completed(tx, &service, now),
     };
     write_service(tx, next, capacity)
@@ -261,35 +262,29 @@ fn started(service: &Service, now: Timestamp) -> Option<Service> {
     if is_paused(service) || is_in_progress(service) && is_numbered {
         return None;
     }
-    let (state, message) = if is_rollback(service) {
-        (UpdateState::RollbackStarted, "rollback in progress")
+    let (state, kind) = if is_rollback(service) {
+        (UpdateState::RollbackStarted, Kind::RollingBack)
     } else {
-        (UpdateState::Updating, "update in progress")
+        (UpdateState::Updating, Kind::Updating)
     };
     let is_first = update_state(service) == UpdateState::Unknown && is_numbered;
     let update_iteration =
         if is_first { service.update_iteration } else { next_iteration(service) };
-    let status = UpdateStatus {
-        state: state.into(),
-        started_at: Some(now),
-        completed_at: None,
-        message: message.to_owned(),
-    };
+    let status = UpdateStatus::new(state, kind.into(), Some(now));
     Some(Service { update_status: Some(status), update_iteration, ..service.clone() })
 }
 
-/// The service with another state and message of its update, which keeps its start time.
-pub(super) fn with_status(service: &Service, state: UpdateState, message: &str) -> Service {
+/// The service with another state and reason of its update, which keeps its start time.
+pub(super) fn with_status(service: &Service, state: UpdateState, reason: UpdateReason) -> Service {
     let started_at = service.update_status.as_ref().and_then(|status| status.started_at);
-    let message = message.to_owned();
-    let status = UpdateStatus { state: state.into(), started_at, completed_at: None, message };
+    let status = UpdateStatus::new(state, reason, started_at);
     Service { update_status: Some(status), ..service.clone() }
 }
 
-fn paused(service: &Service, message: &str) -> Service {
+fn paused(service: &Service, reason: UpdateReason) -> Service {
     let is_rollback = is_rollback(service);
     let state = if is_rollback { UpdateState::RollbackPaused } else { UpdateState::Paused };
-    with_status(service, state, message)
+    with_status(service, state, reason)
 }
 
 /// The service at the end of its update or rollback.
@@ -297,9 +292,9 @@ fn completed(view: &View, service: &Service, now: Timestamp) -> Service {
     let service = &with_final_stable_spec(view, service, now);
 
     let mut service = if is_rollback(service) {
-        with_status(service, UpdateState::RollbackCompleted, "rollback completed")
+        with_status(service, UpdateState::RollbackCompleted, Kind::RollbackCompleted.into())
     } else {
-        with_status(service, UpdateState::Completed, "update completed")
+        with_status(service, UpdateState::Completed, Kind::UpdateCompleted.into())
     };
     if let Some(status) = &mut service.update_status {
         status.completed_at = Some(now);
@@ -313,29 +308,29 @@ fn completed(view: &View, service: &Service, now: Timestamp) -> Service {
 pub(super) fn rolled_back(
     view: &View,
     service: &Service,
-    message: &str,
+    mut reason: UpdateReason,
     now: Timestamp,
 ) -> Service {
     let Some((version, mut spec)) = rollback_target(service) else {
-        return paused(service, message);
+        return paused(service, reason);
     };
     if let Some(removed) = removed_reference(view, &spec) {
-        let reason = format!("no rollback, because its spec needs the removed {removed}");
-        return paused(service, &format!("{message}; {reason}"));
+        reason.remarks.push(format!("no rollback, because its spec needs the removed {removed}"));
+        return paused(service, reason);
     }
     if let Some(taken) = taken_host(view, service, &spec) {
-        return paused(service, &format!("{message}; no rollback, because {taken}"));
+        reason.remarks.push(format!("no rollback, because {taken}"));
+        return paused(service, reason);
     }
 
     enforce_stop_first(Some(&*service.spec), &mut spec, is_required_by_default(view));
     moved_volumes::keep_with_data(view, service, &mut spec);
 
-    let mut message = message.to_owned();
     if let Some(kept) = restriction::keep(&service.spec.http, &mut [&mut spec]).first() {
-        message += &format!("; {}", kept.message);
+        reason.remarks.push(kept.message.clone());
     }
     if let Some(kept) = isolation::keep(&service.spec, &mut spec) {
-        message += &format!("; {}", kept.message);
+        reason.remarks.push(kept.message);
     }
 
     let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec.into() };
@@ -345,7 +340,7 @@ pub(super) fn rolled_back(
         previous_spec: None,
         previous_spec_version: None,
         update_iteration: next_iteration(service),
-        ..with_status(service, UpdateState::RollbackStarted, &message)
+        ..with_status(service, UpdateState::RollbackStarted, reason)
     };
     restored.mark_current_stable();
     Service { history: history(service, &restored, now), ..restored }
@@ -355,17 +350,15 @@ pub(super) fn rolled_back(
 /// START_FIRST. `None` until the number has doubled, because each write contains both specs and the
 /// history of the service.
 fn with_stopped_first(service: &Service, count: usize) -> Option<Service> {
-    let message = service.update_status.as_ref().map_or("", |status| status.message.as_str());
-    let (message, clause) = message.split_once("; ").unwrap_or((message, ""));
-    let known = clause.split(' ').next().and_then(|count| count.parse::<usize>().ok());
-    if count < known.unwrap_or_default().saturating_mul(2).max(1) {
+    let stored = service.update_status.as_ref().map(UpdateStatus::reason).unwrap_or_default();
+    let stopped_first = count as u64;
+    if stopped_first < stored.stopped_first.saturating_mul(2).max(1) {
         return None;
     }
-    let clause = match count {
-        1 => "1 task stops first: no room beside the old one".to_owned(),
-        count => format!("{count} tasks stop first: no room beside the old ones"),
-    };
-    Some(with_status(service, update_state(service), &format!("{message}; {clause}")))
+
+    // The number takes the place of the remarks: release 0.6 looks for it in the second clause.
+    let reason = UpdateReason { stopped_first, remarks: Vec::new(), ..stored };
+    Some(with_status(service, update_state(service), reason))
 }
 
 #[cfg(test)]
@@ -401,7 +394,8 @@ mod tests {
         service.spec_version = Some(2);
         service.set_stable(1, Some(database(UpdateOrder::StartFirst)));
 
-        let restored = rolled_back(&View::default(), &service, "failed", Timestamp::default());
+        let restored =
+            rolled_back(&View::default(), &service, Kind::RolledBack.into(), Timestamp::default());
 
         assert_eq!(restored.spec_version, Some(1));
         assert!(!restored.spec.has_start_first_order());
@@ -431,7 +425,7 @@ mod tests {
         tx.put_state("shop", &places).unwrap();
         tx.put_state(&actors_placement::bindings::key(&volume, "shop_db.1"), &binding).unwrap();
 
-        let restored = rolled_back(&tx, &service, "failed", Timestamp::default());
+        let restored = rolled_back(&tx, &service, Kind::RolledBack.into(), Timestamp::default());
 
         assert_eq!(restored.spec.pins().count(), 0);
     }

@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 use actors_state::store::View;
 use protocol::{
     objects::{Service, unix_nanos},
+    swarm::{UpdateReason, update_reason::Kind},
     wire::update_config::FailureAction,
     workload::RolloutPhase,
 };
@@ -84,7 +85,7 @@ pub(crate) struct PlannedStep {
     pub(crate) step: UpdateStep,
 }
 
-/// A step of an update. The texts are the messages of the new status.
+/// A step of an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UpdateStep {
     /// Replaces outdated tasks, or stops them if the new ones run or need their room.
@@ -102,8 +103,8 @@ pub(crate) enum UpdateStep {
     Drain(Vec<Instance>),
     /// Changes the canaries, or the phase of their trial.
     Canary(CanaryStep),
-    Pause(String),
-    RollBack(String),
+    Pause(UpdateReason),
+    RollBack(UpdateReason),
     Complete,
 }
 
@@ -289,8 +290,8 @@ impl ServiceUpdate {
         let total_failure = self.progress.total_failure().filter(|_| self.progress.is_complete());
         let failed = self.progress.intolerable_failure(policy.max_failure_ratio).or(total_failure);
         if let Some(task) = failed.filter(|_| is_watched && !injected_bug!(FailuresIgnored)) {
-            let cause = format!("failure or early termination of task {task}");
-            return write(failure_step(service, &policy, &cause));
+            let failure = UpdateReason { failed_task_id: task.to_string(), ..Default::default() };
+            return write(failure_step(service, &policy, failure));
         }
         let makes_room_at = self.makes_room_at(now);
         let created_max = self.progress.capacity(policy.parallelism);
@@ -306,8 +307,8 @@ impl ServiceUpdate {
             let deadline = policy.progress_deadline.filter(|_| is_watched);
             let stops_at = deadline.and_then(|deadline| self.passes_at(deadline));
             if let Some(deadline) = deadline.filter(|_| stops_at.is_some_and(|at| at <= now)) {
-                let cause = format!("no progress for {deadline:?}");
-                return write(failure_step(service, &policy, &cause));
+                let failure = UpdateReason::other(&format!("no progress for {deadline:?}"));
+                return write(failure_step(service, &policy, failure));
             }
             let is_unplaced = !self.progress.unplaced().is_empty();
             let room_check = is_unplaced.then_some(self.next_room_check);
@@ -362,14 +363,16 @@ fn instance_after(view: &View, service: &Service, last: Option<&Instance>) -> Op
     view.tasks_of_service_from(&service.id, from).next().map(|task| Instance::Slot(task.slot))
 }
 
-/// What the failure action does after too many failures.
-fn failure_step(service: &Service, policy: &UpdatePolicy, cause: &str) -> UpdateStep {
+/// What the failure action does after too many failures. `failure` says what has failed, and gets the kind of the step.
+fn failure_step(service: &Service, policy: &UpdatePolicy, failure: UpdateReason) -> UpdateStep {
+    let reason = |kind: Kind| UpdateReason { kind: kind.into(), ..failure };
+
     let rolls_back = policy.failure_action == FailureAction::Rollback;
     if rolls_back && is_rollback(service) {
-        UpdateStep::Pause(format!("rollback paused due to {cause}"))
+        UpdateStep::Pause(reason(Kind::RollbackPaused))
     } else if rolls_back && rollback_target(service).is_some() {
-        UpdateStep::RollBack(format!("update rolled back due to {cause}"))
+        UpdateStep::RollBack(reason(Kind::RolledBack))
     } else {
-        UpdateStep::Pause(format!("update paused due to {cause}"))
+        UpdateStep::Pause(reason(Kind::UpdatePaused))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use actors_state::{reconciler::TransactionCapacity, store::View};
 use protocol::{
     objects::{EarlierSpec, Service},
+    swarm::update_reason::Kind,
     wire::{
         ServiceSpec, UpdateConfig, UpdateStatus, restart_policy::RestartCondition,
         update_config::UpdateOrder, update_status::UpdateState,
@@ -107,7 +108,7 @@ fn a_rollback_keeps_the_history_within_its_bounds() {
     service.spec = large(&service.spec);
     service.set_stable(6, None);
 
-    let view = applied(&service, "", UpdateStep::RollBack("too many failures".to_owned()));
+    let view = applied(&service, "", UpdateStep::RollBack(Kind::RolledBack.into()));
     let history = &view.service(&"s".into()).unwrap().history;
     let versions: Vec<_> = history.iter().map(|earlier| earlier.version).collect();
     assert_eq!(versions, [7, 5], "three large specs are too many");

@@ -230,7 +230,7 @@ impl CanaryJudge {
 fn is_already_stored(step: &CanaryStep, service: &Service, status: &CanaryStatus) -> bool {
     let CanaryStep::Wait { is_ready, message } = step else { return false };
     let has_message =
-        service.update_status.as_ref().is_some_and(|update| update.message == *message);
+        service.update_status.as_ref().is_some_and(|update| update.reason().detail == *message);
 
     has_message && status.is_ready == *is_ready
 }

@@ -13,7 +13,7 @@ use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
-    swarm::{CanaryStatus, canary_status::Phase},
+    swarm::{CanaryStatus, UpdateReason, canary_status::Phase, update_reason::Kind},
     wire::{UpdateStatus, update_status::UpdateState},
     workload::{Canary, DecisionEvent, RolloutPhase, TrialStage},
 };
@@ -40,18 +40,13 @@ fn change_status(service: &mut Service, change: impl FnOnce(&mut CanaryStatus)) 
 
 /// Enters a phase with a new update status, so that the time in earlier phases does not count
 /// towards the progress deadline.
-fn begin_phase(service: &mut Service, phase: Phase, message: &str, now: Timestamp) {
+fn begin_phase(service: &mut Service, phase: Phase, reason: UpdateReason, now: Timestamp) {
     change_status(service, |status| {
         status.set_phase(phase);
         status.is_ready = false;
     });
 
-    service.update_status = Some(UpdateStatus {
-        state: UpdateState::Updating.into(),
-        started_at: Some(now),
-        completed_at: None,
-        message: message.to_owned(),
-    });
+    service.update_status = Some(UpdateStatus::new(UpdateState::Updating, reason, Some(now)));
 }
 
 /// Begins, replaces or ends the canaries of a service whose spec a client has changed. A spec that is
@@ -105,7 +100,7 @@ fn abandon_canaries(old: &Service, new: &mut Service) {
 
 /// Puts the current spec on trial. The updater creates the canaries afterwards.
 fn begin_trial(service: &mut Service, rules: &Canary, now: Timestamp) {
-    begin_phase(service, Phase::Testing, STARTING, now);
+    begin_phase(service, Phase::Testing, UpdateReason::other(STARTING), now);
 
     let replicas = service.spec.replicas().unwrap_or_default();
     let detail = format!("{} beside {replicas} old tasks", rules.count(replicas));
@@ -118,7 +113,7 @@ pub fn promote(service: &mut Service, reason: &str, now: Timestamp) {
     let phase = service.rollout_phase();
     let is_blue_green = service.spec.canary_rules().is_some_and(|rules| rules.is_blue_green());
     if is_blue_green && phase == RolloutPhase::Trial(TrialStage::Testing) {
-        begin_phase(service, Phase::Switched, "traffic is switched", now);
+        begin_phase(service, Phase::Switched, UpdateReason::other("traffic is switched"), now);
         service.record_decision(now.seconds, DecisionEvent::CanarySwitched, reason.to_owned());
         return;
     }
@@ -134,7 +129,7 @@ pub fn promote(service: &mut Service, reason: &str, now: Timestamp) {
 /// Accepts the new spec without checking the canaries. Outside a trial they count as regular tasks, so no
 /// task has to be written, and the rolling update goes on to replace the old tasks.
 pub fn end_trial(service: &mut Service, reason: &str, now: Timestamp) {
-    begin_phase(service, Phase::None, "update in progress", now);
+    begin_phase(service, Phase::None, Kind::Updating.into(), now);
     service.record_decision(now.seconds, DecisionEvent::CanaryPromoted, reason.to_owned());
 }
 

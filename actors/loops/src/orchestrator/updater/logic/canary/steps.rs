@@ -10,7 +10,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
     objects::{Service, Task, TaskState},
-    swarm::canary_status::Phase,
+    swarm::{UpdateReason, canary_status::Phase, update_reason::Kind},
     wire::update_status::UpdateState,
     workload::{DecisionEvent, RolloutPhase, TaskRole},
 };
@@ -130,7 +130,7 @@ fn create_missing(
 /// Returns the service with a new message on what its canaries wait for. If they all run (`is_ready`), the
 /// message also becomes an event for users, because it then says what the promotion depends on.
 fn waiting(service: &Service, is_ready: bool, message: &str, now: Timestamp) -> Service {
-    let mut next = with_status(service, UpdateState::Updating, message);
+    let mut next = with_status(service, UpdateState::Updating, UpdateReason::other(message));
     change_status(&mut next, |status| status.is_ready = is_ready);
 
     if is_ready {
@@ -144,7 +144,7 @@ fn waiting(service: &Service, is_ready: bool, message: &str, now: Timestamp) -> 
 /// node.
 fn switched_back(service: &Service, now: Timestamp) -> Service {
     let mut next = service.clone();
-    begin_phase(&mut next, Phase::Testing, STARTING, now);
+    begin_phase(&mut next, Phase::Testing, UpdateReason::other(STARTING), now);
 
     let detail = "no new task runs".to_owned();
     next.record_decision(now.seconds, DecisionEvent::CanarySwitchedBack, detail);
@@ -153,7 +153,8 @@ fn switched_back(service: &Service, now: Timestamp) -> Service {
 
 /// The service after its canaries have failed: they are withdrawn, and the spec is rolled back.
 fn failed(view: &View, service: &Service, cause: &str, now: Timestamp) -> Service {
-    let mut next = rolled_back(view, service, &format!("update rolled back due to {cause}"), now);
+    let reason = UpdateReason { detail: cause.to_owned(), ..Kind::RolledBack.into() };
+    let mut next = rolled_back(view, service, reason, now);
 
     // If no rollback is possible, `rolled_back` pauses the update and leaves the failed spec in place.
     // The service then stays on trial, because only a trial keeps that spec from new regular tasks.
