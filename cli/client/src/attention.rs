@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 pub use problems::{
-    detailed_reason, effects_text, failed_requests, needs_attention, no_leader, node_health,
+    ServiceVerdicts, Verdict, detailed_reason, effects_text, failed_requests, needs_attention,
+    no_leader, node_health,
 };
 use protocol::{
     swarm::{

@@ -1,11 +1,12 @@
 //! Turns problems that follow from another problem into its effects, so that each cause has one entry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::swarm::{
     ClusterSummary, Problem, ProblemEffect, ServiceSummary,
     problem::{Cause, Severity},
 };
+use rollout::health::ServiceFault;
 
 /// The causes that take tasks away from services.
 const OF_NODES: [Cause; 2] = [Cause::NodeOutage, Cause::Engine];
@@ -53,6 +54,8 @@ struct Culprits<'s> {
     by_service_id: BTreeMap<&'s str, String>,
     /// Of the projects in which a service has lost all its tasks. The other services are likely to need that one.
     by_project: BTreeMap<&'s str, String>,
+    /// The services whose own tasks fail. As an effect of their project's node, their errors would be shown nowhere.
+    failing_service_ids: BTreeSet<&'s str>,
 }
 
 impl<'s> Culprits<'s> {
@@ -62,8 +65,19 @@ impl<'s> Culprits<'s> {
     ) -> Self {
         let mut culprits = Self::default();
 
-        for service in summary.services.iter().filter(|service| service.running < service.desired) {
-            let Some(name) = lost_node(service).or_else(|| blocking_node(service)) else {
+        for service in &summary.services {
+            let fault = ServiceFault::of(service);
+            if matches!(fault, Some(ServiceFault::Failing { .. })) {
+                culprits.failing_service_ids.insert(&service.id);
+            }
+
+            let name = if let Some(ServiceFault::LostNode { node, .. }) = fault {
+                node.to_owned()
+            } else if service.running < service.desired
+                && let Some(name) = blocking_node(service)
+            {
+                name
+            } else {
                 continue;
             };
 
@@ -81,18 +95,14 @@ impl<'s> Culprits<'s> {
         }
 
         let service = problem.subject.as_ref()?;
-        let direct = self.by_service_id.get(service.id.as_str());
-        direct.or_else(|| self.by_project.get(service.project.as_str())).map(String::as_str)
+        if let Some(name) = self.by_service_id.get(service.id.as_str()) {
+            return Some(name.as_str());
+        }
+        if self.failing_service_ids.contains(service.id.as_str()) {
+            return None;
+        }
+        self.by_project.get(service.project.as_str()).map(String::as_str)
     }
-}
-
-/// Returns the node on which a service has lost a task, unless its other tasks fail too.
-fn lost_node(service: &ServiceSummary) -> Option<String> {
-    let only_lacks_nodes = service.unplaced > 0 && service.waiting == service.unplaced;
-    let has_own_error = !service.error.is_empty() && !only_lacks_nodes;
-    let fails_by_itself = has_own_error || service.unhealthy > 0;
-
-    (!service.lost_node.is_empty() && !fails_by_itself).then(|| service.lost_node.clone())
 }
 
 fn about_node<'p>(problems: &'p mut [Problem], name: &str) -> Option<&'p mut Problem> {

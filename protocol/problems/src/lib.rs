@@ -9,6 +9,7 @@ mod requests;
 mod services;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 
 use protocol::swarm::{ClusterSummary, Problem, ProblemList, problem::Severity};
 
@@ -19,6 +20,7 @@ pub use self::{
     nodes::node_health,
     requests::{failed_requests, has_many_failures},
     services::explain_remedy,
+    verdicts::{ServiceVerdicts, Verdict},
 };
 
 /// The most problems in a list.

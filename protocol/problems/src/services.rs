@@ -9,7 +9,7 @@ use protocol::{
     },
     workload::utc,
 };
-use rollout::health::{self, ServiceHealth};
+use rollout::health::{self, ServiceFault, ServiceHealth};
 
 use crate::draft::{Draft, subject};
 
@@ -44,15 +44,20 @@ fn unhealthy(service: &ServiceSummary) -> Option<Problem> {
         cause: if is_one_off { Cause::FailedRun } else { Cause::ServiceHealth },
         severity: if is_bad { Severity::Bad } else { Severity::Warning },
         condition: health.label,
-        reason: with_task_counts(service, &ServiceHealth::of(&for_viewers).cause()),
+        reason: describe_fault(&for_viewers),
         remedy: explain_remedy(service),
     };
     let mut problem = draft.about(subject::service(service));
 
     if for_viewers.error != service.error {
-        problem.full_reason = with_task_counts(service, &health.cause());
+        problem.full_reason = describe_fault(service);
     }
     Some(problem)
+}
+
+fn describe_fault(service: &ServiceSummary) -> String {
+    let fault = ServiceFault::of(service).map(|fault| fault.to_string());
+    with_task_counts(service, &fault.unwrap_or_default())
 }
 
 fn with_task_counts(service: &ServiceSummary, cause: &str) -> String {

@@ -134,6 +134,36 @@ fn project_that_has_lost_its_database_suffers_from_that_node() {
 }
 
 #[test]
+fn crash_is_not_blamed_on_the_node_of_another_service_in_its_project() {
+    let mut summary = cluster_without_c(State::Down);
+    let error = "task: non-zero exit (1)".to_owned();
+    summary.services = vec![
+        ServiceSummary { stack: "shop".into(), ..failed_service("db", "c") },
+        ServiceSummary { stack: "shop".into(), error, ..failed_service("web", "") },
+    ];
+
+    let problems = list(&summary);
+
+    assert_eq!(effects_text(&problems[0]), "db (down)");
+    assert_eq!(problems[1].reason, "0 of 1 tasks run; task: non-zero exit (1)");
+}
+
+#[test]
+fn service_is_judged_by_a_problem_that_is_listed_as_an_effect() {
+    let mut summary = cluster_without_c(State::Down);
+    let data_left_behind = "its volume is on c".to_owned();
+    let service = ServiceSummary { running: 1, data_left_behind, ..failed_service("db", "") };
+    summary.services.push(service);
+    let mut problems = list(&summary);
+    let of_service = problems.remove(1);
+    add_effect(&mut problems[0], of_service);
+
+    let verdicts = ServiceVerdicts::new(&listed(problems));
+
+    assert_eq!(verdicts.of(&summary.services[0]).label, "without its data");
+}
+
+#[test]
 fn service_on_a_stopped_engine_is_an_effect() {
     let mut blocking = node("a", State::Ready);
     blocking.condition_messages.insert("engine_stopped".into(), "no socket".into());

@@ -125,6 +125,19 @@ fn tasks_of_a_lost_node_do_not_count_as_running() {
 }
 
 #[test]
+fn lost_node_is_forgotten_once_a_successor_has_run_even_if_that_crashes() {
+    let mut cluster = Observed::with_node(State::Down);
+    cluster.task("b", 2, TaskState::SHUTDOWN);
+    assert_eq!(summarize(&cluster.view).services[0].lost_node, "n");
+
+    cluster.task("c", 1, TaskState::FAILED);
+    let successor = Task::clone(cluster.view.task(&"c".into()).unwrap());
+    cluster.write(Task { running_since: 1, ..successor }.into());
+
+    assert_eq!(summarize(&cluster.view).services[0].lost_node, "");
+}
+
+#[test]
 fn only_crashes_make_a_service_keep_restarting() {
     let keeps_restarting = |node_state, end| {
         let mut cluster = Observed::with_node(node_state);

@@ -21,7 +21,10 @@ use protocol::{
     usage::SAMPLE_INTERVAL,
     wire::{ListVolumesRequest, Service, Volume},
 };
-use swarm_client::{Client, Error};
+use swarm_client::{
+    Client, Error,
+    attention::{ServiceVerdicts, problems_of_summary},
+};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -61,6 +64,13 @@ pub(crate) type Polled<T> = Option<Arc<Result<T, Error>>>;
 /// Returns the last answer to a repeated call, unless there is none yet or the call has failed.
 pub(crate) fn last_answer<T>(polled: &Polled<T>) -> Option<&T> {
     polled.as_deref()?.as_ref().ok()
+}
+
+/// The problems of the cluster.
+pub(crate) struct KnownProblems {
+    pub(crate) list: ProblemList,
+    /// Whether a leader has answered. The list may otherwise be outdated or incomplete.
+    pub(crate) is_confirmed: bool,
 }
 
 /// What only the leader knows about a service.
@@ -174,10 +184,22 @@ impl Feeds {
         self.polled(&self.routes, WHOLE_CLUSTER, SAMPLE_INTERVAL, ask).await
     }
 
-    /// Returns the leader's last list of problems. Docker has none.
-    pub(crate) async fn problems(&self) -> Polled<Option<ProblemList>> {
+    /// Returns the leader's last list of problems. Without one, as under Docker, the summary stands in.
+    pub(crate) async fn problems(&self, cluster: &ClusterState) -> KnownProblems {
         let ask = |client: Client| async move { client.leader_problems().await };
-        self.polled(&self.problems, WHOLE_CLUSTER, REFRESH_INTERVAL, ask).await
+        let polled = self.polled(&self.problems, WHOLE_CLUSTER, REFRESH_INTERVAL, ask).await;
+
+        let answer = last_answer(&polled).filter(|_| cluster.leader().is_some());
+        let list = match answer {
+            Some(Some(list)) => list.clone(),
+            Some(None) | None => problems_of_summary(&cluster.summary),
+        };
+        KnownProblems { list, is_confirmed: answer.is_some() }
+    }
+
+    /// Returns how the services are doing, in agreement with the list of problems.
+    pub(crate) async fn verdicts(&self, cluster: &ClusterState) -> ServiceVerdicts {
+        ServiceVerdicts::new(&self.problems(cluster).await.list)
     }
 
     /// Returns the last list of secrets and configs.

@@ -10,7 +10,8 @@ use crate::{
     widgets::{ROWS_MAX, card, empty, port, search_form, short, table, topology},
 };
 
-pub(crate) async fn render(Visit { cluster, query, .. }: Visit) -> Result<Content, Error> {
+pub(crate) async fn render(Visit { cluster, query, feeds, .. }: Visit) -> Result<Content, Error> {
+    let verdicts = feeds.verdicts(&cluster).await;
     let summary = &cluster.summary;
     let names = BTreeMap::from_iter(summary.networks.iter().map(|it| (&it.id, &*it.name)));
     let services = Vec::from_iter(summary.services.iter().filter(|service| {
@@ -44,7 +45,7 @@ pub(crate) async fn render(Visit { cluster, query, .. }: Visit) -> Result<Conten
     };
     let body = html! {
         header.title { h1 { "Networks" } (search_form(query.search.as_deref(), "Service, network or port", "")) }
-        (card("Connections", topology(query.paged(&services, ROWS_MAX).0, &summary.networks)))
+        (card("Connections", topology(query.paged(&services, ROWS_MAX).0, &summary.networks, &verdicts)))
         (card("Subnets", subnets))
         (query.pager(services.len().max(networks.len()), ROWS_MAX))
     };

@@ -20,8 +20,8 @@ use crate::{
     health::Health,
     visit::{Content, Visit},
     widgets::{
-        UsageLimits, age, card, change_table, configuration::configuration, counted, empty, link,
-        more, node_link, path, port, short, spec_changes, task_counts,
+        UsageLimits, age, badge, card, change_table, configuration::configuration, counted, empty,
+        link, more, node_link, path, port, short, spec_changes, task_counts,
     },
 };
 
@@ -33,13 +33,15 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     let service = visit.service()?;
     let request = ListTaskSummariesRequest { service_id: service.id.clone(), ..visit.task_page() };
     let filter = logs::filter(&visit, &service.id);
-    let (tasks, usage, polled_details, tail) = tokio::join!(
+    let (tasks, usage, polled_details, tail, verdicts) = tokio::join!(
         visit.tasks(request),
         visit.feeds.usage(&service.id, ""),
         visit.feeds.details(&service.id),
-        visit.feeds.logs(&filter)
+        visit.feeds.logs(&filter),
+        visit.feeds.verdicts(&visit.cluster)
     );
 
+    let verdict = verdicts.of(service);
     let details = last_answer(&polled_details);
     let spec = details.and_then(|details| details.service.spec.as_ref());
     let limits = spec.and_then(|spec| total_limits(spec, service.running)).unwrap_or_default();
@@ -52,7 +54,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 
     let body = html! {
         header.title {
-            h1 { (service.name) " " (Health::of_service(service)) }
+            h1 { (service.name) " " (badge(verdict.severity, verdict.label)) }
             @if is_deployer { (actions(service, details)) }
         }
         (facts(service))

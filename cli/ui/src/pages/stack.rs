@@ -24,14 +24,15 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     }
     let (services, pager) = visit.query.paged(&services, ROWS_MAX);
 
-    let stack = visit.feeds.stack(&visit.name).await;
+    let (stack, verdicts) =
+        tokio::join!(visit.feeds.stack(&visit.name), visit.feeds.verdicts(&visit.cluster));
     let revisions = answered(&stack, |stack| revisions(&visit, stack));
 
     let title = format!("Stack {}", visit.name);
     let body = html! {
         h1 { (title) }
-        (card("Services", service_table(services)))
-        (card("Connections", topology(services, &summary.networks)))
+        (card("Services", service_table(services, &verdicts)))
+        (card("Connections", topology(services, &summary.networks, &verdicts)))
         (pager)
         (card("Revisions", revisions))
     };

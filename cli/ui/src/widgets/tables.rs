@@ -8,11 +8,12 @@ use protocol::{
     wire::ServiceSpec,
 };
 use swarm_client::{
+    attention::ServiceVerdicts,
     diff::{FieldDiff, diff},
     human, json,
 };
 
-use super::{age, empty, link, more, node_link, path, port, short};
+use super::{age, badge, empty, link, more, node_link, path, port, short};
 use crate::health::Health;
 
 const CHANGES_MAX: usize = 15;
@@ -61,12 +62,13 @@ fn image_version(service: &ServiceSummary) -> String {
 }
 
 /// Renders a row for each service.
-pub(crate) fn service_table(services: &[&ServiceSummary]) -> Markup {
+pub(crate) fn service_table(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Markup {
     let rows = html! {
         @for service in services {
+            @let verdict = verdicts.of(service);
             tr id=(service.id) {
                 th scope="row" { (link("services", &service.name)) }
-                td { (Health::of_service(service)) }
+                td { (badge(verdict.severity, verdict.label)) }
                 td { (task_counts(service)) @if service.is_global { " " span.tag { "global" } } }
                 td { (service.restarts) }
                 td { (link("stacks", &service.stack)) }
@@ -156,6 +158,8 @@ mod tests {
             ..Default::default()
         };
 
-        assert!(service_table(&[&service]).into_string().contains(">app:1.2 (abababababab)<"));
+        let table = service_table(&[&service], &ServiceVerdicts::default());
+
+        assert!(table.into_string().contains(">app:1.2 (abababababab)<"));
     }
 }

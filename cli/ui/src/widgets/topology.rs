@@ -2,10 +2,12 @@
 
 use maud::{Markup, html};
 use protocol::swarm::{NetworkSummary, ServiceSummary};
-use swarm_client::human::shortened;
+use swarm_client::{
+    attention::{ServiceVerdicts, Verdict},
+    human::shortened,
+};
 
 use super::{ROWS_MAX, empty, path, port};
-use crate::health::Health;
 
 /// The left edges of the three columns, and the sizes of their boxes.
 const PORTS_X: usize = 1;
@@ -19,7 +21,11 @@ fn middle(index: usize, count: usize, rows: usize) -> usize {
     26 + (2 * index + 1) * rows * ROW_HEIGHT / (2 * count)
 }
 
-pub(crate) fn topology(services: &[&ServiceSummary], all_networks: &[NetworkSummary]) -> Markup {
+pub(crate) fn topology(
+    services: &[&ServiceSummary],
+    all_networks: &[NetworkSummary],
+    verdicts: &ServiceVerdicts,
+) -> Markup {
     // In the order of their first services, so that few lines cross.
     let mut networks: Vec<&NetworkSummary> = Vec::new();
     for id in services.iter().flat_map(|service| &service.network_ids) {
@@ -39,7 +45,7 @@ pub(crate) fn topology(services: &[&ServiceSummary], all_networks: &[NetworkSumm
                     text.muted x=(x) y="16" { (name) }
                 }
                 @for (index, service) in services.iter().enumerate() {
-                    (service_row(service, middle(index, services.len(), rows), &networks, rows))
+                    (service_row(service, verdicts.of(service), middle(index, services.len(), rows), &networks, rows))
                 }
                 @for (index, network) in networks.iter().enumerate() {
                     g.network {
@@ -54,11 +60,11 @@ pub(crate) fn topology(services: &[&ServiceSummary], all_networks: &[NetworkSumm
 
 fn service_row(
     service: &ServiceSummary,
+    verdict: Verdict<'_>,
     y: usize,
     networks: &[&NetworkSummary],
     rows: usize,
 ) -> Markup {
-    let health = Health::of_service(service);
     let joined = networks.iter().enumerate().filter(|(_, it)| service.network_ids.contains(&it.id));
     let names = Vec::from_iter(joined.clone().map(|(_, network)| &*network.name)).join(", ");
     let published = Vec::from_iter(service.ports.iter().map(port)).join(", ");
@@ -72,7 +78,7 @@ fn service_row(
                 (labelled_box(PORTS_X, y, &published, &format!("to port {targets}")))
             }
             @for (index, _) in joined { (edge((SERVICES_X + WIDTH, y), (NETWORKS_X, middle(index, networks.len(), rows)))) }
-            g.(health.0.name()) { (labelled_box(SERVICES_X, y, &service.name, health.1)) }
+            g.(verdict.severity.name()) { (labelled_box(SERVICES_X, y, &service.name, verdict.label)) }
         }
     }
 }

@@ -5,9 +5,6 @@ use protocol::{
     wire::{Service, ServiceSpec, restart_policy::RestartCondition, update_status::UpdateState},
 };
 
-/// The message of an update that an operator has paused.
-pub const PAUSED_BY_USER: &str = "paused by a user";
-
 /// How good a condition is. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -126,16 +123,15 @@ fn condition_of_update(service: &ServiceSummary) -> Option<ServiceCondition> {
 
 /// The condition of a service, for people.
 #[derive(Clone, Copy, Debug)]
-pub struct ServiceHealth<'s> {
+pub struct ServiceHealth {
     pub severity: Severity,
     /// A word or two, such as `degraded`.
     pub label: &'static str,
-    service: &'s ServiceSummary,
 }
 
-impl<'s> ServiceHealth<'s> {
+impl ServiceHealth {
     /// Reads the verdict in a summary. If the summary has none yet, the same function decides here.
-    pub fn of(service: &'s ServiceSummary) -> Self {
+    pub fn of(service: &ServiceSummary) -> Self {
         let is_judged = service.condition() != ServiceCondition::Unjudged;
         let condition = if is_judged { service.condition() } else { service_condition(service) };
 
@@ -143,11 +139,11 @@ impl<'s> ServiceHealth<'s> {
     }
 
     /// Describes only the last update of a service, if it has had one.
-    pub fn of_update(service: &'s ServiceSummary) -> Option<Self> {
+    pub fn of_update(service: &ServiceSummary) -> Option<Self> {
         condition_of_update(service).map(|condition| Self::describe(condition, service))
     }
 
-    fn describe(condition: ServiceCondition, service: &'s ServiceSummary) -> Self {
+    fn describe(condition: ServiceCondition, service: &ServiceSummary) -> Self {
         let last_run = service.runs.as_ref().and_then(|runs| runs.results.first());
         let state_of_run = last_run.map_or("", JobRun::state);
 
@@ -181,30 +177,7 @@ impl<'s> ServiceHealth<'s> {
             ServiceCondition::RunEnded => (Severity::Off, state_of_run),
         };
 
-        Self { severity, label, service }
-    }
-
-    /// Says why a service has a problem. Empty if nothing is known.
-    pub fn cause(&self) -> String {
-        let ServiceSummary { lost_node, error, update, running, desired, .. } = self.service;
-
-        let mut causes = Vec::new();
-        if !lost_node.is_empty() && running < desired {
-            causes.push(format!("node {lost_node} is down"));
-        }
-        if !error.is_empty() {
-            causes.push(error.clone());
-        }
-
-        let has_bad_update =
-            Self::of_update(self.service).is_some_and(|last| last.severity.is_problem());
-        if causes.is_empty()
-            && has_bad_update
-            && let Some(update) = update
-        {
-            return update.message.clone();
-        }
-        causes.join("; ")
+        Self { severity, label }
     }
 }
 
@@ -220,7 +193,7 @@ pub fn runs_once(spec: &ServiceSpec) -> bool {
 pub fn has_failed_update(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| {
         let is_paused = matches!(status.state(), UpdateState::Paused | UpdateState::RollbackPaused);
-        is_paused && !status.message.contains(PAUSED_BY_USER)
+        is_paused && !status.is_paused_by_user()
     })
 }
 
@@ -286,25 +259,6 @@ mod tests {
             ServiceSummary { desired: 1, running: 1, unreached: 1, update, ..Default::default() };
 
         assert!(ServiceHealth::of(&service).severity.is_problem());
-    }
-
-    #[test]
-    fn lost_node_is_the_cause_and_not_the_last_update() {
-        let state = UpdateState::Completed.into();
-        let update =
-            UpdateStatus { state, message: "update completed".into(), ..Default::default() };
-        let service = ServiceSummary {
-            desired: 2,
-            running: 1,
-            lost_node: "n2".into(),
-            update: Some(update),
-            ..Default::default()
-        };
-
-        let health = ServiceHealth::of(&service);
-
-        assert_eq!(health.label, "degraded");
-        assert_eq!(health.cause(), "node n2 is down");
     }
 
     #[test]

@@ -37,7 +37,7 @@ struct TaskTally<'v> {
     completed: u64,
     finished: u64,
     newest_error: Option<&'v Task>,
-    /// A lost task in whose place no other one serves.
+    /// A lost task in whose place no other one has run.
     lost: Option<&'v Task>,
 }
 
@@ -54,7 +54,7 @@ impl<'v> TaskTally<'v> {
             self.completed += u64::from(is_job(service));
             self.finished += u64::from(runs_once(&service.spec) && is_last_of_replica(view, task));
         } else if condition == TaskCondition::Lost {
-            self.lost = self.lost.or_else(|| (!has_recovered(view, task)).then_some(task));
+            self.lost = self.lost.or_else(|| (!is_replaced(view, task)).then_some(task));
         } else if is_active(task) && condition.is_held_by(ObstacleKind::Unhealthy) {
             self.unhealthy += 1;
         } else if is_active(task)
@@ -143,6 +143,12 @@ fn is_last_of_replica(view: &View, task: &Task) -> bool {
     let mut beside = tasks_beside(view, task).into_iter();
     task.desired_state < TaskState::REMOVE
         && beside.all(|other| creation_order(other) <= creation_order(task))
+}
+
+/// Whether a later task in the place of this one has run. What becomes of that task has nothing to do with this one's node.
+fn is_replaced(view: &View, task: &Task) -> bool {
+    let mut beside = tasks_beside(view, task).into_iter();
+    beside.any(|other| creation_order(other) > creation_order(task) && other.running_since != 0)
 }
 
 /// Whether a later task in the place of this one has run without failing.

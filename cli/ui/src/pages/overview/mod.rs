@@ -8,47 +8,53 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use prost_types::Timestamp;
 use protocol::swarm::ServiceSummary;
-use swarm_client::{Error, human, time};
+use swarm_client::{
+    Error,
+    attention::{ServiceVerdicts, Verdict},
+    human, time,
+};
 
 use crate::{
     feeds::{ClusterState, last_answer},
     health::{Health, Severity},
     visit::{Content, Visit},
-    widgets::{ROWS_MAX, card, counted, empty, more, path, search_form, service_table},
+    widgets::{ROWS_MAX, badge, card, counted, empty, more, path, search_form, service_table},
 };
 
 const STACKS_MAX: usize = 24;
 
-const PARTLY_DOWN: Health = Health(Severity::Bad, "partly down");
+const HEALTHY: Verdict<'static> = Verdict { severity: Severity::Good, label: "healthy" };
+const PARTLY_DOWN: Verdict<'static> = Verdict { severity: Severity::Bad, label: "partly down" };
 
 pub(crate) async fn render(Visit { cluster, query, feeds, .. }: Visit) -> Result<Content, Error> {
-    let (leader_problems, routes) = tokio::join!(feeds.problems(), feeds.routes());
+    let (known_problems, routes) = tokio::join!(feeds.problems(&cluster), feeds.routes());
+    let verdicts = ServiceVerdicts::new(&known_problems.list);
 
     let all = &cluster.summary.services;
     let mut services =
         Vec::from_iter(all.iter().filter(|it| query.matches(&[&it.name, &it.stack, &it.image])));
-    services.sort_by_key(|service| !Health::of_service(service).is_problem());
+    services.sort_by_key(|service| !verdicts.of(service).severity.is_problem());
     let (shown, pager) = query.paged(&services, ROWS_MAX);
     let table = html! {
         @if all.is_empty() {
             (empty(html! { "No services yet. Deploy some with " code { "swarmctl stack deploy -c compose.yml app" } }))
         } @else {
             (search_form(query.search.as_deref(), "Name, stack or image", ""))
-            @if services.is_empty() { (empty("No service matches.")) } @else { (service_table(shown)) (pager) }
+            @if services.is_empty() { (empty("No service matches.")) } @else { (service_table(shown, &verdicts)) (pager) }
         }
     };
     let body = html! {
         h1 { "Overview" }
-        (problems::render(&cluster, &leader_problems))
-        (totals(&cluster))
+        (problems::render(known_problems))
+        (totals(&cluster, &verdicts))
         @if let Some(http) = last_answer(&routes) { (sites::render(http)) }
-        (stacks(&services))
+        (stacks(&services, &verdicts))
         (card("Services", table))
     };
     Ok(Content { title: "Overview".to_owned(), body })
 }
 
-fn totals(cluster: &ClusterState) -> Markup {
+fn totals(cluster: &ClusterState, verdicts: &ServiceVerdicts) -> Markup {
     let (services, nodes) = (&cluster.summary.services, &cluster.summary.nodes);
     let tasks = |of: fn(&ServiceSummary) -> u64| {
         services.iter().filter(|it| !it.is_job).map(of).fold(0, u64::saturating_add) as usize
@@ -65,7 +71,7 @@ fn totals(cluster: &ClusterState) -> Markup {
         (
             "Services",
             "#services",
-            services.iter().filter(|it| !Health::of_service(it).is_problem()).count(),
+            services.iter().filter(|it| !verdicts.of(it).severity.is_problem()).count(),
             services.len(),
             "without a problem",
         ),
@@ -104,27 +110,57 @@ fn backups(due_at: i64) -> Markup {
     html! { div.card #backups { "Backups" strong { (state) } span.muted { (detail) } } }
 }
 
-fn stacks(services: &[&ServiceSummary]) -> Markup {
-    let mut stacks = BTreeMap::<&str, (Health, u64)>::new();
+fn stacks(services: &[&ServiceSummary], verdicts: &ServiceVerdicts) -> Markup {
+    let mut stacks = BTreeMap::<&str, (Verdict<'_>, u64)>::new();
     for service in services.iter().filter(|service| !service.stack.is_empty()) {
-        let health = Health::of_service(service);
-        let health =
-            if health.0 == Severity::Good { Health(Severity::Good, "healthy") } else { health };
-        let (worst, count) = stacks.entry(&service.stack).or_insert((health, 0));
-        let is_mixed =
-            (health.0 == Severity::Bad) != (worst.0 == Severity::Bad) || *worst == PARTLY_DOWN;
-        *worst = if is_mixed { PARTLY_DOWN } else { health.min(*worst) };
+        let verdict = verdicts.of(service);
+        let verdict = if verdict.severity == Severity::Good { HEALTHY } else { verdict };
+        let (worst, count) = stacks.entry(&service.stack).or_insert((verdict, 0));
+        let is_mixed = (verdict.severity == Severity::Bad) != (worst.severity == Severity::Bad)
+            || *worst == PARTLY_DOWN;
+        *worst = if is_mixed { PARTLY_DOWN } else { verdict.min(*worst) };
         *count += 1;
     }
     let mut stacks = Vec::from_iter(stacks);
-    stacks.sort_by_key(|(_, (health, _))| !health.is_problem());
+    stacks.sort_by_key(|(_, (worst, _))| !worst.severity.is_problem());
     let list = html! {
         div.stacks {
-            @for (name, (health, count)) in stacks.iter().take(STACKS_MAX) {
-                a href=(path("stacks", name)) { span { strong { (name) } div.muted { (counted(*count, "service")) } } (health) }
+            @for (name, (worst, count)) in stacks.iter().take(STACKS_MAX) {
+                a href=(path("stacks", name)) { span { strong { (name) } div.muted { (counted(*count, "service")) } } (badge(worst.severity, worst.label)) }
             }
         }
         (more(stacks.len(), STACKS_MAX))
     };
     html! { @if !stacks.is_empty() { (card("Stacks", list)) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::{Problem, ProblemList, ProblemSubject, problem};
+
+    use super::*;
+
+    #[test]
+    fn service_that_is_listed_as_failing_is_not_shown_as_healthy() {
+        let service = ServiceSummary {
+            id: "s".into(),
+            stack: "shop".into(),
+            desired: 1,
+            running: 1,
+            ..Default::default()
+        };
+        let failing = Problem {
+            subject: Some(ProblemSubject { id: "s".into(), ..Default::default() }),
+            severity: problem::Severity::Bad.into(),
+            condition: "requests fail".into(),
+            ..Default::default()
+        };
+        let verdicts = ServiceVerdicts::new(&ProblemList { problems: vec![failing], omitted: 0 });
+
+        assert!(verdicts.of(&service).severity.is_problem());
+        for part in [stacks(&[&service], &verdicts), service_table(&[&service], &verdicts)] {
+            let html = part.into_string();
+            assert!(html.contains("requests fail") && !html.contains("healthy"), "{html}");
+        }
+    }
 }

@@ -1,31 +1,25 @@
 //! The list of what needs attention.
 
 use maud::{Markup, html};
-use protocol::swarm::{Problem, ProblemList, ProblemSubject, problem_subject::Kind};
+use protocol::swarm::{Problem, ProblemSubject, problem_subject::Kind};
 use swarm_client::attention::{self, needs_attention};
 
 use crate::{
-    feeds::{ClusterState, Polled, last_answer},
+    feeds::KnownProblems,
     health::{Health, Severity},
     widgets::{badge, card, link, more, node_link, short},
 };
 
 const SHOWN_MAX: usize = 20;
 
-/// Renders the problems and the advice. An empty list is shown as good news only if a leader has answered, because the
-/// state may otherwise be outdated or incomplete.
-pub(super) fn render(cluster: &ClusterState, of_leader: &Polled<Option<ProblemList>>) -> Markup {
-    let answer = last_answer(of_leader).filter(|_| cluster.leader().is_some());
-    let list = match answer {
-        Some(Some(list)) => list.clone(),
-        Some(None) | None => attention::problems_of_summary(&cluster.summary),
-    };
+/// Renders the problems and the advice. An empty list is shown as good news only if a leader has confirmed it.
+pub(super) fn render(KnownProblems { list, is_confirmed }: KnownProblems) -> Markup {
     let (problems, advice): (Vec<_>, Vec<_>) = list.problems.into_iter().partition(needs_attention);
 
     html! {
         @if !problems.is_empty() {
             (card("Needs attention", entries(&problems)))
-        } @else if answer.is_some() {
+        } @else if is_confirmed {
             p.card #fine { (Health(Severity::Good, "healthy")) " Nothing needs attention." }
         }
         @if !advice.is_empty() { (card("Advice", entries(&advice))) }
