@@ -26,6 +26,7 @@ pub mod network;
 pub mod node;
 pub mod operator;
 pub mod oracle;
+pub mod recorded;
 pub mod replay;
 mod routers;
 pub mod run;
