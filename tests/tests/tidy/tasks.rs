@@ -30,7 +30,6 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/transport/src/remote/gossip_relay.rs", 1, "one connection"),
     ("node/docker-api/src/engine.rs", 2, "one connection to the engine"),
     ("node/docker-api/src/server/connection.rs", 1, "one connection"),
-    ("node/docker-api/src/container_sockets/mod.rs", 1, "one restart of a container"),
     ("node/docker-api/src/routes/containers/start.rs", 1, "one start of a container"),
     (
         "node/network/src/resolver/ipv6_relay/mod.rs",

@@ -107,6 +107,11 @@ impl SocketMount {
         !key.contains('/')
     }
 
+    /// Returns what the containers with this socket may do.
+    pub fn role(&self) -> SocketRole {
+        self.role
+    }
+
     /// Returns the path of the socket; `None` if the task keeps the socket of the engine.
     pub fn path(&self) -> Option<PathBuf> {
         Some(self.paths.as_ref()?.folder.join(SOCKET))

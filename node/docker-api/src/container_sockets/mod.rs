@@ -5,6 +5,7 @@
 
 mod logic;
 mod mounts;
+mod restarts;
 #[cfg(test)]
 mod tests;
 
@@ -15,19 +16,19 @@ use actors_runtime::{
     supervised,
     supervision::{Address, Tree},
 };
-use http::Method;
 use node_containers::{EngineAddress, SocketMount};
 use protocol::docker_api::SocketRole;
-use tokio::{runtime::Handle, time::sleep};
+use tokio::time::sleep;
 
 pub(crate) use self::mounts::{restore, substitute};
+use self::restarts::DueRestarts;
 use crate::{
     engine::EngineProxy,
     error::{Error, Result},
     node::Config,
 };
 
-/// How often the actor checks that a `socket-keeper` process still holds each socket.
+/// How often the actor checks that a `socket-keeper` process still holds each socket, and repeats failed restarts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Only the daemon's user may enter the folder of the sockets.
@@ -59,7 +60,9 @@ impl Actor for ContainerSockets {
     /// Begins to reopen the sockets of an earlier daemon without waiting for a request, because running containers
     /// may still have them mounted.
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.spawn(wrap_future(self.clone().keep_open()));
+        for role in [SocketRole::Full, SocketRole::Viewer] {
+            ctx.spawn(wrap_future(self.clone().keep_open(role)));
+        }
     }
 }
 
@@ -88,8 +91,8 @@ impl ContainerSockets {
         })
     }
 
-    /// Serves a socket. If the socket was lost, as in a reboot, the containers that mount it are
-    /// restarted: a bind mount keeps the dead socket even after a new one has taken its path.
+    /// Serves a socket. If the socket was lost, as in a reboot, the containers that mount it become due
+    /// for a restart: a bind mount keeps the dead socket even after a new one has taken its path.
     async fn adopt_or_create(self, socket: SocketMount) -> Result<()> {
         let is_adopted = socket.adopt().await.map_err(cannot_serve)?;
         if is_adopted {
@@ -102,44 +105,39 @@ impl ContainerSockets {
 
         let folder = &self.config.socket_folder;
         DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder).map_err(cannot_serve)?;
-        socket.create().await.map_err(cannot_serve)?;
 
+        // Once the new socket exists, nothing else shows which containers have the old one.
+        let restarts = DueRestarts::of(&self.config, socket.role());
         let path = socket.path().unwrap_or_default();
         for container in logic::containers_that_mount(&running, &path) {
-            Handle::current().spawn(self.clone().restart_container(container));
+            restarts.add(&container).map_err(cannot_serve)?;
         }
-        Ok(())
+
+        socket.create().await.map_err(cannot_serve)
     }
 
-    /// Restarts a container so that it mounts the new socket, and logs the outcome.
-    async fn restart_container(self, container: String) {
-        let target = format!("/containers/{container}/restart");
-        match self.engine.ask(self.api_version, Method::POST, &target, None).await {
-            Ok(_) => tracing::info!(container, "container restarted with a new Docker API socket"),
-            Err(Error { message: error, .. }) => {
-                tracing::warn!(container, error, "container has a dead Docker API socket");
-            }
-        }
-    }
-
-    /// Opens each shared socket whose file exists, at the start and then periodically. Opening
-    /// takes a socket over from an earlier daemon. It also replaces a dead `socket-keeper`, the
-    /// process that holds the socket open while the daemon restarts.
-    async fn keep_open(self) {
-        loop {
-            for role in [SocketRole::Full, SocketRole::Viewer] {
-                let Some(socket) = shared_socket(&self.config, role) else { continue };
-                let was_created = socket.path().is_some_and(|path| path.exists());
-                if was_created && let Err(error) = open(&self.address, socket).await {
-                    tracing::debug!(
-                        error = error.message,
-                        "socket for containers unavailable, retrying"
-                    );
-                }
+    /// Looks after the shared socket of a role if its file exists, at the start and then periodically.
+    async fn keep_open(self, role: SocketRole) {
+        while let Some(socket) = shared_socket(&self.config, role) {
+            let was_created = socket.path().is_some_and(|path| path.exists());
+            if was_created && let Err(error) = self.repair(socket).await {
+                tracing::debug!(
+                    error = error.message,
+                    "socket for containers unavailable, retrying"
+                );
             }
 
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Opens a socket, and then restarts the containers that have a dead one. Opening takes a socket over from an earlier
+    /// daemon. It also replaces a dead `socket-keeper`, the process that holds the socket open while the daemon restarts.
+    async fn repair(&self, socket: SocketMount) -> Result<()> {
+        let restarts = DueRestarts::of(&self.config, socket.role());
+
+        open(&self.address, socket).await?;
+        restarts.execute(&self.engine, self.api_version).await
     }
 }
 

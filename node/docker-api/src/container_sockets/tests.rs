@@ -7,7 +7,12 @@ use http::StatusCode;
 use protocol::docker_api::ROLE_LABEL;
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::{net::UnixListener, task::LocalSet, time::timeout};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    net::UnixListener,
+    task::LocalSet,
+    time::timeout,
+};
 
 use super::{logic::*, *};
 use crate::{call::VERSION_MAX, tests::idle_config};
@@ -82,4 +87,66 @@ async fn second_request_for_a_socket_waits_until_the_first_has_failed() {
         tree.stop().await;
     };
     LocalSet::new().run_until(test).await;
+}
+
+/// An engine on which only the container `a` runs. It answers restarts with `status`, and records their request lines.
+async fn serve_engine(listener: &UnixListener, status: u16, restarts: &mut Vec<String>) {
+    loop {
+        let mut client = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
+        while client.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+
+        let is_restart = head.starts_with("POST");
+        if is_restart {
+            restarts.push(head.lines().next().unwrap().to_owned());
+        }
+
+        let status = if is_restart { status } else { 200 };
+        let body = json!([{ "Id": "a" }]).to_string();
+        let length = body.len();
+        let answer = format!(
+            "HTTP/1.1 {status} X\r\nApi-Version: 1.41\r\nContent-Length: {length}\r\n\r\n{body}"
+        );
+        client.write_all(answer.as_bytes()).await.unwrap();
+    }
+}
+
+/// Executes the due restarts like a new daemon, which knows only the files. Returns what the engine was asked to restart.
+async fn restarts_of_new_daemon(
+    config: &Config,
+    engine: &UnixListener,
+    status: u16,
+) -> Vec<String> {
+    let proxy = EngineProxy::new(config.engine.clone());
+    let due = DueRestarts::of(config, SocketRole::Full);
+
+    let mut restarts = Vec::new();
+    tokio::select! {
+        outcome = due.execute(&proxy, VERSION_MAX) => outcome.unwrap(),
+        () = serve_engine(engine, status, &mut restarts) => {}
+    }
+    restarts
+}
+
+#[tokio::test]
+async fn restart_outlasts_the_daemon_and_is_repeated_until_it_succeeds() {
+    let folder = TempDir::new().unwrap();
+    let engine = UnixListener::bind(folder.path().join("engine")).unwrap();
+    let config = idle_config(folder.path());
+    DueRestarts::of(&config, SocketRole::Full).add("a").unwrap();
+
+    let expected = ["POST /v1.41/containers/a/restart HTTP/1.1"];
+    assert_eq!(restarts_of_new_daemon(&config, &engine, 500).await, expected);
+    assert_eq!(restarts_of_new_daemon(&config, &engine, 200).await, expected);
+    assert!(restarts_of_new_daemon(&config, &engine, 200).await.is_empty());
+}
+
+#[tokio::test]
+async fn container_that_has_stopped_meanwhile_is_not_restarted() {
+    let folder = TempDir::new().unwrap();
+    let engine = UnixListener::bind(folder.path().join("engine")).unwrap();
+    let config = idle_config(folder.path());
+    DueRestarts::of(&config, SocketRole::Full).add("stopped").unwrap();
+
+    assert!(restarts_of_new_daemon(&config, &engine, 200).await.is_empty());
 }
