@@ -32,6 +32,7 @@ pub use self::logic::{
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
     explain::{ClosestNode, Explanation, MissingRequirement, explain},
     filter::Filter,
+    move_target,
     possible_nodes::possible_nodes,
     side::NetworkSide,
     state::SchedulerState,

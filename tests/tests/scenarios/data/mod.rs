@@ -6,6 +6,7 @@
 mod adoption;
 mod engine_restarts;
 mod engines;
+mod groups;
 mod identity;
 mod lasting;
 mod lost_nodes;

@@ -8,7 +8,10 @@
 //! A move is *open* in the first three phases. Each transaction reads the phase again, so of a cancellation and a
 //! commit only the first takes effect.
 
-use actors_placement::bindings::{VolumeHome, copies, of_volume, project_paths, remedies};
+use actors_placement::{
+    bindings::{VolumeHome, of_volume, project_paths, remedies},
+    scheduler::move_target,
+};
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::swarm::{BindVolumeRequest, CancelMoveRequest, VolumeMove, volume_move::Phase};
@@ -147,17 +150,7 @@ fn homes(group: &VolumeGroup) -> impl Iterator<Item = VolumeHome> {
 
 /// Says why a move must not replace the copies on `target`, if one of them may have writes that the source lacks.
 pub(crate) fn newer_copy_on(view: &View, group: &VolumeGroup, target: &str) -> Option<String> {
-    let home = homes(group).find(|home| {
-        let on_source = copies::stored(view, &home.volume, &home.node_id);
-        copies::is_rival(&copies::stored(view, &home.volume, target), &on_source)
-    })?;
-
-    Some(format!(
-        "its copy of {} may be newer; keep that copy with {}, or give it up with {}",
-        home.volume,
-        remedies::use_command(view, &home, target),
-        remedies::use_command(view, &home, &home.node_id)
-    ))
+    homes(group).find_map(|home| move_target::newer_copy_on(view, &home, target))
 }
 
 /// Returns the group that a move takes. Fails if the group no longer has the volumes of the move.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use actors_placement::scheduler::move_target::fellows_by_node;
 use actors_sessions::{
     exec::HoldLease,
     node_calls::{MeasureSpace, MeasureVolume, NodeRequest, SendMode},
@@ -64,7 +65,7 @@ impl VolumeCalls {
         Ok(copies)
     }
 
-    /// Checks the wanted node, or if `wanted` is empty, finds the node with the fewest tasks that can take the group.
+    /// Checks the wanted node, or if `wanted` is empty, finds the best node that can take the group.
     pub(super) async fn select_target(
         &self,
         moved: &GroupMove,
@@ -145,7 +146,7 @@ impl VolumeCalls {
     }
 }
 
-/// Returns the nodes to try, the best first.
+/// Returns the nodes to try. Those with the fewest members of the same group come first, then those with the fewest tasks.
 fn candidates<'v>(
     view: &'v View,
     group: &VolumeGroup,
@@ -158,6 +159,10 @@ fn candidates<'v>(
         return Err(refused("the target must be another node"));
     }
 
-    nodes.sort_by_cached_key(|node| view.tasks_on_node(&node.id).count());
+    let fellows = fellows_by_node(view, &group.services());
+    nodes.sort_by_cached_key(|node| {
+        let fellow_count = fellows.get(node.id.as_str()).copied().unwrap_or_default();
+        (fellow_count, view.tasks_on_node(&node.id).count())
+    });
     Ok(nodes)
 }

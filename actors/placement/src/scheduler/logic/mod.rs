@@ -14,6 +14,7 @@ mod extensions;
 mod failures;
 pub(super) mod filter;
 mod load;
+pub mod move_target;
 mod node_set;
 pub(super) mod possible_nodes;
 mod predecessors;

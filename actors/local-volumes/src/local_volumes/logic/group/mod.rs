@@ -19,19 +19,17 @@ use actors_placement::{
         MAIN, VolumeUser, binding, copies, key, of_volume, pinned::PinnedService, record,
         remedies::node_argument, users_on,
     },
-    scheduler::Filter,
+    scheduler::move_target,
     singleton::is_live,
-    spec::satisfies_constraints,
 };
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
-    objects::{Node, Task},
+    objects::{Node, Service, Task},
     reason::StatusReason,
     remedy,
     swarm::{CopyRecord, ProjectPath, Sticky, VolumeBinding, VolumeMove, VolumeRecord},
-    wire::{node_spec::Availability, node_status::State},
 };
 use rand::RngCore;
 
@@ -142,27 +140,16 @@ impl VolumeGroup {
 
     /// Says why the users of the group cannot all run on a node.
     pub(crate) fn obstacle(&self, view: &View, node: &Arc<Node>) -> Option<String> {
-        if node.status.state() != State::Ready || node.spec.availability() != Availability::Active {
-            return Some("it is not ready and active".to_owned());
-        }
-
-        let pinned_services = self.pinned.iter().map(|pinned| &pinned.service);
-        for service in self.users.values().map(|user| &user.service).chain(pinned_services) {
-            if service.task_spec().is_some_and(|spec| !satisfies_constraints(spec, node)) {
-                return Some(format!(
-                    "the constraints of {} exclude it; remove them first, and add new ones only \
-                     afterwards",
-                    service.name()
-                ));
-            }
-        }
-
-        // The scheduler's filters must accept the tasks of all slots, while all present tasks of the node stay there.
         // Jobs are left out, because they need no lasting room.
         let slots = self.users.values().filter(|user| !user.is_job());
         let tasks: Vec<_> = slots.filter_map(|user| newest_wanted_task(view, user)).collect();
-        let leaves_node = |_: &Task| false;
-        Filter::first_on(view, node, &tasks, leaves_node).map(|filter| filter.phrase().to_owned())
+        move_target::obstacle_on(view, node, &self.services(), &tasks)
+    }
+
+    /// Returns the services that change their node with the volumes.
+    pub(crate) fn services(&self) -> Vec<&Arc<Service>> {
+        let pinned = self.pinned.iter().map(|pinned| &pinned.service);
+        self.users.values().map(|user| &user.service).chain(pinned).collect()
     }
 
     /// Says why a move to `node` must not overwrite the copies there: a user is bound to such a copy, or has left its
