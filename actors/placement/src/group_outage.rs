@@ -1,105 +1,54 @@
-//! Decides whether the stop of some tasks leaves a group without two of its members. A group usually survives the loss
-//! of only one. Drains, moves, exports and backups all ask this module.
+//! Reads the members of all groups from a view, for the rule that says when a member may stop.
 
 use std::collections::BTreeMap;
 
 use actors_state::store::View;
-use protocol::objects::Task;
-use rollout::group::{Group, group_of};
+use protocol::{
+    objects::{Service, Task, TaskState},
+    wire,
+};
+use rollout::{
+    group::{Group, GroupOutage, Member, MemberState, group_of, outages},
+    health::{ObstacleKind, TaskCondition},
+};
 
-use crate::lost::condition;
-
-/// The members of one group that would not serve after a stop, by their names.
-#[derive(Default)]
-pub struct GroupOutage {
-    group: String,
-    /// All their serving tasks stop.
-    stopped: Vec<String>,
-    /// They do not serve even now.
-    unready: Vec<String>,
-}
+use crate::lost::{condition, is_lost};
 
 /// Returns the groups that may stop serving if the tasks stop that `stops` selects.
-pub fn outages(view: &View, stops: impl Fn(&Task) -> bool) -> Vec<GroupOutage> {
-    let mut groups = BTreeMap::<Group<'_>, GroupOutage>::new();
-
+pub fn outages_of_stop(view: &View, stops: impl Fn(&Task) -> bool) -> Vec<GroupOutage> {
+    let mut groups = BTreeMap::<Group<'_>, Vec<Member<'_>>>::new();
     for service in view.services() {
-        let Some(group) = group_of(&service.spec) else { continue };
-        let tasks = view.tasks_of_service(&service.id);
-        let serving = Vec::from_iter(tasks.filter(|task| condition(view, task).is_serving()));
-
-        let outage = groups.entry(group).or_insert_with(|| GroupOutage::new(group.name));
-        if serving.is_empty() {
-            outage.unready.push(service.name().to_owned());
-        } else if serving.iter().all(|task| stops(task)) {
-            outage.stopped.push(service.name().to_owned());
+        if let Some(group) = group_of(&service.spec) {
+            groups.entry(group).or_default().push(member(view, service, &stops));
         }
     }
 
-    groups.into_values().filter(GroupOutage::is_caused_by_stop).collect()
+    outages(groups.into_iter().map(|(group, members)| (group.name, members)))
 }
 
-impl GroupOutage {
-    fn new(group: &str) -> Self {
-        Self { group: group.to_owned(), ..Default::default() }
+fn member<'v>(view: &View, service: &'v Service, stops: &dyn Fn(&Task) -> bool) -> Member<'v> {
+    let mut stopping = Vec::new();
+    let mut staying = Vec::new();
+    for task in view.tasks_of_service(&service.id).filter(|task| !is_lost(view, task)) {
+        let tasks = if stops(task) { &mut stopping } else { &mut staying };
+        tasks.push(wire::Task::from(task.as_ref()));
     }
 
-    fn is_caused_by_stop(&self) -> bool {
-        let absent_members = self.stopped.len() + self.unready.len();
-        !self.stopped.is_empty() && absent_members > 1
-    }
-
-    /// Whether a wait can prevent the outage, because only one member stops, and others are not ready yet.
-    pub fn ends_when_others_are_ready(&self) -> bool {
-        self.stopped.len() == 1
-    }
-
-    /// Returns the warning. `operation` is what stops the tasks, such as "drain".
-    pub fn describe(&self, operation: &str) -> String {
-        let mut stopped = self.stopped.clone();
-        stopped.sort_unstable();
-        let stopped = stopped.join(" and ");
-
-        let cause = match self.unready.iter().min() {
-            Some(unready) => format!("stops {stopped} while {unready} is not ready"),
-            None => format!("stops {stopped} together"),
-        };
-        format!("group {} may stop serving, because the {operation} {cause}", self.group)
+    let state = MemberState::of(stopping.iter().chain(&staying), 1);
+    Member {
+        name: service.name(),
+        state,
+        stops: MemberState::of(&staying, 1) != state,
+        is_starting: view.tasks_of_service(&service.id).any(|task| is_starting(view, task)),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Whether a task is on its way to serving. One that waits for a node or for its restart delay is not.
+fn is_starting(view: &View, task: &Task) -> bool {
+    let condition = condition(view, task);
+    let is_in_first_start = task.status.state < TaskState::RUNNING
+        && matches!(condition, TaskCondition::Starting | TaskCondition::Unready(_));
 
-    fn warning(stopped: &[&str], unready: &[&str]) -> Option<String> {
-        let names = |members: &[&str]| members.iter().map(|name| (*name).to_owned()).collect();
-        let outage =
-            GroupOutage { group: "etcd".into(), stopped: names(stopped), unready: names(unready) };
-
-        outage.is_caused_by_stop().then(|| outage.describe("drain"))
-    }
-
-    #[test]
-    fn group_survives_the_stop_of_one_member() {
-        assert_eq!(warning(&["a"], &[]), None);
-    }
-
-    #[test]
-    fn stop_without_a_member_is_not_blamed_for_an_outage() {
-        assert_eq!(warning(&[], &["a", "b"]), None);
-    }
-
-    #[test]
-    fn stop_of_two_members_is_named() {
-        let expected = "group etcd may stop serving, because the drain stops a and b together";
-        assert_eq!(warning(&["b", "a"], &[]).unwrap(), expected);
-    }
-
-    #[test]
-    fn stop_of_a_member_while_another_is_down_is_named() {
-        let expected =
-            "group etcd may stop serving, because the drain stops a while b is not ready";
-        assert_eq!(warning(&["a"], &["b"]).unwrap(), expected);
-    }
+    task.desired_state == TaskState::RUNNING
+        && (is_in_first_start || condition.is_held_by(ObstacleKind::Restarted))
 }

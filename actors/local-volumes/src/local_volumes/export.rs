@@ -65,10 +65,6 @@ impl VolumeCalls {
         parts: mpsc::Sender<ArchivePart>,
     ) -> Result<(), Error> {
         let lease = self.lease(&request.name)?;
-        if request.stop {
-            self.spare_groups_in_export(&request, &lease, &parts).await;
-        }
-
         let volume = self.exported_copy(&request).await?;
         check_source(&self.store.view(), &volume, SendMode::Live)?;
 
@@ -128,10 +124,11 @@ impl VolumeCalls {
         let lease = export.lease;
         let group = export.group(&self.store.view());
         check_stoppable(&self.store.view(), slice::from_ref(&export.volume))?;
+        export.warnings.extend(outage_warnings(&self.store.view(), &group, "export"));
 
         let work = async {
             export.send_warnings().await;
-            self.stop_tasks(&group.for_reading(), lease).await?;
+            self.stop_tasks_in_turn(&group.for_reading(), lease).await?;
             self.send_from_volume(export, SendMode::Exact).await
         };
         self.while_leased(lease, work).await?;
@@ -144,25 +141,6 @@ impl VolumeCalls {
 
         let Export { volume, lease, parts, .. } = export;
         self.send(SendVolume { volume, mode }, parts, |_| lease.renew()).await
-    }
-
-    /// Names the groups that the export may take down, and waits for their other members. The volume may move meanwhile.
-    async fn spare_groups_in_export(
-        &self,
-        request: &ExportVolumeRequest,
-        lease: &HoldLease,
-        parts: &mpsc::Sender<ArchivePart>,
-    ) {
-        let Some(node) = node_or_main(&self.store.view(), &request.node_id, &request.name) else {
-            return;
-        };
-        let volumes = VolumeGroup::single(&self.store.view(), &request.name, &node);
-
-        let warnings = outage_warnings(&self.store.view(), &volumes, "export");
-        for warning in warnings {
-            parts.send(ArchivePart { warning, ..Default::default() }).await.ok();
-        }
-        self.wait_for_other_members(&volumes, lease).await;
     }
 
     /// Returns the one copy that a request means. Each executor of a node can have a copy.

@@ -2,46 +2,91 @@
 
 use std::time::Duration;
 
-use actors_placement::group_outage::{GroupOutage, outages};
+use actors_placement::{bindings::record, group_outage::outages_of_stop};
 use actors_sessions::exec::HoldLease;
-use actors_state::store::View;
+use actors_state::store::{Transaction, View};
+use rollout::group::GroupOutage;
 use tokio::time::{Instant, sleep};
 
-use super::{calls::VolumeCalls, logic::group::VolumeGroup};
+use super::{
+    calls::VolumeCalls,
+    logic::{group::VolumeGroup, refused},
+};
+use crate::control::Error;
 
-/// How long a transfer waits for the other members. It then goes on, because a degraded group needs its backup most.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a transfer waits for a member that is down. It then goes on, because a degraded group needs its backup most.
+const DOWN_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long it waits for a member that is starting, which may have to replay a log or to copy the data of another.
+const STARTING_MEMBER_TIMEOUT: Duration = Duration::from_secs(600);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-fn outages_of_stop(view: &View, volumes: &VolumeGroup) -> Vec<GroupOutage> {
+fn outages_of_hold(view: &View, volumes: &VolumeGroup) -> Vec<GroupOutage> {
     let users = volumes.live_tasks(view);
-    outages(view, |task| users.iter().any(|user| user.id == task.id))
+    outages_of_stop(view, |task| users.iter().any(|user| user.id == task.id))
 }
 
 /// Returns a warning for each group that may stop serving if `operation` stops the users of some volumes now.
 pub(super) fn outage_warnings(view: &View, volumes: &VolumeGroup, operation: &str) -> Vec<String> {
     let mut warnings = Vec::new();
 
-    for outage in outages_of_stop(view, volumes) {
+    for outage in outages_of_hold(view, volumes) {
         let mut warning = outage.describe(operation);
-        if outage.ends_when_others_are_ready() {
-            warning += &format!("; the {operation} first waits up to a minute for that member");
+        if outage.awaited.is_some() {
+            let limit = if outage.awaits_start { "ten minutes" } else { "a minute" };
+            warning += &format!("; the {operation} first waits up to {limit} for that member");
         }
         warnings.push(warning);
     }
     warnings
 }
 
-impl VolumeCalls {
-    /// Waits until the users of some volumes can stop without an outage of their groups, or the time is over.
-    pub(super) async fn wait_for_other_members(&self, volumes: &VolumeGroup, lease: &HoldLease) {
-        let deadline = Instant::now() + MEMBERS_TIMEOUT;
+/// Whether a transfer that has `waited` to stop the users of some volumes must wait longer.
+pub(super) fn awaits_other_member(view: &View, volumes: &VolumeGroup, waited: Duration) -> bool {
+    outages_of_hold(view, volumes).iter().any(|outage| {
+        let limit = if outage.awaits_start { STARTING_MEMBER_TIMEOUT } else { DOWN_MEMBER_TIMEOUT };
+        outage.awaited.is_some() && waited < limit
+    })
+}
 
-        while Instant::now() < deadline {
-            let outages = outages_of_stop(&self.store.view(), volumes);
-            if !outages.iter().any(GroupOutage::ends_when_others_are_ready) {
-                return;
+/// Returns numbers that change when one of the volumes is moved, or gets other content.
+fn fill_indexes(view: &View, volumes: &VolumeGroup) -> Vec<u64> {
+    volumes.volumes.iter().map(|volume| record(view, volume).filled_at_index).collect()
+}
+
+impl VolumeCalls {
+    /// Writes `hold`, which stops the users of some volumes, as soon as their groups allow that or the time is over.
+    /// The transaction itself asks, so that two transfers cannot each stop a member.
+    pub(super) async fn hold_in_turn(
+        &self,
+        volumes: &VolumeGroup,
+        lease: &HoldLease,
+        hold: impl FnOnce(&mut Transaction) -> Result<(), Error> + Clone + Send + 'static,
+    ) -> Result<(), Error> {
+        let began = Instant::now();
+        let checked_fills = fill_indexes(&self.store.view(), volumes);
+
+        loop {
+            let waited = began.elapsed();
+            let volumes = volumes.clone();
+            let checked_fills = checked_fills.clone();
+            let hold = hold.clone();
+
+            let attempt = self.write(move |tx| {
+                // The caller has chosen its copies before the wait.
+                if fill_indexes(tx, &volumes) != checked_fills {
+                    return Err(refused("the volume has just been moved or replaced: try again"));
+                }
+                if awaits_other_member(tx, &volumes, waited) {
+                    return Ok(false);
+                }
+                hold(tx)?;
+                Ok(true)
+            });
+            let is_held = attempt.await?;
+            if is_held {
+                return Ok(());
             }
 
             lease.renew();

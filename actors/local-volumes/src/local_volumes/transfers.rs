@@ -9,6 +9,7 @@ use actors_sessions::{
     exec::{HoldLease, STALL_TIMEOUT},
     node_calls::{ReceiveVolume, SendVolume},
 };
+use actors_state::store::Transaction;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::{
     id::{Id, NodeId},
@@ -71,19 +72,37 @@ impl VolumeCalls {
         }
     }
 
-    /// Holds the volumes of a group, and waits until their tasks have ended.
+    /// Holds the volumes of a group at once, and waits until their tasks have ended.
     pub(super) async fn stop_tasks(
         &self,
         group: &VolumeGroup,
         lease: &HoldLease,
     ) -> Result<(), Error> {
+        self.write(self.hold_of(group, lease)).await?;
+        self.wait_for_stop(group, lease).await
+    }
+
+    /// The same, but a service that is a member of a project's group waits for its turn.
+    pub(super) async fn stop_tasks_in_turn(
+        &self,
+        group: &VolumeGroup,
+        lease: &HoldLease,
+    ) -> Result<(), Error> {
+        self.hold_in_turn(group, lease, self.hold_of(group, lease)).await?;
+        self.wait_for_stop(group, lease).await
+    }
+
+    /// Returns the change that holds the volumes of a group.
+    fn hold_of(
+        &self,
+        group: &VolumeGroup,
+        lease: &HoldLease,
+    ) -> impl FnOnce(&mut Transaction) -> Result<(), Error> + Clone + Send + use<> {
         let held = group.clone();
         let id = lease.id.clone();
         let now = self.now;
         let mut random = self.random.clone();
-        self.write(move |tx| transfer::begin_hold(tx, &held, &id, now, &mut random)).await?;
-
-        self.wait_for_stop(group, lease).await
+        move |tx| transfer::begin_hold(tx, &held, &id, now, &mut random)
     }
 
     /// Waits until the tasks of a held group have ended. Their grace periods count as progress.

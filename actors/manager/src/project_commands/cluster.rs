@@ -21,7 +21,7 @@ use protocol::{
 use rollout::convergence::ServiceSnapshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::logic::{progress, rights, writes};
+use super::logic::{progress, rights, turns, writes};
 use crate::{
     control::{Error, logic::service},
     local_volumes::VolumeCalls,
@@ -33,6 +33,9 @@ const MANNER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a node may take to delete a volume.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// How long a restart waits for a starting member of a group. It then goes on, because it may be the remedy.
+const MEMBER_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -168,6 +171,13 @@ impl Cluster for LeaderCluster {
     async fn begin_stage(&self, command: &ProjectCommand) -> Result<(), Interruption> {
         if command.begun_stages > 1 && injected_bug!(CommandLeftToClient) {
             return pending().await;
+        }
+
+        let deadline = Instant::now() + MEMBER_START_TIMEOUT;
+        while turns::awaits_starting_member(&self.store.view(), command)
+            && Instant::now() < deadline
+        {
+            sleep(REPORT_POLL_INTERVAL).await;
         }
         self.store_progress(command.clone()).await
     }

@@ -10,11 +10,9 @@ use protocol::{
     wire::{Service, ServiceSpec, Task},
 };
 use rollout::{
-    health::{
-        ReplicaCondition, has_ended, has_failed_update, has_turned_unhealthy, is_active,
-        replica_conditions,
-    },
-    object::{service::name, task::is_running},
+    group::MemberState,
+    health::{has_ended, has_failed_update, is_active},
+    object::service::name,
     plan::replica_writers,
 };
 
@@ -72,35 +70,26 @@ fn is_startable(project: &DeployedProject, service: &Service) -> bool {
     !spec.has_schedule() && !spec.is_placeholder()
 }
 
-/// Splits a level into batches, so that the running members of groups do not restart together.
-///
-/// All other services come first. The unhealthy members follow together, because they may be copying their data to one
-/// of those. Each serving member then has a batch of its own.
+/// Splits a level into batches, so that no member of a group restarts together with one that it has to wait for.
 fn split_by_groups<'p>(
     project: &DeployedProject,
-    level: Vec<&'p Service>,
+    mut level: Vec<&'p Service>,
 ) -> Vec<Vec<&'p Service>> {
-    let mut others = Vec::new();
-    let mut unhealthy_members = Vec::new();
-    let mut serving_members = Vec::new();
+    level.sort_by_key(|service| member_state(project, service));
 
-    for service in level {
-        if !is_running_member(project, service) {
-            others.push(service);
-        } else if project.tasks_of(service).any(has_turned_unhealthy) {
-            unhealthy_members.push(service);
-        } else {
-            serving_members.push(service);
-        }
-    }
-
-    let mut batches = vec![others, unhealthy_members];
-    batches.extend(serving_members.into_iter().map(|member| vec![member]));
-    batches
+    let go_together = |earlier: &&Service, later: &&Service| {
+        let stops_too = true;
+        !member_state(project, later).waits_for(member_state(project, earlier), stops_too)
+    };
+    level.chunk_by(go_together).map(<[_]>::to_vec).collect()
 }
 
-fn is_running_member(project: &DeployedProject, service: &Service) -> bool {
-    spec_of(service).group().is_some() && project.tasks_of(service).any(is_running)
+/// Judges a member of a group. Any other service takes no turns, and so counts as an unready member.
+fn member_state(project: &DeployedProject, service: &Service) -> MemberState {
+    if spec_of(service).group().is_none() {
+        return MemberState::Unready;
+    }
+    MemberState::of(project.tasks_of(service), 1)
 }
 
 /// Returns the step that starts one service. Tasks that run or have ended start again through a forced update.
@@ -156,9 +145,9 @@ fn is_ready_when_started(context: &PlanContext<'_>, service: &Service) -> bool {
     let project = context.project;
     let is_needed_healthy = project.needed_healthy.contains(name(service))
         || context.graph.is_needed_healthy(name(service));
+    let takes_turns = member_state(project, service) != MemberState::Unready;
 
-    // The running members of a group take turns.
-    !is_needed_healthy && !spec_of(service).is_job() && !is_running_member(project, service)
+    !is_needed_healthy && !spec_of(service).is_job() && !takes_turns
 }
 
 /// Warns if a running member of a group restarts while another member is down, and the command does not start that one.
@@ -167,16 +156,16 @@ fn group_outage(
     member: &Service,
     restarted: &[&Service],
 ) -> Option<Finding> {
-    if !is_running_member(project, member) {
-        return None;
-    }
+    let group = spec_of(member).group()?;
+    let state = member_state(project, member);
 
     let stays_down = |other: &&Service| {
-        let is_in_group = spec_of(other).group() == spec_of(member).group();
-        let is_restarted = restarted.iter().any(|service| service.id == other.id);
-        let serves = replica_conditions(other, &project.tasks).contains(&ReplicaCondition::Serving);
+        let is_restarted = || restarted.iter().any(|service| service.id == other.id);
+        let stops_too = false;
 
-        is_in_group && !is_restarted && !serves
+        spec_of(other).group() == Some(group)
+            && !is_restarted()
+            && state.waits_for(member_state(project, other), stops_too)
     };
     let absent = name(project.services.iter().find(stays_down)?);
 

@@ -20,7 +20,7 @@ use self::handover::FreedClaims;
 pub(crate) use self::handover::conflicts_with_route;
 pub use self::{
     handover::ports_conflict,
-    order::{MemberState, Operation, awaited_version, goal, revives, wait_for_step},
+    order::{Operation, awaited_version, goal, member_in_rollout, revives, wait_for_step},
 };
 use crate::compare;
 

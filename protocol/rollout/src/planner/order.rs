@@ -15,8 +15,8 @@ use protocol::{
 use super::{Planner, is_change};
 use crate::{
     convergence::{ServiceSnapshot, ServiceWait, Stage},
-    group::group_of,
-    health::{has_failed_update, has_turned_unhealthy},
+    group::{MemberState, group_of},
+    health::has_failed_update,
     object::task::is_wanted,
 };
 
@@ -39,47 +39,22 @@ impl Operation {
     }
 }
 
-/// How a member of a group is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberState {
-    /// It lacks a task that serves.
-    Unready,
-    /// It serves, but its update has not ended.
-    Updating,
-    /// It serves, and will go on.
-    Settled,
-    /// It runs its old version, and fails its health checks. It may be copying its data to another member.
-    Unhealthy,
-}
-
-impl MemberState {
-    /// Judges a member. `is_written` says whether the rollout has changed it, so that only its new tasks count.
-    pub fn of(seen: &ServiceSnapshot, is_written: bool) -> Self {
-        let serving = Vec::from_iter(
-            seen.tasks.iter().filter(|task| is_wanted(task) && seen.condition(task).is_serving()),
-        );
-        if (serving.len() as u64) < seen.desired {
-            let is_unhealthy = !is_written && seen.tasks.iter().any(has_turned_unhealthy);
-            return if is_unhealthy { Self::Unhealthy } else { Self::Unready };
-        }
-
-        let update = seen.service.update_status.as_ref().map(|status| status.state());
-        let is_monitored =
-            matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));
-        let has_old_task = serving.iter().any(|task| !seen.up_to_date.contains(&task.id));
-        let is_incomplete = has_old_task || has_failed_update(&seen.service);
-
-        if is_monitored || (is_written && is_incomplete) { Self::Updating } else { Self::Settled }
+/// Judges a member of a group. `is_written` says whether the rollout has changed it, so that only its new tasks count.
+pub fn member_in_rollout(seen: &ServiceSnapshot, is_written: bool) -> MemberState {
+    let present = seen.tasks.iter().filter(|task| !seen.lost_nodes.contains(&task.node_id));
+    let state = MemberState::of(present, seen.desired);
+    if state != MemberState::Settled {
+        return if is_written { MemberState::Unready } else { state };
     }
 
-    /// Whether the update of a member must wait for a fellow. `is_due` says that the fellow is about to be written.
-    fn waits_for(self, fellow: Self, is_due: bool) -> bool {
-        match self {
-            Self::Unready => false,
-            Self::Unhealthy => matches!(fellow, Self::Unready | Self::Updating),
-            Self::Updating | Self::Settled => is_due || fellow != Self::Settled,
-        }
-    }
+    let update = seen.service.update_status.as_ref().map(|status| status.state());
+    let is_monitored = matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));
+    let mut serving =
+        seen.tasks.iter().filter(|task| is_wanted(task) && seen.condition(task).is_serving());
+    let has_old_task = serving.any(|task| !seen.up_to_date.contains(&task.id));
+    let is_incomplete = has_old_task || has_failed_update(&seen.service);
+
+    if is_monitored || (is_written && is_incomplete) { MemberState::Updating } else { state }
 }
 
 impl Planner {
@@ -95,8 +70,7 @@ impl Planner {
         self.due_in_turns(steps, wait, has_reached, |_| MemberState::Unready)
     }
 
-    /// The same, but a member of a group that serves is updated only while all other members are settled. An unhealthy
-    /// member waits for those that are starting, and then goes together with the other unhealthy ones.
+    /// The same, but the members of a group take turns, as [`MemberState::waits_for`] says.
     pub fn due_in_turns(
         &self,
         steps: &[RolloutStep],

@@ -73,13 +73,6 @@ impl VolumeCalls {
         let lease = self.lease(&request.name)?;
         let mode = if request.stop { SendMode::Exact } else { SendMode::Live };
 
-        // The volumes may move during this wait, so it precedes every check.
-        if request.stop
-            && let Ok(volumes) = self.stopped_volumes(&request)
-        {
-            self.wait_for_other_members(&volumes, &lease).await;
-        }
-
         let mut names = vec![request.name.clone()];
         names.extend_from_slice(&request.other_names);
         let mut written = if request.with_project_paths {
@@ -99,7 +92,9 @@ impl VolumeCalls {
                 .await;
         }
 
-        let group = self.stopped_volumes(&request)?;
+        let reach = reach_of_stop(request.with_project_paths);
+        let group =
+            VolumeGroup::reaching(&self.store.view(), &request.name, &request.node_id, reach)?;
         let mut stop_notice = None;
         if request.pause && copies.iter().any(|copy| copy.is_open) {
             match self.while_leased(&lease, self.copy_in_pause(&group, &copies, &lease)).await? {
@@ -160,7 +155,13 @@ impl VolumeCalls {
     ) -> Result<(), Error> {
         let running_before = self.running_count(group);
         let work = async {
-            self.stop_tasks(&group.for_reading(), lease).await?;
+            // The warnings in the catalog are from before the first stop, whose member may still be starting.
+            let warnings = outage_warnings(&self.store.view(), group, "backup");
+            for warning in warnings {
+                send_notice(parts, warning).await?;
+            }
+
+            self.stop_tasks_in_turn(&group.for_reading(), lease).await?;
             self.send_archives(copies, SendMode::Exact, lease, parts).await
         };
         self.while_leased(lease, work).await?;
@@ -172,12 +173,6 @@ impl VolumeCalls {
             sleep(RESTART_POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    /// Returns the volumes whose tasks stop for a request.
-    fn stopped_volumes(&self, request: &SaveGroupRequest) -> Result<VolumeGroup, Error> {
-        let reach = reach_of_stop(request.with_project_paths);
-        VolumeGroup::reaching(&self.store.view(), &request.name, &request.node_id, reach)
     }
 
     fn running_count(&self, group: &VolumeGroup) -> usize {

@@ -30,7 +30,7 @@ impl VolumeCalls {
     ) -> Result<(), Error> {
         let preparation = async {
             let plan = self.check_move(stored, lease).await?;
-            self.spare_groups(&plan, lease).await?;
+            self.warn_of_outages(&plan, lease).await?;
             self.stop_for_move(&plan, lease).await?;
             self.copy_all(&plan, lease).await?;
             Ok(plan)
@@ -59,22 +59,18 @@ impl VolumeCalls {
         Ok(MovePlan { moved, copies, target })
     }
 
-    /// Names the groups that the move may take down, and waits for their other members. The move can still be cancelled.
-    async fn spare_groups(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
+    /// Names the groups that the move may take down.
+    async fn warn_of_outages(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
         let warnings = outage_warnings(&self.store.view(), &plan.moved.group, "move");
         if warnings.is_empty() {
             return Ok(());
         }
 
         let id = lease.id.clone();
-        self.write(move |tx| moves::update(tx, &id, |stored| stored.steps.extend(warnings)))
-            .await?;
-
-        self.wait_for_other_members(&plan.moved.group, lease).await;
-        Ok(())
+        self.write(move |tx| moves::update(tx, &id, |stored| stored.steps.extend(warnings))).await
     }
 
-    /// The phase `STOPPING`: holds the volumes, and waits for the end of their tasks.
+    /// The phase `STOPPING`: holds the volumes in their turn, and waits for the end of their tasks.
     async fn stop_for_move(&self, plan: &MovePlan, lease: &HoldLease) -> Result<(), Error> {
         let id = lease.id.clone();
         let group = plan.moved.group.clone();
@@ -82,7 +78,7 @@ impl VolumeCalls {
         let now = self.now;
         let mut random = self.random.clone();
 
-        self.write(move |tx| {
+        self.hold_in_turn(&plan.moved.group, lease, move |tx| {
             moves::update(tx, &id, |stored| {
                 stored.set_phase(Phase::Stopping);
                 stored.to_node_id = target;

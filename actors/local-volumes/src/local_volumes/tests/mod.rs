@@ -10,6 +10,7 @@ mod consequences;
 mod drain;
 mod dropped;
 mod group;
+mod group_members;
 mod image_volumes;
 mod listing;
 mod moves;

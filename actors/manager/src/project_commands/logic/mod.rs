@@ -1,4 +1,4 @@
-//! The decisions about the commands of projects: `preparation` and `submit` for calls, `writes` and `progress` for the control loop.
+//! The decisions about the commands of projects: `preparation` and `submit` for calls, `writes`, `turns` and `progress` for the control loop.
 
 pub mod outside_writers;
 pub(super) mod parts;
@@ -7,4 +7,5 @@ pub(super) mod progress;
 pub(super) mod rights;
 mod snapshot;
 pub mod submit;
+pub(super) mod turns;
 pub(super) mod writes;

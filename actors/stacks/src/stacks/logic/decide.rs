@@ -17,8 +17,8 @@ use protocol::{
 };
 use rollout::{
     convergence::{ServiceWait, Stage, Step},
-    group::group_of,
-    planner::{MemberState, Planner, goal, is_change, wait_for_step},
+    group::{MemberState, group_of},
+    planner::{Planner, goal, is_change, member_in_rollout, wait_for_step},
 };
 
 use super::{
@@ -141,7 +141,7 @@ impl Rollouts {
 fn member_state(view: &View, step: &RolloutStep) -> MemberState {
     match observe::service(view, step) {
         Some(service) => {
-            MemberState::of(&observe::snapshot(view, service), step.is_done && is_change(step))
+            member_in_rollout(&observe::snapshot(view, service), step.is_done && is_change(step))
         }
         None => MemberState::Unready,
     }

@@ -7,9 +7,9 @@ use protocol::{
 };
 
 use super::{depending_on_db, independent, planner, prune_nothing, running, spec};
-use crate::planner::{
-    MemberState::{self, Settled, Unhealthy, Unready, Updating},
-    Operation, Planner, Running,
+use crate::{
+    group::MemberState::{self, Settled, Unhealthy, Unready, Updating},
+    planner::{Operation, Planner, Running},
 };
 
 fn members(image: &str) -> [ServiceSpec; 3] {

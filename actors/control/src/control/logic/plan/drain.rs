@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actors_loops::orchestrator::{drain::predict, task::is_wanted};
-use actors_placement::group_outage;
+use actors_placement::group_outage::outages_of_stop;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -45,7 +45,7 @@ pub fn answer(
     tasks.sort_by(|one, other| (&one.service, one.slot).cmp(&(&other.service, other.slot)));
 
     let mut warnings = drained_data::warnings(view, stored);
-    for outage in group_outage::outages(view, |task| task.node_id == stored.id) {
+    for outage in outages_of_stop(view, |task| task.node_id == stored.id) {
         warnings.push(outage.describe("drain"));
     }
     Ok(PlanDrainResponse { tasks, warnings })

@@ -1,7 +1,12 @@
 //! Groups: the services of a stack that are the members of one clustered program, such as etcd.
 
+#[cfg(test)]
+mod tests;
+mod turns;
+
 use protocol::wire::ServiceSpec;
 
+pub use self::turns::{GroupOutage, Member, MemberState, outages};
 use crate::NAMESPACE_LABEL;
 
 /// Identifies a group in the cluster.
