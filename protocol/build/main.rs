@@ -52,6 +52,7 @@ const FILES: &[&str] = &[
     "swarm/v1/stacks.proto",
     "swarm/v1/status_reasons.proto",
     "swarm/v1/summary.proto",
+    "swarm/v1/task_reasons.proto",
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
@@ -98,6 +99,7 @@ const OWN: &[&str] = &[
     "swarm/v1/stacks.proto",
     "swarm/v1/status_reasons.proto",
     "swarm/v1/summary.proto",
+    "swarm/v1/task_reasons.proto",
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
@@ -160,6 +162,9 @@ fn configure() -> tonic_prost_build::Builder {
         .boxed(".docker.swarmkit.v1.Task.compose_service")
         .boxed(".docker.swarmkit.v1.Task.kept_volumes")
         .boxed(".docker.swarmkit.v1.Task.restart_permit")
+        .boxed(".docker.swarmkit.v1.TaskStatus.recorded_error_reason")
+        .boxed(".docker.swarmkit.v1.TaskStatus.recorded_message_reason")
+        .boxed(".swarm.v1.TaskSummary.recorded_error_reason")
         .boxed(".docker.swarmkit.v1.UpdateStatus.recorded_reason")
         .boxed(".swarm.v1.StartRunRequest.options")
         .boxed(".swarm.v1.CompareFolderRequest.rules")

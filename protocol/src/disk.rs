@@ -5,9 +5,6 @@ use crate::wire::NodeDescription;
 /// The engine label with the error. Nodes whose disk works have none.
 pub(crate) const LABEL: &str = "swarm.disk";
 
-/// The status message of a task that its node has rejected for that reason. The task has not run.
-pub const REJECTED: &str = "task rejected because its node cannot write to its disk";
-
 impl NodeDescription {
     /// Why the node cannot write to its disk.
     pub fn disk_error(&self) -> Option<&str> {

@@ -1,9 +1,6 @@
 //! Names of images. With the name `host`, a task runs in the file system of its machine, without a
 //! container.
 
-/// The message of the state PREPARING of a task that only pulls, when the image is on its node.
-pub const PULLED: &str = "image pulled";
-
 /// The image name of tasks without a container.
 pub const HOST: &str = "host";
 

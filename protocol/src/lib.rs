@@ -44,6 +44,7 @@ pub mod restart_policy;
 pub mod restarts;
 pub mod restore;
 pub mod rpc;
+pub mod scrambling;
 pub mod sent_folder;
 mod service_status;
 pub mod settings;

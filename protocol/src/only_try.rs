@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{
     defaults,
     objects::{Task, TaskState, unix_nanos},
-    reason::{OUT_OF_MEMORY, PROGRAM_EXIT},
+    reason::StatusReason,
     wire::{self, Annotations, ContainerStatus, Endpoint, TaskSpec},
 };
 
@@ -22,19 +22,19 @@ const OTHER_STAYING_TIME: Duration = Duration::from_secs(3600);
 /// The exit codes after SIGKILL and SIGTERM.
 const KILL_CODES: [i32; 2] = [137, 143];
 
-/// Returns how long the program of a task must have been ready to count as a server. `error` is that of its status.
+/// Returns how long the program of a task must have been ready to count as a server. `reason` is that of its error.
 pub fn staying_time(
     spec: &TaskSpec,
     endpoint: Option<&Endpoint>,
     container: Option<&ContainerStatus>,
-    error: &str,
+    reason: StatusReason,
 ) -> Duration {
     let has_ports = endpoint.is_some_and(|endpoint| !endpoint.ports.is_empty());
     let is_reachable = has_ports || !spec.http_targets.is_empty();
     let is_checked = container.is_some_and(|status| status.has_health_check);
     // An import that lacks memory would lack it again.
     let was_killed = container.is_some_and(|status| KILL_CODES.contains(&status.exit_code))
-        && !error.contains(OUT_OF_MEMORY);
+        && reason != StatusReason::OutOfMemory;
 
     if is_reachable || is_checked || was_killed { SERVER_STAYING_TIME } else { OTHER_STAYING_TIME }
 }
@@ -69,7 +69,7 @@ impl Task {
         let container = self.status.container.as_ref();
         let is_ended_from_outside = container.is_some_and(|own| own.is_ended_from_outside);
         let has_failed_by_itself =
-            self.status.err.starts_with(PROGRAM_EXIT) && !is_ended_from_outside;
+            self.status.err.reason().is_program_exit() && !is_ended_from_outside;
 
         has_failed_by_itself && !self.has_lasted_until(self.reported_at())
     }
@@ -101,7 +101,7 @@ impl Task {
         let container = self.status.container.as_deref();
         let endpoint = self.endpoint.as_deref();
         Duration::from_nanos(nanos)
-            >= staying_time(&self.spec, endpoint, container, &self.status.err)
+            >= staying_time(&self.spec, endpoint, container, self.status.err.reason())
     }
 
     fn reported_at(&self) -> i64 {
@@ -182,7 +182,7 @@ mod tests {
     fn lack_of_memory_is_a_failure_of_the_program() {
         let killed = ContainerStatus { exit_code: 137, ..Default::default() };
         let mut task = with_container(failed_after(60), killed);
-        task.status.err = format!("{PROGRAM_EXIT} (137): {OUT_OF_MEMORY}").into();
+        task.status.err = "task: non-zero exit (137): out of memory".into();
 
         assert!(task.has_failed_only_try());
     }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use prost_types::Timestamp;
 
-pub use crate::released::obstacles::{STOPPED_OUTSIDE, split_error};
 use crate::{
     objects::{Task, TaskState, unix_nanos},
     swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},

@@ -2,22 +2,17 @@
 //! (`docs/internals/design/stalled-tasks.md`).
 //!
 //! The agent reports the task as *stalled*. The leader *releases* the task if another node can run it. The agent
-//! then *abandons* the task, unless it has advanced meanwhile. All three travel as texts and a label, which managers
-//! of every release store.
+//! then *abandons* the task, unless it has advanced meanwhile. The release is a label, and the other two are
+//! reasons of the status.
 
 use std::sync::Arc;
 
 use crate::{
     id::NodeId,
     objects::{Task, TaskState},
+    reason::StatusReason,
     wire,
 };
-
-/// The message of a task that its node has given up, so that another node can try.
-pub const ABANDONED: &str = "no progress, trying another node";
-
-/// How the message of a stalled task begins.
-const STALLED: &str = "stalled: ";
 
 /// The label of a released task. It lists the nodes on which its slot has stalled, separated by commas.
 const TRIED_NODES_LABEL: &str = "swarm.tried-nodes";
@@ -25,16 +20,7 @@ const TRIED_NODES_LABEL: &str = "swarm.tried-nodes";
 impl wire::TaskStatus {
     /// Whether the node reports that the task makes no progress.
     pub fn is_stalled(&self) -> bool {
-        self.state() < wire::TaskState::Running && self.message.starts_with(STALLED)
-    }
-
-    /// Adds the report of a stall to the message, or removes it.
-    pub fn set_stalled(&mut self, is_stalled: bool) {
-        match self.message.strip_prefix(STALLED) {
-            Some(step) if !is_stalled => self.message = step.to_owned(),
-            None if is_stalled => self.message.insert_str(0, STALLED),
-            Some(_) | None => {}
-        }
+        self.state() < wire::TaskState::Running && self.message_reason() == StatusReason::Stalled
     }
 }
 
@@ -46,7 +32,7 @@ impl wire::Task {
 
     /// Whether the node has given the task up. A successor follows, whatever the restart policy says.
     pub fn is_abandoned(&self) -> bool {
-        self.status.as_ref().is_some_and(|status| status.message == ABANDONED)
+        self.message_reason() == StatusReason::Abandoned
     }
 }
 
@@ -54,17 +40,17 @@ impl Task {
     /// Whether the node reports that the task makes no progress.
     pub fn is_stalled(&self) -> bool {
         let is_on_its_way = (TaskState::PREPARING..TaskState::RUNNING).contains(&self.status.state);
-        is_on_its_way && self.status.message.starts_with(STALLED)
+        is_on_its_way && self.status.message.is(StatusReason::Stalled)
     }
 
     /// Whether the node has given the task up. A successor follows, whatever the restart policy says.
     pub fn is_abandoned(&self) -> bool {
-        self.status.state == TaskState::REJECTED && &*self.status.message == ABANDONED
+        self.status.state == TaskState::REJECTED && self.status.message.is(StatusReason::Abandoned)
     }
 
     /// Whether the node reports that it makes no progress with a restart of the container.
     pub fn has_stalled_restart(&self) -> bool {
-        self.is_restarting() && self.status.message.starts_with(STALLED)
+        self.is_restarting() && self.status.message.is(StatusReason::Stalled)
     }
 
     /// Returns the nodes that the successor of a released task avoids. Empty for all other tasks.

@@ -73,7 +73,7 @@ async fn deploy_over_broken_route(world: &mut World) {
     let report_obstacle = |tx: &mut Transaction, _now| {
         let started = tx.tasks().filter(|task| task.status.state == TaskState::RUNNING);
         for mut task in Vec::from_iter(started.map(|task| Task::clone(task))) {
-            task.status.err = readiness::explain_refusal(80, &[]).as_str().into();
+            task.status.err = readiness::explain_refusal(80, &[]);
             tx.update(task)?;
         }
         Ok(())

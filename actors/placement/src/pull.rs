@@ -31,7 +31,7 @@ pub fn has_image(task: &Task) -> bool {
     }
 
     match task.status.state {
-        TaskState::PREPARING => task.reason() == Some(StatusReason::Pulled),
+        TaskState::PREPARING => task.status.message.is(StatusReason::Pulled),
         // Docker engines cannot stop after the pull. They prepare the whole task, which
         // includes the image.
         TaskState::READY => true,

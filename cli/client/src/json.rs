@@ -21,10 +21,13 @@ const HIDDEN: [&str; 2] = [
 ];
 
 /// The typed reasons of statuses. They are left out, because the sentences beside them say the same.
-const REASONS: [&str; 3] = [
+const REASONS: [&str; 6] = [
     "docker.swarmkit.v1.NodeStatus.recorded_reason",
+    "docker.swarmkit.v1.TaskStatus.recorded_error_reason",
+    "docker.swarmkit.v1.TaskStatus.recorded_message_reason",
     "docker.swarmkit.v1.UpdateStatus.recorded_reason",
     "swarm.v1.HttpRouteStatus.recorded_reasons",
+    "swarm.v1.TaskSummary.recorded_error_reason",
 ];
 
 /// Raft IDs are random 64-bit numbers, of which many JSON parsers keep only 53 bits. They are written as

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use protocol::{
     finding::FindingCode,
-    reason::{LACK_OF_RESOURCES, NO_ADDRESS, PORT_IN_USE},
+    reason::{PlacementFilter, Sentence, StatusReason},
     wire::{Task, TaskState},
 };
 use rollout::health::{ObstacleKind, TaskCondition};
@@ -36,7 +36,7 @@ impl RunWaits {
 
         for status in waiting.filter_map(|task| task.status.as_ref()) {
             if !status.err.is_empty() && self.shown_reasons.insert(status.err.clone()) {
-                let message = describe_wait(&status.err, self.streams);
+                let message = describe_wait(&status.error_sentence(), self.streams);
                 text::findings::print(&[FindingCode::TaskWaiting.general(message)]);
             }
         }
@@ -60,16 +60,18 @@ impl RunWaits {
 /// Whether a task has no node for another reason than resources, ports or addresses, which other tasks may release.
 fn is_unplaced_for_good(task: &Task) -> bool {
     let TaskCondition::Waiting(obstacle) = TaskCondition::of(task) else { return false };
-    let may_pass = [LACK_OF_RESOURCES, PORT_IN_USE, NO_ADDRESS];
+    let error = task.error_sentence();
+    let may_pass = error.is(StatusReason::NoAddress)
+        || error.names_filter(PlacementFilter::Resources)
+        || error.names_filter(PlacementFilter::HostPort);
 
-    obstacle.kind == ObstacleKind::Placement
-        && !may_pass.iter().any(|reason| obstacle.message.contains(reason))
+    obstacle.kind == ObstacleKind::Placement && !may_pass
 }
 
 /// Says why a task waits. The scheduler reports a node that cannot serve `-i` and `-t` as one without a plugin.
-fn describe_wait(reason: &str, streams: StreamFlags) -> String {
+fn describe_wait(reason: &Sentence, streams: StreamFlags) -> String {
     let needs_swarmd = streams.interactive || streams.tty;
-    if needs_swarmd && reason.contains("missing plugin") {
+    if needs_swarmd && reason.names_filter(PlacementFilter::Plugin) {
         return format!(
             "-i and -t do not work on a node that is a Docker engine: there, press Ctrl-C and use \
              `docker exec`; the task waits: {reason}"
@@ -87,7 +89,8 @@ mod tests {
         for interactive in [true, false] {
             let streams = StreamFlags { interactive, tty: false };
 
-            let said = describe_wait("no suitable node (missing plugin on 1 node)", streams);
+            let said =
+                describe_wait(&"no suitable node (missing plugin on 1 node)".into(), streams);
 
             assert_eq!(said.contains("Docker"), interactive, "{said}");
         }

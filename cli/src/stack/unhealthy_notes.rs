@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use protocol::reason::ContainerObstacle;
+use protocol::reason::{Sentence, StatusReason};
 
 use crate::text::human;
 
@@ -16,11 +16,10 @@ impl UnhealthyNotes {
     pub(super) fn line_for(
         &mut self,
         service: &str,
-        task_error: &str,
+        task_error: &Sentence,
         time_left: Option<Duration>,
     ) -> Option<String> {
-        let is_failed_check =
-            ContainerObstacle::in_error(task_error) == Some(ContainerObstacle::HealthCheck);
+        let is_failed_check = task_error.is(StatusReason::HealthCheck);
         if !is_failed_check || !self.0.insert(service.to_owned()) {
             return None;
         }
@@ -44,10 +43,10 @@ mod tests {
     #[test]
     fn failed_check_is_named_once_with_its_output_and_the_time_left() {
         let mut notes = UnhealthyNotes::default();
-        let error = ContainerObstacle::describe_health_check("no peer");
+        let error = Sentence::new(StatusReason::HealthCheck, "no peer");
         let left = Some(Duration::from_secs(590));
 
-        assert_eq!(notes.line_for("db", "", left), None);
+        assert_eq!(notes.line_for("db", &Sentence::default(), left), None);
         assert_eq!(
             notes.line_for("db", &error, left).unwrap(),
             "Waiting up to 9m50s (--wait-timeout) for service db, which is not healthy yet: no peer"

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use prost_types::Timestamp;
 use protocol::{
-    reason::TURN_AWAITED,
+    reason::StatusReason,
     swarm::StopReason,
     wire::{Task, TaskState, TaskStatus},
 };
@@ -37,9 +37,9 @@ impl ContainerState {
 }
 
 fn awaits_its_turn(task: &Task) -> bool {
-    let message = task.status.as_ref().map_or("", |status| &status.message);
+    let is_waiting = task.message_reason() == StatusReason::Waiting;
 
-    state(task) == TaskState::Starting && message.starts_with(TURN_AWAITED) && !task.has_process()
+    state(task) == TaskState::Starting && is_waiting && !task.has_process()
 }
 
 /// The fields that `docker compose ps --format` has for a container.
@@ -128,7 +128,7 @@ fn age(time: &Timestamp, now: &Timestamp) -> String {
 #[cfg(test)]
 mod tests {
     use protocol::{
-        reason::ContainerObstacle,
+        reason::{TURN_AWAITED, describe},
         wire::{self, task_status::RuntimeStatus},
     };
 
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn only_a_container_with_a_check_has_a_health() {
         let checked = wire::ContainerStatus { has_health_check: true, ..Default::default() };
-        let failure = ContainerObstacle::describe_health_check("no peer");
+        let failure = describe(StatusReason::HealthCheck, "no peer");
 
         for (state, error, expected) in [
             (TaskState::Running, "", "running|healthy|Up 5 seconds (healthy)"),

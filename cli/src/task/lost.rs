@@ -43,7 +43,7 @@ pub(super) fn template_object(mut task: Task, nodes: &NodeNames) -> Value {
     if is_lost(&task, nodes) {
         let status = task.status.get_or_insert_default();
         status.set_state(TaskState::Orphaned);
-        status.message = "node is down".into();
+        status.set_message("node is down");
     }
     docker::object("Task", &task)
 }

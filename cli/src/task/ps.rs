@@ -174,7 +174,7 @@ fn current_state(task: &Task, nodes: &NodeNames) -> String {
 /// Returns the column `ERROR` of a task, which also says why a task is lost.
 fn error_text(task: &Task, nodes: &NodeNames) -> String {
     if task.is_stopped_outside() {
-        return protocol::restarts::STOPPED_OUTSIDE.to_owned();
+        return protocol::reason::STOPPED_OUTSIDE.to_owned();
     }
 
     let error = failure(task);

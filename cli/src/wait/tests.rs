@@ -12,7 +12,7 @@ fn footer_counts_the_slots_without_a_bar_and_escapes_the_status() {
     let slots = [TaskState::Running, TaskState::Pending].map(|state| Slot {
         number: 1,
         state,
-        error: String::new(),
+        error: Default::default(),
     });
     let rows = slots.each_ref().map(|slot| BarRow { label: String::new(), slot });
 

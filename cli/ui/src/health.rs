@@ -46,7 +46,9 @@ impl Health {
             }
             _ if task.is_being_stopped_by_node => return Self(Severity::Bad, "stopping"),
             _ if task.is_unhealthy => return Self(Severity::Bad, "unhealthy"),
-            _ if TaskCondition::of_status(state, &task.error).is_serving() => Severity::Good,
+            _ if TaskCondition::of_status(state, &task.error, task.error_reason()).is_serving() => {
+                Severity::Good
+            }
             TaskState::Running => return Self(Severity::Bad, "not serving"),
             _ if task.follows_failure => return Self(Severity::Bad, "restarting"),
             _ if !task.error.is_empty() => Severity::Warning,

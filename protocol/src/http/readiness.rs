@@ -4,8 +4,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
-use crate::released::obstacles::ContainerObstacle;
-pub use crate::released::obstacles::WRONG_TARGET;
+use crate::reason::{Sentence, StatusReason};
 
 /// The label of a task that is to replace a running one. Such a task waits for its target without a limit, because
 /// its predecessor serves meanwhile.
@@ -23,7 +22,7 @@ pub const WRONG_TARGET_TIMEOUT: Duration = Duration::from_secs(45);
 const NAMED_PORTS_MAX: usize = 5;
 
 /// Returns why no request can reach a container that has these listening sockets. `None` if one of the targets is open.
-pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<String> {
+pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<Sentence> {
     let is_on_target = |listener: &&SocketAddr| targets.contains(&listener.port().into());
     let (private, open): (Vec<_>, Vec<_>) =
         listeners.iter().partition(|listener| listener.ip().to_canonical().is_loopback());
@@ -31,45 +30,44 @@ pub fn obstacle(targets: &[u32], listeners: &[SocketAddr]) -> Option<String> {
         return None;
     }
     if let Some(on_loopback) = private.into_iter().find(is_on_target) {
-        return Some(ContainerObstacle::describe_wrong_target(format!(
-            "it listens only on {on_loopback}; have it listen on 0.0.0.0"
-        )));
+        return Some(Sentence::new(
+            StatusReason::WrongTarget,
+            format!("it listens only on {on_loopback}; have it listen on 0.0.0.0"),
+        ));
     }
 
     let target = targets.first()?;
     let ports = BTreeSet::from_iter(open.into_iter().map(SocketAddr::port));
     if ports.is_empty() {
-        return Some(ContainerObstacle::describe_no_listener(*target));
+        return Some(Sentence::new(StatusReason::NoListener, target));
     }
 
     let named = Vec::from_iter(ports.iter().take(NAMED_PORTS_MAX).map(u16::to_string));
-    Some(ContainerObstacle::describe_wrong_target(format!(
-        "it listens on port {}, and not on {target}; correct the target, as in \
-         HOST:PORT, or add a health check if it starts slowly",
-        named.join(", ")
-    )))
+    Some(Sentence::new(
+        StatusReason::WrongTarget,
+        format!(
+            "it listens on port {}, and not on {target}; correct the target, as in \
+             HOST:PORT, or add a health check if it starts slowly",
+            named.join(", ")
+        ),
+    ))
 }
 
 /// Says why a container that has these listening sockets has accepted no connection on `target`.
-pub fn explain_refusal(target: u32, listeners: &[SocketAddr]) -> String {
+pub fn explain_refusal(target: u32, listeners: &[SocketAddr]) -> Sentence {
     if let Some(explanation) = obstacle(&[target], listeners) {
         return explanation;
     }
 
     let on_target = listeners.iter().filter(|listener| u32::from(listener.port()) == target);
     let addresses = Vec::from_iter(on_target.take(NAMED_PORTS_MAX).map(SocketAddr::to_string));
-    ContainerObstacle::describe_wrong_target(format!(
-        "it listens on {}, and accepts no connection from the proxy; have it \
-         listen on 0.0.0.0, or see `swarmctl network check ingress`",
-        addresses.join(", ")
-    ))
-}
-
-/// Whether the error of a task says that its container runs, and lacks only an open target.
-pub fn is_obstacle(error: &str) -> bool {
-    matches!(
-        ContainerObstacle::in_error(error),
-        Some(ContainerObstacle::NoListener | ContainerObstacle::WrongTarget)
+    Sentence::new(
+        StatusReason::WrongTarget,
+        format!(
+            "it listens on {}, and accepts no connection from the proxy; have it \
+             listen on 0.0.0.0, or see `swarmctl network check ingress`",
+            addresses.join(", ")
+        ),
     )
 }
 
@@ -77,7 +75,7 @@ pub fn is_obstacle(error: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn obstacle_for_port_80(listeners: &[&str]) -> Option<String> {
+    fn obstacle_for_port_80(listeners: &[&str]) -> Option<Sentence> {
         let listeners = Vec::from_iter(listeners.iter().map(|text| text.parse().unwrap()));
         obstacle(&[80, 9000], &listeners)
     }
@@ -91,14 +89,14 @@ mod tests {
     fn container_with_only_a_helper_on_loopback_is_still_starting() {
         let text = obstacle_for_port_80(&["127.0.0.1:6379"]).unwrap();
 
-        assert_eq!(ContainerObstacle::in_error(&text), Some(ContainerObstacle::NoListener));
+        assert_eq!(text.reason(), StatusReason::NoListener);
     }
 
     #[test]
     fn other_port_is_named() {
         let text = obstacle_for_port_80(&["0.0.0.0:3000", "[::]:3000"]).unwrap();
 
-        assert!(text.starts_with(WRONG_TARGET) && text.contains("port 3000, and not on 80"));
+        assert!(text.is(StatusReason::WrongTarget) && text.contains("port 3000, and not on 80"));
     }
 
     #[test]
@@ -106,7 +104,7 @@ mod tests {
         for listener in ["127.0.0.1:80", "[::ffff:127.0.0.1]:80"] {
             let text = obstacle_for_port_80(&[listener]).unwrap();
 
-            assert!(text.starts_with(WRONG_TARGET) && text.contains("0.0.0.0"), "{text}");
+            assert!(text.is(StatusReason::WrongTarget) && text.contains("0.0.0.0"), "{text}");
         }
     }
 }

@@ -19,6 +19,10 @@ const FIRST_ATTEMPT: u32 = 20_003;
 const CREATED_INDEX: u32 = 20_004;
 const MUST_MOVE: u32 = 20_005;
 
+/// Field numbers: the additional fields of `TaskStatus`.
+const MESSAGE_REASON: u32 = 20_000;
+const ERROR_REASON: u32 = 20_001;
+
 impl Object {
     /// Appends the encoded form of [`Object::to_action`].
     pub fn encode_action(&self, action: StoreActionKind, out: &mut Vec<u8>) {
@@ -98,6 +102,12 @@ impl TaskStatus {
         self.port_status.iter().for_each(|ports| message::encode(6, &**ports, out));
         text(7, self.applied_by.as_str(), out);
         self.applied_at.iter().for_each(|timestamp| message::encode(8, timestamp, out));
+        if let Some(reason) = self.message.typed() {
+            message::encode(MESSAGE_REASON, reason, out);
+        }
+        if let Some(reason) = self.err.typed() {
+            message::encode(ERROR_REASON, reason, out);
+        }
     }
 }
 

@@ -7,7 +7,10 @@ use proptest::{
 };
 use prost_types::{Any, Duration, Timestamp};
 
-use crate::{swarm, wire};
+use crate::{
+    reason::{Sentence, StatusReason},
+    swarm, wire,
+};
 
 fn text() -> impl Strategy<Value = String> {
     "[ -~]{0,8}|é{1,3}"
@@ -124,7 +127,11 @@ fn status() -> impl Strategy<Value = wire::TaskStatus> {
                 (timestamp, state, message, err),
                 (runtime_status, ports, applied_by, applied_at),
             )| {
+                // A reason must survive beside any text.
+                let recorded = |reason| Sentence::of(reason).recorded_reason().filter(|_| ports);
                 wire::TaskStatus {
+                    recorded_message_reason: recorded(StatusReason::Pulled),
+                    recorded_error_reason: recorded(StatusReason::Unplaced),
                     timestamp,
                     state,
                     message,

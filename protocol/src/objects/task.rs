@@ -12,6 +12,7 @@ use prost_types::Timestamp;
 use super::{List, Meta, SharedNodeId};
 use crate::{
     id::{NodeId, ServiceId, TaskId},
+    reason::Sentence,
     wire,
 };
 
@@ -96,9 +97,9 @@ pub struct TaskStatus {
     /// The state.
     pub state: TaskState,
     /// The step that led to the state.
-    pub message: Arc<str>,
+    pub message: Sentence,
     /// The error; empty if there was none.
-    pub err: Arc<str>,
+    pub err: Sentence,
     /// Container id, PID and exit code, as the executor reports them.
     pub container: Option<Arc<wire::ContainerStatus>>,
     /// The ports that are open on the node.
@@ -111,14 +112,16 @@ pub struct TaskStatus {
 
 impl From<wire::TaskStatus> for TaskStatus {
     fn from(status: wire::TaskStatus) -> Self {
+        let message = status.message_sentence();
+        let err = status.error_sentence();
         let container = status.runtime_status.map(|status| match status {
             wire::task_status::RuntimeStatus::Container(container) => Arc::new(container),
         });
         Self {
             timestamp: status.timestamp,
             state: status.state.into(),
-            message: status.message.into(),
-            err: status.err.into(),
+            message,
+            err,
             container,
             port_status: status.port_status.map(Arc::new),
             applied_by: status.applied_by.as_str().into(),
@@ -134,6 +137,8 @@ impl From<&TaskStatus> for wire::TaskStatus {
             state: status.state.number(),
             message: status.message.to_string(),
             err: status.err.to_string(),
+            recorded_message_reason: status.message.recorded_reason(),
+            recorded_error_reason: status.err.recorded_reason(),
             runtime_status: status
                 .container
                 .as_deref()
@@ -371,7 +376,7 @@ impl Interner {
     }
 }
 
-fn share<T: PartialEq + ?Sized>(body: &mut Arc<T>, known: &Arc<T>) {
+fn share<T: PartialEq + Clone>(body: &mut T, known: &T) {
     if body == known {
         body.clone_from(known);
     }

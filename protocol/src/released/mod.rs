@@ -5,7 +5,6 @@
 
 pub mod compose_container;
 pub(crate) mod labels;
-pub(crate) mod obstacles;
 mod path_volumes;
 mod pins;
 mod project_paths;

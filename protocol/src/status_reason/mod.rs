@@ -11,6 +11,7 @@ mod tests;
 use prost_types::Timestamp;
 
 use crate::{
+    scrambling::scrambled,
     swarm::{HttpRouteStatus, NodeReason, RouteReason, UpdateReason, route_reason, update_reason},
     wire::{NodeStatus, UpdateStatus, update_status::UpdateState},
 };
@@ -35,7 +36,7 @@ impl UpdateStatus {
             state: state.into(),
             started_at,
             completed_at: None,
-            message: reason.to_string(),
+            message: scrambled(&reason.to_string()).into_owned(),
             recorded_reason: Some(Box::new(reason)),
         }
     }
@@ -67,7 +68,7 @@ impl NodeStatus {
     /// Sets the reason together with its sentence.
     pub fn set_reason(&mut self, reason: NodeReason) {
         self.set_recorded_reason(reason);
-        self.message = sentences::of_node(reason).to_owned();
+        self.message = scrambled(sentences::of_node(reason)).into_owned();
     }
 
     /// Whether the node has not registered since the restore of a backup. What the store says about its tasks is then as

@@ -4,6 +4,7 @@
 
 use protocol::{
     objects::{Service, Task, TaskState},
+    reason::StatusReason,
     wire::update_config::UpdateOrder,
 };
 
@@ -67,7 +68,8 @@ fn needs_volume_of(new: &Task, old: &Task) -> bool {
 
 fn has_pulled(task: &Task) -> bool {
     let status = &task.status;
-    only_pulls(task) && (status.state == TaskState::READY || *status.message == *"image pulled")
+    only_pulls(task)
+        && (status.state == TaskState::READY || status.message.is(StatusReason::Pulled))
 }
 
 /// Whether old tasks of a service stop first because no node has room for the new ones.

@@ -6,6 +6,7 @@ use actors::store::View;
 use protocol::{
     id::ServiceId,
     objects::{Service, Task, TaskState},
+    reason::StatusReason,
     wire::{update_config::FailureAction, update_status::UpdateState},
 };
 
@@ -21,9 +22,6 @@ use crate::{
 /// How many steps of an update can follow too many failures: one was in flight, and another was
 /// planned before the store event with the last failure arrived.
 const LATE_STEPS_MAX: u32 = 2;
-
-/// The message of the tasks that the constraint enforcer has rejected. They have not failed.
-const EVICTED: &str = "task rejected by constraint enforcer";
 
 /// How many steps each update iteration has taken after too many failures.
 #[derive(Default)]
@@ -93,7 +91,7 @@ fn is_failure(service: &Service, task: &Task, monitor: i64) -> bool {
     let ran = ended_at(task).abs_diff(task.running_since);
     is_of_update(service, task)
         && ends.contains(&task.status.state)
-        && *task.status.message != *EVICTED
+        && !task.status.message.is(StatusReason::Evicted)
         && (task.running_since == 0 || ran <= monitor.unsigned_abs())
 }
 
@@ -141,7 +139,7 @@ mod tests {
 
     #[test]
     fn task_that_no_longer_fits_its_node_has_not_failed() {
-        go_on(FailureAction::Pause, EVICTED, 8);
+        go_on(FailureAction::Pause, protocol::reason::EVICTED, 8);
     }
 
     #[test]

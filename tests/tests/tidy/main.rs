@@ -9,6 +9,7 @@ mod imports;
 mod operating;
 mod output;
 mod problems;
+mod reasons;
 mod references;
 mod released;
 mod sources;

@@ -39,18 +39,14 @@ const EXCEPTIONS: [&str; 4] = [
     "protocol/src/writers/mod.rs",
 ];
 
-/// What else only that folder may contain: the pin, the labels of containers, and the texts of obstacles.
-const OTHER_ENCODINGS: [&str; 10] = [
+/// What else only that folder may contain: the pin, and the labels of containers.
+const OTHER_ENCODINGS: [&str; 6] = [
     "\"node.id==",
     "\"swarmctl.container-name",
     "\"swarmctl.expose",
     "\"swarmctl.interface-name",
     "\"swarmctl.mac-address",
     "\"swarmctl.mount-options",
-    "(EXIT_CODE_AWAITED",
-    "(WRONG_TARGET)",
-    "{NOT_HEALTHY_YET}",
-    "{WRONG_TARGET}",
 ];
 
 fn is_shipped(source: &Source) -> bool {
@@ -98,7 +94,7 @@ fn only_the_released_module_reads_and_writes_the_labels() {
 }
 
 #[test]
-fn only_the_released_module_has_pins_container_labels_and_texts_of_obstacles() {
+fn only_the_released_module_has_pins_and_container_labels() {
     let mut complaints = Vec::new();
 
     for source in sources().iter().filter(|source| is_shipped(source)) {

@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc};
 
 use futures_util::future::LocalBoxFuture;
 use protocol::{
-    reason::DATA_AWAITED,
+    reason::{StatusReason, describe},
     swarm::{CopyCheck, CopyFault, MarkCopyRequest},
     wire,
 };
@@ -77,8 +77,8 @@ async fn check_copy(storage: &dyn NodeStorage, check: CopyCheck) -> Result<(), S
 
     let fault = expected.fault_of(&report);
     if fault != CopyFault::None {
-        let adjective = fault.adjective();
-        return Err(StorageError(format!("{DATA_AWAITED}: volume {volume} is {adjective}")));
+        let cause = format!("volume {volume} is {}", fault.adjective());
+        return Err(StorageError(describe(StatusReason::DataAwaited, cause)));
     }
 
     if let Some(mark) = expected.due_mark(&report) {

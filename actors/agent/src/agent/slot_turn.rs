@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::{Handler, Message};
 use actors_runtime::supervision::Address;
 use protocol::id::TaskId;
-use protocol::reason::TURN_AWAITED;
+use protocol::reason::{StatusReason, describe};
 use tokio::time::sleep;
 
 use super::{Agent, traits::ExecutorError};
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 enum StartObstacle {
     /// An earlier task of its slot is stopping (DATA-4).
     SlotTaken,
-    /// Another task may still write to its data (DATA-6). The text is for the status of the task.
+    /// Another task may still write to its data (DATA-6). The text says what the task waits for.
     DataInUse(String),
     /// A service that it depends on is not ready yet.
     Dependency(String),
@@ -44,14 +44,14 @@ impl Handler<FindStartObstacle> for Agent {
         if let Some(name) =
             self.task_table.awaited_dependency(&task, &self.shared.environment.clock.now())
         {
-            return Some(StartObstacle::Dependency(format!("{TURN_AWAITED} {name}")));
+            return Some(StartObstacle::Dependency(name.to_string()));
         }
         self.describe_earlier_writer(&task).map(StartObstacle::DataInUse)
     }
 }
 
 impl Agent {
-    /// Says which other task may still write to the data of a task.
+    /// Names the end of another task that may still write to the data of a task.
     fn describe_earlier_writer(&self, task: &TaskId) -> Option<String> {
         let exclusive_data = self.task_table.exclusive_data(task);
 
@@ -60,14 +60,12 @@ impl Agent {
         // executor of containers looks for remaining writers itself.
         let is_removing_unknown_tasks = self.cleanup.is_some() && self.failed_cleanups == 0;
         if is_removing_unknown_tasks && let Some(data) = exclusive_data.first() {
-            return Some(format!(
-                "{TURN_AWAITED} the end of unknown tasks, which may write to {data}"
-            ));
+            return Some(format!("the end of unknown tasks, which may write to {data}"));
         }
 
         exclusive_data.iter().find_map(|data| {
             let id = &self.task_table.earlier_writer(task, data)?.task.id;
-            Some(format!("{TURN_AWAITED} the end of task {id}, which writes to {data}"))
+            Some(format!("the end of task {id}, which writes to {data}"))
         })
     }
 }
@@ -84,8 +82,8 @@ pub(super) async fn await_turn(agent: Address<Agent>, task: TaskId) -> Result<()
         };
         sleep(POLL_INTERVAL).await;
 
-        if let StartObstacle::DataInUse(reason) | StartObstacle::Dependency(reason) = obstacle {
-            return Err(ExecutorError::InProgress(reason));
+        if let StartObstacle::DataInUse(awaited) | StartObstacle::Dependency(awaited) = obstacle {
+            return Err(ExecutorError::InProgress(describe(StatusReason::Waiting, awaited)));
         }
         if !has_logged {
             tracing::info!(task_id = %task, "task waits for an earlier task of its slot to stop");

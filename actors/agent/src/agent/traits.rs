@@ -447,7 +447,7 @@ pub enum ExecutorError {
     #[error("{0}")]
     TimedOut(String),
     /// The task ended with a non-zero exit code.
-    #[error("task: non-zero exit ({code}){}", after_colon(.reason.as_deref()))]
+    #[error("{}", protocol::reason::describe_exit(*.code, .reason.as_deref()))]
     Exit {
         /// The exit code as a shell shows it: 128 plus the signal number if a signal ended the
         /// process.
@@ -471,8 +471,4 @@ impl ExecutorError {
     pub fn not_running() -> Self {
         Self::Failed("the task is no longer running: select a running task".to_owned())
     }
-}
-
-fn after_colon(reason: Option<&str>) -> String {
-    reason.map(|reason| format!(": {reason}")).unwrap_or_default()
 }

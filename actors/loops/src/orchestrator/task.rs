@@ -151,14 +151,14 @@ fn has_only_its_node(view: &View, task: &Task) -> bool {
 /// the status also shows that the task ran.
 pub(super) fn is_evicted(task: &Task) -> bool {
     let status = &task.status;
-    let had_process = status.container.is_some() && task.reason() == Some(StatusReason::Evicted);
+    let had_process = status.container.is_some() && task.status.message.is(StatusReason::Evicted);
     status.state == TaskState::REJECTED && (task.running_since != 0 || had_process)
 }
 
 /// Whether a node has rejected a task before its start because of its own disk, or has abandoned it
 /// for lack of progress. That is no failure of the task, and no attempt.
 pub(super) fn is_rejected_by_unfit_node(task: &Task) -> bool {
-    task.reason() == Some(StatusReason::DiskFailed) || task.is_abandoned()
+    task.status.message.is(StatusReason::DiskFailed) || task.is_abandoned()
 }
 
 /// Whether a task should run, complete, or wait for its start.

@@ -11,7 +11,7 @@ use actors_state::store::View;
 use protocol::{
     id::NodeId,
     objects::Task,
-    reason::DATA_AWAITED,
+    reason::{Sentence, StatusReason},
     release::{NodeProgram, ReleaseAge},
     remedy,
     swarm::{VolumeBinding, VolumeMove, VolumeRecord},
@@ -34,7 +34,7 @@ pub enum Claim {
     /// The nodes have yet to be asked whether they have a volume.
     Search,
     /// The task waits, for this reason.
-    Wait(String),
+    Wait(Sentence),
     /// The task runs on this node or waits.
     Require(VolumeHome),
     /// The task runs on the first of these nodes that can run it, or else anywhere.
@@ -96,7 +96,7 @@ pub fn claim(view: &View, task: &Task) -> Claim {
     {
         if let Some(why) = with_data.iter().find_map(|home| describe_unfit_copy(view, &user, home))
         {
-            return Claim::Wait(format!("{DATA_AWAITED}: {why}"));
+            return Claim::Wait(Sentence::new(StatusReason::DataAwaited, why));
         }
         return require_one_node(view, first, others);
     }
@@ -123,7 +123,7 @@ fn home_of_hook(view: &View, task: &Task) -> ControlFlow<Claim, Option<HookHome>
 
     let hold_id = record(view, &home.volume).hold_id;
     if !hold_id.is_empty() {
-        return Break(Claim::Wait(hold_reason(view, &home.volume, &hold_id)));
+        return Break(Claim::Wait(hold_reason(view, &home.volume, &hold_id).into()));
     }
 
     let users = Vec::from_iter(users_on(view, &home.volume, &home.node_id));
@@ -133,7 +133,7 @@ fn home_of_hook(view: &View, task: &Task) -> ControlFlow<Claim, Option<HookHome>
     }
 
     match users.iter().find_map(|user| describe_unfit_copy(view, user, &home)) {
-        Some(why) => Break(Claim::Wait(format!("{DATA_AWAITED}: {why}"))),
+        Some(why) => Break(Claim::Wait(Sentence::new(StatusReason::DataAwaited, why))),
         None => Continue(Some(HookHome { home, is_required: true })),
     }
 }
@@ -170,7 +170,7 @@ impl RankedHomes {
         let name = &volume.name;
         let record = record(view, name);
         if !record.hold_id.is_empty() {
-            return Break(Claim::Wait(hold_reason(view, name, &record.hold_id)));
+            return Break(Claim::Wait(hold_reason(view, name, &record.hold_id).into()));
         }
 
         let home =
@@ -221,7 +221,7 @@ impl RankedHomes {
         // If the right copy is unclear, a task that requires its data waits for an operator. For
         // other tasks the copies are only fallbacks.
         let rank = match describe_ambiguity(view, name, &record) {
-            Some(ambiguity) if user.is_required => return Break(Claim::Wait(ambiguity)),
+            Some(ambiguity) if user.is_required => return Break(Claim::Wait(ambiguity.into())),
             Some(_) => &mut self.fallbacks,
             None => &mut self.shared,
         };
@@ -268,11 +268,14 @@ fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> C
 
     let here = node_argument(view, &first.node_id);
     let there = node_argument(view, &stray.node_id);
-    Claim::Wait(format!(
-        "volume {first} is on {here}, but volume {stray} is on {there}: run {}",
-        remedy::move_volume(&stray.volume, there, here),
-        first = first.volume,
-        stray = stray.volume
+    Claim::Wait(Sentence::new(
+        StatusReason::Other,
+        format!(
+            "volume {first} is on {here}, but volume {stray} is on {there}: run {}",
+            remedy::move_volume(&stray.volume, there, here),
+            first = first.volume,
+            stray = stray.volume
+        ),
     ))
 }
 
@@ -409,18 +412,18 @@ fn hold_reason(view: &View, volume: &str, hold_id: &str) -> String {
 }
 
 /// Says which transfer or restore holds a path of its project that a task mounts.
-fn describe_held_path(view: &View, task: &Task) -> Option<String> {
+fn describe_held_path(view: &View, task: &Task) -> Option<Sentence> {
     let pinned = pinned_service(view, view.service(&task.service_id)?)?;
 
     for path in &pinned.paths {
         let name = path.name();
         let hold_id = record(view, &name).hold_id;
         if !hold_id.is_empty() {
-            return Some(hold_reason(view, &name, &hold_id));
+            return Some(hold_reason(view, &name, &hold_id).into());
         }
 
         if let Some(why) = project_paths::describe_restore(view, path) {
-            return Some(format!("{DATA_AWAITED}: {why}"));
+            return Some(Sentence::new(StatusReason::DataAwaited, why));
         }
     }
     None

@@ -81,7 +81,7 @@ pub fn binding(view: &View, volume: &str, user: &str) -> Option<VolumeBinding> {
 fn was_refused(task: &Task) -> bool {
     task.status.state == TaskState::REJECTED
         && task.running_since == 0
-        && task.reason() != Some(StatusReason::Evicted)
+        && !task.status.message.is(StatusReason::Evicted)
 }
 
 /// Returns all bindings of a volume, each with the name of its user. The main binding comes first.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::{
-    container_option::HookPhase,
+    reason::StatusReason,
     remedy,
     swarm::{CommandStage, CommandStep, ServiceStart, command_step::Action},
     wire::{Task, TaskState},
@@ -138,8 +138,8 @@ impl<'s> StageWait<'s> {
         let mut failures = Vec::new();
 
         for task in tasks.iter().filter(|task| self.tasks_with_hooks.contains(&&task.id)) {
-            let error = task.status.as_ref().map_or("", |status| &status.err);
-            if error.starts_with(HookPhase::PreStop.key()) {
+            let error = task.error_sentence();
+            if error.is(StatusReason::PreStopFailed) {
                 failures.push(format!("{} has stopped, but its hook {error}", service_name(task)));
             }
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, iter};
 use prost_types::Timestamp;
 use protocol::{
     condition::ConditionKind,
-    reason::{DATA_AWAITED, DATA_LEFT},
+    reason::StatusReason,
     swarm::Decision,
     wire::{
         self, Node, Service, Task, TaskState, WatchActionKind, object::Object,
@@ -150,14 +150,16 @@ impl ObjectState {
         let state = task::state(task);
         // A task that was placed away from its volume's data has not failed, but its event must show the loss.
         let detail = match &task.status {
-            Some(status) if status.message.starts_with(DATA_LEFT) => status.message.clone(),
+            Some(status) if status.message_reason() == StatusReason::DataLeft => {
+                status.message.clone()
+            }
             Some(_) | None => task::failure(task),
         };
         let event = subject.with(state.as_str_name(), &detail);
 
         // The wait for data changes no state, so it is a property of its own.
         let data_wait = match &task.status {
-            Some(status) if status.err.starts_with(DATA_AWAITED) => {
+            Some(status) if status.error_reason() == StatusReason::DataAwaited => {
                 (1, subject.with("data-awaited", &status.err))
             }
             Some(_) | None => (0, ClusterEvent::default()),

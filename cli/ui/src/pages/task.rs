@@ -109,6 +109,7 @@ impl TaskReport<'_> {
             state: self.status.state,
             desired_state: self.task.desired_state,
             error: self.status.err.clone(),
+            recorded_error_reason: self.status.recorded_error_reason.clone(),
             is_lost: is_live && is_node_down,
             is_unhealthy: self.status.is_unhealthy(),
             is_being_stopped_by_node: self.status.is_being_stopped_by_node(),

@@ -11,7 +11,7 @@ use actors_agent::agent::traits::ExecutorError;
 use node_task_inputs::values::INTERRUPTED;
 use protocol::{
     compose_project::first_health_timeout,
-    reason::ContainerObstacle,
+    reason::{self, StatusReason},
     swarm::{StopReason, container_exit::Cause},
 };
 use tokio::time::timeout;
@@ -139,7 +139,7 @@ impl TaskContainer {
     ) -> Result<(), ExecutorError> {
         match self.judge_failed_checks(container, is_starting) {
             CheckVerdict::AwaitHealth => {
-                Err(ExecutorError::Temporary(ContainerObstacle::describe_health_check(error)))
+                Err(ExecutorError::Temporary(reason::describe(StatusReason::HealthCheck, error)))
             }
             CheckVerdict::Stop => {
                 self.runs.set_exit_cause(Cause::Crash);

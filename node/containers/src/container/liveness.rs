@@ -6,7 +6,11 @@
 use std::{cell::Cell, fs, future::pending, path::Path, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
-use protocol::{reason::ContainerObstacle, swarm::container_exit::Cause, wire::TaskSpec};
+use protocol::{
+    reason::{self, StatusReason},
+    swarm::container_exit::Cause,
+    wire::TaskSpec,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
@@ -224,7 +228,10 @@ impl TaskContainer {
 
         if is_decisive && !self.event_history().is_stopped() {
             self.main_process.completion_deadline.set(Some(Instant::now() + COMPLETION_TIMEOUT));
-            return Err(ExecutorError::Temporary(ContainerObstacle::describe_dead()));
+            return Err(ExecutorError::Temporary(reason::describe(
+                StatusReason::DeadContainer,
+                "",
+            )));
         }
         Ok(())
     }

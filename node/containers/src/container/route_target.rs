@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use node_os::{blocking::spawn_blocking, listening_sockets};
 use protocol::{
     http::readiness::{self, SUCCESSOR_LABEL, TARGET_TIMEOUT},
-    reason::ContainerObstacle,
+    reason::{Sentence, StatusReason},
     wire::{PortConfig, port_config::Protocol},
 };
 use tokio::{
@@ -46,7 +46,7 @@ const FAILURES_MAX: u32 = 3;
 #[derive(Debug, Default)]
 struct Probe {
     /// Why the first of the unreached targets was not reached.
-    obstacle: Option<String>,
+    obstacle: Option<Sentence>,
     has_reached_any: bool,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct TargetWait {
     probed_at: Cell<Option<Instant>>,
     failures: Cell<u32>,
     /// What the status of the running task says.
-    obstacle: RefCell<Option<String>>,
+    obstacle: RefCell<Option<Sentence>>,
 }
 
 impl TargetWait {
@@ -74,10 +74,9 @@ impl TargetWait {
 
     /// Records why the container is not ready. Obstacles describe only TCP, so a published port of another protocol is
     /// taken to be open.
-    fn record(&self, obstacle: &str, published: &[PortConfig], now: Instant) {
+    fn record(&self, obstacle: &Sentence, published: &[PortConfig], now: Instant) {
         let has_other_protocol = published.iter().any(|port| port.protocol() != Protocol::Tcp);
-        let listens_elsewhere =
-            ContainerObstacle::in_error(obstacle) == Some(ContainerObstacle::WrongTarget);
+        let listens_elsewhere = obstacle.is(StatusReason::WrongTarget);
         let has_other_port = has_other_protocol || listens_elsewhere;
 
         let since = self.has_other_port_since.get().unwrap_or(now);
@@ -85,7 +84,7 @@ impl TargetWait {
     }
 
     /// Records an attempt on a running task. Returns whether its obstacle has changed.
-    fn record_probe(&self, obstacle: Option<String>, now: Instant) -> bool {
+    fn record_probe(&self, obstacle: Option<Sentence>, now: Instant) -> bool {
         let is_first = self.probed_at.replace(Some(now)).is_none();
         let failures = if obstacle.is_some() { self.failures.get().saturating_add(1) } else { 0 };
         self.failures.set(failures);
@@ -123,22 +122,24 @@ impl TaskContainer {
         loop {
             let probe = self.probe(container).await;
             let Some(obstacle) = self.obstacle_to_start(&probe) else {
-                self.remarks.shown.replace(Some(probe.obstacle.clone().unwrap_or_default()));
+                self.remarks
+                    .shown
+                    .replace(Some(probe.obstacle.as_deref().unwrap_or_default().to_owned()));
                 self.target_wait.record_probe(probe.obstacle, Instant::now());
                 return Ok(());
             };
 
             let waited = since.elapsed();
             if waited >= QUICK_START {
-                return Err(ExecutorError::Temporary(obstacle.to_owned()));
+                return Err(ExecutorError::Temporary(obstacle.to_string()));
             }
             sleep(FIRST_PAUSE.max(waited / 2)).await;
         }
     }
 
     /// Returns the obstacle of a probe, unless the task runs all the same for the sake of its other routes or ports.
-    fn obstacle_to_start<'p>(&self, probe: &'p Probe) -> Option<&'p str> {
-        let obstacle = probe.obstacle.as_deref()?;
+    fn obstacle_to_start<'p>(&self, probe: &'p Probe) -> Option<&'p Sentence> {
+        let obstacle = probe.obstacle.as_ref()?;
         let now = Instant::now();
         self.target_wait.record(obstacle, self.endpoint_ports(), now);
 
@@ -148,7 +149,7 @@ impl TaskContainer {
 
     /// Why a route does not reach the running task.
     pub(crate) fn route_obstacle(&self) -> Option<String> {
-        self.target_wait.obstacle.borrow().clone()
+        self.target_wait.obstacle.borrow().as_ref().map(Sentence::to_string)
     }
 
     /// The same, also for a task that this daemon has adopted.
@@ -189,7 +190,7 @@ impl TaskContainer {
         }
         let Some(address) = self.overlays().proxy_address(container) else {
             let obstacle =
-                ContainerObstacle::describe_wrong_target("it has not joined the ingress network");
+                Sentence::new(StatusReason::WrongTarget, "it has not joined the ingress network");
             return Probe { obstacle: Some(obstacle), has_reached_any: false };
         };
 
@@ -235,11 +236,11 @@ async fn accepts_connection(address: Ipv4Addr, target: u32) -> bool {
 mod tests {
     use super::*;
 
-    fn no_listener() -> String {
+    fn no_listener() -> Sentence {
         readiness::obstacle(&[80], &[]).unwrap()
     }
 
-    fn wrong_port() -> String {
+    fn wrong_port() -> Sentence {
         readiness::obstacle(&[80], &["0.0.0.0:3000".parse().unwrap()]).unwrap()
     }
 

@@ -20,7 +20,7 @@ impl DownNodes {
             && (TaskState::Assigned..=TaskState::Running).contains(&status.state())
         {
             status.set_state(TaskState::Orphaned);
-            status.message = "node is down".into();
+            status.set_message("node is down");
         }
         task
     }

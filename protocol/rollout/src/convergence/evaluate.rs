@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt::Write, time::Duration};
 use protocol::{
     defaults,
     http::readiness::WRONG_TARGET_TIMEOUT,
+    reason::Sentence,
     restart_policy::Ending,
     stop,
     wire::{Service, Task, TaskSpec, TaskState, service_spec::Mode},
@@ -77,7 +78,7 @@ pub struct Slot {
     pub number: u64,
     pub state: TaskState,
     /// The error of the task; empty if it has none.
-    pub error: String,
+    pub error: Sentence,
 }
 
 /// Returns the state of each instance whose newest task should run and has not completed.
@@ -89,7 +90,7 @@ pub fn slots(seen: &ServiceSnapshot) -> Vec<Slot> {
             Instance::Slot(number) => *number,
             Instance::Node(_) => position,
         };
-        let error = task.status.as_ref().map_or("", |status| &status.err).to_owned();
+        let error = task.error_sentence();
         let has_completed = is_job(&seen.service) && seen.is_done(task);
         (is_wanted(task) && !has_completed).then(|| Slot { number, state: state(task), error })
     };

@@ -8,14 +8,14 @@ use std::{
 };
 
 use protocol::{
-    reason::{PORT_IN_USE, PROGRAM_EXIT, TURN_AWAITED},
+    reason::{PlacementFilter, StatusReason},
     wire::{Task, TaskState},
 };
 
 use super::{
     evaluate::WAIT_TIMEOUT,
     progress::{ProgressTracker, Step},
-    snapshot::{ServiceSnapshot, error, is_to_go},
+    snapshot::{ServiceSnapshot, is_to_go},
     update::is_rollback,
 };
 use crate::{
@@ -197,7 +197,8 @@ fn judge_task(seen: &ServiceSnapshot, task: &Task, held_for: Duration) -> Option
 
     let TaskCondition::Waiting(obstacle) = condition else { return None };
     let reason = obstacle.message;
-    if obstacle.kind == ObstacleKind::Placement && !reason.contains(PORT_IN_USE) {
+    let is_port_in_use = task.error_sentence().names_filter(PlacementFilter::HostPort);
+    if obstacle.kind == ObstacleKind::Placement && !is_port_in_use {
         return (held_for >= PLACEMENT_TIMEOUT).then(|| StartProgress::Deferred(reason.to_owned()));
     }
 
@@ -208,8 +209,9 @@ fn judge_task(seen: &ServiceSnapshot, task: &Task, held_for: Duration) -> Option
 /// Returns the message of a task that waits for another one on its node, as for a run that uses its data.
 fn awaited_turn(task: &Task) -> Option<&str> {
     let message = &task.status.as_ref()?.message;
+    let is_waiting = task.message_reason() == StatusReason::Waiting;
 
-    (state(task) == TaskState::Starting && message.starts_with(TURN_AWAITED)).then_some(message)
+    (state(task) == TaskState::Starting && is_waiting).then_some(message)
 }
 
 /// Whether a service is stopped, waits for its schedule, or leaves its new version to canaries.
@@ -242,7 +244,7 @@ fn has_all_instances(seen: &ServiceSnapshot) -> bool {
 
 /// Whether the program of a task has started, whatever has become of it.
 fn has_run(task: &Task) -> bool {
-    let has_failed_by_itself = error(task).starts_with(PROGRAM_EXIT);
+    let has_failed_by_itself = task.error_sentence().reason().is_program_exit();
     let has_exited = task.restarts().is_some_and(|restarts| restarts.last_exit.is_some());
 
     match state(task) {

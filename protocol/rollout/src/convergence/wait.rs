@@ -105,7 +105,7 @@ fn has_health_check(seen: &ServiceSnapshot) -> bool {
 
 /// Returns the placeholder for the slowest slot while there is no task to show.
 fn no_slot() -> Slot {
-    Slot { number: 0, state: TaskState::New, error: String::new() }
+    Slot { number: 0, state: TaskState::New, error: Default::default() }
 }
 
 /// Whether all desired tasks of the current spec have started; for a job, one task is enough. A task with a health

@@ -3,7 +3,7 @@
 
 use protocol::{
     objects,
-    reason::ContainerObstacle,
+    reason::StatusReason,
     wire::{Task, TaskState},
 };
 
@@ -74,7 +74,7 @@ impl<'t> TaskCondition<'t> {
             Some(status) if status.is_unhealthy() => {
                 Self::unready(ObstacleKind::Unhealthy, &status.err)
             }
-            Some(status) => Self::of_status(status.state(), &status.err),
+            Some(status) => Self::of_status(status.state(), &status.err, status.error_reason()),
             None => Self::Starting,
         }
     }
@@ -92,15 +92,15 @@ impl<'t> TaskCondition<'t> {
         }
 
         let state = TaskState::try_from(task.status.state.number()).unwrap_or_default();
-        Self::of_status(state, &task.status.err)
+        Self::of_status(state, &task.status.err, task.status.err.reason())
     }
 
     fn unready(kind: ObstacleKind, message: &'t str) -> Self {
         Self::Unready(Obstacle { kind, message })
     }
 
-    /// The same for the state and the error of a task. These do not tell that it is unhealthy, or being stopped.
-    pub fn of_status(state: TaskState, message: &'t str) -> Self {
+    /// The same for the state of a task, and its error with its reason. These do not tell that it is unhealthy, or being stopped.
+    pub fn of_status(state: TaskState, message: &'t str, reason: StatusReason) -> Self {
         let waiting = |kind| Self::Waiting(Obstacle { kind, message });
 
         let without_obstacle = match state {
@@ -119,19 +119,33 @@ impl<'t> TaskCondition<'t> {
             | TaskState::Starting => waiting(ObstacleKind::Preparation),
         };
 
-        let Some(obstacle) = ContainerObstacle::in_error(message) else { return without_obstacle };
         let has_been_ready = state == TaskState::Running;
         let unready = |kind| Self::unready(kind, message);
 
-        match obstacle {
-            ContainerObstacle::BetweenStarts => waiting(ObstacleKind::BetweenStarts),
-            ContainerObstacle::Restarted => unready(ObstacleKind::Restarted),
-            ContainerObstacle::Dead => unready(ObstacleKind::DeadContainer),
-            ContainerObstacle::WrongTarget => unready(ObstacleKind::Route),
-            ContainerObstacle::NoListener if has_been_ready => unready(ObstacleKind::Route),
-            ContainerObstacle::NoListener => unready(ObstacleKind::NoListener),
-            ContainerObstacle::HealthCheck if !has_been_ready => unready(ObstacleKind::HealthCheck),
-            ContainerObstacle::HealthCheck => without_obstacle,
+        match reason {
+            StatusReason::BetweenStarts => waiting(ObstacleKind::BetweenStarts),
+            StatusReason::Restarted => unready(ObstacleKind::Restarted),
+            StatusReason::DeadContainer => unready(ObstacleKind::DeadContainer),
+            StatusReason::WrongTarget => unready(ObstacleKind::Route),
+            StatusReason::NoListener if has_been_ready => unready(ObstacleKind::Route),
+            StatusReason::NoListener => unready(ObstacleKind::NoListener),
+            StatusReason::HealthCheck if !has_been_ready => unready(ObstacleKind::HealthCheck),
+            StatusReason::HealthCheck
+            | StatusReason::Other
+            | StatusReason::Pulled
+            | StatusReason::Evicted
+            | StatusReason::DiskFailed
+            | StatusReason::Stalled
+            | StatusReason::Abandoned
+            | StatusReason::DataLeft
+            | StatusReason::DataAwaited
+            | StatusReason::Waiting
+            | StatusReason::NoAddress
+            | StatusReason::Unplaced
+            | StatusReason::NoVolume
+            | StatusReason::ProgramExit
+            | StatusReason::OutOfMemory
+            | StatusReason::PreStopFailed => without_obstacle,
         }
     }
 
@@ -180,7 +194,6 @@ pub fn has_turned_unhealthy(task: &Task) -> bool {
 mod tests {
     use protocol::{
         http::readiness,
-        reason::EXIT_CODE_AWAITED,
         swarm::{StopReason, container_restarts::Phase},
         wire::{ContainerStatus, TaskStatus, task_status::RuntimeStatus},
     };
@@ -189,7 +202,10 @@ mod tests {
 
     #[test]
     fn running_task_serves_despite_a_remark() {
-        assert!(TaskCondition::of_status(TaskState::Running, "its name is taken").is_serving());
+        assert!(
+            TaskCondition::of_status(TaskState::Running, "its name is taken", StatusReason::Other)
+                .is_serving()
+        );
     }
 
     fn running_with(container: ContainerStatus) -> Task {
@@ -219,15 +235,18 @@ mod tests {
 
     #[test]
     fn running_task_with_a_dead_container_is_not_alive() {
-        assert!(!TaskCondition::of_status(TaskState::Running, EXIT_CODE_AWAITED).is_alive());
+        assert!(
+            !TaskCondition::of_status(TaskState::Running, "dead", StatusReason::DeadContainer)
+                .is_alive()
+        );
     }
 
     #[test]
     fn closed_port_is_a_slow_start_at_first_and_a_broken_route_later() {
         let error = readiness::explain_refusal(80, &[]);
 
-        let starting = TaskCondition::of_status(TaskState::Starting, &error);
-        let running = TaskCondition::of_status(TaskState::Running, &error);
+        let starting = TaskCondition::of_status(TaskState::Starting, &error, error.reason());
+        let running = TaskCondition::of_status(TaskState::Running, &error, error.reason());
 
         assert!(starting.is_held_by(ObstacleKind::NoListener));
         assert!(running.is_held_by(ObstacleKind::Route));
@@ -244,9 +263,12 @@ mod tests {
         for (phase, is_alive) in [(Phase::Waiting, false), (Phase::Started, true)] {
             let restarts =
                 protocol::swarm::ContainerRestarts { phase: phase.into(), ..Default::default() };
-            let error = restarts.error_with("a detail");
+            let container =
+                ContainerStatus { restarts: Some(restarts.into()), ..Default::default() };
+            let mut task = running_with(container);
+            task.status = task.status.map(TaskStatus::with_restart_summary);
 
-            let condition = TaskCondition::of_status(TaskState::Running, &error);
+            let condition = TaskCondition::of(&task);
 
             assert!(!condition.is_serving());
             assert_eq!(condition.is_alive(), is_alive);

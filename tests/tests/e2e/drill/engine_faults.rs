@@ -7,7 +7,7 @@ use std::{
 };
 
 use nix::sys::signal::Signal;
-use protocol::stall::ABANDONED;
+use protocol::reason::ABANDONED;
 use serde_json::Value;
 
 use super::{

@@ -12,8 +12,8 @@ use std::{
 
 use prost_types::Timestamp;
 use protocol::{
-    disk,
     id::TaskId,
+    reason::{Sentence, StatusReason},
     wire::{
         self, TaskState, assignment::Item, assignment_change::AssignmentAction,
         assignments_message::Type,
@@ -266,7 +266,7 @@ impl TaskTable {
         held.presence = if ends { RunnerState::Awaited } else { RunnerState::Lost };
         if ends {
             status.set_state(TaskState::Failed);
-            status.err = format!("the task's actor failed too often: {reason}");
+            status.set_error(format!("the task's actor failed too often: {reason}"));
             status.timestamp = Some(now);
             self.record_status(id, status);
         }
@@ -382,13 +382,13 @@ impl TaskTable {
         for id in &ids {
             let Some(held) = self.tasks.get_mut(id) else { continue };
             held.presence = RunnerState::Awaited;
-            let status = wire::TaskStatus {
+            let mut status = wire::TaskStatus {
                 state: TaskState::Rejected.into(),
-                message: disk::REJECTED.to_owned(),
-                err: error.to_owned(),
                 timestamp: Some(now),
                 ..wire::TaskStatus::default()
             };
+            status.set_message(Sentence::of(StatusReason::DiskFailed));
+            status.set_error(error);
             self.record_status(id, status);
         }
         ids

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use protocol::{
-    disk,
     id::TaskId,
+    reason::DISK_REJECTION,
     wire::{self, TaskState},
 };
 use tokio::time::sleep;
@@ -71,7 +71,7 @@ fn tasks_without_a_process_are_rejected_and_never_start() {
         for id in [preparing, new] {
             node.until_reported(id, TaskState::Rejected).await;
             let status = node.manager.statuses(id).pop().expect("reported");
-            assert_eq!((&*status.message, &*status.err), (disk::REJECTED, "no space left"));
+            assert_eq!((&*status.message, &*status.err), (DISK_REJECTION, "no space left"));
         }
         node.machine.allow(preparing);
         node.database.set_full(false);

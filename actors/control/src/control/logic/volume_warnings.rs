@@ -73,7 +73,7 @@ pub fn first_left_behind(view: &View, service: &Service) -> Option<String> {
 pub fn first_awaited(view: &View, service: &Service) -> Option<String> {
     let mut required = tasks_with_users(view, service).filter(|(_, user)| user.is_required);
     required.find_map(|(task, user)| {
-        if task.reason() == Some(StatusReason::DataAwaited) {
+        if task.status.err.is(StatusReason::DataAwaited) {
             return Some(task.status.err.to_string());
         }
 

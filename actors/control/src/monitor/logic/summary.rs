@@ -202,8 +202,8 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => String::new(),
     };
     let error = match tally.newest_error {
-        Some(task) if service.allocation_error.is_empty() => &task.status.err,
-        Some(_) | None => &service.allocation_error,
+        Some(task) if service.allocation_error.is_empty() => task.status.err.as_str(),
+        Some(_) | None => &*service.allocation_error,
     };
     let stack = service.spec.annotations.as_ref().and_then(|it| it.labels.get(STACK_LABEL));
     let is_updating = service.update_status.as_ref().is_some_and(|it| it.completed_at.is_none());

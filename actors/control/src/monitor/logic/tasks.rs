@@ -153,6 +153,7 @@ fn summarize(view: &View, restarts: &RestartCounts, task: &Task) -> TaskSummary 
         state: task.status.state.number(),
         desired_state: task.desired_state.number(),
         error: shortened(&task.status.err),
+        recorded_error_reason: task.status.err.recorded_reason(),
         since: task.status.timestamp,
         restarts: restarts.of_task(view, task),
         is_lost: is_lost(view, task),

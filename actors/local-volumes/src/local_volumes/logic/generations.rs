@@ -113,7 +113,7 @@ pub(super) fn resend_waiting_tasks(
 ) -> Result<(), Error> {
     let waiting: Vec<_> = tx
         .tasks_on_node(&node.into())
-        .filter(|task| task.reason() == Some(StatusReason::DataAwaited))
+        .filter(|task| task.status.err.is(StatusReason::DataAwaited))
         .filter(|task| user_mounting(tx, task, volume).is_some())
         .map(|task| Task::clone(task))
         .collect();

@@ -270,5 +270,5 @@ fn task_using(view: &View, group: &VolumeGroup) -> Option<Arc<Task>> {
     if node.status.state() == State::Down || node.status.is_awaited_after_restore() {
         return None;
     }
-    group.live_tasks(view).into_iter().find(|task| task.reason() != Some(StatusReason::DataAwaited))
+    group.live_tasks(view).into_iter().find(|task| !task.status.err.is(StatusReason::DataAwaited))
 }

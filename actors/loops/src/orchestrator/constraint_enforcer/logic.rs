@@ -19,7 +19,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState, TaskStatus},
-    reason::EVICTED,
+    reason::{Sentence, StatusReason},
     wire::{
         GenericResource, Placement, TaskSpec, generic_resource::Resource, node_spec::Availability,
     },
@@ -239,7 +239,7 @@ pub(super) fn release(
 fn rejected(task: &Task, now: Timestamp) -> Task {
     let status = TaskStatus {
         state: TaskState::REJECTED,
-        message: EVICTED.into(),
+        message: Sentence::of(StatusReason::Evicted),
         err: ERROR.into(),
         timestamp: Some(now),
         applied_at: Some(now),

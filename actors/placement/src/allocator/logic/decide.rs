@@ -283,12 +283,10 @@ fn of_task(
         }
         Err(lack) => {
             draft.rollback();
-            let err = lack
-                .is_reported()
-                .then(|| lack.to_string())
-                .filter(|text| **text != *task.status.err);
-            let with_error = err.map(|text| {
-                let status = TaskStatus { err: text.into(), ..task.status.clone() };
+            let err =
+                lack.is_reported().then(|| lack.sentence()).filter(|err| *err != task.status.err);
+            let with_error = err.map(|err| {
+                let status = TaskStatus { err, ..task.status.clone() };
                 Task { status, ..task.clone() }
             });
             AllocationResult {

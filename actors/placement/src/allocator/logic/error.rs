@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::{
     id::{NetworkId, ServiceId},
-    reason::NO_ADDRESS,
+    reason::Sentence,
 };
 
 /// Why an allocation failed.
@@ -18,7 +18,7 @@ pub(crate) enum AllocationError {
     Network(NetworkId),
     #[error("network {0} not allocated yet")]
     Unallocated(NetworkId),
-    #[error("{NO_ADDRESS} {network}: {usage}")]
+    #[error("{}", Sentence::no_address(.network.as_str(), .usage))]
     Address { network: NetworkId, usage: String },
     #[error("address {address} is not available in network {network}")]
     RequestedAddress { address: String, network: NetworkId },
@@ -86,6 +86,14 @@ impl AllocationError {
             }
             Self::Invalid { .. } | Self::Plugin(_) => WakeCondition::Nothing,
         }
+    }
+
+    /// Returns the error for the status of a task.
+    pub(crate) fn sentence(&self) -> Sentence {
+        if let Self::Address { network, usage } = self {
+            return Sentence::no_address(network.as_str(), usage);
+        }
+        self.to_string().into()
     }
 
     /// Whether users see the error. Errors that usually resolve at once are not worth a write.

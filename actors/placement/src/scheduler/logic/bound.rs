@@ -11,6 +11,7 @@ use protocol::{
     constraint::Constraint,
     id::NodeId,
     objects::{List, Node, Task},
+    reason::{Sentence, StatusReason},
     wire::{VolumeAttachment, node_spec::Availability, node_status::State},
 };
 
@@ -45,7 +46,7 @@ pub(super) enum BoundPlacement {
     /// The task gets this node.
     Assign(ChosenNode),
     /// The task waits, and its status gives this reason.
-    Wait(Arc<str>),
+    Wait(Sentence),
     /// The task waits, and its status stays as it is.
     WaitSilently,
 }
@@ -100,7 +101,7 @@ impl SchedulerState {
             Claim::Search if self.needs_searches => return BoundPlacement::WaitSilently,
             // The placement is only a preview. The nodes are never asked for it, so waiting would not end.
             Claim::Search => Vec::new(),
-            Claim::Wait(reason) => return BoundPlacement::Wait(reason.into()),
+            Claim::Wait(reason) => return BoundPlacement::Wait(reason),
             Claim::Require(home) => return self.place_required(task, kind, &home),
             Claim::Prefer(homes) => homes,
         };
@@ -125,7 +126,7 @@ impl SchedulerState {
                 self.fits_soon(task, &node.id, failed, steps)
             };
             if waits {
-                return BoundPlacement::Wait(self.describe_unfit(&node, failed).into());
+                return BoundPlacement::Wait(self.explain_unfit(&node, failed, None));
             }
         }
         self.place_anywhere(task, kind, now, steps)
@@ -142,11 +143,10 @@ impl SchedulerState {
         match self.try_node(kind, &node.id) {
             Ok(chosen) => BoundPlacement::Assign(chosen),
             Err(failed) => {
-                let obstacle = self.describe_unfit(&node, failed);
                 let user = VolumeUser::of(&self.view, task)
                     .expect("only the user of a volume requires it");
                 let remedies = remedies_for_node(&self.view, &user, home);
-                BoundPlacement::Wait(format!("{obstacle}; {remedies}").into())
+                BoundPlacement::Wait(self.explain_unfit(&node, failed, Some(&remedies)))
             }
         }
     }
@@ -221,20 +221,33 @@ impl SchedulerState {
             && Filter::first_on(&self.view, node, &[task], is_leaving).is_none()
     }
 
-    /// Returns the status text that says which node has the data of a task, and why that node
+    /// Returns the error that says which node has the data of a task, and why that node
     /// cannot run the task.
-    fn describe_unfit(&self, data: &DataNode<'_>, failed: Filter) -> String {
+    fn explain_unfit(
+        &self,
+        data: &DataNode<'_>,
+        failed: Filter,
+        remedies: Option<&str>,
+    ) -> Sentence {
+        let mut filters = Vec::new();
         let why = match self.view.node(&data.id) {
-            None => "was removed",
-            Some(node) if failed == Filter::Ready => describe_unready(node),
-            Some(_) => &format!("cannot run the task ({})", failed.phrase()),
+            None => "was removed".to_owned(),
+            Some(node) if failed == Filter::Ready => describe_unready(node).to_owned(),
+            Some(_) => {
+                filters.push(failed.reported());
+                format!("cannot run the task ({})", failed.phrase())
+            }
         };
 
         let node = self.view.node_name(data.id.as_str());
-        match data.volume {
+        let mut text = match data.volume {
             Some(volume) => format!("volume {volume} is on {node}, which {why}"),
             None => format!("its last task ran on {node}, which {why}"),
+        };
+        if let Some(remedies) = remedies {
+            text = format!("{text}; {remedies}");
         }
+        Sentence::with_filters(StatusReason::Other, text, &filters)
     }
 
     /// Places a task that has no data yet, or cannot run where its data is. Prefers the nodes that

@@ -11,7 +11,7 @@ use std::{
 };
 
 use actors_state::store::View;
-use protocol::{id::TaskId, objects::Task};
+use protocol::{id::TaskId, objects::Task, reason::Sentence};
 
 use crate::{bindings::image_volumes, group};
 
@@ -51,7 +51,7 @@ impl SlotTurn {
 struct BoundTask {
     task: Arc<Task>,
     /// The last reason that was decided for its wait, which may not be committed yet.
-    reason: Arc<str>,
+    reason: Sentence,
 }
 
 /// The tasks that are placed one by one. They are evaluated in rounds, so that frequent changes
@@ -108,7 +108,7 @@ impl BoundQueue {
     }
 
     /// Records why a task waits. Returns whether the reason is new, and so has to be written.
-    pub(super) fn record_reason(&mut self, task: &Task, reason: &Arc<str>) -> bool {
+    pub(super) fn record_reason(&mut self, task: &Task, reason: &Sentence) -> bool {
         let Some(waiting) = self.tasks.get_mut(&SlotTurn::of(task)) else { return false };
         let previous = mem::replace(&mut waiting.reason, reason.clone());
         previous != *reason

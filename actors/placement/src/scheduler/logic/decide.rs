@@ -7,7 +7,7 @@ use actors_state::reconciler::{encoded_bytes, weight};
 use protocol::{
     id::TaskId,
     objects::{List, Task},
-    reason::NO_VOLUME,
+    reason::{Sentence, StatusReason},
     wire::VolumeAttachment,
     workload::TaskRole,
 };
@@ -17,7 +17,7 @@ use super::{
     candidates::EvaluationContext,
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
     equivalence_class::EquivalenceClass,
-    filter::{Filter, describe, first_failure, first_static_failure},
+    filter::{Filter, first_failure, first_static_failure, sentence},
     node_set::{NodeIndex, TaskUsage, counts},
     queue::{ClassQueue, WaitingTask},
     reason::Reason,
@@ -189,7 +189,7 @@ impl SchedulerState {
         let weight = weight(encoded_bytes(&task));
         let place = self.nodes.at(index).expect("it has an id");
         let reason = match first_failure(kind, place, static_failure) {
-            Some(filter) => describe(&[(filter, 1)], &kind.requirements.image),
+            Some(filter) => sentence(StatusReason::Other, &[(filter, 1)], &kind.requirements.image),
             None => match self.volumes.choose(&kind.requirements.mounts, &place.node) {
                 Ok(volumes) => {
                     self.queue.remove(&task);
@@ -197,12 +197,10 @@ impl SchedulerState {
                     return slice
                         .push(self.assign(kind, index, id, waiting, volumes.into()), weight);
                 }
-                Err(unmatched) => {
-                    format!("{NO_VOLUME} {}", unmatched.source)
-                }
+                Err(unmatched) => Sentence::new(StatusReason::NoVolume, &unmatched.source),
             },
         };
-        if let Some(reason) = self.queue.tell_preassigned(&task, &reason) {
+        if let Some(reason) = self.queue.tell_preassigned(&task, reason) {
             let outcome = SchedulingOutcome::Pending { reason };
             slice.push(SchedulingDecision { task, outcome }, weight);
         }

@@ -7,7 +7,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::{NodeId, VolumeId},
     objects::{List, Task, TaskState, Volume},
-    reason::DATA_LEFT,
+    reason::{Sentence, StatusReason},
     wire::{GenericResource, VolumeAttachment, VolumePublishStatus, volume_publish_status::State},
 };
 
@@ -48,7 +48,7 @@ pub enum SchedulingOutcome {
     /// No node can run the task, which stays pending.
     Pending {
         /// The reason that the task shows.
-        reason: Arc<str>,
+        reason: Sentence,
     },
     /// The task never had a node and is no longer needed.
     Shutdown,
@@ -65,9 +65,9 @@ pub struct UnusedVolume {
 
 /// The texts of statuses. The tasks of one transaction share them.
 struct StatusTexts {
-    assigned: Arc<str>,
-    confirmed: Arc<str>,
-    no_error: Arc<str>,
+    assigned: Sentence,
+    confirmed: Sentence,
+    no_error: Sentence,
 }
 
 impl SchedulingDecision {
@@ -137,7 +137,7 @@ pub(crate) fn write(
             }
             new_bindings = bindings::changes(tx, &result);
             if let Some(message) = describe_data_left(tx, &new_bindings) {
-                Arc::make_mut(&mut result).status.message = message.into();
+                Arc::make_mut(&mut result).status.message = message;
             }
         }
 
@@ -171,10 +171,10 @@ fn is_bound_placement_current(current: &View, basis: &View, task: &Task) -> bool
 }
 
 /// Returns the status message for a task whose new bindings leave data on another node.
-fn describe_data_left(view: &View, changes: &[BindingChange]) -> Option<String> {
+fn describe_data_left(view: &View, changes: &[BindingChange]) -> Option<Sentence> {
     changes.iter().find_map(|change| {
         let node = view.node_name(change.left.as_ref()?);
-        Some(format!("{DATA_LEFT}: volume {} on {node}", change.volume))
+        Some(Sentence::new(StatusReason::DataLeft, format!("volume {} on {node}", change.volume)))
     })
 }
 

@@ -6,6 +6,7 @@ use protocol::{
     docker_api::VIEWER_PLUGIN,
     image::is_host,
     objects::Node,
+    reason::{PlacementFilter, Sentence, StatusReason},
     wire::{PluginDescription, node_spec::Availability, node_status::State},
 };
 
@@ -89,22 +90,27 @@ impl Filter {
 
     /// The text of the filter in a reason.
     pub fn phrase(self) -> &'static str {
+        self.reported().phrase()
+    }
+
+    /// The filter as the status of a task names it.
+    pub(crate) fn reported(self) -> PlacementFilter {
         match self {
-            Self::Ready => "not available for new tasks",
-            Self::Release => "swarmd too old",
-            Self::Disk => "disk full or not writable",
-            Self::Engine => "engine stopped or not answering",
-            Self::Resources => protocol::reason::LACK_OF_RESOURCES,
-            Self::Runtime => "no node can run image",
-            Self::Plugin => "missing plugin",
-            Self::Device => "missing device",
-            Self::Overlay => "overlay network not available",
-            Self::Encryption => "encrypted networks not supported",
-            Self::Constraints => "scheduling constraints not satisfied",
-            Self::Platform => "unsupported platform",
-            Self::HostPort => protocol::reason::PORT_IN_USE,
-            Self::MaxReplicas => "max replicas per node limit exceed",
-            Self::Volumes => protocol::reason::NO_NODE_WITH_VOLUME,
+            Self::Ready => PlacementFilter::Ready,
+            Self::Release => PlacementFilter::Release,
+            Self::Disk => PlacementFilter::Disk,
+            Self::Engine => PlacementFilter::Engine,
+            Self::Resources => PlacementFilter::Resources,
+            Self::Runtime => PlacementFilter::Runtime,
+            Self::Plugin => PlacementFilter::Plugin,
+            Self::Device => PlacementFilter::Device,
+            Self::Overlay => PlacementFilter::Overlay,
+            Self::Encryption => PlacementFilter::Encryption,
+            Self::Constraints => PlacementFilter::Constraints,
+            Self::Platform => PlacementFilter::Platform,
+            Self::HostPort => PlacementFilter::HostPort,
+            Self::MaxReplicas => PlacementFilter::MaxReplicas,
+            Self::Volumes => PlacementFilter::Volumes,
         }
     }
 }
@@ -327,6 +333,12 @@ impl FilterCounts {
         counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         counts
     }
+}
+
+/// The error of a task for which nodes fail these filters, each with the number of such nodes.
+pub(crate) fn sentence(reason: StatusReason, counts: &[(Filter, usize)], image: &str) -> Sentence {
+    let filters = Vec::from_iter(counts.iter().map(|(filter, _)| filter.reported()));
+    Sentence::with_filters(reason, describe(counts, image), &filters)
 }
 
 /// The text for the numbers of nodes that fail each filter.

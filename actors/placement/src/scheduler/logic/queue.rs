@@ -13,6 +13,7 @@ use actors_state::{
 use protocol::{
     id::{NodeId, TaskId},
     objects::{Task, TaskState},
+    reason::Sentence,
 };
 
 use super::{
@@ -101,7 +102,7 @@ pub(crate) struct SchedulingQueue {
 struct Preassigned {
     task: Arc<Task>,
     /// The last reason that was decided for the task, which may not be committed yet.
-    explained: Option<Arc<str>>,
+    explained: Option<Sentence>,
 }
 
 impl ClassQueue {
@@ -145,7 +146,7 @@ impl ClassQueue {
 
     /// Moves the next task to those that show the reason. Returns it with the reason, unless it
     /// already shows it.
-    pub(crate) fn next_unexplained(&mut self) -> Option<(Arc<Task>, Arc<str>)> {
+    pub(crate) fn next_unexplained(&mut self) -> Option<(Arc<Task>, Sentence)> {
         let (id, waiting) = self.unexplained.pop_first()?;
         let task = waiting.task.clone();
         self.explained.insert(id, waiting);
@@ -308,12 +309,12 @@ impl SchedulingQueue {
 
     /// Records why a preassigned task is pending. Returns the reason, unless it is the last one
     /// that was decided for this task.
-    pub(crate) fn tell_preassigned(&mut self, task: &Task, reason: &str) -> Option<Arc<str>> {
+    pub(crate) fn tell_preassigned(&mut self, task: &Task, reason: Sentence) -> Option<Sentence> {
         let waiting = self.preassigned.get_mut(&task.node_id)?.get_mut(&task.id)?;
-        if **waiting.explained.as_ref().unwrap_or(&task.status.err) == *reason {
+        if *waiting.explained.as_ref().unwrap_or(&task.status.err) == reason {
             return None;
         }
-        Some(waiting.explained.insert(reason.into()).clone())
+        Some(waiting.explained.insert(reason).clone())
     }
 
     /// Removes the next queue to evaluate. [`Self::put_back`] adds it again.

@@ -223,8 +223,7 @@ fn is_assigned(task: &Task) -> bool {
 fn is_unchanged_for_node(known: &Task, task: &Task) -> bool {
     let stops = task.desired_state > TaskState::RUNNING;
     let is_known = has_same_spec(known, task) || stops && injected_bug!(StopsUntold);
-    let awaits_data =
-        !task.status.err.is_empty() && task.reason() == Some(StatusReason::DataAwaited);
+    let awaits_data = task.status.err.is(StatusReason::DataAwaited);
     let awaits_confirmation =
         lasting::confirmation_request(known) != lasting::confirmation_request(task);
 

@@ -37,7 +37,7 @@ pub fn snapshot(view: &View, service: &Service) -> ServiceSnapshot {
         seen.tasks
             .iter_mut()
             .flat_map(|task| &mut task.status)
-            .for_each(|status| status.err.clear());
+            .for_each(protocol::wire::TaskStatus::clear_error);
     }
     seen
 }

@@ -1,7 +1,7 @@
 //! Waits that meet tasks which their nodes have abandoned for lack of progress.
 
 use protocol::{
-    stall::ABANDONED,
+    reason::ABANDONED,
     wire::{
         Task,
         TaskState::{Preparing, Rejected, Running, Shutdown},

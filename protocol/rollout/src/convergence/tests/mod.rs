@@ -253,7 +253,7 @@ fn bars_show_the_newest_task_of_each_slot() {
         task("b", 2, Running, Running, ""),
         task("c", 3, Shutdown, Running, ""),
     ]);
-    let slot = |number, state| Slot { number, state, error: String::new() };
+    let slot = |number, state| Slot { number, state, error: Default::default() };
     assert_eq!(slots(&seen), [slot(1, Starting), slot(2, Running)]);
 }
 

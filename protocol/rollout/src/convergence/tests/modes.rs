@@ -128,7 +128,7 @@ fn pending_task_of_a_job_is_a_blocker_only_if_no_other_runs() {
 
 #[test]
 fn bars_omit_completed_tasks_and_number_nodes() {
-    let slot = |number, state| Slot { number, state, error: String::new() };
+    let slot = |number, state| Slot { number, state, error: Default::default() };
     let tasks = vec![task("a", 0, Complete, Complete, ""), task("b", 1, Complete, Running, "")];
     assert_eq!(slots(&job(2, tasks)), [slot(1, Running)]);
     let tasks = vec![on_node("n1", "a", Running, Running), on_node("n2", "b", Running, Starting)];

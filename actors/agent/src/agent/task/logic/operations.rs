@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use prost_types::Timestamp;
 use protocol::{
+    reason::{Sentence, StatusReason},
     swarm::container_exit::Cause,
     wire::{self, TaskState},
 };
 
 use crate::agent::traits::ExecutorError;
-use protocol::{image::PULLED, stall::ABANDONED};
 
 /// The operations of a controller, and the steps that need no controller.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -85,7 +85,7 @@ pub(crate) fn operation(observed: TaskState, desired: TaskState) -> Option<Opera
 pub(crate) fn next_operation(status: &wire::TaskStatus, desired: TaskState) -> Option<Operation> {
     match operation(status.state(), desired) {
         Some(Operation::Prepare) if desired == TaskState::Preparing => {
-            (status.message != PULLED).then_some(Operation::Pull)
+            (status.message_reason() != StatusReason::Pulled).then_some(Operation::Pull)
         }
         operation => operation,
     }
@@ -137,26 +137,26 @@ pub(crate) fn apply_result(
         Ok(()) | Err(ExecutorError::AlreadyPrepared | ExecutorError::AlreadyStarted) => {
             if let Some(state) = next_state(operation, before.state()) {
                 status.set_state(state);
-                let text = if operation == Operation::Pull { PULLED } else { message(state) };
-                text.clone_into(&mut status.message);
-                status.err = runtime
-                    .obstacle
-                    .clone()
-                    .filter(|_| state == TaskState::Running)
-                    .unwrap_or_default();
+                if operation == Operation::Pull {
+                    status.set_message(Sentence::of(StatusReason::Pulled));
+                } else {
+                    status.set_message(message(state));
+                }
+                let obstacle = runtime.obstacle.as_deref().filter(|_| state == TaskState::Running);
+                status.set_error(obstacle.unwrap_or_default());
             }
             RetryDecision::Proceed
         }
         // The state is the same, so the same operation follows.
         Err(ExecutorError::InProgress(progress)) => {
-            status.message = progress;
-            status.err.clear();
+            status.set_message(progress);
+            status.clear_error();
             RetryDecision::Proceed
         }
         Err(ExecutorError::TimedOut(_)) => RetryDecision::Retry,
         Err(error @ ExecutorError::Temporary(_)) => {
             if !has_ended(status.state()) {
-                status.err = error.to_string();
+                status.set_error(error.to_string());
             }
             RetryDecision::Retry
         }
@@ -184,10 +184,10 @@ pub(crate) fn apply_result(
 
 /// Rejects a stalled task. Its error keeps the cause of the stall.
 fn abandon(status: &mut wire::TaskStatus, now: Timestamp) {
-    let stalled_step = std::mem::replace(&mut status.message, ABANDONED.to_owned());
     if status.err.is_empty() {
-        status.err = stalled_step;
+        status.set_error(status.message_sentence());
     }
+    status.set_message(Sentence::of(StatusReason::Abandoned));
     status.set_state(TaskState::Rejected);
     status.timestamp = Some(now);
 }
@@ -247,9 +247,9 @@ fn fail(status: &mut wire::TaskStatus, operation: Operation, error: &str) {
         return;
     }
     if operation == Operation::Resolve {
-        status.message = "resolving controller failed".to_owned();
+        status.set_message("resolving controller failed");
     }
-    status.err = error.to_owned();
+    status.set_error(error);
     let started = state >= TaskState::Starting;
     status.set_state(if started { TaskState::Failed } else { TaskState::Rejected });
 }

@@ -5,7 +5,7 @@
 use prost_types::Timestamp;
 use protocol::{
     only_try::staying_time,
-    reason::DATA_AWAITED,
+    reason::{Sentence, StatusReason, describe_exit},
     restarts::time_between,
     swarm::{ContainerExit, ContainerRestarts, container_exit::Cause, container_restarts::Phase},
     wire::{self, TaskState, task_status},
@@ -94,7 +94,7 @@ impl Restart<'_> {
     /// Makes a faulty copy of a volume end the task, because only a new task can follow the data to another node.
     fn without_wait_for_data(&self, error: ExecutorError) -> ExecutorError {
         if let ExecutorError::Temporary(reason) = &error
-            && reason.starts_with(DATA_AWAITED)
+            && Sentence::from(reason.as_str()).is(StatusReason::DataAwaited)
             && self.record.is_in_progress()
         {
             return ExecutorError::Failed(format!("the container cannot start again: {reason}"));
@@ -118,8 +118,9 @@ impl Restart<'_> {
             return;
         }
         if let Some(spec) = self.task.spec.as_ref().filter(|_| self.task.is_tried_once()) {
+            let reason = status.error_reason();
             let container = Some(&*container_of(status));
-            let needed = staying_time(spec, self.task.endpoint.as_ref(), container, &exit.error);
+            let needed = staying_time(spec, self.task.endpoint.as_ref(), container, reason);
             self.record.has_stayed_up |= exit.ready_time() >= needed;
             if cause == Cause::Crash && !self.record.has_stayed_up {
                 self.record.has_failed_only_try = true;
@@ -128,11 +129,11 @@ impl Restart<'_> {
         }
 
         status.set_state(self.state_before);
-        "restarting".clone_into(&mut status.message);
+        status.set_message("restarting");
         let repeats_code =
-            ExecutorError::Exit { code: exit.code, reason: None }.to_string() == status.err;
+            status.error_sentence() == Sentence::from(describe_exit(exit.code, None));
         if repeats_code {
-            status.err.clear();
+            status.clear_error();
         }
 
         restart_policy::count(self.task, &mut self.record, exit);
@@ -155,7 +156,7 @@ impl Restart<'_> {
             }
             Operation::Restart => {
                 self.record.set_phase(Phase::Started);
-                status.err.clear();
+                status.clear_error();
             }
             Operation::Start => {
                 self.record.set_phase(Phase::Ready);
@@ -190,11 +191,7 @@ impl Restart<'_> {
     fn fail(&self, status: &mut wire::TaskStatus) {
         status.set_state(TaskState::Failed);
         status.timestamp = Some(self.now);
-        self.record
-            .last_exit
-            .as_ref()
-            .map_or("", ContainerExit::describe)
-            .clone_into(&mut status.err);
+        status.set_error(self.record.last_exit.as_ref().map_or("", ContainerExit::describe));
     }
 }
 

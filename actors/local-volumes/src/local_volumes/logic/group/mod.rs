@@ -217,7 +217,7 @@ impl VolumeGroup {
 
         // A job that waits for its data must not keep an import from bringing it.
         let mut jobs = self.live_tasks(tx).into_iter().filter(|task| task.job_iteration.is_some());
-        if let Some(task) = jobs.find(|task| task.reason() != Some(StatusReason::DataAwaited)) {
+        if let Some(task) = jobs.find(|task| !task.status.err.is(StatusReason::DataAwaited)) {
             let job = &task.service_annotations.name;
             return Err(refused(format!("job {job} is using the data: wait for its end")));
         }

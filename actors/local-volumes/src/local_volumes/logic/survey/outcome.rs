@@ -195,7 +195,7 @@ fn tasks_on_faulty_copy(view: &View, volume: &str, node: &str) -> Vec<Task> {
 }
 
 fn has_not_mounted(task: &Task) -> bool {
-    task.status.state < TaskState::STARTING || task.reason() == Some(StatusReason::DataAwaited)
+    task.status.state < TaskState::STARTING || task.status.err.is(StatusReason::DataAwaited)
 }
 
 /// Pins the services that are pinned to the ID of a removed node to the node that now has their data. They could otherwise

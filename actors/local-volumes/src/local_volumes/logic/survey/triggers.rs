@@ -55,7 +55,7 @@ pub(crate) fn affected(view: &View, changes: &Changes) -> BTreeSet<String> {
 
 /// Whether a task waits for a volume, or may have created a copy that the leader has not seen.
 fn needs_survey(view: &View, task: &Task, volume: &str) -> bool {
-    if task.reason() == Some(StatusReason::DataAwaited) {
+    if task.status.err.is(StatusReason::DataAwaited) {
         return true;
     }
     if task.node_id.is_empty() || task.status.state < TaskState::STARTING {

@@ -53,7 +53,7 @@ fn check(spec: &TaskSpec, tasks: &str, id: &str, expected: RestartDecision) {
 fn task_that_a_full_disk_kept_from_starting_is_replaced_under_every_policy() {
     let view = served(&service(1, &spec(RestartCondition::None, 0)), "1:rejected@n1");
     assert_eq!(decided(&view, "t1"), RestartDecision::Finish);
-    let message = protocol::disk::REJECTED.into();
+    let message = protocol::reason::DISK_REJECTION.into();
     let view = commit(&view, 0, |tx| change(tx, "t1", |task| task.status.message = message));
     assert_eq!(decided(&view, "t1"), RestartDecision::Replace);
 }

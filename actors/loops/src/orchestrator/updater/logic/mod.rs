@@ -234,7 +234,7 @@ fn holds_up(view: &View, old: &Task, new: &Task) -> bool {
 /// Whether the new task waits for a free address in a network to which the old one is attached.
 fn holds_address_in_full_network(old: &Task, new: &Task) -> bool {
     let mut networks = old.networks.iter().filter_map(|attachment| attachment.network.as_ref());
-    networks.any(|network| new.reason() == Some(StatusReason::NoAddress(&network.id)))
+    networks.any(|network| new.status.err.names_full_network(&network.id))
 }
 
 /// Whether the spec of the new task asks for an address that the old task has.
@@ -257,7 +257,7 @@ fn without_prefix_length(address: &str) -> &str {
 /// scheduler's filters accept the new task on the old task's node once the old task is left out: the
 /// new task can then take over there.
 fn holds_needed_volume(view: &View, old: &Task, new: &Task) -> bool {
-    let lacks_volume = is_unplaced(new) && new.reason() == Some(StatusReason::NoVolume);
+    let lacks_volume = is_unplaced(new) && new.status.err.names_missing_volume();
     let mut mounts = new.spec.container().into_iter().flat_map(|container| &container.mounts);
 
     lacks_volume
@@ -343,7 +343,7 @@ fn has_failed(task: &Task) -> bool {
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
 /// whose disk is full or that makes no progress. Tasks that a node rejects for their own sake have other messages.
 fn is_rejected_for_node(task: &Task) -> bool {
-    matches!(task.reason(), Some(StatusReason::Evicted | StatusReason::DiskFailed))
+    matches!(task.status.message.reason(), StatusReason::Evicted | StatusReason::DiskFailed)
         || task.is_abandoned()
 }
 

@@ -168,7 +168,7 @@ fn only_tasks_that_nodes_reject_are_failures() {
         ("preparing", "0: 1", paused),
         // The next slot follows when the restart supervisor has started another task.
         (EVICTED, "0: 1, 6: 2 3 4 5", "Completed: update completed"),
-        (protocol::disk::REJECTED, "0: 1, 6: 2 3 4 5", "Completed: update completed"),
+        (protocol::reason::DISK_REJECTION, "0: 1, 6: 2 3 4 5", "Completed: update completed"),
     ] {
         run(async |tree| {
             let cluster = Cluster::start(tree, &updated(one_by_one(), &restarted()), FIVE).await;

@@ -31,7 +31,7 @@ use crate::orchestrator::{
     task::is_wanted,
     testing::{GLOBAL, change, change_node, offer, run},
 };
-use protocol::image::PULLED;
+use protocol::reason::PULLED;
 
 const FOUR: &str = "1!:running@n1 2!:running@n1 3!:running@n2 4!:running@n2";
 const COMPLETED: &str = "Completed: update completed";

@@ -1,0 +1,78 @@
+//! Supplies the reason of a text that comes without one: from Docker, from release 0.6, from storage, or from an
+//! executor, whose errors are texts.
+
+use super::render::{DETAIL_SEPARATOR, beginning};
+use crate::swarm::{PlacementFilter, StatusReason, TaskReason};
+
+/// Part of the error of a program that the kernel has killed for lack of memory.
+const OUT_OF_MEMORY: &str = "out of memory";
+
+/// The reasons that the beginning of a text shows. `Waiting` is last, because two others begin with its words.
+const KNOWN_BY_BEGINNING: [StatusReason; 17] = [
+    StatusReason::Pulled,
+    StatusReason::Evicted,
+    StatusReason::DiskFailed,
+    StatusReason::Stalled,
+    StatusReason::Abandoned,
+    StatusReason::DataLeft,
+    StatusReason::DataAwaited,
+    StatusReason::Unplaced,
+    StatusReason::ProgramExit,
+    StatusReason::BetweenStarts,
+    StatusReason::Restarted,
+    StatusReason::DeadContainer,
+    StatusReason::HealthCheck,
+    StatusReason::NoListener,
+    StatusReason::WrongTarget,
+    StatusReason::PreStopFailed,
+    StatusReason::Waiting,
+];
+
+/// The reasons whose sentences may be quoted as the cause of another error.
+const KNOWN_ANYWHERE: [StatusReason; 2] = [StatusReason::NoVolume, StatusReason::NoAddress];
+
+/// Returns all that a text means to programs.
+pub(super) fn decode(text: &str) -> TaskReason {
+    let kind = decode_kind(text);
+    let may_name_filters = matches!(kind, StatusReason::Unplaced | StatusReason::Other);
+
+    TaskReason {
+        kind: kind.into(),
+        network_id: full_network(text).unwrap_or_default().to_owned(),
+        filters: if may_name_filters { named_filters(text) } else { Vec::new() },
+    }
+}
+
+/// Returns only the kind of [`decode`].
+pub(super) fn decode_kind(text: &str) -> StatusReason {
+    let leading = KNOWN_BY_BEGINNING.into_iter().find(|kind| text.starts_with(beginning(*kind)));
+    let quoted = || KNOWN_ANYWHERE.into_iter().find(|kind| text.contains(beginning(*kind)));
+    let kind = leading.or_else(quoted).unwrap_or(StatusReason::Other);
+
+    let lacked_memory = kind == StatusReason::ProgramExit && text.contains(OUT_OF_MEMORY);
+    if lacked_memory { StatusReason::OutOfMemory } else { kind }
+}
+
+/// Returns the ID in `could not find an available IP in network NETWORK_ID: 6 of 6`.
+fn full_network(text: &str) -> Option<&str> {
+    let detail = text.strip_prefix(beginning(StatusReason::NoAddress))?;
+    let (network_id, _usage) = detail.split_once(':')?;
+
+    Some(network_id.trim())
+}
+
+fn named_filters(text: &str) -> Vec<i32> {
+    let all = (0..).map_while(|number: i32| PlacementFilter::try_from(number).ok());
+
+    all.filter(|filter| text.contains(filter.phrase())).map(i32::from).collect()
+}
+
+/// Returns the step that the message of a stalled task names.
+pub(super) fn stalled_step(message: &str) -> &str {
+    message.strip_prefix(beginning(StatusReason::Stalled)).unwrap_or(message)
+}
+
+/// Returns the error that follows the summary of a restart.
+pub(super) fn after_restart_summary(error: &str) -> &str {
+    error.split_once(DETAIL_SEPARATOR).map_or("", |(_summary, rest)| rest)
+}

@@ -1,0 +1,21 @@
+//! Why a task has its status. The message and the error of a status are each a [`Sentence`]: a text for people, with a
+//! typed reason on which programs decide.
+//!
+//! Docker and the daemons of release 0.6 know only the texts, which therefore never change. `render` writes them, and
+//! `decoder` supplies the reason of a text that comes without one.
+
+mod decoder;
+mod render;
+mod sentence;
+mod status;
+#[cfg(test)]
+mod tests;
+
+pub use self::{
+    render::{
+        ABANDONED, DISK_REJECTION, EVICTED, EXIT_CODE_AWAITED, PORT_IN_USE, PULLED,
+        STOPPED_OUTSIDE, TURN_AWAITED, describe, describe_exit, without_cause,
+    },
+    sentence::Sentence,
+};
+pub use crate::swarm::{PlacementFilter, StatusReason};

@@ -1,0 +1,166 @@
+//! The sentences of reasons. Stored statuses have them, and Docker and the previous release read them, so they never
+//! change.
+
+use std::fmt::Display;
+
+use crate::swarm::{
+    ContainerExit, ContainerRestarts, PlacementFilter, StatusReason, container_restarts::Phase,
+};
+
+/// The message of [`StatusReason::Pulled`].
+pub const PULLED: &str = "image pulled";
+
+/// The message of [`StatusReason::Evicted`].
+pub const EVICTED: &str = "task rejected by constraint enforcer";
+
+/// The message of [`StatusReason::DiskFailed`].
+pub const DISK_REJECTION: &str = "task rejected because its node cannot write to its disk";
+
+/// The message of [`StatusReason::Abandoned`].
+pub const ABANDONED: &str = "no progress, trying another node";
+
+/// How the message of [`StatusReason::Waiting`] begins.
+pub const TURN_AWAITED: &str = "waiting for";
+
+/// The error of [`StatusReason::DeadContainer`].
+pub const EXIT_CODE_AWAITED: &str = "the container has ended, waiting for its exit code";
+
+/// The phrase of [`PlacementFilter::HostPort`].
+pub const PORT_IN_USE: &str = "host-mode port already in use";
+
+/// What the error of a task says whose container an operator has stopped. For older readers, it follows `Restarting (`.
+pub const STOPPED_OUTSIDE: &str = "stopped through Docker: run `swarmctl start`";
+
+/// What separates the summary of a restart from the rest of the error.
+pub(super) const DETAIL_SEPARATOR: &str = "; ";
+
+/// The beginnings of errors whose colon does not yet introduce the cause.
+const ERROR_PREFIXES: [&str; 2] = ["task: ", "dockerexec: "];
+
+/// Returns the words with which every sentence of a reason begins.
+pub(super) fn beginning(reason: StatusReason) -> &'static str {
+    match reason {
+        StatusReason::Other => "",
+        StatusReason::Pulled => PULLED,
+        StatusReason::Evicted => EVICTED,
+        StatusReason::DiskFailed => DISK_REJECTION,
+        StatusReason::Stalled => "stalled: ",
+        StatusReason::Abandoned => ABANDONED,
+        StatusReason::DataLeft => "data stayed behind",
+        StatusReason::DataAwaited => "waiting for its data",
+        StatusReason::Waiting => TURN_AWAITED,
+        StatusReason::NoAddress => "could not find an available IP in network",
+        StatusReason::Unplaced => "no suitable node",
+        StatusReason::NoVolume => "cannot find volume to satisfy mount with source",
+        StatusReason::ProgramExit | StatusReason::OutOfMemory => "task: non-zero exit",
+        StatusReason::BetweenStarts => "Restarting (",
+        StatusReason::Restarted => "Restarted (",
+        StatusReason::DeadContainer => EXIT_CODE_AWAITED,
+        StatusReason::HealthCheck => "not healthy yet",
+        StatusReason::NoListener => "waiting for the container to listen",
+        StatusReason::WrongTarget => "the route does not reach the container",
+        StatusReason::PreStopFailed => "pre_stop",
+    }
+}
+
+/// Returns the sentence of a reason. `detail` is the part that differs from task to task, such as a port or a cause.
+pub fn describe(reason: StatusReason, detail: impl Display) -> String {
+    let beginning = beginning(reason);
+    let detail = detail.to_string();
+
+    match reason {
+        StatusReason::Pulled
+        | StatusReason::Evicted
+        | StatusReason::DiskFailed
+        | StatusReason::Abandoned
+        | StatusReason::DeadContainer => beginning.to_owned(),
+        StatusReason::Other
+        | StatusReason::Stalled
+        | StatusReason::BetweenStarts
+        | StatusReason::Restarted
+        | StatusReason::PreStopFailed => format!("{beginning}{detail}"),
+        StatusReason::Waiting
+        | StatusReason::NoAddress
+        | StatusReason::NoVolume
+        | StatusReason::ProgramExit
+        | StatusReason::OutOfMemory => format!("{beginning} {detail}"),
+        StatusReason::DataLeft
+        | StatusReason::DataAwaited
+        | StatusReason::HealthCheck
+        | StatusReason::WrongTarget => format!("{beginning}: {detail}"),
+        StatusReason::NoListener => format!("{beginning} on port {detail}"),
+        StatusReason::Unplaced if detail.is_empty() => beginning.to_owned(),
+        StatusReason::Unplaced => format!("{beginning} ({detail})"),
+    }
+}
+
+/// Returns the error of a program that has exited with a code other than 0.
+pub fn describe_exit(code: i32, cause: Option<&str>) -> String {
+    match cause {
+        Some(cause) => describe(StatusReason::ProgramExit, format!("({code}): {cause}")),
+        None => describe(StatusReason::ProgramExit, format!("({code})")),
+    }
+}
+
+/// Returns the reason and the detail of a restart in progress, such as `Restarting (3), exit 1; ERROR`.
+pub(super) fn summarize_restart(
+    restarts: &ContainerRestarts,
+    error: &str,
+) -> Option<(StatusReason, String)> {
+    let count = restarts.count;
+    let code = restarts.last_exit.as_ref().map_or(0, |exit| exit.code);
+    let (reason, mut detail) = match restarts.phase() {
+        Phase::Ready => return None,
+        Phase::Waiting => (StatusReason::BetweenStarts, format!("{count}), exit {code}")),
+        Phase::Started => (StatusReason::Restarted, format!("{count}), not ready yet")),
+    };
+
+    let stop_reason = restarts.last_exit.as_ref().map(ContainerExit::stop_reason);
+    if let Some(stop) = stop_reason.unwrap_or_default().describe_past_stop() {
+        detail = format!("{detail}, {stop}");
+    }
+    if restarts.is_stopped_outside() {
+        detail = format!("{detail}, {STOPPED_OUTSIDE}");
+    }
+    if !error.is_empty() {
+        detail = format!("{detail}{DETAIL_SEPARATOR}{error}");
+    }
+    Some((reason, detail))
+}
+
+impl PlacementFilter {
+    /// Returns the words with which a sentence says that nodes fail the filter.
+    pub fn phrase(self) -> &'static str {
+        match self {
+            Self::Ready => "not available for new tasks",
+            Self::Release => "swarmd too old",
+            Self::Disk => "disk full or not writable",
+            Self::Engine => "engine stopped or not answering",
+            Self::Resources => "insufficient resources",
+            Self::Runtime => "no node can run image",
+            Self::Plugin => "missing plugin",
+            Self::Device => "missing device",
+            Self::Overlay => "overlay network not available",
+            Self::Encryption => "encrypted networks not supported",
+            Self::Constraints => "scheduling constraints not satisfied",
+            Self::Platform => "unsupported platform",
+            Self::HostPort => PORT_IN_USE,
+            Self::MaxReplicas => "max replicas per node limit exceed",
+            Self::Volumes => "cannot fulfill requested CSI volume mounts",
+        }
+    }
+}
+
+/// Returns the part of a task's error that viewers may read, which ends at the first colon or
+/// quote. The cause after it can quote a health check, a variable or the options of a mount.
+pub fn without_cause(error: &str) -> &str {
+    // The colon of a prefix such as `task: ` does not introduce the cause, so the search begins after
+    // it.
+    let prefix = ERROR_PREFIXES.into_iter().find(|prefix| error.starts_with(prefix));
+    let summary_start = prefix.map_or(0, str::len);
+
+    match error[summary_start..].find([':', '"']) {
+        Some(summary_length) => &error[..summary_start + summary_length],
+        None => error,
+    }
+}
