@@ -1,5 +1,5 @@
-//! The fixed seeds must find every bug that can be injected, with one of the checkers for it. Built only with
-//! the feature `injected-bugs`: `cargo test -p tests --features injected-bugs`.
+//! The fixed seeds must find every bug that can be injected, with one of the checkers for it, and must not
+//! notice scrambled sentences. Built only with the feature `injected-bugs`: `cargo test -p tests --features injected-bugs`.
 
 #![cfg(feature = "injected-bugs")]
 
@@ -11,6 +11,7 @@ use std::{
 };
 
 use actors::injected_bugs::{Bug, inject};
+use protocol::scrambling::set_scrambling;
 use tests::{
     run::{ClusterSetup, RunPlan},
     stories::Story,
@@ -117,6 +118,31 @@ fn fails_checker(family: ClusterSetup, seed: u64, checkers: &[&str]) -> bool {
 fn recorded_seed_changes_only_the_order_of_the_search() {
     assert_eq!(search_order(Some(3))[..4], [3, 1, 2, 4]);
     assert_eq!(search_order(Some(SEEDS_MAX + 1)), Vec::from_iter(1..=SEEDS_MAX));
+}
+
+/// Returns the result of a simulation in which the sentences of all statuses are scrambled.
+fn scrambled<T>(simulate: impl FnOnce() -> T) -> T {
+    set_scrambling(true);
+    let result = simulate();
+    set_scrambling(false);
+    result
+}
+
+#[test]
+fn scrambled_sentences_change_no_decision() {
+    for seed in 1..=2 {
+        let plan = RunPlan::drawn(ClusterSetup::Loops, seed, Duration::from_secs(60), &[]);
+
+        assert_eq!(scrambled(|| plan.hold().hash), plan.hold().hash, "seed {seed}");
+    }
+}
+
+/// These stories have real agents, which report stalls, restarts and waits for data.
+#[test]
+fn scrambled_sentences_of_agents_break_no_invariant() {
+    for story in [Story::Copies, Story::Engines, Story::Restarts] {
+        assert_eq!(scrambled(|| story.failure(1)), None, "{story:?}");
+    }
 }
 
 #[test]
