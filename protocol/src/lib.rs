@@ -33,6 +33,7 @@ pub mod only_try;
 pub mod operator;
 pub mod overlay;
 pub mod pem_file;
+mod project_command;
 pub mod project_path;
 pub mod public_address;
 pub mod raftpb;

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    release::NodeProgram,
     swarm::{
         DependencyCondition, ListLocalVolumesResponse, MissingPaths, MountPlace, NetworkNodes,
         ProjectData, ProjectPath, StackService, command_step::RemovedKind,
     },
-    wire::{Node, Service, ServiceSpec, Task, TaskState},
+    wire::{Node, Service, ServiceSpec, Task},
 };
-use rollout::object::{node, service::name, task::state};
+use rollout::object::service::name;
 
 /// A project at the moment of a plan.
 #[derive(Debug, Default)]
@@ -112,31 +111,4 @@ impl DeployedProject {
 
 pub(crate) fn spec_of(service: &Service) -> &ServiceSpec {
     service.spec.as_ref().expect("a stored service has a spec")
-}
-
-/// Whether the container of a task may be running.
-pub(crate) fn has_started(task: &Task) -> bool {
-    matches!(state(task), TaskState::Starting | TaskState::Running)
-}
-
-/// Fails if a manager, or the node of one of these tasks, cannot operate on containers.
-pub fn check_operations(nodes: &[Node], tasks: &[&Task]) -> Result<(), String> {
-    for node in nodes.iter().filter(|node| node.program() != NodeProgram::Unknown) {
-        let has_task = tasks.iter().any(|task| task.node_id == node.id);
-        let takes_part = has_task || node.is_docker_manager();
-
-        if takes_part && let Err(reason) = node.program().check_extensions() {
-            return Err(format!("node {} cannot do this, because {reason}", node::name(node)));
-        }
-    }
-    Ok(())
-}
-
-/// Returns the error for `stop`, `down` and the like while a manager is Docker, which could not continue them.
-pub fn refusal_beside_docker(manager: &str) -> String {
-    format!(
-        "nothing was changed, because manager {manager} is a Docker engine, which lacks the \
-         commands of projects: use `swarmctl service scale` to stop or start services, and \
-         `swarmctl stack rm` to remove them"
-    )
 }

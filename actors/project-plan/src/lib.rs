@@ -2,24 +2,25 @@
 //!
 //! [`deployment`] prepares `up`, `create`, `scale` and rollbacks. [`plan`] and [`execute`] do `stop`, `kill`, `start`,
 //! `restart`, `rm` and `down`. Plans are pure functions, and the executor reaches the cluster only through a trait. The
-//! leader runs them all. A client only reads their results, and holds a [`MannerLease`] for `up --timeout`.
+//! leader runs them all. [`revision`] plans the rollout of the prepared specs, also for a plain stack, and [`data`] judges
+//! what it does to data.
 
+pub mod data;
 mod deployed;
 pub mod deployment;
 mod edit;
 mod execute;
 pub mod mounts;
+pub mod moved_paths;
 mod plan;
 pub mod protection;
+pub mod revision;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
-    deployed::{DeployedProject, NamedObject, check_operations, refusal_beside_docker},
+    deployed::{DeployedProject, NamedObject},
     edit::edited_spec,
-    execute::{
-        Cluster, Fault, Interruption, MannerLease, TaskAccess, TaskListing, describe_object,
-        execute, finished_stages,
-    },
-    plan::{check_confirmed, deleted_volumes, needs_volumes, plan, steps},
+    execute::{Cluster, Fault, execute, finished_stages},
+    plan::{check_confirmed, needs_volumes, plan},
 };

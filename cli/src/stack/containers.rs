@@ -2,7 +2,6 @@
 
 use std::io::{self, Read, Write};
 
-use project_plan::check_operations;
 use protocol::{
     exec::DATA_BYTES_MAX,
     swarm::{
@@ -11,7 +10,10 @@ use protocol::{
     },
     wire::{Service, Task, TaskState},
 };
-use swarm_client::{Client, Error, object::task::state};
+use swarm_client::{
+    Client, Error,
+    object::{node::check_operations, task::state},
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

@@ -1,20 +1,27 @@
 //! Plans and checks a plain stack that gets no revision: under Docker, or because it exceeds the limits of revisions.
 //! [`super::local`] then writes its services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use compose::plan::{PlannedService, StackPlan, remove_unresolved};
 use protocol::{
-    objects::unix_nanos,
+    harm,
     swarm::{DeployStackRequest, DeploymentPlan, PlanRequest},
     wire::ServiceSpec,
 };
-use rollout::plan::{ClusterFacts, Plan};
+use rollout::{
+    plan::{
+        ClusterFacts, Pruning,
+        consequences::{self, Occasion},
+        data, database_ports, harms_of_specs, planned_steps, routes, unset_variables, wanted_specs,
+        writers,
+    },
+    planner::Planner,
+};
 use swarm_client::{Client, Error, object::service::name};
 use tonic::Code;
 
 use super::objects;
-use crate::text;
 
 /// Returns the steps of the rollout, or the reason why the stack cannot be deployed. Writes nothing.
 pub(super) async fn check(
@@ -28,7 +35,7 @@ pub(super) async fn check(
     Ok(outline)
 }
 
-/// Plans a deployment with the leader's function.
+/// Reads the cluster, and plans the deployment.
 async fn plan_writes(
     client: &mut Client,
     request: &DeployStackRequest,
@@ -44,7 +51,6 @@ async fn plan_writes(
         nodes: nodes.iter().collect(),
         is_required_by_default: client.is_required_by_default().await,
         is_without_revision: true,
-        unix_nanos: unix_nanos(&text::now()),
         ..Default::default()
     };
     let request = DeployStackRequest {
@@ -53,8 +59,44 @@ async fn plan_writes(
         ..request.clone()
     };
 
-    let planned = Plan::of_deployment(request, &cluster).map_err(Error::Failed)?;
-    Ok(DeploymentPlan { steps: planned.planned_steps, findings: planned.findings })
+    plan_request(request, &cluster).map_err(Error::Failed)
+}
+
+/// Takes those steps of the leader's plan that need neither a revision nor a project, in the same order.
+fn plan_request(
+    mut request: DeployStackRequest,
+    cluster: &ClusterFacts<'_>,
+) -> Result<DeploymentPlan, String> {
+    let facts = request.facts.clone().unwrap_or_default();
+    let data_facts = facts.data.unwrap_or_default();
+    let running = &cluster.running;
+
+    let mut findings = writers::check(&request, cluster)?;
+    findings.extend(database_ports::newly_opened(&request, cluster));
+    // Without a revision, each takeover is refused.
+    routes::takeovers(&request, cluster)?;
+    findings.extend(writers::keep_single_writers(&mut request.services, cluster));
+
+    let wanted = Vec::from_iter(wanted_specs(&request));
+    let staying = &request.inactive_services;
+    findings.extend(unset_variables::emptied_values(&wanted, &facts.unset_variables, cluster));
+    findings.extend(harms_of_specs(&wanted, &data_facts, cluster));
+    findings.extend(data::left_without_record(&wanted, staying, &data_facts, running));
+
+    let pruning = Pruning::of_request(&request);
+    let planner = Planner::new(request.services);
+    let steps = planned_steps(&planner, running, &pruning, &BTreeMap::new());
+    findings.extend(routes::handovers(&steps, &planner, running));
+    findings.extend(consequences::of_steps(
+        &steps,
+        &planner,
+        cluster,
+        Occasion::Deployment,
+        |_| None,
+    ));
+
+    harm::check(&findings, &request.accepted).map_err(|refusal| refusal.to_string())?;
+    Ok(DeploymentPlan { steps, findings })
 }
 
 /// Has the manager check each service by itself.
@@ -98,5 +140,73 @@ async fn check_service(
     match Error::from(status) {
         error if is_unknown || error.is_conflict() => Ok(()),
         error => Err(place.diagnostic(error).into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        finding::FindingCode,
+        swarm::{HttpRoute, StackService},
+        wire::{
+            Mount, ReplicatedService, Service, mount::Type, service_spec::Mode, task_spec::Runtime,
+        },
+    };
+
+    use super::*;
+
+    fn spec(name: &str) -> ServiceSpec {
+        let mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
+        let mut spec = ServiceSpec { mode, ..Default::default() };
+        spec.annotations.get_or_insert_default().name = name.to_owned();
+        spec.task.get_or_insert_default().runtime = Some(Runtime::Container(Default::default()));
+        spec
+    }
+
+    /// Plans a deployment with `--prune`.
+    fn plan_change(deployed: &ServiceSpec, wanted: ServiceSpec) -> Result<DeploymentPlan, String> {
+        let service = Service { spec: Some(deployed.clone()), ..Default::default() };
+        let cluster = ClusterFacts {
+            running: [(deployed.name().to_owned(), service)].into(),
+            specs: vec![deployed],
+            is_without_revision: true,
+            ..Default::default()
+        };
+
+        let services = vec![StackService { spec: Some(wanted), ..Default::default() }];
+        plan_request(DeployStackRequest { services, prune: true, ..Default::default() }, &cluster)
+    }
+
+    #[test]
+    fn renamed_service_without_a_revision_is_removed_first() {
+        let [deployed, renamed] = ["a_web", "a_site"].map(|name| {
+            let mut routed = spec(name);
+            routed.set_http(vec![HttpRoute {
+                host: "a.test".into(),
+                target: 80,
+                ..Default::default()
+            }]);
+            routed
+        });
+
+        let plan = plan_change(&deployed, renamed).unwrap();
+
+        assert_eq!(plan.steps[0].successor, "");
+        assert!(plan.findings.iter().any(|finding| finding.code == FindingCode::RouteGap.name()));
+    }
+
+    #[test]
+    fn data_that_stays_behind_is_a_harm_without_a_record() {
+        let mut deployed = spec("a_web");
+        deployed.container_mut().unwrap().mounts.push(Mount {
+            r#type: Type::Bind.into(),
+            source: "/srv/shop".into(),
+            target: "/data".into(),
+            ..Default::default()
+        });
+
+        let refusal = plan_change(&deployed, spec("a_web")).unwrap_err();
+
+        assert!(refusal.contains("stays behind in /srv/shop"), "{refusal}");
     }
 }

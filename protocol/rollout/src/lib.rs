@@ -1,12 +1,12 @@
-//! How a service is doing, what a deployment does and in which order, and what becomes of the bind mounts of a Compose
-//! project. It works on the messages of the API and has no I/O, so that clients, leaders and the simulator decide alike.
+//! How a service is doing, which checks any stack must pass, and in which order it is written. It works on the messages
+//! of the API and has no I/O, so that clients, leaders and the simulator decide alike.
 
 pub mod compare;
 pub mod convergence;
 pub mod group;
 pub mod health;
 pub mod isolation;
-pub mod moved_paths;
+pub mod manner;
 pub mod object;
 pub mod payload;
 pub mod plan;

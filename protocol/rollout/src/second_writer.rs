@@ -259,7 +259,7 @@ fn has_same_image(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 }
 
 /// Whether the image of a task declares a volume that the next task of the slot gets.
-pub(crate) fn keeps_declared_volumes(task: &Task) -> bool {
+pub fn keeps_declared_volumes(task: &Task) -> bool {
     let Some((spec, declared)) = task.spec.as_ref().zip(task.declared_volumes()) else {
         return false;
     };

@@ -126,15 +126,16 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node-daemon", &["actors-*", "backup", "network", "node-*"]),
     ("node-tools", &["actors-*", "network", "node-*", "swarm-*"]),
     ("swarmd", &["actors*", "network", "node-*"]),
-    ("compose", &["project-plan", "rollout"]),
+    ("compose", &["rollout"]),
     ("swarm-client", &["compose", "problems", "rollout"]),
     ("swarm-ui", &["swarm-client"]),
-    ("swarmctl", &["backup", "compose", "logins", "project-plan", "rollout", "swarm-*"]),
+    ("swarmctl", &["backup", "compose", "logins", "rollout", "swarm-*"]),
     ("tests", &["actors", "compose", "network", "project-plan", "rollout", "swarmd"]),
 ];
 
 /// Upward dependencies of tests that make their changes through the control API.
 const TEST_ARROWS: &[(&str, &str)] = &[
+    ("compose", "project-plan"),
     ("node-containers", "project-plan"),
     ("node-containers", "rollout"),
     ("actors-loops", "actors-manager"),

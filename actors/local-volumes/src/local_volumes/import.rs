@@ -12,13 +12,13 @@ use futures_util::{
     future::try_join,
     stream::{self, BoxStream},
 };
+use project_plan::revision::emptying_import;
 use protocol::{
     image::is_host,
     local_volume::{DOCKER, PROCESS},
     remedy,
     swarm::{ArchivePart, ImportVolumeRequest, LocalVolume},
 };
-use rollout::plan::emptying_import;
 use tokio::sync::mpsc;
 
 use super::{

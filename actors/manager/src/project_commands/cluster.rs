@@ -9,7 +9,7 @@ use actors_sessions::{
     node_calls::NodeCallError,
 };
 use actors_state::store::{Store, TransactError, Transaction};
-use project_plan::{Cluster, Fault, Interruption, TaskAccess, TaskListing};
+use project_plan::{Cluster, Fault};
 use protocol::{
     id::NodeId,
     swarm::{
@@ -18,7 +18,10 @@ use protocol::{
     },
     wire::Task,
 };
-use rollout::convergence::ServiceSnapshot;
+use rollout::{
+    convergence::ServiceSnapshot,
+    manner::{Interruption, TaskAccess, TaskListing},
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::logic::{progress, rights, turns, writes};
@@ -148,21 +151,21 @@ impl TaskAccess for LeaderCluster {
         Ok(listing)
     }
 
-    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), Fault> {
+    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), String> {
         let node_id = NodeId::from(task.node_id.as_str());
         self.await_report(&node_id).await;
 
         let operation = Some(Operation::StopManner(manner));
         let request = ExecStart { task_id: task.id.clone(), operation, ..Default::default() };
         let view = self.store.view();
-        check_switch(&view).map_err(|error| Fault::Refused(error.to_string()))?;
+        check_switch(&view).map_err(|error| error.to_string())?;
 
         let nodes = self.broker.node_calls();
 
         match timeout(MANNER_TIMEOUT, nodes.call(&view, &node_id, request)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(Fault::Refused(error.to_string())),
-            Err(_) => Err(Fault::Refused("its node has not answered".to_owned())),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("its node has not answered".to_owned()),
         }
     }
 }

@@ -147,7 +147,7 @@ impl CommandRig {
     }
 
     fn do_changes(&mut self, command: &ProjectCommand) -> Result<(), Error> {
-        for step in steps(command) {
+        for step in command.steps() {
             self.write(|tx| writes::change_service(tx, command, step, NOW))?;
         }
         Ok(())
@@ -162,7 +162,7 @@ impl CommandRig {
 
             let mut part = self.stored(&request.id);
             assert!(part.encoded_len() <= COMMAND_BYTES_MAX);
-            for step in steps(&part) {
+            for step in part.steps() {
                 if let Some(Action::Remove(kind)) = step.action {
                     let kind = RemovedKind::try_from(kind).unwrap();
                     self.write(|tx| writes::remove(tx, &part, kind, step)).unwrap();
@@ -224,7 +224,7 @@ fn remove() -> Verb {
 }
 
 fn step_names(command: &ProjectCommand) -> Vec<&str> {
-    steps(command).map(|step| step.name.as_str()).collect()
+    command.steps().map(|step| step.name.as_str()).collect()
 }
 
 #[test]
@@ -336,7 +336,7 @@ fn volume_is_deleted_only_if_the_user_has_confirmed_it() {
     assert!(planned.check_confirmed(&request).is_err());
 
     let Some(Verb::Remove(removal)) = &mut request.verb else { unreachable!() };
-    removal.confirmed_volumes = project_plan::deleted_volumes(&planned.command).cloned().collect();
+    removal.confirmed_volumes = planned.command.deleted_volumes().cloned().collect();
     assert!(planned.check_confirmed(&request).is_ok());
 }
 

@@ -1,5 +1,5 @@
 //! Prepares a deployment: turns the services as the files describe them into the specs to deploy, and names the files
-//! that the client must upload first. [`rollout::plan::Plan`] then orders the writes of these specs.
+//! that the client must upload first. [`crate::revision::Plan`] then orders the writes of these specs.
 
 mod create;
 mod mounts;

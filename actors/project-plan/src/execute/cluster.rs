@@ -1,12 +1,10 @@
 //! What the executor needs of a cluster. The leader implements it on its store and its sessions.
 
-use std::collections::BTreeSet;
-
-use protocol::{
-    swarm::{CommandStep, ProjectCommand, StopManner, VolumeCopy, command_step::RemovedKind},
-    wire::Task,
+use protocol::swarm::{CommandStep, ProjectCommand, VolumeCopy, command_step::RemovedKind};
+use rollout::{
+    convergence::ServiceSnapshot,
+    manner::{Interruption, TaskAccess},
 };
-use rollout::convergence::ServiceSnapshot;
 
 /// Why a call has failed.
 #[derive(Debug, thiserror::Error)]
@@ -22,29 +20,6 @@ pub enum Fault {
     Refused(String),
     #[error(transparent)]
     Interrupted(#[from] Interruption),
-}
-
-/// The executor has lost the cluster, or its right to go on. The command itself has not failed.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Interruption(pub String);
-
-/// The tasks of some services.
-#[derive(Debug, Default)]
-pub struct TaskListing {
-    pub tasks: Vec<Task>,
-    /// The IDs of those nodes of the tasks that are down or removed.
-    pub lost_nodes: BTreeSet<String>,
-}
-
-/// The calls of a [`crate::MannerLease`], which a client also makes. Each of them may be repeated.
-#[expect(async_fn_in_trait, reason = "a command runs on one thread")]
-pub trait TaskAccess {
-    /// Lists the tasks of some services, which may have been removed.
-    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption>;
-
-    /// Tells the node of a task how to stop its container, if that happens within a minute.
-    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), Fault>;
 }
 
 /// The calls of the executor. Each of them may be repeated.

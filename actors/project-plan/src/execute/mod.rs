@@ -1,7 +1,6 @@
 //! Executes the stages of a command, one after the other.
 
 mod cluster;
-mod manner;
 mod waits;
 
 use std::time::Duration;
@@ -11,13 +10,11 @@ use protocol::swarm::{
     command_step::{Action, RemovedKind},
     project_command::State,
 };
+use rollout::manner::{Interruption, MannerLease};
 use tokio::time::{Instant, sleep};
 
+pub use self::cluster::{Cluster, Fault};
 use self::waits::StageWait;
-pub use self::{
-    cluster::{Cluster, Fault, Interruption, TaskAccess, TaskListing},
-    manner::MannerLease,
-};
 
 /// How long the tasks of removed services may keep a network from being removed.
 const NETWORK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -184,25 +181,5 @@ fn describe(step: &CommandStep) -> String {
         None => "change",
     };
 
-    format!("{verb} {}", describe_object(step))
-}
-
-/// Returns the object of a step for people, such as `service web` or `volume data on node-1`.
-pub fn describe_object(step: &CommandStep) -> String {
-    let noun = match &step.action {
-        Some(Action::DeleteVolume(copy)) => {
-            return format!("volume {} on {}", copy.name, copy.node_name);
-        }
-        Some(Action::Stop(_) | Action::Start(_)) | None => "service",
-        Some(Action::Remove(kind)) => match RemovedKind::try_from(*kind) {
-            Ok(RemovedKind::Service) => "service",
-            Ok(RemovedKind::Revisions) => "stack",
-            Ok(RemovedKind::Secret) => "secret",
-            Ok(RemovedKind::Config) => "config",
-            Ok(RemovedKind::Network) => "network",
-            Err(_) => "object",
-        },
-    };
-
-    format!("{noun} {}", step.name)
+    format!("{verb} {}", step.describe_object())
 }

@@ -10,11 +10,12 @@ use protocol::{
 };
 use rollout::{
     convergence::{ServiceWait, Stage, Step},
+    manner::{Interruption, TaskListing},
     object::task::{service_name, state},
 };
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, Fault, Interruption, TaskListing};
+use super::cluster::{Cluster, Fault};
 
 /// The pause between two polls is this fraction of the time waited so far, within these limits.
 const PAUSE_DIVISOR: u32 = 40;

@@ -19,7 +19,7 @@ use super::{
     incomplete_move::{IncompleteMove, MovedPath},
     sources::{starts_writer, writes_to},
 };
-use rollout::moved_paths::follow_moves;
+use crate::moved_paths::follow_moves;
 
 /// What has happened to the recorded paths of a node.
 #[derive(Debug, Default)]
@@ -332,13 +332,8 @@ mod tests {
             moved_folders: changes.moved_folders,
             ..Default::default()
         };
-        let plan = rollout::plan::data::plan_data(
-            &[],
-            &[],
-            &facts,
-            &Default::default(),
-            &Default::default(),
-        );
+        let plan =
+            crate::data::plan_data(&[], &[], &facts, &Default::default(), &Default::default());
         let mut sources = ["/old/data".to_owned(), "/old/conf".to_owned()];
         for source in &mut sources {
             follow_moves(source, &plan.record.moved_folders);

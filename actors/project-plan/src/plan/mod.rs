@@ -11,13 +11,11 @@ mod start;
 mod stop;
 mod volumes;
 
-use protocol::swarm::{
-    CommandRequest, CommandStep, ProjectCommand, StopManner, VolumeCopy, command_request::Verb,
-    command_step::Action,
-};
+use protocol::swarm::{CommandRequest, ProjectCommand, StopManner, command_request::Verb};
+use rollout::object::{node::check_operations, task::has_started};
 
 use self::context::PlanContext;
-use crate::deployed::{DeployedProject, check_operations, has_started};
+use crate::deployed::DeployedProject;
 
 /// Plans a command. The error says why nothing may be changed, and what to do instead.
 pub fn plan(request: &CommandRequest, project: &DeployedProject) -> Result<ProjectCommand, String> {
@@ -43,19 +41,6 @@ pub fn plan(request: &CommandRequest, project: &DeployedProject) -> Result<Proje
     Ok(command)
 }
 
-/// Returns the steps of all stages, in their order.
-pub fn steps(command: &ProjectCommand) -> impl Iterator<Item = &CommandStep> {
-    command.stages.iter().flat_map(|stage| &stage.steps)
-}
-
-/// Returns the copies of volumes that a command deletes.
-pub fn deleted_volumes(command: &ProjectCommand) -> impl Iterator<Item = &VolumeCopy> {
-    steps(command).filter_map(|step| match &step.action {
-        Some(Action::DeleteVolume(copy)) => Some(copy),
-        Some(Action::Stop(_) | Action::Start(_) | Action::Remove(_)) | None => None,
-    })
-}
-
 /// Whether the plan of a request needs the volumes of all nodes.
 pub fn needs_volumes(request: &CommandRequest) -> bool {
     matches!(&request.verb, Some(Verb::Remove(removal)) if removal.deletes_volumes)
@@ -65,7 +50,7 @@ pub fn needs_volumes(request: &CommandRequest) -> bool {
 pub fn check_confirmed(request: &CommandRequest, command: &ProjectCommand) -> Result<(), String> {
     let Some(Verb::Remove(removal)) = &request.verb else { return Ok(()) };
 
-    match deleted_volumes(command).find(|copy| !removal.confirmed_volumes.contains(copy)) {
+    match command.deleted_volumes().find(|copy| !removal.confirmed_volumes.contains(copy)) {
         None => Ok(()),
         Some(copy) => Err(format!(
             "nothing was removed, because volume {} on {} was not in the list: try again",
@@ -81,7 +66,7 @@ fn check_manner(command: &ProjectCommand, project: &DeployedProject) -> Result<(
     }
 
     let mut affected_tasks = Vec::new();
-    for step in steps(command) {
+    for step in command.steps() {
         let of_service = project.tasks.iter().filter(|task| task.service_id == step.id);
         affected_tasks.extend(of_service.filter(|task| has_started(task)));
     }

@@ -7,10 +7,13 @@ use protocol::{
     swarm::{CommandStage, CommandStep, ServiceStop, command_step::Action},
     wire::Service,
 };
-use rollout::{object::service::name, plan::stop_obstacle};
+use rollout::object::{service::name, task::has_started};
 
 use super::context::{PlanContext, service_step};
-use crate::deployed::{DeployedProject, has_started, spec_of};
+use crate::{
+    deployed::{DeployedProject, spec_of},
+    revision::stop_obstacle,
+};
 
 /// Returns the stages that stop the named services. Fails if one of them cannot be stopped.
 pub(super) fn plan(context: &mut PlanContext<'_>) -> Result<Vec<CommandStage>, String> {

@@ -12,10 +12,13 @@ use protocol::{
     },
     wire::Task,
 };
-use rollout::convergence::ServiceSnapshot;
+use rollout::{
+    convergence::ServiceSnapshot,
+    manner::{Interruption, TaskAccess, TaskListing},
+};
 
 use super::{remove::removal, request, shop};
-use crate::{Cluster, Fault, Interruption, TaskAccess, TaskListing, execute, plan};
+use crate::{Cluster, Fault, execute, plan};
 
 /// A cluster in which the tasks of a service end as soon as the service is changed or removed.
 #[derive(Default)]
@@ -49,7 +52,7 @@ impl TaskAccess for RecordingCluster {
         Ok(TaskListing { tasks, ..Default::default() })
     }
 
-    async fn request_manner(&self, task: &Task, _: StopManner) -> Result<(), Fault> {
+    async fn request_manner(&self, task: &Task, _: StopManner) -> Result<(), String> {
         self.calls.borrow_mut().push(format!("manner {}", task.id));
         Ok(())
     }

@@ -14,7 +14,7 @@ use protocol::{
     },
 };
 
-use crate::{DeployedProject, describe_object};
+use crate::DeployedProject;
 
 /// Returns a server with one replica, whose ID is its name.
 fn service(name: &str) -> Service {
@@ -87,7 +87,7 @@ fn outline(command: &ProjectCommand) -> Vec<String> {
                 Some(Action::Start(_)) => "start",
                 Some(Action::Remove(_) | Action::DeleteVolume(_)) | None => "remove",
             };
-            format!("{verb} {}", describe_object(step))
+            format!("{verb} {}", step.describe_object())
         });
         stages.push(Vec::from_iter(steps).join(", "));
     }

@@ -10,7 +10,7 @@ use protocol::{
 use rollout::object::mode::scale_spec;
 
 use super::{messages, outline, request, shop, spec_mut};
-use crate::{DeployedProject, edited_spec, plan, steps};
+use crate::{DeployedProject, edited_spec, plan};
 
 const ALL: [&str; 3] = ["api", "db", "web"];
 
@@ -83,7 +83,7 @@ fn start_keeps_replicas_that_were_set_after_the_stop() {
 
     let command = plan(&request(start(Companions::None), &["db"]), &project).unwrap();
 
-    let started = edited_spec(steps(&command).next().unwrap(), spec_mut(&mut project, "db"));
+    let started = edited_spec(command.steps().next().unwrap(), spec_mut(&mut project, "db"));
     assert_eq!(started.unwrap().replicas(), Some(3));
 }
 
@@ -102,7 +102,7 @@ fn restart_includes_the_services_that_restart_with_the_named_one() {
 fn repeated_step_restarts_the_tasks_only_once() {
     let mut project = shop();
     let command = plan(&request(restart(Companions::None), &["db"]), &project).unwrap();
-    let step = steps(&command).next().unwrap();
+    let step = command.steps().next().unwrap();
 
     let once = edited_spec(step, spec_mut(&mut project, "db")).unwrap();
     let twice = edited_spec(step, &once).unwrap();
@@ -161,7 +161,7 @@ fn ready_when_started(project: &DeployedProject, verb: Verb) -> Vec<String> {
     let command = plan(&request(verb, &ALL), project).unwrap();
     let is_ready = |step: &&CommandStep| matches!(&step.action, Some(Action::Start(start)) if start.is_ready_when_started);
 
-    steps(&command).filter(is_ready).map(|step| step.name.clone()).collect()
+    command.steps().filter(is_ready).map(|step| step.name.clone()).collect()
 }
 
 #[test]

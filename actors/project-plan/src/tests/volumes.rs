@@ -16,7 +16,7 @@ use super::{
     remove::{active_run, removal},
     request, service, shop,
 };
-use crate::{DeployedProject, deleted_volumes, plan, protection::protected_volumes};
+use crate::{DeployedProject, plan, protection::protected_volumes};
 
 /// Returns `down -v` for files in which `db` has an own, an external and an anonymous volume, and `api` shares one.
 fn down(scope: Scope, services: &[&str]) -> CommandRequest {
@@ -45,7 +45,7 @@ fn shop_with(volumes: &[&str]) -> DeployedProject {
 
 fn deleted(request: &CommandRequest, project: &DeployedProject) -> Vec<String> {
     let command = plan(request, project).unwrap();
-    deleted_volumes(&command).map(|copy| copy.name.clone()).collect()
+    command.deleted_volumes().map(|copy| copy.name.clone()).collect()
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn volume_of_a_service_that_stays_in_the_files_is_kept() {
 
     let command = plan(&down(Scope::NamedServices, &["db"]), &project).unwrap();
 
-    assert_eq!(deleted_volumes(&command).count(), 1);
+    assert_eq!(command.deleted_volumes().count(), 1);
     assert_eq!(messages(&command), ["volume uploads stays, because api uses it"]);
 }
 

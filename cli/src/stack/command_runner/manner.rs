@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 
 use futures_util::future::LocalBoxFuture;
-use project_plan::{Fault, Interruption, MannerLease, TaskAccess, TaskListing};
 use protocol::{
     swarm::{StopManner, exec_start::Operation},
     wire::{Service, Task, list_tasks_request::Filters},
 };
+use rollout::manner::{Interruption, MannerLease, TaskAccess, TaskListing};
 use swarm_client::{Client, Error, convergence};
 
 use crate::{stack::containers, text};
@@ -36,11 +36,11 @@ impl TaskAccess for ClientTasks {
         listing.map_err(|error| Interruption(error.to_string()))
     }
 
-    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), Fault> {
+    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), String> {
         let client = self.client.borrow().clone();
         let answer = containers::operate(&client, task, Operation::StopManner(manner)).await;
 
-        answer.map(drop).map_err(|error| Fault::Refused(error.to_string()))
+        answer.map(drop).map_err(|error| error.to_string())
     }
 }
 

@@ -7,7 +7,6 @@ mod progress;
 
 use std::time::Duration;
 
-use project_plan::refusal_beside_docker;
 use protocol::{
     id::Id,
     swarm::{
@@ -68,7 +67,7 @@ async fn explain_refusal(client: &mut Client, error: Error) -> Error {
 
     let nodes = client.all_nodes().await.unwrap_or_default();
     Error::Failed(match nodes.iter().find(|node| node.is_docker_manager()) {
-        Some(manager) => refusal_beside_docker(node::name(manager)),
+        Some(manager) => node::refusal_beside_docker(node::name(manager)),
         None => format!("nothing was changed, because {error}: upgrade swarmd on the managers"),
     })
 }

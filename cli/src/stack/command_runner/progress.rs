@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 
-use project_plan::describe_object;
 use protocol::{
     finding::Finding,
     swarm::{
@@ -66,5 +65,5 @@ fn announcement(step: &CommandStep) -> Option<String> {
         Action::Remove(_) | Action::DeleteVolume(_) => "Removing",
     };
 
-    Some(format!("{verb} {}", describe_object(step)))
+    Some(format!("{verb} {}", step.describe_object()))
 }

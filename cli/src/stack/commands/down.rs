@@ -7,7 +7,6 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use compose::{Dependencies, Stack};
-use project_plan::{deleted_volumes, steps};
 use protocol::{
     container_option::volume_name,
     local_volume::SLOT_SUFFIX,
@@ -105,7 +104,7 @@ pub(super) async fn remove_stopped(
     progress.show_findings(&planned.findings);
 
     let mut services = project.services.clone();
-    services.retain(|service| steps(&planned).any(|step| step.id == service.id));
+    services.retain(|service| planned.steps().any(|step| step.id == service.id));
     if services.is_empty() {
         text::report_line("No service is stopped");
         return Ok(());
@@ -186,7 +185,7 @@ pub(super) async fn run(
 
     let completed = command_runner::run(&mut project.client, &request, &progress).await?;
     // Only the steps for revisions and volumes have no ID.
-    if scope == Scope::WholeProject && steps(&completed).all(|step| step.id.is_empty()) {
+    if scope == Scope::WholeProject && completed.steps().all(|step| step.id.is_empty()) {
         text::report_line(format!("Nothing found in stack: {}", project.name));
     }
     images.as_ref().map_or(Ok(()), remove_local_images)
@@ -245,7 +244,7 @@ async fn confirmed_volumes(
     let planned = command_runner::plan(client, request).await?;
     progress.show_findings(&planned.findings);
 
-    let copies = Vec::from_iter(deleted_volumes(&planned).cloned());
+    let copies = Vec::from_iter(planned.deleted_volumes().cloned());
     for copy in &copies {
         text::report_line(format!("To be deleted: volume {} on {}", copy.name, copy.node_name));
     }

@@ -25,6 +25,11 @@ pub fn is_running(task: &Task) -> bool {
         .is_some_and(|status| status.state() == TaskState::Running && !status.is_restarting())
 }
 
+/// Whether the container of a task may be running.
+pub fn has_started(task: &Task) -> bool {
+    matches!(state(task), TaskState::Starting | TaskState::Running)
+}
+
 /// The observed state of a task.
 pub fn state(task: &Task) -> TaskState {
     task.status.as_ref().map(|status| status.state()).unwrap_or_default()

@@ -12,7 +12,7 @@ use protocol::{
     wire::{ServiceSpec, node_spec::Availability, node_status::State},
 };
 
-use super::{hand_changes, snapshot::ClusterFacts};
+use super::snapshot::ClusterFacts;
 use crate::{isolation, planner::Planner};
 
 /// What has led to a change.
@@ -23,12 +23,14 @@ pub enum Occasion {
     Rollback,
 }
 
-/// Returns the consequences of all steps of a plan.
-pub(super) fn of_steps(
+/// Returns the consequences of all steps of a plan. `undone_change` names what the plan undoes in a service, which
+/// only the leader knows.
+pub fn of_steps(
     steps: &[RolloutStep],
     planner: &Planner,
     cluster: &ClusterFacts<'_>,
     occasion: Occasion,
+    undone_change: impl Fn(&str) -> Option<Finding>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut after = Vec::from_iter(planner.specs());
@@ -40,12 +42,7 @@ pub(super) fn of_steps(
             findings.extend(scaled_to_zero(deployed, wanted));
             findings.extend(without_node(deployed, wanted, &cluster.nodes));
             findings.extend(other_replicas(deployed, wanted));
-
-            if let Some(last_written) = cluster.last_written.get(&step.name)
-                && let Some(written) = planner.change(&step.name, Some(deployed))
-            {
-                findings.extend(hand_changes::undone(last_written, deployed, &written));
-            }
+            findings.extend(undone_change(&step.name));
         } else if step.action() == Action::Leave {
             after.push(deployed);
         } else if occasion == Occasion::Rollback && step.successor.is_empty() {

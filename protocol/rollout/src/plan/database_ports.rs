@@ -9,10 +9,7 @@ use protocol::{
 use super::snapshot::{ClusterFacts, wanted_specs};
 
 /// Returns a harm for each such port.
-pub(super) fn newly_opened(
-    request: &DeployStackRequest,
-    cluster: &ClusterFacts<'_>,
-) -> Vec<Finding> {
+pub fn newly_opened(request: &DeployStackRequest, cluster: &ClusterFacts<'_>) -> Vec<Finding> {
     let record = request.restrictions.clone().unwrap_or_default();
     let mut harms = Vec::new();
 

@@ -11,7 +11,7 @@ use protocol::{
 use super::data::DataSnapshot;
 use crate::planner::Running;
 
-/// The cluster at the moment of a plan.
+/// The cluster at the moment of a plan. A client knows neither tasks nor what the leader has recorded.
 #[derive(Debug, Default)]
 pub struct ClusterFacts<'c> {
     /// The deployed services of the stack.
@@ -36,35 +36,30 @@ pub struct ClusterFacts<'c> {
 }
 
 impl ClusterFacts<'_> {
-    pub(super) fn deployed_spec(&self, service: &str) -> Option<&ServiceSpec> {
+    pub fn deployed_spec(&self, service: &str) -> Option<&ServiceSpec> {
         self.running.get(service)?.spec.as_ref()
     }
 
-    pub(super) fn deployed_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
+    pub fn deployed_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.running.values().filter_map(|service| service.spec.as_ref())
     }
 
-    pub(super) fn has_docker_manager(&self) -> bool {
+    pub fn has_docker_manager(&self) -> bool {
         self.nodes.iter().any(|node| node.is_docker_manager())
     }
 
-    /// Whether a rollout that stops a service is sure to be continued, and so to start the service again.
-    pub(super) fn can_stop_services(&self) -> bool {
-        !self.is_without_revision && !self.has_docker_manager()
-    }
-
-    pub(super) fn tasks_of(&self, service: &str) -> &[Task] {
+    pub fn tasks_of(&self, service: &str) -> &[Task] {
         self.tasks.get(service).map_or(&[], Vec::as_slice)
     }
 }
 
 /// Returns the specs that a request deploys.
-pub(super) fn wanted_specs(request: &DeployStackRequest) -> impl Iterator<Item = &ServiceSpec> {
+pub fn wanted_specs(request: &DeployStackRequest) -> impl Iterator<Item = &ServiceSpec> {
     request.services.iter().filter_map(|service| service.spec.as_ref())
 }
 
 /// Returns the command that repeats a request, and also removes the services which are no longer in its files.
-pub(super) fn pruning_command(request: &DeployStackRequest) -> String {
+pub fn pruning_command(request: &DeployStackRequest) -> String {
     match &request.facts {
         Some(facts) if !facts.pruning_command.is_empty() => format!("`{}`", facts.pruning_command),
         Some(_) | None => "the same command with --prune".to_owned(),

@@ -10,7 +10,7 @@ use protocol::{
 use super::snapshot::ClusterFacts;
 
 /// Returns a harm for each of the `unset` variables whose value a deployed service would lose. It quotes no value.
-pub(super) fn emptied_values(
+pub fn emptied_values(
     wanted: &[&ServiceSpec],
     unset: &[UnsetVariable],
     cluster: &ClusterFacts<'_>,

@@ -4,7 +4,7 @@ use protocol::{
     compose_project::keep_image_volumes,
     finding::{Finding, FindingCode},
     remedy,
-    swarm::DeployStackRequest,
+    swarm::{DeployStackRequest, StackService},
     wire::ServiceSpec,
     writers::{enforce_singleton, enforce_stop_first},
 };
@@ -14,6 +14,24 @@ use crate::{
     object::listed,
     second_writer::{SecondWriter, WriterChange, WriterRelation, sharing_findings},
 };
+
+/// Keeps a second task of each service from its data, and says so.
+pub fn keep_single_writers(
+    services: &mut [StackService],
+    cluster: &ClusterFacts<'_>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
+    let has_docker_manager = cluster.has_docker_manager();
+    for spec in services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        let deployed = cluster.deployed_spec(spec.name());
+        if !has_docker_manager {
+            findings.extend(keep_one_writer_on_file_server(deployed, spec));
+        }
+        findings.extend(keep_one_writer(deployed, spec, cluster.is_required_by_default));
+    }
+    findings
+}
 
 /// Sets the order stop-first for a service whose task is the only writer of its data, and says so.
 pub fn keep_one_writer(
@@ -46,7 +64,7 @@ pub fn keep_one_writer_on_file_server(
 
 /// Fails if a service would write beside its predecessor. Otherwise names the services outside the files whose data
 /// the stack begins to share.
-pub(super) fn check(
+pub fn check(
     request: &DeployStackRequest,
     cluster: &ClusterFacts<'_>,
 ) -> Result<Vec<Finding>, String> {

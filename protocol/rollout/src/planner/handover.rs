@@ -143,7 +143,7 @@ fn gives_up_route(wanted: &ServiceSpec, held: &HttpRoute) -> bool {
 
 /// Whether a manager refuses a spec while another service has the route `held`. Any route needs the
 /// HTTP ports, a path of a host has one owner, and all routes of a host must agree on TLS.
-pub(crate) fn conflicts_with_route(spec: &ServiceSpec, held: &HttpRoute) -> bool {
+pub fn conflicts_with_route(spec: &ServiceSpec, held: &HttpRoute) -> bool {
     if spec.ports().iter().any(|port| HTTP_PORTS.contains(&port.published_port)) {
         return true;
     }

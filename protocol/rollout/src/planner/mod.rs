@@ -17,9 +17,8 @@ use protocol::{
 };
 
 use self::handover::FreedClaims;
-pub(crate) use self::handover::conflicts_with_route;
 pub use self::{
-    handover::ports_conflict,
+    handover::{conflicts_with_route, ports_conflict},
     order::{Operation, awaited_version, goal, member_in_rollout, revives, wait_for_step},
 };
 use crate::compare;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use actors_state::store::{Transaction, View};
-use project_plan::Interruption;
 use prost_types::Timestamp;
 use protocol::swarm::{ProjectCommand, project_command::State};
+use rollout::manner::Interruption;
 
 use crate::{control::Error, stacks::logic::commands};
 

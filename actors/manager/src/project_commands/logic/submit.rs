@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use actors_state::store::{Transaction, View};
+use project_plan::edited_spec;
 pub use project_plan::needs_volumes;
-use project_plan::{deleted_volumes, edited_spec, refusal_beside_docker, steps};
 use prost_types::Timestamp;
 use protocol::{
     id::ID_CHARS,
@@ -16,7 +16,7 @@ use protocol::{
     },
     wire::ServiceSpec,
 };
-use rollout::planner::is_change;
+use rollout::{object::node::refusal_beside_docker, planner::is_change};
 
 use super::{
     parts,
@@ -87,12 +87,12 @@ impl PlannedCommand {
             // The plan of a deployer would keep all volumes, which is not what it has asked for.
             rights.check_all_volumes()?;
         }
-        for step in steps(&command) {
+        for step in command.steps() {
             rights.check_step(step)?;
             check_edit(view, step)?;
         }
 
-        let volumes = Vec::from_iter(deleted_volumes(&command).map(|copy| copy.name.clone()));
+        let volumes = Vec::from_iter(command.deleted_volumes().map(|copy| copy.name.clone()));
         if !volumes.is_empty() {
             check_unprotected(view, &volumes)?;
         }
@@ -137,7 +137,7 @@ impl PlannedCommand {
     /// Takes the services of this command out of the unfinished commands and the rollout that would undo it.
     fn overrule_earlier_requests(&self, tx: &mut Transaction, now: Timestamp) -> Result<(), Error> {
         let project = &self.command.project;
-        let service_steps = Vec::from_iter(steps(&self.command).filter(|step| is_of_service(step)));
+        let service_steps = Vec::from_iter(self.command.steps().filter(|step| is_of_service(step)));
         let names = BTreeSet::from_iter(service_steps.iter().map(|step| step.name.as_str()));
         let intention = service_steps.first().and_then(|step| Intention::of(step));
 
@@ -183,7 +183,7 @@ impl PlannedCommand {
 /// Whether a command is a `down` without the names of services. Only that deletes the revisions.
 fn removes_whole_project(command: &ProjectCommand) -> bool {
     let removal_of_revisions = Some(Action::Remove(RemovedKind::Revisions.into()));
-    steps(command).any(|step| step.action == removal_of_revisions)
+    command.steps().any(|step| step.action == removal_of_revisions)
 }
 
 /// Whether a project has servers, and all of them are among the `stopped` services. Jobs are never stopped.
@@ -218,7 +218,7 @@ fn check_edit(view: &View, step: &CommandStep) -> Result<(), Error> {
 
 /// Makes room for a command in its project, and in the cluster.
 fn make_room(tx: &mut Transaction, command: &ProjectCommand) -> Result<(), Error> {
-    let is_start = steps(command).any(|step| Intention::of(step) == Some(Intention::Run));
+    let is_start = command.steps().any(|step| Intention::of(step) == Some(Intention::Run));
     let reserve = if is_start { 0 } else { RESERVE_FOR_STOPS };
 
     let of_project = commands::key(&command.project, "");

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actors_placement::bindings::of_volume;
 use actors_state::store::{self, Transaction, View};
-use project_plan::protection::protected_volumes;
+use project_plan::{
+    data::{record_after_removal, review_data},
+    protection::protected_volumes,
+};
 use prost::Message;
 use protocol::{
     finding::FindingCode,
@@ -12,10 +15,7 @@ use protocol::{
     swarm::{DataUse, ProjectData, Stack},
     wire::ServiceSpec,
 };
-use rollout::{
-    plan::data::{record_after_removal, review_data},
-    planner::Running,
-};
+use rollout::planner::Running;
 
 use super::{chores, data_snapshot, observe};
 use crate::control::Error;

@@ -5,15 +5,13 @@
 use std::collections::BTreeSet;
 
 use actors_state::store::View;
+use project_plan::revision::Plan;
 use prost_types::Timestamp;
 use protocol::swarm::{
     RevisionKind, RolloutOptions, RolloutStep, Stack, StackRevision, rollout_step::Action,
     stack_revision::State,
 };
-use rollout::{
-    plan::Plan,
-    planner::{Planner, is_change},
-};
+use rollout::planner::{Planner, is_change};
 
 use super::{
     chores, cluster_snapshot, kept_volumes, observe, restored_specs,

@@ -10,7 +10,10 @@ use actors_placement::{
     succession::is_required_by_default,
 };
 use actors_state::store::View;
-use project_plan::mounts::relocation::{self, move_pin};
+use project_plan::{
+    mounts::relocation::{self, move_pin},
+    moved_paths::follow_moves,
+};
 use protocol::{
     finding::{Finding, FindingCode},
     http::restriction,
@@ -19,7 +22,7 @@ use protocol::{
     wire::{ServiceSpec, node_status::State},
     writers::enforce_stop_first,
 };
-use rollout::{NAMESPACE_LABEL, isolation, plan::data::follow_moves};
+use rollout::{NAMESPACE_LABEL, isolation};
 
 use super::{content, kept_volumes};
 

@@ -3,12 +3,13 @@
 
 use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
+use project_plan::data::left_by_update;
 use protocol::{finding::Finding, harm, objects::Service, swarm::ProjectData, wire::ServiceSpec};
 use rollout::{
     NAMESPACE_LABEL,
     plan::{
         consequences::{Occasion, lifted_restrictions},
-        data::{DataSnapshot, left_by_update},
+        data::DataSnapshot,
         middlewares, replica_writers,
     },
     second_writer::{WriterChange, continuously_written, sharing_findings},

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use actors_state::store::{Transaction, View};
+use project_plan::revision::without_routes_of;
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
@@ -11,10 +12,7 @@ use protocol::{
     wire::{self, ServiceSpec},
 };
 use rand::RngCore;
-use rollout::{
-    plan::without_routes_of,
-    planner::{Operation, Planner, is_change},
-};
+use rollout::planner::{Operation, Planner, is_change};
 
 use super::{observe, reserved_ids, revisions};
 use crate::control::{

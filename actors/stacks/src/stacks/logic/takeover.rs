@@ -1,12 +1,13 @@
 //! Gives services the routes that they take over from services of other stacks, in one transaction.
 
 use actors_state::store::{Transaction, View};
+use project_plan::revision::without_taken_routes;
 use prost_types::Timestamp;
 use protocol::{
     swarm::{RolloutStep, Stack},
     wire::ServiceSpec,
 };
-use rollout::{plan::without_taken_routes, planner::Planner};
+use rollout::planner::Planner;
 
 use super::{
     ending::{RolloutEnd, interference},

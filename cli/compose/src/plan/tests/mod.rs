@@ -4,14 +4,12 @@ mod restrictions;
 
 use std::path::Path;
 
+use project_plan::revision::Plan;
 use protocol::{
     swarm::{DeployStackRequest, ProjectFacts, ReplaceCause},
     wire::{IpamConfig, IpamOptions, privileges::credential_spec::Source},
 };
-use rollout::{
-    payload::versions,
-    plan::{ClusterFacts, Plan},
-};
+use rollout::{payload::versions, plan::ClusterFacts};
 
 use super::{networks::check_subnets, *};
 use crate::{Options, convert, load, load_as_compose};

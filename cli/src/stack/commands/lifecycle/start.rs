@@ -88,7 +88,7 @@ pub(crate) async fn restart(
 
     // Only the plan knows which other services restart too, and so need their files.
     let planned = command_runner::plan(&mut project.client, &request).await?;
-    let restarted = project_plan::steps(&planned).filter_map(|step| project.named(&step.name));
+    let restarted = planned.steps().filter_map(|step| project.named(&step.name));
     let restarted = Vec::from_iter(restarted.cloned());
 
     verb.sent_content = sent_content::send(&mut project, &files, &restarted).await?;

@@ -5,16 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use project_plan::mounts::relocation;
+use project_plan::{data::record_after_removal, mounts::relocation};
 use protocol::{
     project_path::volume_of,
     swarm::{FolderState, ProjectData, ProjectPath, Relocation, SentFolderRecord, StackPlaces},
     wire::{self, Mount, ServiceSpec, mount::Type},
 };
-use rollout::{
-    plan::data::{DataSnapshot, record_after_removal},
-    planner::Running,
-};
+use rollout::{plan::data::DataSnapshot, planner::Running};
 
 use super::{
     DisabledRule,

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use project_plan::data::plan_data;
 use project_plan::mounts::moves::{
     PathChanges, expects_data_in, record_checked_places, record_folder,
 };
@@ -15,7 +16,6 @@ use protocol::{
     swarm::{CreateVerb, DataFacts, FolderState, FolderUpload, Preparation},
     wire::{self, TaskState, node_status::State},
 };
-use rollout::plan::data::plan_data;
 
 use super::{
     DisabledRule,

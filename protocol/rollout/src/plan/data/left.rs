@@ -19,10 +19,10 @@ use super::{
 };
 
 /// A path that starts without its data.
-pub(super) struct LeftData<'d> {
-    pub(super) service: &'d ServiceMounts<'d>,
-    pub(super) path: &'d str,
-    pub(super) old: &'d DataUse,
+pub struct LeftData<'d> {
+    service: &'d ServiceMounts<'d>,
+    path: &'d str,
+    pub old: &'d DataUse,
     /// What the service writes to at the path instead.
     new: Option<&'d DataUse>,
     cause: LossCause,
@@ -41,7 +41,7 @@ enum LossCause {
 }
 
 /// Compares the recorded uses with those of `services`. A `staying` service is not taken for a renamed one.
-pub(super) fn find<'d>(
+pub fn find<'d>(
     before: &'d ProjectData,
     services: &'d [ServiceMounts<'d>],
     staying: &BTreeSet<&String>,
@@ -125,7 +125,7 @@ fn check_use<'d>(
 }
 
 /// Finds the uses of the `paths` that were deleted or replaced on their node.
-pub(super) fn replaced<'d>(
+pub fn replaced<'d>(
     before: &'d ProjectData,
     services: &'d [ServiceMounts<'d>],
     paths: &[String],
@@ -151,23 +151,23 @@ impl<'d> LeftData<'d> {
         Self { service, path: &old.target, old, new, cause }
     }
 
-    pub(super) fn is_due_to_image(&self) -> bool {
+    pub fn is_due_to_image(&self) -> bool {
         [self.old].into_iter().chain(self.new).any(|one| one.kind() == Kind::ImageVolume)
     }
 
     /// Whether the old place is a mounted file with settings, such as `nginx.conf`, that merely lacks `:ro`.
-    pub(super) fn is_configuration(&self) -> bool {
+    fn is_configuration(&self) -> bool {
         matches!(self.old.kind(), Kind::NodePath | Kind::SentFolder)
             && is_named_like_configuration(&self.old.target)
     }
 
     /// Whether the path gives up a folder in which the client has found nothing.
-    pub(super) fn is_empty(&self, facts: &DataFacts) -> bool {
+    fn is_empty(&self, facts: &DataFacts) -> bool {
         self.cause != LossCause::ReplacedFolder && facts.empty_paths.contains(&self.old.location)
     }
 
     /// Names the place that has the data.
-    pub(super) fn place(&self, cluster: &DataSnapshot) -> String {
+    fn place(&self, cluster: &DataSnapshot) -> String {
         let location = &self.old.location;
 
         let whole = match cluster.bound_volumes.get(location) {
@@ -182,7 +182,7 @@ impl<'d> LeftData<'d> {
     }
 
     /// Whether the data still exists, and no service has it.
-    pub(super) fn stays_unused(&self) -> bool {
+    pub fn stays_unused(&self) -> bool {
         self.cause == LossCause::OtherPlace
     }
 
@@ -191,7 +191,18 @@ impl<'d> LeftData<'d> {
         self.new.is_some_and(|new| new.location == self.old.location)
     }
 
-    pub(super) fn finding(&self, cluster: &DataSnapshot) -> Finding {
+    /// Returns the finding, which is a harm unless the user has asked for the change, or nothing of value stays behind.
+    pub fn judged(&self, facts: &DataFacts, cluster: &DataSnapshot) -> Finding {
+        let finding = self.finding(cluster);
+
+        let is_reset =
+            facts.resets_mounts && matches!(self.old.kind(), Kind::NodePath | Kind::SentFolder);
+        let is_asked_for = is_reset || facts.leaving_services.contains(&finding.subject);
+        let is_harm = !is_asked_for && !self.is_configuration() && !self.is_empty(facts);
+        if is_harm { finding.as_harm() } else { finding }
+    }
+
+    pub fn finding(&self, cluster: &DataSnapshot) -> Finding {
         let Self { path, old, .. } = self;
         let place = self.place(cluster);
 

@@ -1,26 +1,22 @@
-//! Judges what a deployment or a rollback does to the data of a project, and keeps the record of where that data is
-//! (`docs/internals/design/project-data.md`).
+//! Finds the data that a change of specs leaves behind. The leader also keeps a record of that data, and judges by it
+//! (`actors/project-plan/src/data/`).
 
-mod left;
-mod origin;
+pub mod left;
 mod uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    finding::{Finding, FindingCode},
-    image_volume::VolumeOwner,
-    swarm::{DataFacts, DataUse, ImagePaths, ProjectData, data_use::Kind},
-    wire::{Service, ServiceSpec},
+    finding::Finding,
+    swarm::{DataFacts, ImagePaths, ProjectData},
+    wire::ServiceSpec,
 };
 
-pub use self::uses::location_of;
-use self::{left::LeftData, uses::ServiceMounts};
-pub use crate::moved_paths::follow_moves;
+pub use self::{
+    left::LeftData,
+    uses::{ServiceMounts, location_of, mounted_path, normalized},
+};
 use crate::planner::Running;
-
-/// How many places with data that was left behind a record lists.
-const LEFT_USES_MAX: usize = 100;
 
 /// What the cluster knows about the data of a project.
 #[derive(Debug, Default)]
@@ -62,202 +58,31 @@ pub struct EarlierProject {
     pub is_of_other_clone: bool,
 }
 
-/// What a change means for the data of a project.
-#[derive(Debug, Default)]
-pub struct DataPlan {
-    /// The record after the change.
-    pub record: ProjectData,
-    pub findings: Vec<Finding>,
-}
-
-impl DataPlan {
-    fn add_left_data(&mut self, left: &LeftData<'_>, facts: &DataFacts, cluster: &DataSnapshot) {
-        let finding = left.finding(cluster);
-
-        let is_reset =
-            facts.resets_mounts && matches!(left.old.kind(), Kind::NodePath | Kind::SentFolder);
-        let is_asked_for = is_reset || facts.leaving_services.contains(&finding.subject);
-        let is_harm = !is_asked_for && !left.is_configuration() && !left.is_empty(facts);
-        self.findings.push(if is_harm { finding.as_harm() } else { finding });
-    }
-}
-
-fn protected_preview() -> Finding {
-    let message = "--disposable has no effect, because the project is protected: its volumes cannot \
-        be deleted until an admin lifts the protection";
-
-    FindingCode::IneffectiveFlag
-        .general(message)
-        .with_remedy("deploy previews with `x-swarm: {protect: false}` in a further compose file")
-}
-
-/// Plans the change that gives some services the `wanted` specs. No `staying` service is taken for a renamed one.
-pub fn plan_data(
+/// Names the data that the `wanted` specs leave behind, as far as the `running` services show it. No `staying` service is
+/// taken for a renamed one.
+pub fn left_without_record(
     wanted: &[&ServiceSpec],
     staying: &[String],
     facts: &DataFacts,
     running: &Running,
-    cluster: &DataSnapshot,
-) -> DataPlan {
-    let mut before = with_deployed(running, cluster);
-    uses::record_moves(&mut before, &facts.moved_folders);
+) -> Vec<Finding> {
+    let cluster = DataSnapshot::default();
+    let mut before = ProjectData::default();
+    add_uses(&mut before, &deployed_mounts(running, &cluster));
 
-    let mounts_of = |spec| ServiceMounts::planned(spec, facts, &before, running, cluster);
+    let mounts_of = |spec| ServiceMounts::planned(spec, facts, &before, running, &cluster);
     let services = Vec::from_iter(wanted.iter().copied().map(mounts_of));
 
-    let mut left = left::find(&before, &services, &staying.iter().collect());
-    left.extend(left::replaced(&before, &services, &facts.replaced_paths));
-
-    let mut plan =
-        DataPlan { record: next_record(&before, &services, &left), ..Default::default() };
-    plan.record.is_protected = facts.protects.unwrap_or(before.is_protected);
-    plan.record.service_files.extend(facts.service_files.clone());
-    if facts.origin.is_some() && !(facts.keeps_origin && before.origin.is_some()) {
-        plan.record.origin.clone_from(&facts.origin);
-    }
-    if facts.resets_mounts {
-        plan.record.relocations.clear();
-    }
-    claim_new_volumes(&mut plan.record, &facts.external_volumes, cluster);
-
-    // Another folder may have taken the path of one that has moved.
-    plan.record
-        .moved_folders
-        .retain(|earlier, _| !services.iter().any(|one| one.writes_below(earlier)));
-
-    for one in &left {
-        plan.add_left_data(one, facts, cluster);
-    }
-    origin::check(&mut plan, facts, cluster);
-    if facts.is_disposable && plan.record.is_protected {
-        plan.findings.push(protected_preview());
-    }
-
-    if before.is_protected && !plan.record.is_protected {
-        plan.findings.push(lifted_protection(&cluster.project));
-    }
-    plan
+    let left = left::find(&before, &services, &staying.iter().collect());
+    left.iter().map(|one| one.judged(facts, &cluster)).collect()
 }
 
-fn lifted_protection(project: &str) -> Finding {
-    let message = format!(
-        "this deployment lifts the protection of the project {project}, so `down -v` can delete \
-         its data"
-    );
-    let remedy = "to protect it, deploy it with `x-swarm: {protect: true}`; a rollback does not \
-                  restore the protection";
-
-    FindingCode::ProtectionLifted.about(project, message).with_remedy(remedy)
-}
-
-/// Returns the deployed services that none of the compose files of a deployment has defined.
-pub(super) fn services_of_other_files(
-    facts: &DataFacts,
-    running: &Running,
-    record: &ProjectData,
-) -> Vec<String> {
-    let files = BTreeSet::from_iter(facts.service_files.values());
-    let has_other_file =
-        |name: &&String| record.service_files.get(*name).is_some_and(|file| !files.contains(file));
-
-    running.keys().filter(has_other_file).cloned().collect()
-}
-
-/// Brings the record up to date after a rollout, and names what only the reports about new images could show.
-pub fn review_data(running: &Running, cluster: &DataSnapshot) -> DataPlan {
-    let mut planned = cluster.record.clone();
-    planned.uses.retain(|one| has_data(one, cluster));
-
-    let services = deployed_mounts(running, cluster);
-    let mut left = left::find(&planned, &services, &BTreeSet::new());
-
-    // If only an image shows that a service was renamed, none of its places has been named yet.
-    let due_to_images = left.iter().filter(|one| one.is_due_to_image());
-    let affected = BTreeSet::from_iter(due_to_images.map(|one| &one.old.service));
-    left.retain(|one| affected.contains(&one.old.service));
-
-    let mut record = next_record(&planned, &services, &left);
-    uses::follow_recorded_moves(&mut record);
-    claim_image_volumes(&mut record);
-
-    // A renamed service has handed its places on. Should the old name return, that is another rename.
-    let is_handed_on = |old: &DataUse| {
-        services.iter().any(|heir| heir.continues(old) && heir.writes_below(&old.location))
-    };
-    record.uses.retain(|one| running.contains_key(&one.service) || !is_handed_on(one));
-
-    DataPlan { record, findings: left.iter().map(|one| one.finding(cluster)).collect() }
-}
-
-/// Returns the record of a project whose services are removed; `None` if nothing is left to remember.
-pub fn record_after_removal(running: &Running, cluster: &DataSnapshot) -> Option<ProjectData> {
-    let mut record = with_deployed(running, cluster);
-    claim_image_volumes(&mut record);
-    record.uses.retain(|one| has_data(one, cluster));
-    record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
-    record.service_files.clear();
-    record.moved_folders.clear();
-    record.relocations.clear();
-    record.restarts.clear();
-    uses::reserve_ids_of_removed(&mut record, running, cluster);
-
-    let has_volumes = !record.own_volumes.is_empty() || !record.reserved_service_ids.is_empty();
-    let is_needed = record.is_protected || !record.uses.is_empty() || has_volumes;
-    is_needed.then_some(record)
-}
-
-/// Names the data that one deployed service leaves with a new spec.
-pub fn left_by_update(
-    deployed: &Service,
-    wanted: &ServiceSpec,
-    cluster: &DataSnapshot,
-) -> Vec<Finding> {
-    let running = Running::from([(wanted.name().to_owned(), deployed.clone())]);
-
-    plan_data(&[wanted], &[], &DataFacts::default(), &running, cluster).findings
-}
-
-/// Returns the record with the services as they are deployed, which a failed rollout or another client may have made
-/// differ from the last plan. It forgets the volumes that were deleted or released.
-fn with_deployed(running: &Running, cluster: &DataSnapshot) -> ProjectData {
-    let mut record = cluster.record.clone();
-    record.uses.retain(|one| has_data(one, cluster));
-    record.left_uses.retain(|one| has_data(one, cluster));
-    record.own_volumes.retain(|volume| cluster.bound_volumes.contains_key(volume));
-    uses::reserve_ids_of_uses(&mut record, running);
-
-    let mut users = BTreeSet::from_iter(record.uses.iter().map(|one| &one.service));
-    users.extend(record.reserved_service_ids.keys());
-    record.images.retain(|service, _| users.contains(service));
-    record.service_files.retain(|service, _| running.contains_key(service));
-
-    let mut record = next_record(&record, &deployed_mounts(running, cluster), &[]);
-    uses::follow_recorded_moves(&mut record);
-    record
-}
-
-fn deployed_mounts<'r>(running: &'r Running, cluster: &DataSnapshot) -> Vec<ServiceMounts<'r>> {
+pub fn deployed_mounts<'r>(running: &'r Running, cluster: &DataSnapshot) -> Vec<ServiceMounts<'r>> {
     running.values().filter_map(|service| ServiceMounts::deployed(service, cluster)).collect()
 }
 
-/// Whether the place of a use may have data. No node reports on its paths.
-fn has_data(data_use: &DataUse, cluster: &DataSnapshot) -> bool {
-    data_use.kind() == Kind::NodePath || cluster.bound_volumes.contains_key(&data_use.location)
-}
-
-/// Returns a record in which these services have their new uses. It drops the `left` ones, so that each loss stops only one deployment.
-fn next_record(
-    before: &ProjectData,
-    services: &[ServiceMounts<'_>],
-    left: &[LeftData<'_>],
-) -> ProjectData {
-    let names = BTreeSet::from_iter(services.iter().map(|service| service.name));
-
-    let mut record = before.clone();
-    record.uses.retain(|one| {
-        !names.contains(one.service.as_str()) && left.iter().all(|named| named.old != one)
-    });
-
+/// Adds to a record where some services write, and what their images declare.
+pub fn add_uses(record: &mut ProjectData, services: &[ServiceMounts<'_>]) {
     for service in services {
         record.uses.extend(service.written.iter().filter(|one| !one.location.is_empty()).cloned());
         record.images.extend(service.image.clone().map(|image| (service.name.to_owned(), image)));
@@ -266,44 +91,4 @@ fn next_record(
     record
         .uses
         .sort_by(|one, other| (&one.service, &one.target).cmp(&(&other.service, &other.target)));
-    record_left_uses(&mut record, left);
-    record
-}
-
-/// Adds the data that stays behind to a record, and drops the data that is in use again.
-fn record_left_uses(record: &mut ProjectData, left: &[LeftData<'_>]) {
-    let newly_left = left.iter().filter(|one| one.stays_unused());
-    record.left_uses.extend(newly_left.map(|one| one.old.clone()));
-
-    let used = BTreeSet::from_iter(record.uses.iter().map(uses::mounted_path));
-    let mut seen = BTreeSet::new();
-    record.left_uses.retain(|one| {
-        let path = uses::mounted_path(one);
-        !used.contains(&path) && seen.insert(path)
-    });
-
-    let excess = record.left_uses.len().saturating_sub(LEFT_USES_MAX);
-    record.left_uses.drain(..excess);
-}
-
-/// Makes a project the owner of the volumes that it is the first to use.
-fn claim_new_volumes(record: &mut ProjectData, external: &[String], cluster: &DataSnapshot) {
-    claim(record, |DataUse { location: volume, .. }| {
-        let exists =
-            cluster.bound_volumes.contains_key(volume) || cluster.foreign_volumes.contains(volume);
-        let is_of_image = VolumeOwner::of_volume(volume).is_some();
-        !exists && !is_of_image && !external.contains(volume)
-    });
-}
-
-fn claim_image_volumes(record: &mut ProjectData) {
-    claim(record, |one| one.kind() == Kind::ImageVolume);
-}
-
-fn claim(record: &mut ProjectData, is_own: impl Fn(&DataUse) -> bool) {
-    let own = record.uses.iter().filter(|one| one.kind() != Kind::NodePath && is_own(one));
-
-    record.own_volumes.extend(own.map(|one| one.location.clone()));
-    record.own_volumes.sort();
-    record.own_volumes.dedup();
 }

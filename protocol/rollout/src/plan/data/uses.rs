@@ -1,4 +1,4 @@
-//! Which places a spec mounts, and where they are after a move of the project folder.
+//! Which places a spec mounts.
 
 use std::{
     collections::BTreeMap,
@@ -13,14 +13,11 @@ use protocol::{
 };
 
 use super::DataSnapshot;
-use crate::{
-    moved_paths::{follow_moves, normalized},
-    planner::Running,
-};
+use crate::planner::Running;
 
 /// All that one service mounts.
-pub(super) struct ServiceMounts<'s> {
-    pub(super) name: &'s str,
+pub struct ServiceMounts<'s> {
+    pub name: &'s str,
     /// The places that can get data. A volume of an image has no location until the ID of its service is known.
     pub(super) written: Vec<DataUse>,
     /// The places that it only reads, or whose content is disposable.
@@ -80,7 +77,7 @@ impl<'s> ServiceMounts<'s> {
     }
 
     /// An unknown image is taken to declare the same as the last one of its service.
-    pub(super) fn planned(
+    pub fn planned(
         spec: &'s ServiceSpec,
         facts: &DataFacts,
         before: &ProjectData,
@@ -170,7 +167,7 @@ impl<'s> ServiceMounts<'s> {
     }
 
     /// Whether the service has the place of a use at the same path, also as a part of an outer folder.
-    pub(super) fn continues(&self, old: &DataUse) -> bool {
+    pub fn continues(&self, old: &DataUse) -> bool {
         let around = self
             .written
             .iter()
@@ -181,7 +178,7 @@ impl<'s> ServiceMounts<'s> {
         innermost.is_some_and(|own| is_part_of(old, own))
     }
 
-    pub(super) fn writes_below(&self, folder: &str) -> bool {
+    pub fn writes_below(&self, folder: &str) -> bool {
         self.written.iter().any(|own| Path::new(&own.location).starts_with(folder))
     }
 }
@@ -197,60 +194,11 @@ pub(super) fn is_part_of(inner: &DataUse, outer: &DataUse) -> bool {
 }
 
 /// Returns the path on the node, or the name of the volume followed by its mounted part.
-pub(super) fn mounted_path(data_use: &DataUse) -> PathBuf {
+pub fn mounted_path(data_use: &DataUse) -> PathBuf {
     Path::new(&data_use.location).join(data_use.subpath())
 }
 
-/// Lets the places of a record follow their folders, and remembers the moves for rollbacks.
-pub(super) fn record_moves(record: &mut ProjectData, moves: &BTreeMap<String, String>) {
-    let locations =
-        record.uses.iter_mut().chain(&mut record.left_uses).map(|one| &mut one.location);
-    for path in locations.chain(record.moved_folders.values_mut()) {
-        follow_moves(path, moves);
-    }
-
-    // A folder may have moved back. Among the new moves, a path that leads to itself is an exception from the move around it.
-    record.moved_folders.retain(|old, new| old != new);
-    record.moved_folders.extend(moves.clone());
-}
-
-/// Corrects the uses of the services that a failed or partial rollout has left with the paths from before a move.
-pub(super) fn follow_recorded_moves(record: &mut ProjectData) {
-    for one in &mut record.uses {
-        follow_moves(&mut one.location, &record.moved_folders);
-    }
-}
-
-/// Reserves the IDs after which the recorded volumes of removed services are named. A plan may replace those uses.
-pub(super) fn reserve_ids_of_uses(record: &mut ProjectData, running: &Running) {
-    let of_removed = record.uses.iter().filter(|one| !running.contains_key(&one.service));
-
-    for one in of_removed.filter(|one| one.kind() == Kind::ImageVolume) {
-        if let Some(owner) = VolumeOwner::of_volume(&one.location) {
-            record.reserved_service_ids.insert(one.service.clone(), owner.service_id.to_owned());
-        }
-    }
-}
-
-/// Reserves the IDs of the services that are about to be removed, and have volumes of their image which no use records,
-/// as with several replicas. A preview leaves no such reservation, because its deployer could never end it.
-pub(super) fn reserve_ids_of_removed(
-    record: &mut ProjectData,
-    running: &Running,
-    cluster: &DataSnapshot,
-) {
-    let has_volumes = |service: &str| {
-        record.images.get(service).is_some_and(|image| !image.paths.is_empty())
-            && record.image_uses(service).next().is_none()
-            && record.disposable_by.is_empty()
-    };
-
-    let mut reserved = record.reserved_service_ids.clone();
-    for (name, service) in running {
-        if cluster.image_volumes.contains_key(name) {
-            reserved.insert(name.clone(), service.id.clone());
-        }
-    }
-    reserved.retain(|service, _| has_volumes(service));
-    record.reserved_service_ids = reserved;
+/// Drops a trailing slash.
+pub fn normalized(path: &Path) -> String {
+    PathBuf::from_iter(path).display().to_string()
 }

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, mem};
 
 use actors_state::store::View;
+use project_plan::revision::Plan;
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
@@ -23,7 +24,7 @@ use rand::RngCore;
 use rollout::{
     CONTENT_BYTES_MAX, NAMESPACE_LABEL, SERVICES_MAX,
     compare::named_image,
-    plan::{ClusterFacts, Plan, data::DataSnapshot},
+    plan::{ClusterFacts, data::DataSnapshot},
     planner::Running,
 };
 

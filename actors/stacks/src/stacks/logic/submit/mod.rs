@@ -15,6 +15,7 @@ use actors_state::{
     store,
     store::{Transaction, View},
 };
+use project_plan::revision::Plan;
 use prost_types::Timestamp;
 use protocol::{
     finding::Severity,
@@ -25,10 +26,7 @@ use protocol::{
         stack_revision::State,
     },
 };
-use rollout::{
-    plan::Plan,
-    planner::{Planner, is_change},
-};
+use rollout::planner::{Planner, is_change};
 
 pub use self::{
     deployment::{check_name, unsupported_beyond},

@@ -1,12 +1,12 @@
 //! Prepares the revision for a rollback that an operator asks for.
 
 use actors_state::store::View;
+use project_plan::revision::Plan;
 use prost_types::Timestamp;
 use protocol::{
     remedy,
     swarm::{RevisionAuthor, RevisionKind, RollbackStackRequest, Stack, StackRevision},
 };
-use rollout::plan::Plan;
 
 use super::{Submission, has_revision_for};
 use crate::{

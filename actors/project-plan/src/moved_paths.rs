@@ -1,9 +1,8 @@
 //! Where a path is after its project folder has moved.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, path::Path};
+
+use rollout::plan::data::normalized;
 
 /// Changes a path inside a folder that has moved. `moves` has the new path of each folder by its old one.
 pub fn follow_moves(path: &mut String, moves: &BTreeMap<String, String>) {
@@ -16,9 +15,4 @@ pub fn follow_moves(path: &mut String, moves: &BTreeMap<String, String>) {
             return;
         }
     }
-}
-
-/// Drops a trailing slash.
-pub(crate) fn normalized(path: &Path) -> String {
-    PathBuf::from_iter(path).display().to_string()
 }

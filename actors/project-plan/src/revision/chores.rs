@@ -12,11 +12,10 @@ use protocol::{
     },
     wire::{Service, Task},
 };
-
-use super::snapshot::{ClusterFacts, wanted_specs};
-use crate::{
+use rollout::{
     health::{ReplicaCondition, has_ended, replica_conditions},
     object::mode::is_global,
+    plan::{ClusterFacts, wanted_specs},
 };
 
 /// Returns the chores that the facts of a request ask for.
@@ -66,7 +65,8 @@ fn is_of_earlier_service(volume: &str, service: &str, cluster: &ClusterFacts<'_>
 
 /// Fails unless a service can be stopped while its volumes are emptied. Otherwise its old image would fill them.
 fn check_renewal(name: &str, cluster: &ClusterFacts<'_>) -> Result<(), String> {
-    if !cluster.can_stop_services() {
+    // Docker would not continue the rollout, and so never start the service again.
+    if cluster.has_docker_manager() {
         let text = "nothing was deployed, because volumes cannot be emptied while Docker is a \
                     manager: demote that manager, or omit -V";
         return Err(text.to_owned());

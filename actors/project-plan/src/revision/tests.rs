@@ -15,9 +15,9 @@ use protocol::{
         update_status::UpdateState,
     },
 };
+use rollout::{NAMESPACE_LABEL, convergence::Stage, planner::Operation};
 
 use super::*;
-use crate::{NAMESPACE_LABEL, convergence::Stage, planner::Operation};
 
 const WEB: &str = "a_web";
 const SECOND: i64 = 1_000_000_000;
@@ -180,16 +180,6 @@ fn renamed_service_is_removed_once_its_successor_serves() {
     steps[1].is_done = true;
     assert_eq!(due(&steps, Stage::Running), []);
     assert_eq!(due(&steps, Stage::Converged), [Operation::Apply(0)]);
-}
-
-#[test]
-fn renamed_service_without_a_revision_is_removed_first() {
-    let deployed = with_route(spec(WEB));
-    let cluster = ClusterFacts { is_without_revision: true, ..cluster(&deployed, &[Runs]) };
-
-    let plan = plan(with_route(spec("a_site")), &cluster);
-
-    assert_eq!(plan.steps(&cluster.running)[0].successor, "");
 }
 
 #[test]

@@ -8,8 +8,7 @@ use protocol::{
     swarm::Finding,
     wire::{ServiceSpec, Task},
 };
-
-use crate::{
+use rollout::{
     group::group_of,
     object::task::{is_running, is_wanted},
 };

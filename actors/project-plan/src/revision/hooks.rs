@@ -8,12 +8,11 @@ use protocol::{
     wire::ServiceSpec,
     writers::Writer,
 };
-
-use super::snapshot::ClusterFacts;
-use crate::{
+use rollout::{
     compare,
     group::group_of,
     health::is_active,
+    plan::ClusterFacts,
     second_writer::{continuously_written, keeps_declared_volumes},
 };
 
@@ -80,10 +79,11 @@ fn replaces_writer(
     has_own_data && is_active(service, tasks) && gets_new_tasks
 }
 
-/// Whether a service has a gap in each update anyway. The members of a group must not stop together.
+/// Whether a service has a gap in each update anyway. The members of a group must not stop together, and
+/// Docker would not continue the rollout.
 fn can_stop(spec: &ServiceSpec, cluster: &ClusterFacts<'_>) -> bool {
     let is_single = spec.replicas() == Some(1) && !spec.is_autoscaled();
     let tasks_overlap = spec.has_start_first_order() || spec.uses_canaries();
 
-    is_single && !tasks_overlap && group_of(spec).is_none() && cluster.can_stop_services()
+    is_single && !tasks_overlap && group_of(spec).is_none() && !cluster.has_docker_manager()
 }

@@ -9,9 +9,12 @@ use protocol::{
     remedy,
     swarm::{DataFacts, DataUse, ProjectData, ProjectOrigin, data_use::Kind},
 };
+use rollout::{
+    object::listed,
+    plan::data::{DataSnapshot, EarlierProject},
+};
 
-use super::{DataPlan, DataSnapshot, EarlierProject, has_data};
-use crate::object::listed;
+use super::{DataPlan, has_data};
 
 pub(super) fn check(plan: &mut DataPlan, facts: &DataFacts, cluster: &DataSnapshot) {
     let Some(origin) = &facts.origin else { return };

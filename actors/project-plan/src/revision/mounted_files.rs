@@ -12,9 +12,7 @@ use protocol::{
     remedy,
     swarm::{MountedFile, MountedFiles, ProjectFacts},
 };
-
-use super::snapshot::ClusterFacts;
-use crate::object::task::is_wanted;
+use rollout::{object::task::is_wanted, plan::ClusterFacts};
 
 /// The recorded time of a file that is not known to have had another content.
 const NEVER_EDITED: i64 = 0;

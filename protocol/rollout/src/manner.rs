@@ -1,6 +1,7 @@
-//! `--timeout` and `kill`: tells nodes how to stop containers while one command runs.
+//! `--timeout` and `kill`: tells nodes how to stop containers while one command runs. The leader does so for the
+//! commands that it stores, and the client for `up`.
 
-use std::{pin::pin, time::Duration};
+use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use futures_util::{
     StreamExt,
@@ -12,11 +13,9 @@ use protocol::{
     swarm::StopManner,
     wire::Task,
 };
-use rollout::object::task::is_wanted;
 use tokio::time::sleep;
 
-use super::cluster::{Interruption, TaskAccess};
-use crate::deployed::has_started;
+use crate::object::task::{has_started, is_wanted};
 
 /// How many nodes are asked at once. All clients share the sessions of a cluster.
 const CONCURRENT_REQUESTS_MAX: usize = 8;
@@ -26,6 +25,29 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How many failed requests are reported. The leader stores the findings with the command.
 const FINDINGS_MAX: usize = 20;
+
+/// A command has lost the cluster, or its right to go on. The command itself has not failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Interruption(pub String);
+
+/// The tasks of some services.
+#[derive(Debug, Default)]
+pub struct TaskListing {
+    pub tasks: Vec<Task>,
+    /// The IDs of those nodes of the tasks that are down or removed.
+    pub lost_nodes: BTreeSet<String>,
+}
+
+/// The calls of a [`MannerLease`]. Each of them may be repeated.
+#[expect(async_fn_in_trait, reason = "a command runs on one thread")]
+pub trait TaskAccess {
+    /// Lists the tasks of some services, which may have been removed.
+    async fn tasks(&self, service_ids: &[String]) -> Result<TaskListing, Interruption>;
+
+    /// Tells the node of a task how to stop its container, if that happens within a minute.
+    async fn request_manner(&self, task: &Task, manner: StopManner) -> Result<(), String>;
+}
 
 /// A manner of stopping that nodes apply to some tasks, for as long as it is renewed.
 pub struct MannerLease {

@@ -6,8 +6,7 @@ use protocol::{
     finding::{Finding, FindingCode},
     wire::{ContainerSpec, ServiceSpec},
 };
-
-use crate::compare::canonical;
+use rollout::compare::canonical;
 
 /// How many settings a finding names.
 const NAMED_MAX: usize = 8;

@@ -10,8 +10,7 @@ use protocol::{
     swarm::{Finding, ProjectFacts},
     wire::{Mount, ServiceSpec},
 };
-
-use crate::group::{group_of, words};
+use rollout::group::{group_of, words};
 
 /// From how many similar services a number in their names is enough. Two are often separate databases.
 const NUMBERED_MEMBERS_MIN: usize = 3;

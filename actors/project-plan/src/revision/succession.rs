@@ -4,13 +4,11 @@
 
 use protocol::{
     compose_container::CONTAINER_NAME_LABEL,
-    finding::{Finding, FindingCode},
-    swarm::{DependencyCondition, HttpRoute, RolloutStep, rollout_step::Action},
+    swarm::{DependencyCondition, HttpRoute, RolloutStep},
     wire::{ServiceSpec, TaskSpec},
 };
-
-use super::claims::shared_route;
-use crate::{
+use rollout::{
+    plan::routes::{removed_spec, shared_route},
     planner::{Planner, Running, conflicts_with_route},
     second_writer::continuously_written,
 };
@@ -29,11 +27,6 @@ pub(super) fn assign(steps: &mut [RolloutStep], planner: &Planner, running: &Run
         // For a server, this means that its tasks have proven stable.
         step.set_awaited(DependencyCondition::Completed);
     }
-}
-
-fn removed_spec<'r>(step: &RolloutStep, running: &'r Running) -> Option<&'r ServiceSpec> {
-    let spec = running.get(&step.name)?.spec.as_ref()?;
-    (step.action() == Action::Remove).then_some(spec)
 }
 
 /// Returns the one service that takes routes of `old`, if all planned services can run beside `old`.
@@ -89,36 +82,4 @@ pub fn without_routes_of(spec: &mut ServiceSpec, predecessor: &ServiceSpec) {
     };
 
     spec.set_routes_only(spec.http.iter().filter(is_free).cloned().collect());
-}
-
-/// Says for each route that passes from a removed service to a new one whether its requests have to wait.
-pub(super) fn findings(
-    steps: &[RolloutStep],
-    planner: &Planner,
-    running: &Running,
-) -> Vec<Finding> {
-    let mut findings = Vec::new();
-
-    for step in steps {
-        let Some(holder) = removed_spec(step, running) else { continue };
-        let old = holder.name();
-
-        for wanted in planner.specs() {
-            let Some(route) = shared_route(holder, wanted) else { continue };
-            let new = wanted.name();
-
-            if step.successor == new {
-                let message = format!("{route} passes from {old} to {new} once {new} serves");
-                findings.push(FindingCode::RouteHandover.about(new, message));
-            } else if !running.contains_key(new) {
-                let message = format!(
-                    "{route} passes from {old} to {new}, and its requests wait for at most 15 s \
-                     until {new} runs, because {old} is removed first"
-                );
-                findings.push(FindingCode::RouteGap.about(new, message));
-            }
-        }
-    }
-
-    findings
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use protocol::{remedy, swarm::DeployStackRequest, wire::ServiceSpec};
-
-use super::snapshot::{ClusterFacts, pruning_command, wanted_specs};
-use crate::planner::ports_conflict;
+use rollout::{
+    plan::{ClusterFacts, pruning_command, routes::shared_route, wanted_specs},
+    planner::ports_conflict,
+};
 
 /// Fails with the way to hand the port or route over. The write itself would be refused too, but without that advice.
 pub(super) fn check(
@@ -52,12 +53,6 @@ fn handover_command(request: &DeployStackRequest, holder: &str) -> String {
     } else {
         pruning_command(request)
     }
-}
-
-pub(super) fn shared_route(holder: &ServiceSpec, wanted: &ServiceSpec) -> Option<String> {
-    let mut names = wanted.http.iter().map(|route| route.name());
-    let shared = names.find(|name| holder.http.iter().any(|held| held.name() == *name))?;
-    Some(format!("the route {shared}"))
 }
 
 fn shared_port(holder: &ServiceSpec, wanted: &ServiceSpec) -> Option<String> {
