@@ -1,7 +1,6 @@
 //! Tests of the submission of commands, and of their writes. The story `commands` of the simulation covers the loop.
 
 use actors_state::store::{Transaction, View};
-use project_plan::steps;
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{

@@ -48,7 +48,7 @@ fn unfinished(view: &View, project: &str) -> Vec<ProjectCommand> {
 }
 
 fn is_removal(command: &ProjectCommand) -> bool {
-    project_plan::steps(command).any(|step| matches!(step.action, Some(Action::Remove(_))))
+    command.steps().any(|step| matches!(step.action, Some(Action::Remove(_))))
 }
 
 /// Whether `down` or `rm` is at work in a project.

@@ -31,7 +31,7 @@ fn deployment_cancels_an_unfinished_stop() {
     rig.deploy(CONTAINER, &admin()).unwrap();
 
     let command: ProjectCommand = rig.view.state(&key(STACK, "c1")).unwrap();
-    assert_eq!(project_plan::steps(&command).count(), 0);
+    assert_eq!(command.steps().count(), 0);
 }
 
 #[test]
