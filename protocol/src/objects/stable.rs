@@ -82,14 +82,6 @@ impl Service {
     }
 }
 
-impl wire::Service {
-    /// Removes the history and the stable spec, which only the store needs.
-    pub fn remove_history(&mut self) {
-        self.history = None;
-        self.stable = None;
-    }
-}
-
 /// The two fields of a message that share one record in memory.
 pub(super) struct StableFields {
     pub(super) stable: Option<Box<StableSpec>>,

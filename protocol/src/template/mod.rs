@@ -30,9 +30,7 @@ use budget::Budget;
 pub use error::Error;
 pub use format::Format;
 use function::Dialect;
-pub use payload::{
-    InvalidPayload, PAYLOAD_BYTES_MAX, PayloadValues, check_payload, expand_payload,
-};
+pub use payload::{InvalidPayload, PAYLOAD_BYTES_MAX, PayloadValues, check_payload};
 pub use spec::{InvalidSpec, expand_container, expand_hostname};
 use value::Value;
 

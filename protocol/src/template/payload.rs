@@ -5,8 +5,7 @@ use std::{collections::BTreeMap, str::Utf8Error};
 use bytes::Bytes;
 
 use super::{
-    Context, Error, Expansion, budget::Budget, error::Reason, function::Dialect, parser,
-    value::Value,
+    Error, Expansion, budget::Budget, error::Reason, function::Dialect, parser, value::Value,
 };
 use crate::wire::{
     ConfigReference, ContainerSpec, Driver, SecretReference, config_reference, secret_reference,
@@ -106,16 +105,6 @@ pub fn check_payload(data: &[u8], driver: &Driver) -> Result<(), InvalidPayload>
 
 fn template<'a>(data: &'a [u8], driver: &Driver) -> Result<&'a str, InvalidPayload> {
     if driver.name == GOLANG { Ok(str::from_utf8(data)?) } else { Err(InvalidPayload::Driver) }
-}
-
-/// Returns the content of one secret or config with its placeholders replaced. The files of a task
-/// share one [`Expansion`] instead.
-pub fn expand_payload(
-    text: &str,
-    context: &Context,
-    values: &PayloadValues,
-) -> Result<String, Error> {
-    Expansion::new(context).text(text, Some(values))
 }
 
 /// Returns the content of a file for the function `kind`.

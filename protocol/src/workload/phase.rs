@@ -130,14 +130,6 @@ impl Service {
     pub fn is_on_trial(&self) -> bool {
         matches!(self.rollout_phase(), RolloutPhase::Trial(_))
     }
-
-    /// Returns the spec that a new task gets unless it is a canary, and the version of that spec.
-    /// During a trial or a run, this is normally the stable spec. [`Self::spec_for`] also covers
-    /// canaries.
-    pub fn effective_spec(&self) -> (&ServiceSpec, Option<u64>) {
-        let VersionedSpec { spec, version } = self.spec_for(TaskRole::Regular);
-        (spec, version)
-    }
 }
 
 impl wire::Service {

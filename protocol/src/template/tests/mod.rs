@@ -91,8 +91,9 @@ fn payloads_insert_secrets_configs_and_variables() {
         configs: [("site.conf".to_owned(), Bytes::from("listen 80"))].into(),
         environment: [("MODE".to_owned(), "fast".to_owned())].into(),
     };
-    let expanded =
-        |text: &str| expand_payload(text, &context(), &values).map_err(|error| error.to_string());
+    let expanded = |text: &str| {
+        Expansion::new(&context()).text(text, Some(&values)).map_err(|error| error.to_string())
+    };
     let text = r#"{{.Task.Slot}} {{secret "password"}} {{config "site.conf"}} {{env "MODE"}}"#;
     assert_eq!(expanded(text), Ok("3 {{.Bad}} listen 80 fast".into()));
     assert_eq!(expanded(r#"{{env "NONE"}}|{{"MODE" | env}}"#), Ok("|fast".into()));
@@ -321,7 +322,7 @@ proptest! {
         expand(&text, &context()).ok();
         expand(&format!("{{{{{text}}}}}"), &context()).ok();
         expand(&words.concat(), &context()).ok();
-        expand_payload(&words.concat(), &context(), &PayloadValues::default()).ok();
+        Expansion::new(&context()).text(&words.concat(), Some(&PayloadValues::default())).ok();
     }
 
     #[test]

@@ -112,7 +112,8 @@ fn stable_spec_from_before_the_previous_one_comes_from_its_copy() {
     let mut service = updated_service(Phase::Testing);
     service.set_stable(OLDEST_VERSION, Some(spec_named("oldest")));
 
-    assert_eq!(service.effective_spec(), (&spec_named("oldest"), Some(OLDEST_VERSION)));
+    let regular = service.spec_for(TaskRole::Regular);
+    assert_eq!((regular.spec, regular.version), (&spec_named("oldest"), Some(OLDEST_VERSION)));
 }
 
 #[test]
