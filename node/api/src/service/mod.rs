@@ -297,20 +297,9 @@ impl Services {
     }
 }
 
-/// Serves the control socket until `end`. Open calls then have a few seconds to finish.
+/// Serves the control socket until `end`. Open calls then have a few seconds to finish. The
+/// `services` check the access themselves.
 pub async fn serve_socket(
-    socket: ControlSocket,
-    tls: Arc<ServerConfig>,
-    clients: ControlClients,
-    front: ApiLayer,
-    routes: Routes,
-    end: ShutdownSignal,
-) -> Result<(), Error> {
-    serve_socket_with(socket, tls, clients, front.around(routes), end).await
-}
-
-/// The same with any services, which check the access themselves.
-pub async fn serve_socket_with(
     socket: ControlSocket,
     tls: Arc<ServerConfig>,
     clients: ControlClients,

@@ -20,7 +20,7 @@ use actors_runtime::supervision::Tree;
 use anyhow::{Context, Result, anyhow, bail};
 use futures_util::{FutureExt, future::BoxFuture};
 use nix::unistd::Group;
-use node_api::service::{GrpcCalls, serve_socket_with};
+use node_api::service::{GrpcCalls, serve_socket};
 use node_containers::EngineAddress;
 use node_docker_api::NodeState;
 use node_os::thread::ActorThread;
@@ -175,7 +175,7 @@ async fn serve_control(
         }
     }));
     let (stop, stopped) = oneshot::channel::<()>();
-    let served = serve_socket_with(socket, tls, clients, calls, stopped.map(drop).boxed().shared());
+    let served = serve_socket(socket, tls, clients, calls, stopped.map(drop).boxed().shared());
     Ok((served.map(|served| served.context("cannot serve control socket")).boxed(), stop))
 }
 

@@ -217,7 +217,8 @@ impl World {
         let tls = credentials.control_config().expect("a configuration");
         let front = front(&store, ApiListener::Socket);
         let clients = ControlClients::default();
-        let serving = serve_socket(socket, tls, clients, front, services.socket_routes(), end);
+        let calls = front.around(services.socket_routes());
+        let serving = serve_socket(socket, tls, clients, calls, end);
         #[expect(clippy::disallowed_methods, reason = "a test has no supervision tree")]
         let server = tokio::spawn(serving);
         let channel = dial(path).await;

@@ -208,7 +208,7 @@ impl ManagerRuntime {
         node.publish_manager(calls.clone());
         let tls = credentials.control_config()?;
         let on_socket = OptionFuture::from(
-            socket.map(|it| service::serve_socket_with(it, tls, clients, calls, stopped.clone())),
+            socket.map(|it| service::serve_socket(it, tls, clients, calls, stopped.clone())),
         );
         let tls = credentials.remote_config_with(Some(committed_view(&leadership.store)))?;
         let on_port =
