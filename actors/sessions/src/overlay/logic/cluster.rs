@@ -7,7 +7,7 @@ use std::{
     time::Instant,
 };
 
-use actors_placement::{canary::gets_traffic, lasting_address};
+use actors_placement::{canary::gets_traffic, lasting_address, singleton::is_live};
 use actors_state::store::{Changes, View};
 use protocol::{
     id::{NodeId, ServiceId, TaskId},
@@ -20,7 +20,7 @@ use protocol::{
 
 use super::{
     drains::TaskDrains,
-    entries::{self, CommonSettings, RoutingNode, is_live},
+    entries::{self, CommonSettings, RoutingNode},
 };
 
 /// A version is at least the index of its view, shifted by this number of bits. That leaves room for the

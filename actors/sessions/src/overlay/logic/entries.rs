@@ -292,11 +292,6 @@ pub(super) fn container(spec: &wire::TaskSpec) -> Option<&wire::ContainerSpec> {
     spec.container().filter(|container| !is_host(&container.image))
 }
 
-/// Whether a task has a node and has not ended.
-pub(super) fn is_live(task: &Task) -> bool {
-    (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
-}
-
 /// Whether the container of a running task has joined the ingress network.
 pub(super) fn has_joined_ingress(task: &Task) -> bool {
     task.status.port_status.as_ref().is_some_and(|ports| !ports.relay.is_empty())

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use actors_loops::orchestrator::task::is_wanted;
+use actors_loops::orchestrator::task::{is_global, is_wanted};
 use actors_placement::{
     bindings::{VolumeUser, binding, image_volumes, pinned::pinned_service},
     spec::satisfies_constraints,
@@ -12,7 +12,7 @@ use actors_state::store::View;
 use protocol::{
     local_volume::is_system_path,
     objects::{Node, Service, Task},
-    wire::{Mount, mount::Type, service_spec::Mode},
+    wire::{Mount, mount::Type},
     writers::Writer,
 };
 
@@ -27,7 +27,7 @@ pub(super) fn is_held_by_mounts(view: &View, service: &Service, node: &Node) -> 
     let has_constraints = !service.spec.constraints().is_empty();
     let needs_node = bind_mounts(service).next().is_some()
         || spec.instructions().port_addresses().next().is_some();
-    if !has_constraints || !needs_node || is_on_every_node(service) {
+    if !has_constraints || !needs_node || is_global(service) {
         return false;
     }
 
@@ -41,7 +41,7 @@ pub(super) fn warnings(view: &View, node: &Node) -> Vec<String> {
     let task_of_service: BTreeMap<_, _> = wanted.map(|task| (&task.service_id, task)).collect();
 
     let mut warnings = Vec::new();
-    for service in view.services().filter(|service| !is_on_every_node(service)) {
+    for service in view.services().filter(|service| !is_global(service)) {
         if service.runs().is_some_and(|runs| runs.is_one_off()) {
             continue;
         }
@@ -62,10 +62,6 @@ pub(super) fn warnings(view: &View, node: &Node) -> Vec<String> {
         warnings.push(format!("{omitted} more warnings about data are left out"));
     }
     warnings
-}
-
-fn is_on_every_node(service: &Service) -> bool {
-    matches!(service.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
 }
 
 fn bind_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
