@@ -18,9 +18,10 @@ use swarm_client::{
 
 use crate::{
     connection::Connection,
+    logs,
     output::{self, EventFilters, Format, Output},
     text::{self, Page, human},
-    value::{self, Invalid},
+    value::Invalid,
 };
 
 /// `swarmctl events`.
@@ -47,18 +48,9 @@ fn since(given: &str) -> Result<Since, Invalid> {
     if let Ok(version) = given.parse() {
         return Ok(Since::Version(version));
     }
-    if let Ok(time) = given.parse() {
-        return Ok(Since::Time(time));
-    }
-    match value::duration(given) {
-        Ok(age) if age.seconds >= 0 && age.nanos >= 0 => {
-            let now = text::now();
-            Ok(Since::Time(Timestamp { seconds: now.seconds - age.seconds, ..now }))
-        }
-        Ok(_) | Err(_) => {
-            Err(Invalid::new("use a time (2026-11-23T01:35:14Z), an age (10m), or a version"))
-        }
-    }
+    logs::since(given)
+        .map(Since::Time)
+        .map_err(|_| Invalid::new("use a time (2026-11-23T01:35:14Z), an age (10m), or a version"))
 }
 
 /// Prints the changes that the manager still has, and those that follow if asked to.

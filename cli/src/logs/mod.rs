@@ -83,7 +83,8 @@ impl LogFlags {
     }
 }
 
-fn since(given: &str) -> Result<Timestamp, Invalid> {
+/// Reads a time, or an age that counts back from now.
+pub(crate) fn since(given: &str) -> Result<Timestamp, Invalid> {
     if let Ok(time) = given.parse() {
         return Ok(time);
     }

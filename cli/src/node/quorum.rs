@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use protocol::wire::{ListNodesRequest, Node, NodeRole};
+use protocol::wire::ListNodesRequest;
 use swarm_client::Client;
+
+use crate::servers::formation::is_meant_to_manage;
 
 const TWO_REMAIN: &str = "two managers remain, and the cluster has no leader if either fails: add \
                           a third with `swarmctl node promote NODE`";
@@ -42,10 +44,6 @@ impl Managers {
 
         has_dropped_to_two.then_some(TWO_REMAIN)
     }
-}
-
-fn is_meant_to_manage(node: &Node) -> bool {
-    node.spec.as_ref().is_some_and(|spec| spec.desired_role() == NodeRole::Manager)
 }
 
 #[cfg(test)]

@@ -189,7 +189,7 @@ pub(super) fn manager_count(nodes: usize, eligible: usize) -> usize {
     }
 }
 
-pub(super) fn is_meant_to_manage(node: &Node) -> bool {
+pub(crate) fn is_meant_to_manage(node: &Node) -> bool {
     node.spec.as_ref().is_some_and(|spec| spec.desired_role() == NodeRole::Manager)
 }
 

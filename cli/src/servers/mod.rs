@@ -2,7 +2,7 @@
 
 pub(crate) mod add;
 mod addresses;
-mod formation;
+pub(crate) mod formation;
 mod majority;
 pub(crate) mod on_server;
 mod package;
