@@ -104,13 +104,6 @@ fn is_permissions(text: &str) -> bool {
         && text.chars().all(|letter| ALL_PERMISSIONS.contains(letter))
 }
 
-/// Splits `PATH[:PATH][:PERMISSIONS]` into the path on the node, the path in the container and the
-/// permissions, with defaults for omitted parts. [`DeviceMapping::parse`] returns the same parts by name.
-pub fn mapping(device: &str) -> Option<[&str; 3]> {
-    let DeviceMapping { on_node, in_container, permissions } = DeviceMapping::parse(device)?;
-    Some([on_node, in_container, permissions])
-}
-
 impl NodeDescription {
     /// Whether the node may have a device that a container requires. A node with too many devices to
     /// list (`UNLISTED`) is assumed to have every device.

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, path::Path};
 
 use protocol::{
     container_option::OPTIONS,
-    device,
+    device::DeviceMapping,
     swarm::Sticky,
     wire::{ContainerSpec, ServiceSpec, TaskSpec},
 };
@@ -61,7 +61,8 @@ fn check_options(theirs: &Value, container: &ContainerSpec) {
 
 /// Spells out the target and the permissions of a device, as Compose does. Other values stay as they are.
 fn with_device_defaults(value: &str) -> String {
-    device::mapping(value).map_or(value.to_owned(), |parts| parts.join(":"))
+    let Some(mapping) = DeviceMapping::parse(value) else { return value.to_owned() };
+    [mapping.on_node, mapping.in_container, mapping.permissions].join(":")
 }
 
 /// Checks that each port with a `host_ip` is limited to that address.
