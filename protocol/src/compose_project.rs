@@ -2,23 +2,16 @@
 
 use std::time::Duration;
 
-pub use crate::released::labels::{
-    FRESH_START_LABEL, GROUP_LABEL, NEEDS_HEALTHY_LABEL, PRE_START_LABEL, REMOVED_RUN_LABEL,
-    RESTARTS_WITH_LABEL, RUNS_SERVER_LABEL, SENT_FILE_LABEL,
-};
 use crate::{
     container_option::Instruction,
     image::is_host,
-    wire::{Annotations, Mount, ServiceSpec, mount::Type},
+    objects::Task,
+    swarm::ComposeService,
+    wire::{Mount, ServiceSpec, mount::Type},
 };
 
 /// How long a container may take to pass its first health check if its service has no progress deadline.
 const FIRST_HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// Whether the service with these annotations is from `swarmctl up`.
-pub fn is_of_project(service: &Annotations) -> bool {
-    service.is_of_project()
-}
 
 impl Mount {
     /// Whether what a container writes here outlasts it.
@@ -34,46 +27,47 @@ impl ServiceSpec {
     }
 }
 
-/// Returns the names of the services whose new tasks give this one new tasks too.
-pub fn restarts_with(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    spec.annotations.iter().flat_map(Annotations::restarting_dependencies)
-}
-
-/// Returns the alias that Compose gives to the first container of a service, such as `shop-web-1`.
-pub fn first_container_alias<'a>(service: &Annotations, aliases: &'a [String]) -> Option<&'a str> {
+/// Returns the alias that Compose gives to the first container of a project's service, such as `shop-web-1`.
+pub fn first_container_alias<'a>(service_name: &str, aliases: &'a [String]) -> Option<&'a str> {
     let is_first_of_key = |alias: &str, key: &str| {
         let project = alias.strip_suffix(&format!("-{key}-1"));
-        project.is_some_and(|project| service.name.starts_with(project))
+        project.is_some_and(|project| service_name.starts_with(project))
     };
-    let first =
-        aliases.iter().find(|alias| aliases.iter().any(|key| is_first_of_key(alias, key)))?;
 
-    is_of_project(service).then_some(first)
+    let mut candidates = aliases.iter().map(String::as_str);
+    candidates.find(|alias| aliases.iter().any(|key| is_first_of_key(alias, key)))
 }
 
-/// Returns the name of the container in a slot, such as `shop-web-2`.
-pub fn slot_alias(service: &Annotations, aliases: &[String], slot: u64) -> Option<String> {
-    let stem = first_container_alias(service, aliases)?.strip_suffix('1')?;
-    (slot > 0).then(|| format!("{stem}{slot}"))
+/// Returns the name of the container in the slot of a task, such as `shop-web-2`. Only projects have such names.
+pub fn slot_alias(task: &Task, aliases: &[String]) -> Option<String> {
+    if task.slot == 0 || !task.is_of_project() {
+        return None;
+    }
+
+    let stem = first_container_alias(&task.service_annotations.name, aliases)?.strip_suffix('1')?;
+    Some(format!("{stem}{}", task.slot))
 }
 
 /// Returns how long a container of a service runs on although it has never passed its health check. Compose stops no
 /// container for that, so its files rarely have a `start_period` that covers a first start. Other services get no
 /// such time.
-pub fn first_health_timeout(service: &Annotations) -> Duration {
-    if !is_of_project(service) {
+pub fn first_health_timeout(facts: &ComposeService) -> Duration {
+    if !facts.is_of_project() {
         return Duration::ZERO;
     }
 
-    service.progress_deadline().unwrap_or(FIRST_HEALTH_TIMEOUT)
+    match facts.progress_deadline_seconds {
+        0 => FIRST_HEALTH_TIMEOUT,
+        seconds => Duration::from_secs(seconds),
+    }
 }
 
-/// Copies the progress deadline of a service into its labels, where [`first_health_timeout`] finds it.
-pub fn label_progress_deadline(spec: &mut ServiceSpec) {
-    let deadline = spec.update.and_then(|update| update.progress_deadline);
-    let Some(deadline) = deadline.filter(|deadline| deadline.seconds > 0) else { return };
+/// Copies the progress deadline of a service into its facts, where [`first_health_timeout`] finds it.
+pub fn record_progress_deadline(spec: &mut ServiceSpec) {
+    let Some(deadline) = spec.update.and_then(|update| update.progress_deadline) else { return };
+    let seconds = u64::try_from(deadline.seconds).unwrap_or(0);
 
-    spec.annotations.get_or_insert_default().set_progress_deadline(deadline.seconds);
+    spec.edit_facts(|facts| facts.progress_deadline_seconds = seconds);
 }
 
 /// Lets the tasks of a service hand on the volumes that the image declares, as Compose does. That excludes jobs,
@@ -95,13 +89,13 @@ mod tests {
     #[test]
     fn progress_deadline_replaces_the_ten_minutes_for_a_first_health_check() {
         let mut spec = ServiceSpec::default();
-        spec.annotations.get_or_insert_default().mark_as_of_project();
-        let timeout = |spec: &ServiceSpec| first_health_timeout(spec.annotations.as_ref().unwrap());
+        spec.edit_facts(|facts| facts.project = "shop".into());
+        let timeout = |spec: &ServiceSpec| first_health_timeout(&spec.facts());
         assert_eq!(timeout(&spec), Duration::from_secs(600));
 
         let deadline = prost_types::Duration { seconds: 1_800, nanos: 0 };
         spec.update.get_or_insert_default().progress_deadline = Some(deadline);
-        label_progress_deadline(&mut spec);
+        record_progress_deadline(&mut spec);
 
         assert_eq!(timeout(&spec), Duration::from_secs(1_800));
     }

@@ -6,6 +6,7 @@ pub mod backup_due;
 pub mod bulk;
 pub mod cluster_image;
 pub mod command_line;
+pub mod compose_container;
 pub mod compose_project;
 pub mod condition;
 pub mod constraint;
@@ -19,6 +20,7 @@ pub mod docker_api;
 pub mod duration;
 pub mod error_code;
 pub mod exec;
+pub mod facts;
 pub mod finding;
 pub mod generic;
 pub mod grpc;
@@ -46,6 +48,7 @@ pub mod restarts;
 pub mod restore;
 pub mod rpc;
 pub mod scrambling;
+mod sent_file;
 pub mod sent_folder;
 mod service_status;
 pub mod settings;
@@ -68,8 +71,6 @@ mod volume_copy;
 pub mod wire;
 pub mod workload;
 pub mod writers;
-
-pub use self::released::compose_container;
 
 /// The compiled descriptors of every `.proto` file, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -9,7 +9,7 @@ use crate::{
     defaults,
     objects::{Task, TaskState, unix_nanos},
     reason::StatusReason,
-    wire::{self, Annotations, ContainerStatus, Endpoint, TaskSpec},
+    wire::{self, ContainerStatus, Endpoint, TaskSpec},
 };
 
 /// How long a program that looks like a server must have been ready to count as one. `up` waits as long before it
@@ -39,26 +39,11 @@ pub fn staying_time(
     if is_reachable || is_checked || was_killed { SERVER_STAYING_TIME } else { OTHER_STAYING_TIME }
 }
 
-/// The label of a task whose version had never stayed up when the task was created.
-const LABEL: &str = "swarm.tried-once";
-
-impl Annotations {
-    /// Marks the task that gets these annotations of its service.
-    pub fn mark_as_tried_once(&mut self) {
-        self.labels.insert(LABEL.to_owned(), String::new());
-    }
-
-    /// Whether the task with these annotations of its service is restarted only after it has stayed up.
-    pub fn is_tried_once(&self) -> bool {
-        self.labels.contains_key(LABEL)
-    }
-}
-
 impl Task {
     /// Whether the program of a task that is tried once has failed before it had stayed up, so that nothing replaces the
     /// task. A program that has never started, or was ended from outside, has not had its try.
     pub fn has_failed_only_try(&self) -> bool {
-        if self.status.state != TaskState::FAILED || !self.service_annotations.is_tried_once() {
+        if self.status.state != TaskState::FAILED || !self.facts().is_tried_once {
             return false;
         }
         // A node that may restart the container has decided by its own clock.
@@ -112,7 +97,7 @@ impl Task {
 impl wire::Task {
     /// Whether the task is restarted only after it has stayed up.
     pub fn is_tried_once(&self) -> bool {
-        self.service_annotations.as_ref().is_some_and(Annotations::is_tried_once)
+        self.facts().is_tried_once
     }
 
     /// The same as [`Task::has_failed_only_try`].
@@ -135,7 +120,7 @@ mod tests {
     /// Returns a task that is tried once, and whose program has failed after some seconds.
     fn failed_after(seconds: i64) -> Task {
         let mut task = Task { running_since: SECOND, ..Task::default() };
-        Arc::make_mut(&mut task.service_annotations).mark_as_tried_once();
+        task.edit_facts(|facts| facts.is_tried_once = true);
 
         task.status.state = TaskState::FAILED;
         task.status.err = "task: non-zero exit (1)".into();

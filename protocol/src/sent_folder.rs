@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-pub use crate::released::labels::RESTORATION_LABEL;
 use crate::swarm::{FolderListing, ListedEntry, listed_entry::Kind};
 
 /// The file beside the data of a volume that names the image which has last brought files.

@@ -10,13 +10,13 @@ use actors::{
     store::{Transaction, View},
 };
 use protocol::{
+    facts::labels::COMPOSE_LABEL,
     id::Id,
     objects::{Service, TaskState},
     swarm::{
         CommandRequest, RemoveVerb, RolloutOptions, Stack, StartVerb, StopVerb,
         command_request::Verb, project_command::State, remove_verb::Scope, rollout_options::Wait,
     },
-    writers::COMPOSE_LABEL,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 

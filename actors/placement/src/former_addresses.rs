@@ -6,7 +6,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actors_state::store::{Error, Transaction};
 use protocol::{
-    compose_project::is_of_project,
     objects::{Network, Service},
     swarm::FormerAddresses,
 };
@@ -16,7 +15,7 @@ const SERVICES_MAX: usize = 256;
 
 /// Records the addresses of a service that is being removed in its networks.
 pub fn remember(tx: &mut Transaction, service: &Service) -> Result<(), Error> {
-    if !service.spec.annotations.as_ref().is_some_and(is_of_project) {
+    if !service.spec.is_of_project() {
         return Ok(());
     }
 

@@ -6,7 +6,7 @@ use rollout::group::group_of;
 
 /// Whether a task was created for a member of a group.
 pub(crate) fn is_member(task: &Task) -> bool {
-    task.service_annotations.group().is_some()
+    !task.facts().group.is_empty()
 }
 
 /// Returns all services of a task's group, or none if it has no group.

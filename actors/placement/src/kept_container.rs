@@ -16,7 +16,7 @@ use crate::bindings::{VolumeUser, pinned::pinned_service, record};
 pub fn has_container(task: &Task) -> bool {
     let container = task.status.container.as_ref();
 
-    task.service_annotations.is_of_project()
+    task.is_of_project()
         && task.job_iteration.is_none()
         && container.is_some_and(|container| !container.container_id.is_empty())
 }
@@ -196,9 +196,10 @@ mod tests {
     impl Succession {
         fn new() -> Self {
             let labels = [(NAMESPACE_LABEL.into(), "shop".into())].into();
-            let mut annotations =
-                Annotations { name: "shop_db".into(), labels, ..Default::default() };
-            annotations.mark_as_of_project();
+            let annotations = Annotations { name: "shop_db".into(), labels, ..Default::default() };
+            let mut of_project =
+                ServiceSpec { annotations: Some(annotations), ..Default::default() };
+            of_project.edit_facts(|facts| facts.project = "shop".into());
 
             let data =
                 Mount { r#type: Type::Volume.into(), source: "data".into(), ..Default::default() };
@@ -212,10 +213,9 @@ mod tests {
                 slot: 1,
                 node_id: "n1".into(),
                 spec: Arc::new(task_spec.clone()),
-                service_annotations: Arc::new(annotations.clone()),
                 desired_state: TaskState::RUNNING,
                 created_index,
-                ..Task::default()
+                ..of_project.blank_task()
             };
 
             let mut old =
@@ -226,10 +226,9 @@ mod tests {
             let new = task("new", 20);
 
             let spec = ServiceSpec {
-                annotations: Some(annotations),
                 task: Some(task_spec),
                 mode: Some(Mode::Replicated(Default::default())),
-                ..Default::default()
+                ..of_project
             };
             Self { spec, old, new, restarts: None, filled_at_index: 0 }
         }

@@ -2,7 +2,6 @@
 
 use actors_state::store::{Changes, ObjectChange, View};
 use protocol::{
-    compose_project::is_of_project,
     objects::{Node, Service, Task},
     wire::TaskSpec,
 };
@@ -17,7 +16,7 @@ pub fn enables_permits(view: &View, changes: &Changes) -> bool {
 
 /// Whether a task is a container of a Compose project, and no part of a job.
 pub fn is_project_server(view: &View, task: &Task) -> bool {
-    is_of_project(&task.service_annotations)
+    task.is_of_project()
         && task.job_iteration.is_none()
         && view.service(&task.service_id).is_some_and(|service| needs_image(service))
 }

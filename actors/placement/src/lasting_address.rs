@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use actors_state::store::View;
 use protocol::{
-    compose_project::is_of_project,
     objects::{Node, Service, Task, TaskState},
     release::NodeProgram,
     wire::{Mount, endpoint::VirtualIp, node_status::State},
@@ -20,7 +19,7 @@ use crate::{
 /// Whether a service of a project is a server with data or peers, and runs one task at a time.
 pub fn qualifies(service: &Service) -> bool {
     let spec = &service.spec;
-    if !spec.annotations.as_ref().is_some_and(is_of_project) || !needs_image(service) {
+    if !spec.is_of_project() || !needs_image(service) {
         return false;
     }
 

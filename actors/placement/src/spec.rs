@@ -120,7 +120,7 @@ pub fn history_up_to(
 ) -> List<EarlierSpec> {
     let version = old.spec_version.unwrap_or_default();
     // Tools that send the same spec again and again would soon fill the history with it.
-    let replaced = (old.spec != new.spec).then(|| EarlierSpec {
+    let replaced = (!old.spec.is_equivalent_to(&new.spec)).then(|| EarlierSpec {
         spec: old.spec.clone(),
         version,
         replaced_at: Some(now),

@@ -60,8 +60,7 @@ pub(crate) fn awaited<'v>(view: &'v View, task: &Task, node: &NodeId) -> Option<
     }
 
     // A run without a command is the same server, on the same data.
-    let runs_server =
-        |other: &Task| other.service_annotations.server_of_run() == Some(service.id.as_str());
+    let runs_server = |other: &Task| other.facts().server_of_run == service.id.as_str();
     if let Some(run) = view.tasks_on_node(node).find(|other| is_live(other) && runs_server(other)) {
         return Some(EarlierWriter { task: run, data: taken_over.pop_first()? });
     }

@@ -9,8 +9,7 @@ use protocol::{
     finding::FindingCode,
     swarm::{DrainedTask, PlanDrainResponse},
     wire::{
-        Annotations, Node, Service, Task, TaskState, list_tasks_request, node_spec::Availability,
-        select_by::By,
+        Node, Service, Task, TaskState, list_tasks_request, node_spec::Availability, select_by::By,
     },
 };
 use rollout::health::TaskCondition;
@@ -162,11 +161,8 @@ async fn wanted_tasks(client: &mut Client, node_id: &str) -> Result<BTreeMap<Str
 
 /// Returns the tasks on a node that serve as replicas of Compose projects.
 async fn serving_tasks_of_projects(client: &mut Client, node_id: &str) -> Result<Vec<Task>, Error> {
-    let is_replica_of_project = |task: &Task| {
-        let is_of_project =
-            task.service_annotations.as_ref().is_some_and(Annotations::is_of_project);
-        is_of_project && task.has_slot() && task.job_iteration.is_none()
-    };
+    let is_replica_of_project =
+        |task: &Task| task.is_of_project() && task.has_slot() && task.job_iteration.is_none();
 
     let tasks = wanted_tasks(client, node_id).await?.into_values();
     Ok(tasks

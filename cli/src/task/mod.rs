@@ -8,12 +8,9 @@ pub(crate) mod lost;
 pub(crate) mod ps;
 
 use clap::Subcommand;
-use protocol::{
-    compose_project::is_of_project,
-    wire::{
-        GetTaskRequest, ListTasksRequest, PortConfig, RemoveTaskRequest, Task, TaskState,
-        list_tasks_request, port_config::PublishMode, task_status::RuntimeStatus,
-    },
+use protocol::wire::{
+    GetTaskRequest, ListTasksRequest, PortConfig, RemoveTaskRequest, Task, TaskState,
+    list_tasks_request, port_config::PublishMode, task_status::RuntimeStatus,
 };
 use serde_json::json;
 use swarm_client::{
@@ -323,7 +320,7 @@ pub(crate) fn published_ports(task: &Task) -> Vec<&PortConfig> {
     let port_status = task.status.as_ref().and_then(|status| status.port_status.as_ref());
     let mut ports = Vec::from_iter(port_status.into_iter().flat_map(|status| &status.ports));
 
-    if is_wanted(task) && task.service_annotations.as_ref().is_some_and(is_of_project) {
+    if is_wanted(task) && task.is_of_project() {
         let of_service = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         ports.extend(of_service.filter(|port| port.publish_mode() == PublishMode::Ingress));
     }

@@ -95,7 +95,9 @@ fn postpone_compose_labels(running: &ServiceSpec, wanted: &mut ServiceSpec) {
 /// Leaves a change of the volumes that a hook shares to its next run, because every update of a job runs it.
 fn postpone_hook_volumes(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     if wanted.hook_owner().is_some() && has_same_tasks(running, wanted) {
-        wanted.compose.clone_from(&running.compose);
+        let present = running.facts().hook_volumes.clone();
+        wanted.compose.get_or_insert_default().hook_volumes = present;
+        unset_empty(&mut wanted.compose);
     }
 }
 
@@ -149,6 +151,8 @@ fn unset_empty<M: Default + PartialEq>(message: &mut Option<M>) {
 /// whether an unused message is empty or absent; either form will do, as long as all specs get the same.
 pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
+    // Release 0.6 and Docker store the facts only as labels. The places merely describe the pin and the mounts.
+    spec.forget_facts();
     // Docker stores a setting only as its label, so labels are turned into settings here.
     // An invalid label is still compared as a label.
     settings::resolve(None, &mut spec, ClientProgram::Other).ok();
@@ -204,7 +208,7 @@ fn canonicalize_container(container: &mut ContainerSpec) {
 
 #[cfg(test)]
 mod tests {
-    use protocol::{compose_project::PRE_START_LABEL, swarm::HookVolumes};
+    use protocol::swarm::{HookVolumes, ServicePlaces};
 
     use super::*;
 
@@ -220,13 +224,33 @@ mod tests {
     }
 
     #[test]
+    fn recorded_facts_and_places_are_no_difference() {
+        let mut recorded = ServiceSpec::default();
+        recorded.edit_facts(|facts| {
+            facts.project = "shop".into();
+            facts.places = Some(ServicePlaces::default());
+        });
+        let labelled = ServiceSpec { compose: None, ..recorded.clone() };
+
+        assert_eq!(updated(&labelled, recorded.clone()), None);
+        assert_eq!(updated(&recorded, labelled), None);
+    }
+
+    #[test]
+    fn other_facts_of_a_hook_are_not_postponed() {
+        let mut deployed = ServiceSpec { task: Some(TaskSpec::default()), ..Default::default() };
+        deployed.edit_facts(|facts| facts.hook_owner = "db".into());
+
+        let mut wanted = deployed.clone();
+        wanted.permit_fresh_start_on(&["/srv/db"], 1);
+
+        assert!(updated(&deployed, wanted).unwrap().fresh_start().is_some());
+    }
+
+    #[test]
     fn hook_gets_the_volumes_of_its_service_only_with_its_next_run() {
         let mut deployed = ServiceSpec { task: Some(TaskSpec::default()), ..Default::default() };
-        deployed
-            .annotations
-            .get_or_insert_default()
-            .labels
-            .insert(PRE_START_LABEL.into(), "db".into());
+        deployed.edit_facts(|facts| facts.hook_owner = "db".into());
 
         let mut wanted = deployed.clone();
         wanted.compose.get_or_insert_default().hook_volumes = Some(HookVolumes::default());

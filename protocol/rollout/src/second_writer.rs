@@ -269,12 +269,9 @@ pub fn keeps_declared_volumes(task: &Task) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use protocol::{
-        wire::{
-            Annotations, ContainerSpec, ReplicatedService, TaskSpec, service_spec::Mode,
-            task_spec::Runtime,
-        },
-        writers::COMPOSE_LABEL,
+    use protocol::wire::{
+        Annotations, ContainerSpec, ReplicatedService, TaskSpec, service_spec::Mode,
+        task_spec::Runtime,
     };
 
     use super::*;
@@ -357,7 +354,7 @@ mod tests {
     /// Returns a service of a project that writes to a folder of its node.
     fn folder_writer(stack: &str, folder: &str) -> ServiceSpec {
         let mut spec = writer(stack, stack);
-        spec.annotations.as_mut().unwrap().labels.insert(COMPOSE_LABEL.into(), "true".into());
+        spec.edit_facts(|facts| facts.project = "shop".into());
         spec.container_mut().unwrap().mounts =
             vec![Mount { r#type: Type::Bind.into(), source: folder.into(), ..Mount::default() }];
         spec

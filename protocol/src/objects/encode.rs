@@ -18,6 +18,7 @@ const UPDATE_ITERATION: u32 = 20_002;
 const FIRST_ATTEMPT: u32 = 20_003;
 const CREATED_INDEX: u32 = 20_004;
 const MUST_MOVE: u32 = 20_005;
+const COMPOSE_SERVICE: u32 = 20_008;
 
 /// Field numbers: the additional fields of `TaskStatus`.
 const MESSAGE_REASON: u32 = 20_000;
@@ -89,6 +90,7 @@ impl Task {
         number(FIRST_ATTEMPT, self.first_attempt.into(), out);
         number(CREATED_INDEX, self.created_index, out);
         number(MUST_MOVE, self.must_move.into(), out);
+        self.service_facts.iter().for_each(|facts| message::encode(COMPOSE_SERVICE, &**facts, out));
     }
 }
 

@@ -59,6 +59,12 @@ fn annotations() -> impl Strategy<Value = wire::Annotations> {
     })
 }
 
+fn facts() -> impl Strategy<Value = swarm::ComposeService> {
+    (any::<bool>(), text(), labels()).prop_map(|(is_typed, project, mounted_images)| {
+        swarm::ComposeService { is_typed, project, mounted_images, ..Default::default() }
+    })
+}
+
 fn driver() -> impl Strategy<Value = wire::Driver> {
     (text(), labels()).prop_map(|(name, options)| wire::Driver { name, options })
 }
@@ -181,7 +187,12 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
     });
     (
         (id(), option::of(meta()), option::of(task_spec()), id(), any::<u64>(), id()),
-        (option::of(annotations()), option::of(annotations()), option::of(status())),
+        (
+            option::of(annotations()),
+            option::of(annotations()),
+            option::of(status()),
+            option::of(facts()),
+        ),
         (any::<i32>(), vec(attachment, 0..2), option::of(endpoint()), option::of(driver())),
         (option::of(version()), vec(resource, 0..2), option::of(version()), vec(volume, 0..2)),
         (
@@ -218,7 +229,7 @@ pub(super) fn task() -> impl Strategy<Value = wire::Task> {
             created_index: own.4,
             must_move: own.5,
             restart_permit: None,
-            compose_service: None,
+            compose_service: about.3.map(Box::new),
             kept_volumes: None,
             copy_checks: Vec::new(),
         })

@@ -13,6 +13,7 @@ use super::{List, Meta, SharedNodeId};
 use crate::{
     id::{NodeId, ServiceId, TaskId},
     reason::Sentence,
+    swarm::ComposeService,
     wire,
 };
 
@@ -171,6 +172,8 @@ pub struct Task {
     pub annotations: Option<Arc<wire::Annotations>>,
     /// Name and labels of the service when the task was created.
     pub service_annotations: Arc<wire::Annotations>,
+    /// The facts of the service when the task was created; usually none. See [`Self::facts`].
+    pub service_facts: Option<Arc<ComposeService>>,
     /// The observed state.
     pub status: TaskStatus,
     /// The desired state; managers never lower it.
@@ -253,6 +256,7 @@ impl Task {
 impl From<wire::Task> for Task {
     fn from(task: wire::Task) -> Self {
         let empty = wire::Annotations::default();
+        let service_facts = task.facts_to_store().map(Arc::new);
         Self {
             id: task.id.into(),
             meta: task.meta.into(),
@@ -263,6 +267,7 @@ impl From<wire::Task> for Task {
             node_id: task.node_id.into(),
             annotations: task.annotations.filter(|own| *own != empty).map(Arc::new),
             service_annotations: Arc::new(task.service_annotations.unwrap_or_default()),
+            service_facts,
             status: task.status.unwrap_or_default().into(),
             desired_state: task.desired_state.into(),
             networks: task.networks.into(),
@@ -308,7 +313,7 @@ impl From<&Task> for wire::Task {
             running_since: timestamp(task.running_since),
             copy_checks: Vec::new(),
             restart_permit: None,
-            compose_service: None,
+            compose_service: task.service_facts.as_deref().cloned().map(Box::new),
             kept_volumes: None,
             update_iteration: task.update_iteration,
             first_attempt: task.first_attempt,
@@ -355,6 +360,9 @@ impl Interner {
             share(&mut task.status.err, &known.status.err);
             if task.status.applied_by == known.status.applied_by {
                 task.status.applied_by.clone_from(&known.status.applied_by);
+            }
+            if let (Some(facts), Some(known)) = (&mut task.service_facts, &known.service_facts) {
+                share(facts, known);
             }
             if let (Some(endpoint), Some(known)) = (&mut task.endpoint, &known.endpoint) {
                 share(endpoint, known);

@@ -84,6 +84,18 @@ fn tasks_of_one_version_share_their_bodies() {
 }
 
 #[test]
+fn tasks_of_one_version_share_their_facts() {
+    let mut spec = wire::ServiceSpec::default();
+    spec.edit_facts(|facts| facts.group = "etcd".into());
+
+    let mut interner = Interner::default();
+    let first = interner.share(spec.blank_task()).service_facts.unwrap();
+    let second = interner.share(spec.blank_task()).service_facts.unwrap();
+
+    assert!(Arc::ptr_eq(&first, &second));
+}
+
+#[test]
 fn bodies_of_few_versions_are_kept() {
     let mut interner = Interner::default();
     let mut share = |index| {
@@ -100,5 +112,5 @@ fn bodies_of_few_versions_are_kept() {
 #[test]
 fn task_size_is_limited() {
     // With the two counters of its `Arc`, it fits into the allocator's blocks of 448 bytes.
-    assert!(size_of::<Task>() <= 400, "{}", size_of::<Task>());
+    assert!(size_of::<Task>() <= 432, "{}", size_of::<Task>());
 }

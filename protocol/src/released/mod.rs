@@ -3,9 +3,6 @@
 //! Stored objects have them, and the daemons of the previous release read and write them. Only this folder knows them: all other code
 //! calls its methods. A new fact gets a typed field instead (`docs/internals/design/settings.md`).
 
-pub mod compose_container;
-pub(crate) mod labels;
 mod path_volumes;
 mod pins;
 mod project_paths;
-mod stopped;

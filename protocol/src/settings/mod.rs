@@ -132,8 +132,10 @@ pub fn resolve(
 ) -> Result<(), String> {
     if let Some(stored) = stored {
         keep(SERVICE, stored, sent, client);
-        if client != ClientProgram::Swarmctl && sent.compose.is_none() {
-            sent.compose.clone_from(&stored.compose);
+        let has_dropped_settings =
+            client != ClientProgram::Swarmctl && sent.compose_settings().is_none();
+        if has_dropped_settings && let Some(settings) = stored.compose_settings() {
+            sent.compose.get_or_insert_default().copy_settings_from(&settings);
         }
     }
     for setting in SERVICE {

@@ -292,3 +292,14 @@ fn only_a_client_that_knows_the_typed_service_can_remove_it() {
         assert_eq!(sent.compose.is_some(), is_kept, "{client:?}");
     }
 }
+
+#[test]
+fn client_that_drops_the_labels_does_not_keep_their_facts() {
+    let mut stored = ServiceSpec::default();
+    stored.edit_facts(|facts| facts.project = "shop".into());
+    let mut sent = ServiceSpec::default();
+
+    resolve(Some(&stored), &mut sent, ClientProgram::Other).unwrap();
+
+    assert!(!sent.is_of_project());
+}

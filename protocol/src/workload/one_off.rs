@@ -65,23 +65,23 @@ impl StartRunRequest {
         // Only the label with the tasks' role at the Docker API stays.
         labels.retain(|key, _| key == ROLE_LABEL);
 
-        let mut annotations = Annotations { name, labels, ..Default::default() };
-        if self.has_default_command() && !source.is_job() {
-            annotations.set_server_of_run(service.id.as_str());
-        }
-        if options.is_removed {
-            annotations.mark_as_removed_run();
-        }
-
         let single_task = ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-        ServiceSpec {
-            annotations: Some(annotations),
+        let mut job = ServiceSpec {
+            annotations: Some(Annotations { name, labels, ..Default::default() }),
             task: Some(task),
             mode: Some(Mode::ReplicatedJob(single_task)),
             // With DNS round robin, the job gets no virtual IP.
             endpoint: Some(EndpointSpec { mode: ResolutionMode::Dnsrr.into(), ports }),
             ..Default::default()
-        }
+        };
+
+        job.edit_facts(|facts| {
+            facts.is_removed_run = options.is_removed;
+            if self.has_default_command() && !source.is_job() {
+                facts.server_of_run = service.id.to_string();
+            }
+        });
+        job
     }
 
     /// Lets the job run beside the tasks of the service, on the node that has their data.

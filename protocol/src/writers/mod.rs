@@ -13,7 +13,6 @@ pub use self::{
     file_server::{SingletonNotice, enforce_singleton},
     order::{StopFirstNotice, enforce_stop_first},
 };
-pub use crate::released::labels::COMPOSE_LABEL;
 use crate::{
     local_volume::is_system_path,
     objects,
@@ -85,22 +84,35 @@ impl fmt::Display for WrittenData {
 pub struct Writer<'s> {
     task: &'s TaskSpec,
     service: &'s Annotations,
+    is_of_project: bool,
 }
 
 impl<'s> Writer<'s> {
     /// Returns the writer that a new task of a service would be; `None` if the spec is incomplete.
     pub fn of_service(spec: &'s ServiceSpec) -> Option<Self> {
-        Some(Self { task: spec.task.as_ref()?, service: spec.annotations.as_ref()? })
+        Some(Self {
+            task: spec.task.as_ref()?,
+            service: spec.annotations.as_ref()?,
+            is_of_project: spec.is_of_project(),
+        })
     }
 
     /// Returns the writer for a task in the store.
     pub fn of_task(task: &'s objects::Task) -> Self {
-        Self { task: &task.spec, service: &task.service_annotations }
+        Self {
+            task: &task.spec,
+            service: &task.service_annotations,
+            is_of_project: task.is_of_project(),
+        }
     }
 
     /// Returns the writer for a task that a node has received; `None` if it has no service.
     pub fn of_assignment(task: &'s wire::Task) -> Option<Self> {
-        Some(Self { task: task.spec.as_ref()?, service: task.service_annotations.as_ref()? })
+        Some(Self {
+            task: task.spec.as_ref()?,
+            service: task.service_annotations.as_ref()?,
+            is_of_project: task.is_of_project(),
+        })
     }
 
     /// Returns the writable mounts of local volumes and, in a Compose project, of folders.
@@ -139,19 +151,14 @@ impl<'s> Writer<'s> {
         let is_required = match self.task.sticky() {
             Sticky::Require => true,
             Sticky::Prefer => false,
-            Sticky::Default => is_required_by_default || self.is_of_project(),
+            Sticky::Default => is_required_by_default || self.is_of_project,
         };
         is_required && !self.task.allows_overlap()
     }
 
-    /// Whether the service belongs to a Compose project.
-    pub fn is_of_project(self) -> bool {
-        self.service.is_of_project()
-    }
-
     /// Whether a mount is a folder of the node in which a Compose project can keep data.
     fn is_project_folder(self, mount: &Mount) -> bool {
-        if mount.r#type() != Type::Bind || !self.is_of_project() {
+        if mount.r#type() != Type::Bind || !self.is_of_project {
             return false;
         }
 

@@ -44,7 +44,7 @@ pub fn enforce_stop_first(
     if new.task.as_ref()?.is_singleton() {
         return None;
     }
-    let is_of_project = Writer::of_service(new)?.is_of_project();
+    let is_of_project = new.is_of_project();
     let protected = data_with_one_writer(new, is_required_by_default);
     let data = protected.first()?.clone();
 
@@ -84,7 +84,7 @@ fn data_with_one_writer(spec: &ServiceSpec, is_required_by_default: bool) -> BTr
 /// Returns the data for which a deployed service keeps its order. Outside a project, that includes what
 /// its replicas share: after scaling down and up again, no file would bring the order back.
 fn exempt_data(deployed: &ServiceSpec, is_required_by_default: bool) -> BTreeSet<WrittenData> {
-    if Writer::of_service(deployed).is_some_and(Writer::is_of_project) {
+    if deployed.is_of_project() {
         return data_with_one_writer(deployed, is_required_by_default);
     }
     exclusive_mounts(deployed, is_required_by_default).map(WrittenData::named_by).collect()

@@ -1,9 +1,12 @@
 //! Which specs lose the order start-first, and which mounts have the same files.
 
 use super::*;
-use crate::wire::{
-    ContainerSpec, Placement, ReplicatedService, UpdateConfig, service_spec::Mode,
-    task_spec::Runtime, update_config::UpdateOrder,
+use crate::{
+    facts::labels::COMPOSE_LABEL,
+    wire::{
+        ContainerSpec, Placement, ReplicatedService, UpdateConfig, service_spec::Mode,
+        task_spec::Runtime, update_config::UpdateOrder,
+    },
 };
 
 fn volume(source: &str) -> Mount {

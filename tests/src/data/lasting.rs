@@ -9,10 +9,10 @@ use actors::{
     store::View,
 };
 use protocol::{
+    facts::labels::COMPOSE_LABEL,
     objects::TaskState,
     overlay::DataPath,
     wire::{Annotations, NetworkSpec},
-    writers::COMPOSE_LABEL,
 };
 use rand::{Rng, seq::SliceRandom};
 use tokio::sync::watch;

@@ -1,5 +1,5 @@
-//! Only `protocol/src/released/` knows the labels in which earlier releases keep the facts of a project. A new fact gets
-//! a typed field, so the list of these labels never grows.
+//! The labels and pins in which earlier releases keep the facts of a project each have one owner. A new fact gets a
+//! typed field, so the list of these labels never grows.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,16 @@ use crate::{
     sources::{Source, sources},
 };
 
-const RELEASED_FOLDER: &str = "protocol/src/released/";
+const FACTS_FOLDER: &str = "protocol/src/facts/";
+const LABELS_FILE: &str = "protocol/src/facts/labels.rs";
+const CONTAINER_LABELS_FILE: &str = "protocol/src/compose_container.rs";
 
 /// How the text of such a label begins.
-const LABEL_STARTS: [&str; 2] = ["\"swarm.stack.", "\"swarm.sent-"];
+const LABEL_STARTS: [&str; 2] = ["\"swarm.stack.", "\"swarm.tried-once"];
 
 /// All labels, each with the name of its constant.
-const LABELS: [(&str, &str); 14] = [
-    ("swarm.sent-file", "SENT_FILE_LABEL"),
+const LABELS: [(&str, &str); 15] = [
+    ("swarm.stack.", "COMMON_PREFIX"),
     ("swarm.stack.compose", "COMPOSE_LABEL"),
     ("swarm.stack.fresh-start", "FRESH_START_LABEL"),
     ("swarm.stack.group", "GROUP_LABEL"),
@@ -29,24 +31,18 @@ const LABELS: [(&str, &str); 14] = [
     ("swarm.stack.runs-server", "RUNS_SERVER_LABEL"),
     ("swarm.stack.stopped-replicas", "STOPPED_LABEL"),
     ("swarm.stack.stopped-task", "STOPPED_TASK_LABEL"),
+    ("swarm.tried-once", "TRIED_ONCE_LABEL"),
 ];
 
-/// The files that may name a constant, because they export it or write it into the YAML of a generated service.
-const EXCEPTIONS: [&str; 4] = [
-    "cli/compose/src/convert/pre_start.rs",
-    "protocol/src/compose_project.rs",
-    "protocol/src/sent_folder.rs",
-    "protocol/src/writers/mod.rs",
-];
-
-/// What else only that folder may contain: the pin, and the labels of containers.
-const OTHER_ENCODINGS: [&str; 6] = [
-    "\"node.id==",
-    "\"swarmctl.container-name",
-    "\"swarmctl.expose",
-    "\"swarmctl.interface-name",
-    "\"swarmctl.mac-address",
-    "\"swarmctl.mount-options",
+/// The other encodings, each with the only file or folder that may contain it.
+const OTHER_ENCODINGS: [(&str, &str); 7] = [
+    ("\"node.id==", "protocol/src/released/"),
+    ("\"swarm.sent-", "protocol/src/sent_file.rs"),
+    ("\"swarmctl.container-name", CONTAINER_LABELS_FILE),
+    ("\"swarmctl.expose", CONTAINER_LABELS_FILE),
+    ("\"swarmctl.interface-name", CONTAINER_LABELS_FILE),
+    ("\"swarmctl.mac-address", CONTAINER_LABELS_FILE),
+    ("\"swarmctl.mount-options", CONTAINER_LABELS_FILE),
 ];
 
 fn is_shipped(source: &Source) -> bool {
@@ -66,44 +62,44 @@ fn labels_in(text: &str) -> BTreeSet<&str> {
 #[test]
 fn no_release_adds_a_label() {
     let sources = sources();
-    let released = sources.iter().filter(|source| source.path.starts_with(RELEASED_FOLDER));
-    let found: BTreeSet<_> = released.flat_map(|source| labels_in(source.shipped())).collect();
+    let owner = sources.iter().filter(|source| source.path == LABELS_FILE);
+    let found: BTreeSet<_> = owner.flat_map(|source| labels_in(source.shipped())).collect();
 
     assert_eq!(found, BTreeSet::from(LABELS.map(|(label, _)| label)));
 }
 
 #[test]
-fn only_the_released_module_reads_and_writes_the_labels() {
+fn only_the_module_of_facts_reads_and_writes_the_labels() {
     let mut complaints = Vec::new();
 
     for source in sources().iter().filter(|source| is_shipped(source)) {
-        if source.path.starts_with(RELEASED_FOLDER) {
+        if source.path == LABELS_FILE {
             continue;
         }
         let text = source.shipped();
         let mut named = Vec::from_iter(labels_in(text));
 
-        if !EXCEPTIONS.contains(&source.path.as_str()) {
+        if !source.path.starts_with(FACTS_FOLDER) {
             let words = BTreeSet::from_iter(text.split(|c: char| !c.is_alphanumeric() && c != '_'));
             named.extend(LABELS.iter().map(|(_, name)| *name).filter(|name| words.contains(name)));
         }
         complaints.extend(named.iter().map(|name| format!("{}: {name}", source.path)));
     }
 
-    assert_none("labels outside of `released/`: call a method of `Annotations`", &complaints);
+    assert_none("labels outside of `facts/`: call `facts` or `edit_facts`", &complaints);
 }
 
 #[test]
-fn only_the_released_module_has_pins_and_container_labels() {
+fn each_other_encoding_has_one_owner() {
     let mut complaints = Vec::new();
 
     for source in sources().iter().filter(|source| is_shipped(source)) {
-        if source.path.starts_with(RELEASED_FOLDER) {
-            continue;
+        for (text, owner) in OTHER_ENCODINGS {
+            if !source.path.starts_with(owner) && source.shipped().contains(text) {
+                complaints.push(format!("{}: {text} belongs in {owner}", source.path));
+            }
         }
-        let found = OTHER_ENCODINGS.iter().filter(|text| source.shipped().contains(**text));
-        complaints.extend(found.map(|text| format!("{}: {text}", source.path)));
     }
 
-    assert_none("encodings outside of `released/`: call one of its methods", &complaints);
+    assert_none("encodings outside of their owners", &complaints);
 }

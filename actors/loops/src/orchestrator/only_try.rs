@@ -26,9 +26,8 @@ pub(super) fn applies(view: &View, id: &ServiceId, spec: &ServiceSpec, now: Time
 
     let version = version_of(task_spec);
     let tasks = view.tasks_of_service(id).take(TASKS_READ_MAX);
-    let proofs = tasks.filter(|task| {
-        !task.service_annotations.is_tried_once() || task.has_stayed_up(unix_nanos(&now))
-    });
+    let proofs =
+        tasks.filter(|task| !task.facts().is_tried_once || task.has_stayed_up(unix_nanos(&now)));
 
     // The replicas of one version share their spec, which is compared only once.
     let mut specs = Vec::from_iter(proofs.map(|task| &*task.spec));
@@ -71,7 +70,7 @@ mod tests {
             ..Task::default()
         };
         task.status.state = TaskState::RUNNING;
-        Arc::make_mut(&mut task.service_annotations).mark_as_tried_once();
+        task.edit_facts(|facts| facts.is_tried_once = true);
         task
     }
 
@@ -101,7 +100,8 @@ mod tests {
 
     #[test]
     fn task_that_is_not_tried_once_vouches_for_its_version() {
-        let stored = Task { service_annotations: Arc::default(), running_since: 0, ..first_task() };
+        let mut stored = Task { running_since: 0, ..first_task() };
+        stored.edit_facts(|facts| facts.is_tried_once = false);
 
         assert!(!is_next_tried_once(stored, &default_restart(), 0));
     }

@@ -3,10 +3,7 @@
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use actors_runtime::supervision::ExponentialBackoff;
-use protocol::{
-    compose_project::is_of_project,
-    objects::{Task, TaskState},
-};
+use protocol::objects::{Task, TaskState};
 
 use super::{
     restart_policy::restart_delay,
@@ -29,7 +26,7 @@ pub(super) fn delay_after<'t>(
 ) -> Duration {
     let first_delay = restart_delay(&ended.spec);
     let has_own_delay = ended.spec.restart.is_some_and(|restart| restart.delay.is_some());
-    if has_own_delay || !is_of_project(&ended.service_annotations) {
+    if has_own_delay || !ended.is_of_project() {
         return first_delay;
     }
 

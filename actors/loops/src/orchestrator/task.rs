@@ -259,10 +259,7 @@ mod tests {
     #[test]
     fn replicas_of_a_project_leave_a_drained_node_in_turns_without_update_settings() {
         let mut of_project = service(2, &TaskSpec::default());
-        Arc::make_mut(&mut of_project.spec)
-            .annotations
-            .get_or_insert_default()
-            .mark_as_of_project();
+        Arc::make_mut(&mut of_project.spec).edit_facts(|facts| facts.project = "shop".into());
         let task = &tasks("1:running", &TaskSpec::default())[0];
         let drained = Arc::new(node("n", State::Ready, Availability::Drain));
 

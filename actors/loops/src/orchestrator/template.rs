@@ -10,7 +10,7 @@ use protocol::{
     http::readiness::SUCCESSOR_LABEL,
     id::{NodeId, TaskId},
     objects::{Service, Task, TaskState, TaskStatus},
-    swarm::JobRun,
+    swarm::{ComposeService, JobRun},
     wire::{Annotations, Driver, Endpoint, TaskSpec},
     workload::{SCHEDULED_AT, TaskRole, VersionedSpec, utc},
 };
@@ -27,6 +27,7 @@ use super::{
 pub(super) struct TaskTemplate {
     spec: Arc<TaskSpec>,
     annotations: Arc<Annotations>,
+    facts: Option<Arc<ComposeService>>,
     endpoint: Option<Arc<Endpoint>>,
     log_driver: Option<Arc<Driver>>,
     service: Arc<Service>,
@@ -62,10 +63,13 @@ impl TaskTemplate {
             adapt_to_run(&mut spec, run);
         }
 
-        let mut annotations = source.annotations.clone().unwrap_or_default();
+        let mut blank = source.blank_task();
         if only_try::applies(view, &service.id, source, now) {
-            annotations.mark_as_tried_once();
+            blank.edit_facts(|facts| facts.is_tried_once = true);
         }
+        let mut annotations = Arc::unwrap_or_clone(blank.service_annotations);
+        let facts = blank.service_facts.map(Arc::unwrap_or_clone);
+        let existing_facts = existing.and_then(|task| task.service_facts.as_ref());
 
         let cluster = view.default_cluster();
         if cluster.is_some_and(|cluster| cluster.spec.task_docker_api == Some(false)) {
@@ -85,6 +89,7 @@ impl TaskTemplate {
         Self {
             spec: shared(existing.map(|task| &task.spec), spec),
             annotations: shared(existing.map(|task| &task.service_annotations), annotations),
+            facts: facts.map(|facts| shared(existing_facts, facts)),
             endpoint,
             log_driver,
             service: service.clone(),
@@ -115,6 +120,7 @@ impl TaskTemplate {
             spec_version: self.spec_version,
             service_id: self.service.id.clone(),
             service_annotations: self.annotations.clone(),
+            service_facts: self.facts.clone(),
             endpoint: self.endpoint.clone(),
             log_driver: self.log_driver.clone(),
             job_iteration: is_job(&self.service).then(|| Arc::new(job_iteration(&self.service))),

@@ -35,7 +35,7 @@ pub fn of_hook(view: &View, job: &Service) -> Option<HookVolumes> {
 
 /// For the task of a hook, returns a volume of its service with the ID of the node that has it.
 pub(super) fn bound_volume_of_service(view: &View, task: &Task) -> Option<(String, String)> {
-    let name = task.service_annotations.hook_owner()?;
+    let name = task.hook_owner()?;
     let hook = of_hook(view, view.service(&task.service_id)?)?;
     let owner = VolumeOwner::new(name, hook.slot, &hook.service_id);
 
@@ -45,7 +45,7 @@ pub(super) fn bound_volume_of_service(view: &View, task: &Task) -> Option<(Strin
 
 /// For the task of a service or of a later hook, returns a volume that the first hook has filled, with the ID of its node.
 pub(super) fn volume_of_first_hook(view: &View, task: &Task) -> Option<(String, String)> {
-    let service = task.service_annotations.hook_owner().unwrap_or(&task.service_annotations.name);
+    let service = task.hook_owner().unwrap_or(&task.service_annotations.name);
     let job = view.service_named(&format!("{service}-pre-start-1"))?;
     let hook = of_hook(view, job)?;
 

@@ -64,7 +64,7 @@ fn has_usable_report(task: &Task) -> bool {
 
     // The statuses that earlier releases have stored lack the names.
     let has_name = |path: &String| declared.generated_name_at(path).is_some();
-    !task.service_annotations.is_of_project() && declared.anonymous_paths.iter().all(has_name)
+    !task.is_of_project() && declared.anonymous_paths.iter().all(has_name)
 }
 
 fn add_image(known: &mut ServiceImages, reported: ReportedImage) {

@@ -37,12 +37,11 @@ pub fn restore_sent_folders(restored: &mut [StackService], deployed: &[&Service]
         };
 
         // This rollback may have written the service already, before the leader changed.
-        let annotations = running.spec.annotations.as_ref();
-        let is_requested = annotations.and_then(|own| own.folder_restoration()) == Some(number);
+        let is_requested = running.spec.facts().folder_restoration == Some(number);
         if keeps_images && !is_requested {
             force_new_tasks(spec, &running.spec);
         }
-        spec.annotations.get_or_insert_default().set_folder_restoration(number);
+        spec.edit_facts(|facts| facts.folder_restoration = Some(number));
     }
 }
 

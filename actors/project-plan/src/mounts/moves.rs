@@ -238,7 +238,7 @@ impl PathChanges {
             // A running task keeps its folder, so the permission may lie unused until another folder is lost too.
             let lost = held.iter().map(|(path, _)| *path).chain(deleted.iter().copied());
             let folders = Vec::from_iter(lost.map(String::as_str));
-            spec.annotations.get_or_insert_default().permit_fresh_start_on(&folders, time);
+            spec.permit_fresh_start_on(&folders, time);
 
             let with_data =
                 held.into_iter().filter(|(_, state)| **state != FolderState::DeletedEmpty);

@@ -2,11 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::{
-    compose_project::restarts_with,
-    swarm::Project,
-    wire::{Annotations, Service},
-};
+use protocol::{swarm::Project, wire::Service};
 use rollout::object::service::name;
 
 use crate::deployed::{DeployedProject, spec_of};
@@ -36,8 +32,11 @@ impl<'p> DependencyGraph<'p> {
 
         let mut followers = Edges::new();
         for spec in project.services.iter().map(spec_of).filter(|spec| !spec.is_stopped()) {
-            for followed in restarts_with(spec) {
-                followers.entry(followed).or_default().insert(spec.name());
+            let facts = spec.facts();
+            for followed in
+                facts.restarting_dependencies.iter().filter_map(|own| project.service(own))
+            {
+                followers.entry(name(followed)).or_default().insert(spec.name());
             }
         }
 
@@ -54,9 +53,9 @@ impl<'p> DependencyGraph<'p> {
         self.services.iter().map(spec_of).any(|spec| {
             let depends =
                 self.dependencies.get(spec.name()).is_some_and(|all| all.contains(needed));
-            let mut healthy = spec.annotations.iter().flat_map(Annotations::healthy_dependencies);
+            let awaits_health = spec.facts().healthy_dependencies.iter().any(|name| name == needed);
 
-            (depends && spec.is_job()) || healthy.any(|name| name == needed)
+            (depends && spec.is_job()) || awaits_health
         })
     }
 

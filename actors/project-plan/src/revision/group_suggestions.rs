@@ -139,9 +139,8 @@ mod tests {
 
     fn client(name: &str, image: &str, argument: &str) -> ServiceSpec {
         let mut spec = ServiceSpec::default();
-        let annotations = spec.annotations.get_or_insert_default();
-        annotations.name = name.to_owned();
-        annotations.mark_as_of_project();
+        spec.annotations.get_or_insert_default().name = name.to_owned();
+        spec.edit_facts(|facts| facts.project = "shop".into());
 
         let args = vec![argument.to_owned()];
         let container = ContainerSpec { image: image.to_owned(), args, ..Default::default() };

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    compose_project::restarts_with,
     finding::{Finding, FindingCode},
     swarm::{MountedFiles, ProjectFacts, ReplaceCause, ServiceFacts, StackService},
     wire::{Service, ServiceSpec},
@@ -98,6 +97,7 @@ impl CauseSearch<'_> {
     /// Returns why a deployed service needs new tasks. The causes that replace all tasks come first.
     fn cause(&self, spec: &ServiceSpec, facts: &ServiceFacts) -> Option<ReplaceCause> {
         let network_owner = spec.container().and_then(|own| own.instructions().network_owner());
+        let followed = &spec.facts().restarting_dependencies;
 
         if let Some(owner) = spec.hook_owner() {
             self.starting.contains(owner).then_some(ReplaceCause::DueHook)
@@ -113,7 +113,7 @@ impl CauseSearch<'_> {
             Some(facts.requested())
         } else if network_owner.is_some_and(|owner| self.with_new_tasks.contains(owner)) {
             Some(ReplaceCause::ReplacedNetworkOwner)
-        } else if restarts_with(spec).any(|name| self.is_replaced_server(name)) {
+        } else if followed.iter().any(|name| self.is_replaced_server(name)) {
             Some(ReplaceCause::RestartedDependency)
         } else {
             self.cause_in_condition(spec, self.cluster.running.get(spec.name())?)

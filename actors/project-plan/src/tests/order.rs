@@ -30,7 +30,7 @@ fn group() -> DeployedProject {
     project.dependencies.clear();
 
     for name in ALL {
-        spec_mut(&mut project, name).annotations.get_or_insert_default().set_group("etcd");
+        spec_mut(&mut project, name).edit_facts(|facts| facts.group = "etcd".into());
     }
     project
 }
@@ -90,8 +90,8 @@ fn start_keeps_replicas_that_were_set_after_the_stop() {
 #[test]
 fn restart_includes_the_services_that_restart_with_the_named_one() {
     let mut project = shop();
-    let api = spec_mut(&mut project, "api").annotations.get_or_insert_default();
-    api.set_restarting_dependencies(&["db".into()]);
+    let api = spec_mut(&mut project, "api");
+    api.edit_facts(|facts| facts.restarting_dependencies = vec!["db".into()]);
 
     let command = plan(&request(restart(Companions::Followers), &["db"]), &project).unwrap();
 
@@ -169,8 +169,8 @@ fn start_awaits_the_health_of_a_dependency_only_for_those_that_ask() {
     let mut project = shop();
     assert_eq!(ready_when_started(&project, start(Companions::None)), ["db", "api", "web"]);
 
-    let api = spec_mut(&mut project, "api").annotations.as_mut().unwrap();
-    api.set_healthy_dependencies(&["db".into()]);
+    let api = spec_mut(&mut project, "api");
+    api.edit_facts(|facts| facts.healthy_dependencies = vec!["db".into()]);
     project.needed_healthy.insert("api".into());
     assert_eq!(ready_when_started(&project, start(Companions::None)), ["web"]);
 }

@@ -67,7 +67,7 @@ fn check_task(view: &View, task: &Task, start: &ExecStart) -> Result<(), Error> 
 /// Whether the node of an ended task can reach the files of its container. Only `cp` needs that, for projects.
 fn keeps_files(view: &View, task: &Task) -> bool {
     view.node(&task.node_id).is_some_and(|node| node.program().has_extensions())
-        && task.service_annotations.is_of_project()
+        && task.is_of_project()
 }
 
 /// Fails if an open session must end. `waited` is `None` once the node has attached.

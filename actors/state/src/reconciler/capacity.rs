@@ -121,11 +121,12 @@ pub fn encoded_bytes(task: &Task) -> usize {
     let endpoint = task.endpoint.as_ref().map_or(0, |endpoint| endpoint.encoded_len());
     let own = task.annotations.as_ref().map_or(0, |annotations| annotations.encoded_len());
     let driver = task.log_driver.as_ref().map_or(0, |driver| driver.encoded_len());
+    let facts = task.service_facts.as_ref().map_or(0, |facts| facts.encoded_len());
     let lists = encoded_list(&task.networks)
         + encoded_list(&task.assigned_generic_resources)
         + encoded_list(&task.volumes);
     let bodies = task.spec.encoded_len() + task.service_annotations.encoded_len();
-    bodies + own + endpoint + driver + lists + REST_BYTES
+    bodies + facts + own + endpoint + driver + lists + REST_BYTES
 }
 
 fn encoded_list(list: &[impl Message]) -> usize {

@@ -144,9 +144,10 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let Project { mut root, mut context, inactive, folder, .. } = project;
     scope::check_stack_name(name, &root)?;
     let project_folder = context.is_compose.then_some(folder);
+    let mut hook_owners = BTreeMap::new();
     if context.is_compose {
         rewrite::resolve_references(&mut root, name, &mut context)?;
-        pre_start::add_jobs(&mut root, name, &mut context)?;
+        hook_owners = pre_start::add_jobs(&mut root, name, &mut context)?;
     }
 
     let section = |key| Field(root.get(key));
@@ -164,6 +165,9 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let mut unset_variables = Vec::new();
     for (key, node) in services.map()? {
         let mut spec = service::convert(key, node, jobs.contains(&**key), &mut scope)?;
+        if let Some(owner) = hook_owners.remove(&**key) {
+            spec.edit_facts(|facts| facts.hook_owner = owner);
+        }
         let name = scope.service_name(key);
         unset_variables.extend(unset_variables::of_service(&name, node, &scope.context));
         restrictions.insert(&**key, restrictions::apply(node, &mut spec, &scope)?);

@@ -1,9 +1,9 @@
 //! Turns each `pre_start` hook into a job for which its service waits. The plan of a deployment runs such a job only if
 //! the service is about to start.
 
-use protocol::{
-    compose_project::PRE_START_LABEL, docker_api::ROLE_LABEL, local_volume::SLOT_SUFFIX,
-};
+use std::collections::BTreeMap;
+
+use protocol::{docker_api::ROLE_LABEL, local_volume::SLOT_SUFFIX};
 
 use super::{rewrite::section_mut, scope::project_service_name};
 use crate::{
@@ -42,9 +42,17 @@ pub(crate) fn job_keys(key: &str, service: &Node) -> Vec<String> {
     (1..=count).map(|number| format!("{key}-pre-start-{number}")).collect()
 }
 
-/// Adds the jobs of all hooks to the services of a project. All volumes must have their names.
-pub(super) fn add_jobs(root: &mut Node, stack: &str, context: &mut Context<'_>) -> Result<()> {
-    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
+/// Adds the jobs of all hooks to the services of a project. All volumes must have their names. Returns the full name of
+/// the service of each job, by the key of the job.
+pub(super) fn add_jobs(
+    root: &mut Node,
+    stack: &str,
+    context: &mut Context<'_>,
+) -> Result<BTreeMap<String, String>> {
+    let mut owners = BTreeMap::new();
+    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else {
+        return Ok(owners);
+    };
 
     let mut jobs = Mapping::new();
     for (key, service) in services.iter_mut() {
@@ -63,12 +71,13 @@ pub(super) fn add_jobs(root: &mut Node, stack: &str, context: &mut Context<'_>) 
             context.count(&hook.place, extent.values, extent.bytes)?;
 
             let mut job = job_like(service, hook);
-            link_to_service(&mut job, stack, key);
+            share_build(&mut job, stack, key);
             apply(hook, &mut job)?;
 
             // The next hook inherits this dependency, so the hooks run in their order.
             let completion = hook.with_fields([("condition", "service_completed_successfully")]);
             section_mut(service, "depends_on").insert(&job_key, completion);
+            owners.insert(job_key.clone(), project_service_name(stack, key));
             jobs.insert(job_key, job);
         }
 
@@ -83,7 +92,7 @@ pub(super) fn add_jobs(root: &mut Node, stack: &str, context: &mut Context<'_>) 
             );
         }
     }
-    Ok(())
+    Ok(owners)
 }
 
 fn has_volumes_of_replicas(service: &Node) -> bool {
@@ -119,11 +128,8 @@ fn job_like(service: &Node, hook: &Node) -> Node {
     job
 }
 
-/// Labels a job as a hook of the service with a key, and lets both share one build.
-fn link_to_service(job: &mut Node, stack: &str, key: &str) {
-    let owner = job.with_text(project_service_name(stack, key));
-    section_mut(section_mut(job, "deploy"), "labels").insert(PRE_START_LABEL, owner);
-
+/// Lets a job without an image run the one that is built for the service with a key.
+fn share_build(job: &mut Node, stack: &str, key: &str) {
     if job.get("image").is_none() {
         job.insert("image", job.with_text(super::build::default_image(stack, key)));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use protocol::{
     compose_container::is_container_name,
-    compose_project::{keep_image_volumes, label_progress_deadline},
+    compose_project::{keep_image_volumes, record_progress_deadline},
     container_option::Instruction,
     image::is_host,
     swarm::Sticky,
@@ -35,10 +35,10 @@ pub(super) fn complete(
     check_fixed_address(service, &spec)?;
     interfaces::add(service, &mut spec, scope)?;
 
-    spec.annotations.get_or_insert_default().mark_as_of_project();
+    spec.edit_facts(|facts| facts.project = scope.name.to_owned());
     set_default_restart(service, &mut spec);
-    label_progress_deadline(&mut spec);
-    label_dependencies(service, &mut spec, scope);
+    record_progress_deadline(&mut spec);
+    record_dependencies(service, &mut spec, scope);
 
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
     let task = spec.task.get_or_insert_default();
@@ -83,7 +83,7 @@ pub(super) fn complete(
 }
 
 /// Records for which services a server waits after a reboot, and with which it restarts.
-fn label_dependencies(service: &Node, spec: &mut ServiceSpec, scope: &StackScope<'_, '_>) {
+fn record_dependencies(service: &Node, spec: &mut ServiceSpec, scope: &StackScope<'_, '_>) {
     if spec.is_job() {
         return;
     }
@@ -96,9 +96,10 @@ fn label_dependencies(service: &Node, spec: &mut ServiceSpec, scope: &StackScope
     let healthy = names_of(|dependency| dependency.text_of("condition") == "service_healthy");
     let restarting = names_of(|dependency| Field(dependency.get("restart")).flag() == Ok(true));
 
-    let annotations = spec.annotations.get_or_insert_default();
-    annotations.set_healthy_dependencies(&healthy);
-    annotations.set_restarting_dependencies(&restarting);
+    spec.edit_facts(|facts| {
+        facts.healthy_dependencies = healthy;
+        facts.restarting_dependencies = restarting;
+    });
 }
 
 /// Adds the labels that give a container the labels, the name and the exposed ports that it has under Compose.

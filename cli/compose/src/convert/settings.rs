@@ -108,7 +108,7 @@ fn set_group(node: &Node, spec: &mut ServiceSpec) -> Result<()> {
         return Err(node.error("a job cannot be a member of a group: remove this key"));
     }
 
-    spec.annotations.get_or_insert_default().set_group(name);
+    spec.edit_facts(|facts| facts.group = name.to_owned());
     Ok(())
 }
 

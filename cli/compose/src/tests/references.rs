@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use protocol::compose_project::{GROUP_LABEL, NEEDS_HEALTHY_LABEL, restarts_with};
+use protocol::facts::labels::{GROUP_LABEL, NEEDS_HEALTHY_LABEL};
 
 use crate::{Dependencies, Diagnostic, Options, Stack, convert, load_as_compose};
 
@@ -17,7 +17,7 @@ fn stack(services: &str) -> Result<Stack, Diagnostic> {
 }
 
 #[test]
-fn dependencies_for_reboots_and_restarts_become_labels() {
+fn dependencies_for_reboots_and_restarts_become_facts() {
     let dependencies = "a: {condition: service_healthy}, b: {restart: true}";
     let stack = stack(&format!(
         "a: &a {{image: a}}, b: *a, c: {{image: c, depends_on: {{{dependencies}}}}}"
@@ -26,7 +26,7 @@ fn dependencies_for_reboots_and_restarts_become_labels() {
 
     let spec = &stack.service("p_c").unwrap().spec;
     assert_eq!(spec.label(NEEDS_HEALTHY_LABEL), Some("p_a"));
-    assert_eq!(Vec::from_iter(restarts_with(spec)), ["p_b"]);
+    assert_eq!(spec.facts().restarting_dependencies, ["p_b"]);
 }
 
 #[test]
@@ -36,6 +36,7 @@ fn hooks_are_selected_with_their_service_and_run_in_order() {
     stack.select(&["web".to_owned()], Dependencies::Excluded);
 
     let second = stack.service("p_web-pre-start-2").unwrap();
+    assert_eq!(second.spec.hook_owner(), Some("p_web"));
     assert!(second.spec.is_job() && second.depends_on.contains_key("p_web-pre-start-1"));
 }
 

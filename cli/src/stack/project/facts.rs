@@ -109,8 +109,7 @@ impl FactSources<'_> {
 
         // A task that waits for a deleted folder lacks the permission to create it.
         let mut own = tasks.iter().filter(|task| task.service_id == deployed.id);
-        let permission = wanted.annotations.as_ref().and_then(|own| own.fresh_start_permission());
-        let awaits_folder = permission.is_some() && !own.any(is_running);
+        let awaits_folder = wanted.fresh_start().is_some() && !own.any(is_running);
 
         if self.options.recreated.contains(name) {
             ReplaceCause::Forced

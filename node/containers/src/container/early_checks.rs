@@ -86,7 +86,7 @@ impl TaskContainer {
         let has_own_pace = requested.is_some_and(|requested| requested.start_interval.is_some());
 
         let is_left_to_engine = has_own_pace || check.has_data_in_memory || check.is_behind_traefik;
-        if !self.is_of_project() || is_left_to_engine {
+        if !self.task.is_of_project() || is_left_to_engine {
             return None;
         }
 

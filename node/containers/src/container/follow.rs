@@ -124,7 +124,7 @@ impl TaskContainer {
     /// Returns true once for the task of a project, so that its status shows its process before the first health check.
     /// `up --detach` and dependent services wait for that.
     fn take_unreported_start(&self) -> bool {
-        let is_first_start = self.is_of_project() && !self.runs.has_restarted();
+        let is_first_start = self.task.is_of_project() && !self.runs.has_restarted();
 
         is_first_start && !self.remarks.has_reported_start.replace(true)
     }
@@ -197,8 +197,8 @@ impl TaskContainer {
 
     /// Whether a container that has never been healthy may run on although its checks fail.
     fn may_still_become_healthy(&self, container: &ObservedContainer) -> bool {
-        let Some(service) = &self.task.service_annotations else { return false };
-        container.age_at_failed_check.is_some_and(|age| age < first_health_timeout(service))
+        let timeout = first_health_timeout(&self.task.facts());
+        container.age_at_failed_check.is_some_and(|age| age < timeout)
     }
 
     /// Returns the error of the health checks if they have stopped the container, and otherwise the `exit` of its program.

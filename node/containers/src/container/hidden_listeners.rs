@@ -68,7 +68,7 @@ impl ListenerSearch {
 impl TaskContainer {
     /// Begins the search for the present run, unless it has begun.
     pub(super) fn search_hidden_listeners(&self) {
-        let Some(network) = self.node.network.as_ref().filter(|_| self.is_of_project()) else {
+        let Some(network) = self.node.network.as_ref().filter(|_| self.task.is_of_project()) else {
             return;
         };
         let Some(pid) = self.main_process.current().map(|process| process.identity.pid) else {

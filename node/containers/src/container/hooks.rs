@@ -44,8 +44,7 @@ impl TaskContainer {
             return Ok(());
         };
 
-        let deadline = self.task.service_annotations.as_ref().map(first_health_timeout);
-        let limit = deadline.unwrap_or_default().max(POST_START_TIMEOUT_MIN);
+        let limit = first_health_timeout(&self.task.facts()).max(POST_START_TIMEOUT_MIN);
         let Err(error) = self.run_hooks(HookPhase::PostStart, &container, limit).await else {
             return Ok(());
         };

@@ -8,7 +8,6 @@ use protocol::{
     image_volume::VolumeOwner,
     swarm::{DeclaredVolumes, HookVolumes, KeptVolumes},
     wire::{self, ContainerStatus, TaskSpec},
-    writers::Writer,
 };
 
 use super::TaskContainer;
@@ -88,8 +87,7 @@ impl TaskContainer {
             complete_report(declared, spec);
         }
 
-        let is_of_project = Writer::of_assignment(&self.task).is_some_and(Writer::is_of_project);
-        if !is_of_project && !self.keeps_image_volumes() {
+        if !self.task.is_of_project() && !self.keeps_image_volumes() {
             status.image_volumes.take_if(|declared| declared.anonymous_paths.is_empty());
         }
         Some(status)
@@ -164,8 +162,7 @@ impl TaskContainer {
         }
 
         let hook = self.hook_volumes()?;
-        let service = self.task.service_annotations.as_ref()?.hook_owner()?;
-        Some(VolumeOwner::new(service, hook.slot, &hook.service_id))
+        Some(VolumeOwner::new(self.task.hook_owner()?, hook.slot, &hook.service_id))
     }
 
     fn hook_volumes(&self) -> Option<&HookVolumes> {

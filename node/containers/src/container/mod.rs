@@ -381,7 +381,7 @@ impl TaskContainer {
     /// Deletes the secrets, configs and socket of the container that was created for a task.
     fn delete_own_files(&self, creator: &str) {
         // Without this file, the engine refuses `docker compose start` for the container of an ended task.
-        if self.is_of_project() {
+        if self.task.is_of_project() {
             fs::remove_file(self.node.records.hosts_path(creator)).ok();
         }
 

@@ -12,7 +12,7 @@ use std::{
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::Mount;
 use node_os::blocking::spawn_blocking;
-use protocol::{compose_project::is_of_project, local_volume::is_system_path, wire::mount::Type};
+use protocol::{local_volume::is_system_path, wire::mount::Type};
 
 use super::{TaskContainer, volume_fill::VolumeFiller};
 use crate::{
@@ -174,7 +174,7 @@ impl TaskContainer {
     /// Whether a mount is a writable folder of a Compose project, and so meant for its data.
     fn is_data_of_project(&self, mount: &Mount) -> bool {
         let source = mount.source.as_deref().unwrap_or_default();
-        let is_compose = self.task.service_annotations.as_ref().is_some_and(is_of_project);
+        let is_compose = self.task.is_of_project();
         let is_of_system = is_system_path(source) || Path::new(source).starts_with("/etc");
         let is_writable = mount.read_only != Some(true);
 

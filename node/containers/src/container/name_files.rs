@@ -126,9 +126,10 @@ impl TaskContainer {
         if self.task.instructions().has_own_names() {
             for network in &self.task.networks {
                 // The name of the first replica must lead there from the other replicas too.
-                let service = self.task.service_annotations.as_ref().filter(|_| self.task.slot > 1);
-                let of_first =
-                    service.and_then(|service| first_container_alias(service, &network.aliases));
+                let is_later_replica = self.task.is_of_project() && self.task.slot > 1;
+                let service = self.task.service_annotations.as_ref().filter(|_| is_later_replica);
+                let of_first = service
+                    .and_then(|service| first_container_alias(&service.name, &network.aliases));
                 names.extend(
                     network
                         .aliases

@@ -178,7 +178,7 @@ impl TaskContainer {
     /// Returns the paths of this machine to which a container of a project can write.
     fn written_sources(&self) -> Vec<&str> {
         let is_local = matches!(self.node.config.engine, EngineAddress::Unix(_));
-        let is_compose = self.is_of_project()
+        let is_compose = self.task.is_of_project()
             || self.task.container().is_some_and(ContainerSpec::is_labelled_as_compose);
         let Some(container) = self.task.container().filter(|_| is_local && is_compose) else {
             return Vec::new();

@@ -6,7 +6,6 @@ use actors_agent::agent::traits::ExecutorError;
 use actors_runtime::environment::Clock;
 use node_os::clock::SystemClock;
 use protocol::{
-    compose_project::is_of_project,
     objects::unix_nanos,
     swarm::{StopReason, container_exit::Cause},
     wire,
@@ -55,10 +54,6 @@ impl TaskContainer {
         elapsed.min(TIME_SINCE_EXIT_MAX)
     }
 
-    pub(super) fn is_of_project(&self) -> bool {
-        self.task.service_annotations.as_ref().is_some_and(is_of_project)
-    }
-
     /// Notes what a look shows of the present run.
     pub(super) async fn observe_run(
         &self,
@@ -73,7 +68,7 @@ impl TaskContainer {
 
         if container.has_ended_before {
             match self.runs.present.get() {
-                _ if !self.is_of_project() => return Ok(RunOrigin::Outside),
+                _ if !self.task.is_of_project() => return Ok(RunOrigin::Outside),
                 KnownRun::Seen(started) if started != container.started => {
                     return Ok(RunOrigin::Outside);
                 }

@@ -11,7 +11,7 @@ use actors_agent::agent::traits::ExecutorError;
 use bollard::{Docker, query_parameters::DownloadFromContainerOptionsBuilder};
 use futures_util::{StreamExt, TryStreamExt};
 use node_task_inputs::payloads::{PayloadFile, PayloadReference};
-use protocol::{compose_project::is_of_project, project_path::FILE_NAME};
+use protocol::project_path::FILE_NAME;
 use walkdir::WalkDir;
 
 use super::TaskContainer;
@@ -33,11 +33,11 @@ impl TaskContainer {
     /// Brings the task's version of each sent folder into its volume. A one-off run takes the files as they are.
     pub(super) async fn update_sent_folders(&self) -> Result<(), ExecutorError> {
         let annotations = self.task.service_annotations.as_ref();
-        let Some(service) = annotations.filter(|service| is_of_project(service)) else {
+        let Some(service) = annotations.filter(|_| self.task.is_of_project()) else {
             return Ok(());
         };
 
-        let restoration = service.folder_restoration();
+        let restoration = self.task.facts().folder_restoration;
         let mut remarks = Vec::new();
         for fill in self.task.instructions().volume_fills() {
             // A deployer may name any volume in the instruction, but mount only some.

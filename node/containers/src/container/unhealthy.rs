@@ -48,8 +48,7 @@ impl UnhealthyRule {
     /// Keeps a member of a group, and the only replica of a service with data. A task without a permit counts only its group.
     fn by_default(task: &wire::Task) -> Self {
         let Some(permit) = &task.restart_permit else {
-            let service = task.service_annotations.as_ref();
-            let is_member = service.is_some_and(|service| service.group().is_some());
+            let is_member = !task.facts().group.is_empty();
             return if is_member { Self::Keep } else { Self::Stop };
         };
 

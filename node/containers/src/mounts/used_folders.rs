@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, fs, io, path::Path};
 
 use node_os::atomic_file::{MODE_PRIVATE, write_durable};
-use protocol::wire::Task;
+use protocol::{swarm::FreshStart, wire::Task};
 
 /// The name of the record in its folder.
 const FILE: &str = "used-folders.json";
@@ -69,6 +69,6 @@ pub(super) fn boot_of_temporary_path(path: &Path) -> Option<String> {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
 }
 
-fn permission(task: &Task) -> Option<&str> {
-    task.service_annotations.as_ref()?.fresh_start_permission()
+fn permission(task: &Task) -> Option<String> {
+    task.facts().fresh_start.as_ref().map(FreshStart::to_label)
 }

@@ -139,7 +139,7 @@ fn unhealthy_container_is_stopped() {
 async fn start_with_check_failed_at(node: &DockerNode, time: &str) -> Result<(), ExecutorError> {
     let mut task = checked_task();
     let labels = &mut task.service_annotations.get_or_insert_default().labels;
-    labels.insert(protocol::writers::COMPOSE_LABEL.to_owned(), "true".to_owned());
+    labels.insert(protocol::facts::labels::COMPOSE_LABEL.to_owned(), "true".to_owned());
     let controller = node.controller(&task);
     assert_eq!(controller.prepare().await, Ok(()));
     assert!(matches!(controller.start().await, Err(ExecutorError::InProgress(_))));

@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use actors_agent::agent::traits::{Controller, ExecutorError, LogOptions};
 use futures_util::StreamExt;
-use protocol::{swarm::container_exit::Cause, wire, writers::COMPOSE_LABEL};
+use protocol::{facts::labels::COMPOSE_LABEL, swarm::container_exit::Cause, wire};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 

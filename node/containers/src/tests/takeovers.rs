@@ -15,7 +15,9 @@ fn project_task(id: &str, predecessor: &str) -> wire::Task {
     let permit = RestartPermit { takes_over_task_id: predecessor.into(), ..Default::default() };
     let mut task = wire::Task { restart_permit: Some(Box::new(permit)), ..task(id) };
 
-    task.service_annotations.get_or_insert_default().mark_as_of_project();
+    let facts = task.compose_service.get_or_insert_default();
+    facts.is_typed = true;
+    facts.project = "shop".into();
     task
 }
 

@@ -1,9 +1,8 @@
 //! Which containers run on while their health checks fail, and what their status says.
 
 use protocol::{
-    compose_project::GROUP_LABEL,
+    facts::labels::{COMPOSE_LABEL, GROUP_LABEL},
     swarm::{RestartPermit, StopReason, UnhealthyPolicy},
-    writers::COMPOSE_LABEL,
 };
 use serde_json::json;
 

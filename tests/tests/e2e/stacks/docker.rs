@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use protocol::writers::COMPOSE_LABEL;
+use protocol::facts::labels::COMPOSE_LABEL;
 
 use super::{Project, assert_has, example};
 use crate::{

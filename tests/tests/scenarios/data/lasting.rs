@@ -4,11 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use actors::{agent::simulated::EngineFault, control::logic::service};
 use protocol::{
-    compose_project::NEEDS_HEALTHY_LABEL,
+    facts::labels::{COMPOSE_LABEL, NEEDS_HEALTHY_LABEL},
     objects::{Kind, Node, Task, TaskState},
     release::Release,
     wire::{self, NodeRole, update_status::UpdateState},
-    writers::COMPOSE_LABEL,
 };
 use tests::{data::DataWorld, stories::Story};
 

@@ -23,10 +23,10 @@ impl TaskTable {
             return None;
         }
 
-        let service = own.task.service_annotations.as_ref()?;
+        let facts = own.task.facts();
         let restarting = self.unfinished().filter(|other| other.status.is_restarting());
         let mut names = restarting
             .filter_map(|other| Some(other.task.service_annotations.as_ref()?.name.as_str()));
-        names.find(|name| service.healthy_dependencies().any(|dependency| dependency == *name))
+        names.find(|name| facts.healthy_dependencies.iter().any(|dependency| dependency == *name))
     }
 }

@@ -57,14 +57,8 @@ fn outline(task: &Task) -> wire::Task {
         ..Default::default()
     };
 
-    let mut service_annotations = wire::Annotations::default();
-    if task.service_annotations.is_tried_once() {
-        service_annotations.mark_as_tried_once();
-    }
-
-    wire::Task::from(&Task {
+    let mut outline = Task {
         id: task.id.clone(),
-        service_annotations: service_annotations.into(),
         meta: task.meta,
         spec: spec.into(),
         spec_version: task.spec_version,
@@ -74,5 +68,9 @@ fn outline(task: &Task) -> wire::Task {
         status: task.status.clone(),
         desired_state: task.desired_state,
         ..Task::default()
-    })
+    };
+    if task.facts().is_tried_once {
+        outline.edit_facts(|facts| facts.is_tried_once = true);
+    }
+    wire::Task::from(&outline)
 }

@@ -138,8 +138,7 @@ fn create_one_off(
 /// Refuses to start the program of a server beside its tasks or another such run, on the data that they write to.
 fn check_no_second_server(view: &View, source: &Service, job: &ServiceSpec) -> Result<(), Error> {
     let runs_server = |other: &Service| {
-        let server = other.spec.annotations.as_ref().and_then(|job| job.server_of_run());
-        server == Some(source.id.as_str())
+        other.spec.facts().server_of_run == source.id.as_str()
             && other.runs().is_some_and(|runs| runs.results.is_empty())
     };
     let is_running = view.tasks_of_service(&source.id).any(|task| is_live(task) || is_wanted(task))
@@ -151,8 +150,12 @@ fn check_no_second_server(view: &View, source: &Service, job: &ServiceSpec) -> R
     let mut server = ServiceSpec::clone(&source.spec);
     mount_image_volumes(view, source, &mut server);
 
-    // The labels of the service say whether mounted folders count as data.
-    let job = &ServiceSpec { annotations: server.annotations.clone(), ..job.clone() };
+    // The facts of the service say whether mounted folders count as data.
+    let job = &ServiceSpec {
+        annotations: server.annotations.clone(),
+        compose: server.compose.clone(),
+        ..job.clone()
+    };
 
     let first_slot = 1;
     let written_by =

@@ -9,8 +9,8 @@ use actors_placement::{
     spec::is_dirty,
 };
 use protocol::{
-    compose_project::PRE_START_LABEL,
     container_option::Instruction,
+    facts::labels::PRE_START_LABEL,
     image_volume::VolumeOwner,
     objects::Kind,
     swarm::{DeclaredVolumes, HookVolumes, ImagePaths, ProjectData, ServiceImages, Sticky},

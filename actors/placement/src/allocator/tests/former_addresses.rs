@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use protocol::{
+    facts::labels::COMPOSE_LABEL,
     objects::{Object, Service},
-    writers::COMPOSE_LABEL,
 };
 
 use super::{Rig, configured, service};

@@ -29,7 +29,7 @@ pub(super) fn is_always_placed_alone(task: &Task) -> bool {
         || group::is_member(task)
         || task.spec.may_have_local_volumes()
         || task.spec.may_mount_project_paths()
-        || task.service_annotations.hook_owner().is_some()
+        || task.hook_owner().is_some()
 }
 
 /// The position of a task in the queue. Slot 1 comes first: it needs the node with the existing

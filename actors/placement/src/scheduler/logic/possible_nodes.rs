@@ -23,8 +23,7 @@ pub fn possible_nodes<'v>(view: &'v View, spec: &ServiceSpec) -> Vec<&'v Arc<Nod
         service_id: stored.map(|service| service.id.clone()).unwrap_or_default(),
         slot: 1,
         spec: Arc::new(spec.task.clone().unwrap_or_default()),
-        service_annotations: Arc::new(spec.annotations.clone().unwrap_or_default()),
-        ..Task::default()
+        ..spec.blank_task()
     };
 
     let kind = EquivalenceClass::of(&task);

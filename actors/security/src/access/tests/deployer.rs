@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
-    compose_project::PRE_START_LABEL,
+    facts::labels::PRE_START_LABEL,
     objects::{Network, Service, Task, Volume},
     rpc::{RPCS, find},
     swarm::{
@@ -418,6 +418,19 @@ fn deployer_cannot_share_the_image_volumes_of_an_admin_with_a_hook() {
 
     assert!(may_create_hook_of("web"));
     assert!(!may_create_hook_of("agent"));
+}
+
+#[test]
+fn deployer_cannot_hide_the_owner_of_a_hook_behind_a_fact() {
+    let mut hook = spec(|_, _| {});
+    hook.edit_facts(|facts| {
+        facts.hook_owner = "web".into();
+        facts.hook_volumes = Some(HookVolumes::default());
+    });
+    hook.annotations.get_or_insert_default().labels.insert(PRE_START_LABEL.into(), "agent".into());
+
+    let request = wire::CreateServiceRequest { spec: Some(hook) };
+    assert!(!is_allowed("/CreateService", &request, &view()));
 }
 
 /// An admin could write that version between the check and the run, so an unchecked spec would run.

@@ -190,7 +190,7 @@ impl AssignmentSet {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct TaskAdditions {
     permit: Option<RestartPermit>,
-    compose_service: Option<Box<ComposeService>>,
+    compose_settings: Option<Box<ComposeService>>,
     kept_volumes: Option<KeptVolumes>,
 }
 
@@ -205,10 +205,10 @@ impl TaskAdditions {
 
         if task.status.state <= TaskState::RUNNING {
             additions.permit = permit(view, task);
-            additions.compose_service.clone_from(&service.spec.compose);
+            additions.compose_settings = service.spec.compose_settings();
         }
-        if let Some(compose) = &mut additions.compose_service {
-            compose.hook_volumes = hook_volumes::of_hook(view, service);
+        if let Some(settings) = &mut additions.compose_settings {
+            settings.hook_volumes = hook_volumes::of_hook(view, service);
         }
         (additions != Self::default()).then_some(additions)
     }
@@ -242,6 +242,7 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
         node_id,
         annotations,
         service_annotations,
+        service_facts,
         status: _,
         desired_state,
         networks,
@@ -266,6 +267,7 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
         && *job_iteration == other.job_iteration
         && *annotations == other.annotations
         && *service_annotations == other.service_annotations
+        && *service_facts == other.service_facts
         && *networks == other.networks
         && *endpoint == other.endpoint
         && *log_driver == other.log_driver
@@ -276,15 +278,17 @@ fn has_same_spec(one: &Task, other: &Task) -> bool {
 
 /// Returns the assignment of a task. The checks of its local volumes are not stored with it, so they outdate no task.
 fn update(view: &View, task: &Task, additions: Option<&TaskAdditions>) -> wire::AssignmentChange {
-    let TaskAdditions { permit, compose_service, kept_volumes } =
+    let TaskAdditions { permit, compose_settings, kept_volumes } =
         additions.cloned().unwrap_or_default();
-    let assigned = wire::Task {
+    let mut assigned = wire::Task {
         copy_checks: copies::checks(view, task),
         restart_permit: permit.map(Box::new),
-        compose_service,
         kept_volumes: kept_volumes.map(Box::new),
         ..task.into()
     };
+    if let Some(settings) = compose_settings {
+        assigned.compose_service.get_or_insert_default().copy_settings_from(&settings);
+    }
     change(AssignmentAction::Update, Item::Task(assigned))
 }
 

@@ -248,10 +248,12 @@ pub(super) fn services(service: &Service) -> BTreeMap<String, OverlayService> {
         });
 
         // Among several replicas, `shop-web-1` is the name of the first task.
-        let replicated =
-            service.spec.annotations.as_ref().filter(|_| service.spec.replicas() > Some(1));
-        let of_first =
-            replicated.and_then(|service| first_container_alias(service, &attachment.aliases));
+        let names_slots = service.spec.is_of_project() && service.spec.replicas() > Some(1);
+        let of_first = if names_slots {
+            first_container_alias(service.name(), &attachment.aliases)
+        } else {
+            None
+        };
         entry.names.extend(
             attachment.aliases.iter().filter(|alias| Some(alias.as_str()) != of_first).cloned(),
         );
@@ -329,8 +331,7 @@ pub(super) fn endpoints(
         } else if let Some(container) = container {
             endpoint.names = names(view, task, container);
             endpoint.names.extend(
-                slot_alias(&task.service_annotations, &attachment.aliases, task.slot)
-                    .filter(|_| task.job_iteration.is_none()),
+                slot_alias(task, &attachment.aliases).filter(|_| task.job_iteration.is_none()),
             );
             if is_running_canary(view, task) {
                 endpoint.names.extend(canary_names(task, attachment));

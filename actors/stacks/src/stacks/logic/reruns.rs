@@ -17,6 +17,18 @@ use super::content;
 /// Separates the two parts of the content ID of a rerun.
 const SEPARATOR: char = '.';
 
+/// Whether two contents describe the same deployment. The facts of their specs need not be recorded in the same way,
+/// because an earlier release may have stored one of them.
+pub(super) fn is_same_content(one: &StackContent, other: &StackContent) -> bool {
+    let comparable = |content: &StackContent| {
+        let mut content = content.clone();
+        let specs = content.services.iter_mut().filter_map(|service| service.spec.as_mut());
+        specs.for_each(ServiceSpec::forget_facts);
+        content
+    };
+    comparable(one) == comparable(other)
+}
+
 /// Whether the specs of two contents differ at most in their counters of forced updates. Their order and dependencies
 /// do not count, because a deployment of some services changes these for the others.
 pub(super) fn is_same_release(one: &StackContent, other: &StackContent) -> bool {
@@ -28,6 +40,7 @@ fn without_counters(content: &StackContent) -> BTreeMap<&str, ServiceSpec> {
     let mut specs = BTreeMap::new();
     for spec in content::specs(content).filter(|spec| !spec.is_placeholder()) {
         let mut comparable = spec.clone();
+        comparable.forget_facts();
         comparable.task.get_or_insert_default().force_update = 0;
         specs.insert(spec.name(), comparable);
     }
@@ -50,4 +63,28 @@ pub(super) fn is_rerun(revision: &StackRevision) -> bool {
         return revision.content_id.contains(SEPARATOR);
     }
     revision.kind() == RevisionKind::Rerun
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::{ServicePlaces, StackService};
+
+    use super::*;
+
+    #[test]
+    fn recorded_facts_and_places_make_no_new_release() {
+        let mut recorded = ServiceSpec::default();
+        recorded.edit_facts(|facts| {
+            facts.project = "shop".into();
+            facts.places = Some(ServicePlaces::default());
+        });
+        let labelled = ServiceSpec { compose: None, ..recorded.clone() };
+
+        let [old, new] = [labelled, recorded].map(|spec| StackContent {
+            services: vec![StackService { spec: Some(spec), ..Default::default() }],
+            ..Default::default()
+        });
+
+        assert!(is_same_content(&old, &new) && is_same_release(&old, &new));
+    }
 }

@@ -10,6 +10,7 @@ use proptest::{
 };
 use protocol::{
     compose_project::keep_image_volumes,
+    facts::labels::COMPOSE_LABEL,
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
     swarm::{
@@ -17,7 +18,6 @@ use protocol::{
         VolumeBinding,
     },
     wire::mount::Type,
-    writers::COMPOSE_LABEL,
 };
 
 use super::*;

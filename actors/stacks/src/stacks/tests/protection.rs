@@ -1,9 +1,9 @@
 //! Who can change the protection of a project, and doubts about its name.
 
 use protocol::{
+    facts::labels::COMPOSE_LABEL,
     finding::Finding,
     swarm::{DataFacts, ProjectData, ProjectFacts, ProjectOrigin},
-    writers::COMPOSE_LABEL,
 };
 
 use super::*;

@@ -2,9 +2,9 @@
 
 use prost::Message;
 use protocol::{
+    facts::labels::COMPOSE_LABEL,
     finding::FindingCode,
     swarm::{DataUse, ProjectData, data_use::Kind as DataKind},
-    writers::COMPOSE_LABEL,
 };
 
 use super::{

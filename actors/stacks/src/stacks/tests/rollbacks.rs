@@ -204,12 +204,12 @@ fn rollback_restores_a_folder_that_only_another_service_has_changed() {
 
     let spec = restored(&rig, "1");
     assert_eq!(spec.task.as_ref().unwrap().force_update, 1);
-    assert!(spec.label(protocol::sent_folder::RESTORATION_LABEL).is_some());
+    assert!(spec.facts().folder_restoration.is_some());
 
     // A service whose own image changes gets new tasks anyway.
     let spec = restored(&rig, "0");
     assert_eq!(spec.task, with_folder("a_web", "0").task);
-    assert!(spec.label(protocol::sent_folder::RESTORATION_LABEL).is_some());
+    assert!(spec.facts().folder_restoration.is_some());
 }
 
 #[test]

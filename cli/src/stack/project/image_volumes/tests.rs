@@ -85,7 +85,7 @@ fn path_with_a_mount_is_no_volume_of_the_image() {
 #[test]
 fn anonymous_volume_is_named_before_its_task_is_replaced() {
     let mut of_project = start_first(1);
-    of_project.annotations.get_or_insert_default().mark_as_of_project();
+    of_project.edit_facts(|facts| facts.project = "shop".into());
 
     assert_says(&running(of_project).lost_with_task(&[]), "docker cp shop_db.1.");
 }

@@ -47,8 +47,9 @@ impl ProjectImages<'_> {
             }
 
             for mount in named.image_mounts() {
-                let annotations = service.spec.annotations.get_or_insert_default();
-                annotations.set_mounted_image_name(mount.target, mount.image);
+                service.spec.edit_facts(|facts| {
+                    facts.mounted_images.insert(mount.target.to_owned(), mount.image.to_owned());
+                });
             }
         }
         Ok(())
@@ -88,8 +89,8 @@ fn deployed_image(
 ) -> DeployedImage {
     let mut specs = running.iter().filter_map(|service| service.spec.as_ref());
     let deployed = specs.find(|spec| {
-        let annotations = spec.annotations.as_ref();
-        let name_in_files = annotations.and_then(|own| own.mounted_image_name(mount.target));
+        let facts = spec.facts();
+        let name_in_files = facts.mounted_images.get(mount.target).map(String::as_str);
         spec.name() == wanted.name() && name_in_files == Some(mount.image)
     });
     let mut mounts = deployed

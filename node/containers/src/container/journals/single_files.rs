@@ -38,7 +38,7 @@ impl TaskContainer {
         // A run is no service of its project, but works on the same files.
         let is_run_of_project =
             self.task.container().is_some_and(ContainerSpec::is_labelled_as_compose);
-        let has_project_files = self.is_of_project() || is_run_of_project;
+        let has_project_files = self.task.is_of_project() || is_run_of_project;
         let Some(spec) = self.task.spec.as_ref().filter(|_| has_project_files) else {
             return Ok(files);
         };

@@ -138,14 +138,14 @@ impl ModelCluster {
     }
 
     fn check_folders(&mut self, spec: &ServiceSpec) -> bool {
-        let annotations = spec.annotations.clone().unwrap_or_default();
+        let fresh_start = spec.fresh_start().unwrap_or_default();
 
         spec.bind_mounts().filter(|mount| !mount.readonly).all(|mount| {
             let path = Path::new(&mount.source);
             let start = FolderStart {
                 path,
                 found: self.disk.facts(path),
-                permission: annotations.fresh_start_time(&mount.source),
+                permission: fresh_start.time_for(&mount.source),
                 records_new_folder: true,
             };
             self.folder_places.begin_start(start).is_ok()

@@ -173,8 +173,7 @@ impl ModelCluster {
                 spec.container_mut().expect("a container").secrets.push(secret);
             }
 
-            let is_permitted =
-                spec.annotations.as_ref().is_some_and(|own| own.fresh_start_permission().is_some());
+            let is_permitted = spec.fresh_start().is_some();
             let is_kept = |old: &ModelTask| {
                 let needs_permission = is_permitted && old.start.is_none();
                 old.spec.task == spec.task && !needs_permission && !spec.is_stopped()

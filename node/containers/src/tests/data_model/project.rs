@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use project_plan::mounts::moves::LocalDisk;
 use protocol::{
+    facts::labels::COMPOSE_LABEL,
     swarm::{
         MountSource, PrepareRequest, ProjectCheckout, ProjectOrigin, StackService,
         mount_source::Kind,
@@ -197,7 +198,7 @@ impl Checkout<'_> {
 fn spec(name: &str, mounts: Vec<Mount>) -> ServiceSpec {
     let mut annotations = Annotations { name: name.to_owned(), ..Default::default() };
     annotations.labels.insert(NAMESPACE_LABEL.to_owned(), PROJECT.to_owned());
-    annotations.mark_as_of_project();
+    annotations.labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
 
     let container = ContainerSpec { image: "shop".to_owned(), mounts, ..Default::default() };
     ServiceSpec {

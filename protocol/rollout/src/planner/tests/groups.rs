@@ -1,7 +1,7 @@
 //! The members of a group take turns.
 
 use protocol::{
-    compose_project::GROUP_LABEL,
+    facts::labels::GROUP_LABEL,
     swarm::{DependencyCondition, RolloutStep, StackService, rollout_options::Wait},
     wire::ServiceSpec,
 };

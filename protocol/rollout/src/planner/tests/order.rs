@@ -125,7 +125,7 @@ fn awaited_by_web(
     db.container_mut().unwrap().healthcheck = Some(check);
 
     let mut web = spec("web", "v2");
-    web.annotations.as_mut().unwrap().mark_as_of_project();
+    web.edit_facts(|facts| facts.project = "shop".into());
     edit_web(&mut web);
 
     let planner = Planner::new(vec![independent(db), depending_on_db(web, Started)]);

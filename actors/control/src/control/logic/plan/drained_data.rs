@@ -13,7 +13,6 @@ use protocol::{
     local_volume::is_system_path,
     objects::{Node, Service, Task},
     wire::{Mount, mount::Type},
-    writers::Writer,
 };
 
 use crate::control::logic::volume_warnings::consequence_of_leaving;
@@ -102,7 +101,7 @@ fn steps_to_leave(view: &View, service: &Arc<Service>) -> Vec<String> {
     }
 
     steps.push("give it a constraint for the new node".to_owned());
-    if Writer::of_service(&service.spec).is_some_and(Writer::is_of_project) {
+    if service.spec.is_of_project() {
         steps.push(
             "deploy with --reset-mounts, which places all mounts of the project again".to_owned(),
         );

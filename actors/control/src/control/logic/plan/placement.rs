@@ -121,11 +121,10 @@ impl<'c> PlacementPlan<'c> {
             service_id: service.id.clone(),
             spec: Arc::new(service.spec.task.clone().unwrap_or_default()),
             spec_version: service.spec_version,
-            service_annotations: Arc::new(service.spec.annotations.clone().unwrap_or_default()),
             endpoint,
             desired_state: started_state(service),
             status: TaskStatus { state: TaskState::PENDING, ..TaskStatus::default() },
-            ..Task::default()
+            ..service.spec.blank_task()
         };
         Self {
             view: view.clone(),

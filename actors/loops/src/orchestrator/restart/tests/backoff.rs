@@ -1,6 +1,6 @@
 //! The delay before the successor of a Compose project's task that has failed several times.
 
-use protocol::{wire::Annotations, writers::COMPOSE_LABEL};
+use protocol::{facts::labels::COMPOSE_LABEL, wire::Annotations};
 
 use super::*;
 

@@ -100,7 +100,7 @@ pub(super) fn decide(view: &View, stored: &Service, now: i64) -> Option<RunStep>
 /// Removes the tasks of `run --rm` once it has ended. The job stays, so that a repeated request is recognized (RUN-1).
 fn removal_of_tasks(view: &View, job: &Service) -> Option<RunStep> {
     let has_ended = removal_time(job.runs()?).is_some();
-    if !has_ended || !job.spec.annotations.as_ref()?.is_removed_run() {
+    if !has_ended || !job.spec.facts().is_removed_run {
         return None;
     }
 

@@ -56,7 +56,7 @@ fn ends_pause(service: &Service, new: &ServiceSpec) -> bool {
     let has_other_rules = before.failure_action != after.failure_action
         || before.max_failure_ratio != after.max_failure_ratio;
 
-    has_other_rules || *service.spec == *new
+    has_other_rules || service.spec.is_equivalent_to(new)
 }
 
 /// Whether the last update has completed without making its spec stable, because no task worked.

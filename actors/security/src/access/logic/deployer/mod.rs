@@ -11,6 +11,7 @@ use actors_state::{
 };
 use prost::Message;
 use protocol::{
+    facts::admit_labels,
     objects::Service,
     overlay::MTU_OPTION,
     rpc::Rpc,
@@ -283,7 +284,11 @@ fn check_update(request: wire::UpdateServiceRequest, view: &View) -> Result<(), 
     {
         check_new(previous, view)?;
     }
-    check_new(&request.spec.unwrap_or_default(), view)
+
+    // The service keeps facts that the request leaves out, such as the owner of a hook.
+    let mut spec = request.spec.unwrap_or_default();
+    admit_labels(Some(&*stored.spec), &mut spec);
+    check_new(&spec, view)
 }
 
 /// Checks that a deployer may start a run. The deployer must be allowed to change the service, and

@@ -228,6 +228,10 @@ pub(super) fn check_service(
 
     if compose.as_ref().is_some_and(|compose| compose.hook_volumes.is_some()) {
         check_owner_of_hook(spec, view, volumes)?;
+
+        // A client can name another owner in the label, from which a new service gets its facts.
+        let labelled = ServiceSpec { annotations: spec.annotations.clone(), ..Default::default() };
+        check_owner_of_hook(&labelled, view, volumes)?;
     }
 
     check_networks(networks, view, volumes)?;

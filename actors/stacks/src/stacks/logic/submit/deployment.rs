@@ -135,7 +135,7 @@ impl Submission {
         }
 
         let content_id = match newest.zip(newest_content.as_ref()) {
-            Some((newest, stored)) if stored == content => {
+            Some((newest, stored)) if reruns::is_same_content(stored, content) => {
                 self.revision.set_kind(RevisionKind::Rerun);
                 revisions::share_content(newest, &mut self.revision);
                 return Ok(());

@@ -1,30 +1,18 @@
 //! A stopped service of a project keeps its spec and its ended tasks, but runs none.
 //!
-//! It has no replicas, and a label with the number that it had. Its last tasks get another label, which says that they
-//! are only kept for their logs, and no longer fill their slots.
-
-use std::sync::Arc;
+//! It has no replicas, and its facts have the number that it had. Its last tasks get a fact of their own, which says
+//! that they are only kept for their logs, and no longer fill their slots.
 
 use crate::{
     container_option::PORT_ADDRESS,
     objects::{self, TaskState},
+    swarm::StopRecord,
     wire::{self, ServiceSpec, service_spec::Mode},
 };
 
-const STOPPED_LABEL: &str = "swarm.stack.stopped-replicas";
-
-/// The value of that label for a global service.
-const ON_EACH_NODE: &str = "global";
-
-/// The value of that label for a service that only `run` has deployed.
-const PLACEHOLDER: &str = "0";
-
-/// The label of the kept tasks, among those of their service.
-const STOPPED_TASK_LABEL: &str = "swarm.stack.stopped-task";
-
 impl ServiceSpec {
     /// Returns the replicas, or the completions of a job. A global service has neither.
-    fn task_count(&self) -> Option<u64> {
+    pub(super) fn task_count(&self) -> Option<u64> {
         match self.mode? {
             Mode::Replicated(mode) => Some(mode.replicas),
             Mode::ReplicatedJob(job) => Some(job.total_completions),
@@ -40,14 +28,20 @@ impl ServiceSpec {
         }
     }
 
+    /// Returns the stop of the service, unless it has been scaled up since.
+    fn present_stop(&self) -> Option<StopRecord> {
+        let has_no_tasks = self.task_count().is_none_or(|count| count == 0);
+        if has_no_tasks { self.facts().stop } else { None }
+    }
+
     /// Whether the service was stopped, and has not been scaled up since.
     pub fn is_stopped(&self) -> bool {
-        self.label(STOPPED_LABEL).is_some() && self.task_count().is_none_or(|count| count == 0)
+        self.present_stop().is_some()
     }
 
     /// Whether the service exists only as the owner of its runs and their data. Only a deployment can start it.
     pub fn is_placeholder(&self) -> bool {
-        self.is_stopped() && self.label(STOPPED_LABEL) == Some(PLACEHOLDER)
+        self.present_stop().is_some_and(|stop| stop.is_placeholder)
     }
 
     /// Stops the service.
@@ -56,40 +50,37 @@ impl ServiceSpec {
             return;
         }
 
-        match self.task_count() {
-            None => self.stop_with(ON_EACH_NODE),
+        let replicas = match self.task_count() {
+            None => 0,
             // A request could wake it.
-            Some(0) if self.is_autoscaled() => self.stop_with("1"),
-            Some(0) => {}
-            Some(count) => self.stop_with(&count.to_string()),
-        }
+            Some(0) if self.is_autoscaled() => 1,
+            Some(0) => return,
+            Some(count) => count,
+        };
+        self.stop_with(StopRecord { replicas, is_placeholder: false });
     }
 
-    fn stop_with(&mut self, value: &str) {
-        self.annotations
-            .get_or_insert_default()
-            .labels
-            .insert(STOPPED_LABEL.to_owned(), value.to_owned());
+    fn stop_with(&mut self, stop: StopRecord) {
+        self.edit_facts(|facts| facts.stop = Some(stop));
         self.set_task_count(0);
     }
 
     /// Gives a stopped service its replicas back. One that was scaled since its stop keeps that number.
     pub fn start(&mut self) {
-        if self.is_placeholder() {
+        if self.facts().stop.is_none() || self.is_placeholder() {
             return;
         }
 
-        let was_stopped = self.is_stopped();
-        let value = self.annotations.get_or_insert_default().labels.remove(STOPPED_LABEL);
-        if was_stopped && let Some(count) = value.and_then(|text| text.parse().ok()) {
-            self.set_task_count(count);
+        if let Some(stop) = self.present_stop() {
+            self.set_task_count(stop.replicas);
         }
+        self.edit_facts(|facts| facts.stop = None);
     }
 
     /// Makes an earlier spec stopped if the `present` one is, and only then, so that a rollback changes nothing about that.
     pub fn follow_stop_of(&mut self, present: &Self) {
-        match present.label(STOPPED_LABEL).filter(|_| present.is_stopped()) {
-            Some(value) => self.stop_with(value),
+        match present.present_stop() {
+            Some(stop) => self.stop_with(stop),
             None if self.is_stopped() => self.start(),
             None => {}
         }
@@ -98,7 +89,7 @@ impl ServiceSpec {
     /// Turns the service into a placeholder, which claims no port or route, and which nothing starts.
     pub fn make_placeholder(&mut self) {
         self.remove_triggers();
-        self.stop_with(PLACEHOLDER);
+        self.stop_with(StopRecord { replicas: 0, is_placeholder: true });
     }
 
     /// Removes the ports, and the settings by which requests, the time or a trial start tasks.
@@ -128,7 +119,7 @@ fn is_trigger(setting: &str) -> bool {
 impl objects::Task {
     /// Whether the task was shut down together with its whole service.
     pub fn is_stopped_with_service(&self) -> bool {
-        self.service_annotations.labels.contains_key(STOPPED_TASK_LABEL)
+        self.facts().is_task_stopped
     }
 
     /// Returns the task as the stop of its service leaves it; `None` if that changes nothing.
@@ -138,9 +129,7 @@ impl objects::Task {
         }
 
         let mut stopped = Self { desired_state: TaskState::SHUTDOWN, ..self.clone() };
-        Arc::make_mut(&mut stopped.service_annotations)
-            .labels
-            .insert(STOPPED_TASK_LABEL.to_owned(), true.to_string());
+        stopped.edit_facts(|facts| facts.is_task_stopped = true);
         Some(stopped)
     }
 }
@@ -148,9 +137,7 @@ impl objects::Task {
 impl wire::Task {
     /// Whether the task was shut down together with its whole service.
     pub fn is_stopped_with_service(&self) -> bool {
-        self.service_annotations
-            .as_ref()
-            .is_some_and(|service| service.labels.contains_key(STOPPED_TASK_LABEL))
+        self.facts().is_task_stopped
     }
 }
 
