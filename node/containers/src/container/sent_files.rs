@@ -32,10 +32,10 @@ const PASSWD_BYTES_MAX: usize = 1 << 20;
 impl TaskContainer {
     /// Brings the task's version of each sent folder into its volume. A one-off run takes the files as they are.
     pub(super) async fn update_sent_folders(&self) -> Result<(), ExecutorError> {
-        let annotations = self.task.service_annotations.as_ref();
-        let Some(service) = annotations.filter(|_| self.task.is_of_project()) else {
+        if !self.task.is_of_project() {
             return Ok(());
-        };
+        }
+        let Some(service) = &self.task.service_annotations else { return Ok(()) };
 
         let restoration = self.task.facts().folder_restoration;
         let mut remarks = Vec::new();

@@ -14,7 +14,7 @@ fn cluster_with_peer(desired: TaskState, observed: TaskState) -> Transaction {
     add_service(&mut tx, "peer", &[]);
     for name in ["db", "peer"] {
         let mut member = Service::clone(tx.service_named(name).unwrap());
-        Arc::make_mut(&mut member.spec).annotations.get_or_insert_default().set_group("etcd");
+        Arc::make_mut(&mut member.spec).edit_facts(|facts| facts.group = "etcd".into());
         tx.update(member).unwrap();
     }
 

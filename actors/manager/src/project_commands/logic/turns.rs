@@ -44,10 +44,10 @@ mod tests {
             .unwrap();
 
         for (name, state) in [("a", TaskState::RUNNING), ("b", state_of_fellow)] {
-            let mut annotations = wire::Annotations { name: name.into(), ..Default::default() };
-            annotations.set_group("etcd");
-            let spec =
-                Some(wire::ServiceSpec { annotations: Some(annotations), ..Default::default() });
+            let mut spec = wire::ServiceSpec::default();
+            spec.annotations.get_or_insert_default().name = name.into();
+            spec.edit_facts(|facts| facts.group = "etcd".into());
+            let spec = Some(spec);
             tx.create(Service::from(wire::Service { id: name.into(), spec, ..Default::default() }))
                 .unwrap();
 
