@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, path::Path};
 use bytes::Bytes;
 
 use crate::{
-    swarm::{ArchivePart, ListLocalVolumesResponse, Sticky},
+    swarm::{ArchivePart, ListLocalVolumesResponse, Sticky, VolumeMove, volume_move::Phase},
     wire::{ClusterSpec, Driver, Mount, TaskSpec, mount::Type},
 };
 
@@ -139,6 +139,16 @@ impl TaskSpec {
     /// Whether a task may start only when the previous one is known to have ended.
     pub fn is_singleton(&self) -> bool {
         self.placement.as_ref().is_some_and(|placement| placement.singleton)
+    }
+}
+
+impl VolumeMove {
+    /// Whether the move has yet to end.
+    pub fn is_open(&self) -> bool {
+        match self.phase() {
+            Phase::Checking | Phase::Stopping | Phase::Copying => true,
+            Phase::Moved | Phase::Failed | Phase::Cancelled => false,
+        }
     }
 }
 

@@ -18,6 +18,9 @@ const RUNTIME: &str = "Runtime";
 /// The metadata key under which a manager that joins sends the [`FEATURES`]. It may have no description yet.
 pub const FEATURES_KEY: &str = "swarm-features";
 
+/// The metadata key under which a manager that joins sends its release, from 0.7 on.
+pub const RELEASE_KEY: &str = "swarm-release";
+
 /// What release 0.6 reports about itself. A leader of that release withholds tasks and restart permits from a node
 /// that reports less.
 pub const FEATURES: &str = "acme,acme-ca,acme-email,allow-overlap,autoscale,canary,compose-commands,\
@@ -100,8 +103,12 @@ impl NodeProgram {
     /// A `swarmd` that is too old for this cluster. It keeps its connection and its tasks, and gets nothing new.
     pub const RETIRED: Self = Self::Swarmd(ReleaseAge::Retired);
 
-    /// Returns the program of a manager that joins, from its metadata [`FEATURES_KEY`].
-    pub fn of_joining_manager(features: Option<&str>) -> Self {
+    /// Returns the program of a manager that joins, from its metadata [`RELEASE_KEY`] and [`FEATURES_KEY`].
+    pub fn of_joining_manager(release: Option<&str>, features: Option<&str>) -> Self {
+        if let Some(number) = release {
+            return Self::Swarmd(Release::of(number).age_for(Release::own()));
+        }
+
         let Some(features) = features else { return Self::Docker };
         let is_sent = |feature: &str| features.split(',').any(|sent| sent == feature);
 
@@ -109,6 +116,14 @@ impl NodeProgram {
             Self::Swarmd(ReleaseAge::Previous)
         } else {
             Self::RETIRED
+        }
+    }
+
+    /// Whether the store must keep the forms of the previous release while this node is a manager. Docker reads neither form.
+    pub fn delays_upgrade(self) -> bool {
+        match self {
+            Self::Unknown | Self::Swarmd(ReleaseAge::Previous | ReleaseAge::Retired) => true,
+            Self::Docker | Self::Swarmd(ReleaseAge::Current) => false,
         }
     }
 
@@ -283,7 +298,8 @@ mod tests {
         }
     }
 
-    /// When this fails, delete what exists for 0.6: [`FEATURES`], and each use of [`ReleaseAge::Previous`] outside this file.
+    /// When this fails, delete what exists for 0.6: [`FEATURES`], each use of [`ReleaseAge::Previous`] outside this file,
+    /// and the code that writes its forms while a cluster is not upgraded.
     #[test]
     fn previous_release_is_0_6() {
         assert_eq!(Release::of("0.6.0").age_for(Release::own()), ReleaseAge::Previous);
@@ -305,8 +321,19 @@ mod tests {
 
     #[test]
     fn joining_manager_needs_all_features_of_the_previous_release() {
-        assert!(NodeProgram::of_joining_manager(Some(FEATURES)).has_extensions());
-        assert_eq!(NodeProgram::of_joining_manager(Some("http,stacks")), NodeProgram::RETIRED);
-        assert_eq!(NodeProgram::of_joining_manager(None), NodeProgram::Docker);
+        assert!(NodeProgram::of_joining_manager(None, Some(FEATURES)).has_extensions());
+        assert_eq!(
+            NodeProgram::of_joining_manager(None, Some("http,stacks")),
+            NodeProgram::RETIRED
+        );
+        assert_eq!(NodeProgram::of_joining_manager(None, None), NodeProgram::Docker);
+    }
+
+    #[test]
+    fn joining_manager_is_current_only_if_it_says_so() {
+        let program = |release| NodeProgram::of_joining_manager(release, Some(FEATURES));
+
+        assert!(program(None).delays_upgrade());
+        assert!(!program(Some(env!("CARGO_PKG_VERSION"))).delays_upgrade());
     }
 }

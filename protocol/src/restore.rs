@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use prost::Message;
-
 use crate::{
     state::State,
     swarm::{
-        NodeReason, ProjectCommand, ProjectData, RestoredFolders, VolumeRecord, data_use::Kind,
+        NodeReason, ProjectCommand, ProjectData, ProjectRecord, RestoredFolders, VolumeRecord,
+        data_use::Kind,
     },
     wire::{NodeRole, Resource, StoreSnapshot, node_status},
 };
@@ -38,26 +37,28 @@ pub fn mark_objects(objects: &mut StoreSnapshot) {
 /// Marks the records of local volumes and of projects among the resources of a backup. Tasks that require these volumes, or
 /// mount folders of these projects, then start only after the nodes have reported their copies.
 pub fn mark_volumes(resources: &mut [Resource]) {
-    mark_project_folders(resources);
+    edit_states(resources, |record: &mut VolumeRecord| record.is_restored = true);
+    edit_states(resources, |record: &mut ProjectRecord| {
+        record.data.iter_mut().for_each(mark_folders);
+    });
+    // A backup of release 0.6 is restored before the migration, which keeps the mark.
+    edit_states(resources, mark_folders);
+}
 
-    let records = resources.iter_mut().filter(|resource| resource.kind == VolumeRecord::KIND);
-    for payload in records.filter_map(|resource| resource.payload.as_mut()) {
-        if let Ok(record) = VolumeRecord::decode(&*payload.value) {
-            payload.value = VolumeRecord { is_restored: true, ..record }.encode_to_vec();
-        }
+fn mark_folders(data: &mut ProjectData) {
+    if data.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath) {
+        data.restored_folders = Some(RestoredFolders { is_waiting: true, ..Default::default() });
     }
 }
 
-fn mark_project_folders(resources: &mut [Resource]) {
-    let records = resources.iter_mut().filter(|resource| resource.kind == ProjectData::KIND);
+/// Changes all readable values of one kind of state.
+fn edit_states<T: State>(resources: &mut [Resource], edit: impl Fn(&mut T)) {
+    let of_kind = resources.iter_mut().filter(|resource| resource.kind == T::KIND);
 
-    for payload in records.filter_map(|resource| resource.payload.as_mut()) {
-        let Ok(mut record) = ProjectData::decode(&*payload.value) else { continue };
-
-        if record.uses.iter().any(|data_use| data_use.kind() == Kind::NodePath) {
-            record.restored_folders =
-                Some(RestoredFolders { is_waiting: true, ..Default::default() });
-            payload.value = record.encode_to_vec();
+    for payload in of_kind.filter_map(|resource| resource.payload.as_mut()) {
+        if let Ok(mut value) = T::decode(&*payload.value) {
+            edit(&mut value);
+            payload.value = value.encode_to_vec();
         }
     }
 }
@@ -70,9 +71,32 @@ pub fn drop_project_commands(resources: &mut Vec<Resource>) {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
     use prost_types::Any;
 
     use super::*;
+    use crate::swarm::DataUse;
+
+    fn resource_with<T: State>(value: &T) -> Resource {
+        let payload = Some(Any { value: value.encode_to_vec(), ..Default::default() });
+        Resource { kind: T::KIND.into(), payload, ..Default::default() }
+    }
+
+    #[test]
+    fn folders_are_marked_in_both_forms_of_a_record() {
+        let both_forms = |data: ProjectData| {
+            let record = ProjectRecord { data: Some(data.clone()), ..Default::default() };
+            [resource_with(&record), resource_with(&data)]
+        };
+        let uses = vec![DataUse { kind: Kind::NodePath.into(), ..Default::default() }];
+        let data = ProjectData { uses, ..Default::default() };
+        let mut resources = both_forms(data.clone());
+
+        mark_volumes(&mut resources);
+
+        let restored_folders = Some(RestoredFolders { is_waiting: true, ..Default::default() });
+        assert_eq!(resources, both_forms(ProjectData { restored_folders, ..data }));
+    }
 
     #[test]
     fn commands_of_projects_are_dropped() {

@@ -6,12 +6,16 @@ use prost::Message;
 
 use crate::swarm::{
     CopyRecord, HostCertificate, HttpIssuer, MountedFiles, NotificationLedger,
-    NotificationSettings, ProjectCommand, ProjectData, ServiceImages, Stack, StackPart,
-    StackPlaces, StackRestrictions, StoredImage, VolumeBinding, VolumeMove, VolumeRecord,
+    NotificationSettings, ProjectCommand, ProjectData, ProjectRecord, ServiceImages, Stack,
+    StackPart, StackPlaces, StackRestrictions, StoredImage, VolumeBinding, VolumeMove,
+    VolumeRecord,
 };
 
 /// The beginning of the kinds, names and IDs of the resources that hold typed state.
 pub const PREFIX: &str = "swarm.state.";
+
+/// The beginning of the kinds of [`ProjectData`] and [`ProjectRecord`], for a scan that finds both.
+pub const PROJECT_PREFIX: &str = "swarm.state.project-";
 
 /// The key of the only [`NotificationSettings`], and of the only [`NotificationLedger`].
 pub const NOTIFICATIONS_KEY: &str = "default";
@@ -51,7 +55,12 @@ impl State for ProjectCommand {
 }
 
 impl State for ProjectData {
+    // Only release 0.6 stores it apart from the record. Read and write it through the record.
     const KIND: &'static str = "swarm.state.project-data";
+}
+
+impl State for ProjectRecord {
+    const KIND: &'static str = "swarm.state.project-record";
 }
 
 impl State for ServiceImages {

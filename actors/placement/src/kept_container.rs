@@ -5,7 +5,7 @@ use actors_state::store::View;
 use protocol::{
     docker_api::SocketRole,
     objects::{Service, Task, TaskState},
-    swarm::{ProjectData, container_exit::Cause},
+    swarm::container_exit::Cause,
     wire::{ContainerSpec, TaskSpec},
 };
 use rollout::NAMESPACE_LABEL;
@@ -114,7 +114,7 @@ fn is_forced_to_change(view: &View, service: &Service, earlier: &Task, task: &Ta
     }
 
     let project = service.spec.label(NAMESPACE_LABEL).unwrap_or_default();
-    let record: ProjectData = view.state(project).unwrap_or_default();
+    let record = view.project_data(project).unwrap_or_default();
     let Some(restarts) = record.restarts.get(service.id.as_str()) else { return true };
 
     !counters.iter().all(|counter| (restarts.first..=restarts.last).contains(counter))
@@ -170,7 +170,7 @@ mod tests {
     use prost_types::Timestamp;
     use protocol::{
         swarm::{
-            ContainerExit, ContainerRestarts, RestartCounters, VolumeRecord,
+            ContainerExit, ContainerRestarts, ProjectData, RestartCounters, VolumeRecord,
             container_restarts::Phase,
         },
         wire::{
@@ -252,7 +252,7 @@ mod tests {
             let mut tx = Transaction::begin(&View::default());
             tx.create(Service::from(service)).unwrap();
             tx.create(self.old.clone()).unwrap();
-            tx.put_state("shop", &project).unwrap();
+            tx.put_project_data("shop", Some(&project)).unwrap();
             tx.put_state("data", &volume).unwrap();
             let view = tx.seal(OLD_TASK_INDEX, Timestamp::default()).view;
 

@@ -8,6 +8,7 @@ use protocol::defaults;
 use protocol::{
     id::{ClusterId, NetworkId, NodeId},
     objects::{Cluster, Kind, Network, Node},
+    release::Release,
     token::{JoinToken, RootDigest},
     wire::{
         self, Annotations, CaConfig, Certificate, ClusterSpec, DispatcherConfig, Driver,
@@ -156,6 +157,7 @@ fn cluster(founding: &BootstrapConfig) -> wire::Cluster {
         default_address_pool: founding.settings.address_pools.clone(),
         subnet_size: founding.settings.subnet_size,
         vxlanudp_port: founding.settings.data_path_port,
+        upgraded_to: Release::own().to_string(),
         spec: Some(ClusterSpec {
             annotations: Some(named(CLUSTER_NAME)),
             orchestration: Some(OrchestrationConfig {
@@ -355,6 +357,11 @@ mod tests {
         assert_eq!((certificate.role(), &*certificate.cn), (NodeRole::Manager, "node1"));
         let state = certificate.status.as_ref().map(IssuanceStatus::state);
         assert_eq!(state, Some(issuance_status::State::Issued));
+    }
+
+    #[test]
+    fn new_cluster_is_upgraded_before_its_manager_has_reported() {
+        assert!(seeded(&View::default(), "node1", Some(&founding())).is_upgraded());
     }
 
     #[test]

@@ -7,8 +7,8 @@ use actors::{stacks::logic::content, store::View};
 use protocol::{
     objects::{Service, TaskState},
     swarm::{
-        DependencyCondition, ProjectData, Stack, StackRevision, StackService,
-        rollout_options::Wait, stack_revision::State,
+        DependencyCondition, Stack, StackRevision, StackService, rollout_options::Wait,
+        stack_revision::State,
     },
     wire::ServiceSpec,
 };
@@ -53,7 +53,7 @@ pub(super) fn check(Transition { before, after, changes, .. }: &Transition, coun
 /// Whether the command `restart` has written a service. It also changes a resource: the record of the project.
 fn is_restart(before: &View, after: &View, project: &str, service: &Service) -> bool {
     let last_restart = |view: &View| {
-        let record: ProjectData = view.state(project)?;
+        let record = view.project_data(project)?;
         record.restarts.get(service.id.as_str()).map(|counters| counters.last)
     };
 

@@ -10,12 +10,12 @@ use actors_sessions::node_calls::NodeCalls;
 use actors_state::{
     reconciler::{
         ExternalCall, FinishCall, KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan,
-        Reconciler, WorkQueue, state_keys,
+        Reconciler, WorkQueue, project_keys,
     },
     store::{Changes, View},
 };
 use futures_util::future::join_all;
-use protocol::{id::Id, swarm::ProjectData};
+use protocol::id::Id;
 use tokio::time::Instant;
 
 use super::logic::{
@@ -90,7 +90,7 @@ impl Reconciler for FolderSurveyor {
     fn on_changes(&mut self, _: &View, _: &Changes, _: &mut WorkQueue<String>) {}
 
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<String> {
-        state_keys::<ProjectData, _>(view, after, count, str::to_owned)
+        project_keys(view, after, count)
     }
 
     /// Passes a project with answers on to a transaction, and collects the others for a survey.

@@ -157,7 +157,7 @@ impl Reconciler for VolumeMover {
             self.broker.end_lease(&id);
             return plan;
         };
-        let work = if moves::is_open(&stored) {
+        let work = if stored.is_open() {
             known.unwrap_or_else(|| self.take_over(view, stored))
         } else {
             self.wind_up(&stored, known)

@@ -51,7 +51,7 @@ impl CommandRig {
 
         rig.add_service("db", "postgres");
         rig.add_service("web", "nginx");
-        rig.write(|tx| tx.put_state(PROJECT, &ProjectData::default())).unwrap();
+        rig.write(|tx| tx.put_project_data(PROJECT, Some(&ProjectData::default()))).unwrap();
         rig
     }
 
@@ -293,7 +293,7 @@ fn repeated_restart_step_raises_the_counter_once_and_records_it() {
         rig.do_changes(&command).unwrap();
     }
 
-    let record: ProjectData = rig.view.state(PROJECT).unwrap();
+    let record = rig.view.project_data(PROJECT).unwrap();
     assert_eq!(record.restarts["web"], RestartCounters { first: 0, last: 2 });
 }
 
@@ -344,7 +344,7 @@ fn volume_that_another_project_protects_is_not_deleted() {
     let mut rig = CommandRig::new();
     let record =
         ProjectData { is_protected: true, own_volumes: vec!["data".into()], ..Default::default() };
-    rig.write(|tx| tx.put_state("bank", &record)).unwrap();
+    rig.write(|tx| tx.put_project_data("bank", Some(&record))).unwrap();
     let request = rig.down_with_volumes();
 
     let Err(refusal) = rig.plan(&request) else { panic!("the volume would be deleted") };
@@ -367,6 +367,16 @@ fn command_is_refused_with_its_substitutes_while_a_manager_is_docker() {
 
     assert!(text.contains("`swarmctl service scale`"), "{text}");
     assert!(text.contains("`swarmctl stack rm`"), "{text}");
+}
+
+#[test]
+fn only_restart_goes_on_beside_an_older_manager() {
+    let mut rig = CommandRig::new();
+    rig.write(|tx| actors_state::store::testing::add_manager(tx, "old", "0.6.0"));
+
+    assert!(rig.submit(stop(), &["web"]).unwrap_err().to_string().contains("manager old runs"));
+    let restart = StartVerb { is_restart: true, ..Default::default() };
+    rig.submit(Verb::Start(restart), &["web"]).unwrap();
 }
 
 #[test]
@@ -484,5 +494,5 @@ fn forced_update_after_a_rollback_is_not_taken_for_the_restart() {
         rig.write(|tx| service::update(tx, "web", version, &forced, kind, NOW)).unwrap();
     }
 
-    assert!(rig.view.state::<ProjectData>(PROJECT).unwrap().restarts.is_empty());
+    assert!(rig.view.project_data(PROJECT).unwrap().restarts.is_empty());
 }

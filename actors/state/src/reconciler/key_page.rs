@@ -5,10 +5,10 @@ use std::{collections::BTreeSet, iter};
 use protocol::{
     id::{Id, NodeId, ServiceId, TaskId},
     objects::Task,
-    state::State,
+    state::{PROJECT_PREFIX, State},
 };
 
-use crate::store::{View, state_key};
+use crate::store::{View, project_key, state_key};
 
 /// The keys of the next objects in the store.
 #[derive(Debug)]
@@ -71,6 +71,17 @@ pub fn state_keys<T: State, K: Ord>(
         count,
         |resource| resource.id.as_id(),
         |resource| state_key::<T>(&resource.id).map(&key),
+    )
+}
+
+/// Returns the names of the next `count` projects after an ID, whatever the form of their records.
+pub fn project_keys(view: &View, after: Option<&Id>, count: usize) -> KeyPage<String> {
+    let resources = view.resources_from(PROJECT_PREFIX.into(), after.cloned());
+    key_page(
+        resources,
+        count,
+        |resource| resource.id.as_id(),
+        |resource| project_key(&resource.id).map(str::to_owned),
     )
 }
 

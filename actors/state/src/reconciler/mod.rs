@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 pub use self::{
     actor::ControlLoop,
     capacity::{TransactionCapacity, USUAL_BYTES, encoded_bytes, fill_transactions, weight},
-    key_page::{KeyPage, key_page, node_keys, service_keys, state_keys, task_keys},
+    key_page::{KeyPage, key_page, node_keys, project_keys, service_keys, state_keys, task_keys},
     work_queue::WorkQueue,
 };
 use crate::store::{

@@ -6,6 +6,7 @@ mod changes;
 mod error;
 mod handle;
 mod memory;
+mod projects;
 mod snapshot;
 mod speculative;
 mod state;
@@ -16,11 +17,12 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod upgrade;
 mod view;
 mod waiters;
 mod watch_cache;
 
-pub use self::state::state_key;
+pub use self::{projects::project_key, state::state_key};
 pub use apply::{ApplyError, SkippedAction, apply};
 pub use changes::{Changes, ObjectChange};
 pub use error::{Error, NotAllowed};

@@ -8,11 +8,16 @@ use actors_runtime::{
     supervised,
     supervision::{Address, Recipient, Tree},
 };
+use protocol::{
+    objects::Node,
+    release::Release,
+    wire::{self, NodeDescription, NodeRole},
+};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     CommittedEntry, CommittedState, MemoryStore, ProposalRejected, Propose, RaftEvent, RaftEvents,
-    Store, View,
+    Store, Transaction, View,
 };
 
 /// The only term.
@@ -60,6 +65,17 @@ pub async fn wait_for_leader(store: &Store) {
     while store.transact(|_| Ok::<_, ()>(())).await.is_err() {
         sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// Stores a manager that runs a release of `swarmd`, such as `0.6.0`.
+pub fn add_manager(tx: &mut Transaction, id: &str, release: &str) {
+    let manager = wire::Node {
+        id: id.to_owned(),
+        role: NodeRole::Manager.into(),
+        description: Some(NodeDescription::of_swarmd(Release::of(release))),
+        ..Default::default()
+    };
+    tx.create(Node::from(manager)).expect("the ID is new");
 }
 
 /// Replaces raft and commits every proposal.

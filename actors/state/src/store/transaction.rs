@@ -10,7 +10,7 @@ use protocol::{
     wire,
 };
 
-use super::{Changes, Error, View, view::ViewData};
+use super::{Changes, Error, View, upgrade::forget_facts, view::ViewData};
 
 /// How many objects one transaction should write at most. Writers split larger work.
 pub const CHANGES_PER_TRANSACTION: usize = 200;
@@ -104,7 +104,7 @@ impl Transaction {
 
     /// Adds an object. Its version is ignored.
     pub fn create(&mut self, object: impl Into<Object>) -> Result<(), Error> {
-        let mut object = object.into();
+        let mut object = self.in_storable_form(object.into());
         if let Object::Task(task) = &mut object {
             Arc::make_mut(task).created_index = self.view.index() + 1;
         }
@@ -116,7 +116,7 @@ impl Transaction {
 
     /// Replaces an object. Its version must be the stored one, or the one from before this transaction.
     pub fn update(&mut self, object: impl Into<Object>) -> Result<(), Error> {
-        let object = object.into();
+        let object = self.in_storable_form(object.into());
         let stored = self.view.get(object.kind(), object.id()).ok_or(Error::NotExist)?;
         let version = object.meta().version;
         if stored.meta().version != version && self.version_before(&object) != Some(version) {
@@ -134,6 +134,16 @@ impl Transaction {
             self.tables_and_changes(|moment, changes| moment.tables.remove(kind, id, changes))?;
         self.writes.push(ObjectWrite { kind: wire::StoreActionKind::StoreActionRemove, object });
         Ok(())
+    }
+
+    /// Leaves out what a manager of the previous release would lose, for as long as the cluster has one.
+    fn in_storable_form(&self, mut object: Object) -> Object {
+        if let Object::Service(service) = &mut object
+            && !self.is_upgraded()
+        {
+            forget_facts(Arc::make_mut(service));
+        }
+        object
     }
 
     /// Sets the version and the times of this transaction if they are known, and `version` otherwise.

@@ -15,7 +15,7 @@ use node_transport::{
 };
 use protocol::{
     id::NodeId,
-    release::{FEATURES_KEY, NodeProgram},
+    release::{FEATURES_KEY, NodeProgram, RELEASE_KEY},
     wire::{
         HealthCheckRequest, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, RaftMember,
         health_check_response::ServingStatus, health_client::HealthClient, raft_membership_server,
@@ -113,9 +113,9 @@ impl raft_membership_server::RaftMembership for Membership {
             .iter()
             .any(|member| member.node_id == node_id.as_str());
         if !is_member {
-            let header = request.metadata().get(FEATURES_KEY);
-            let features = header.and_then(|value| value.to_str().ok());
-            let program = NodeProgram::of_joining_manager(features);
+            let header = |key: &'static str| request.metadata().get(key)?.to_str().ok();
+            let program =
+                NodeProgram::of_joining_manager(header(RELEASE_KEY), header(FEATURES_KEY));
             checked(check_manager(&self.admission.store.view(), node_id.as_str(), program))?;
         }
 

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use node_os::error_chain::error_chain;
 use protocol::{
     id::NodeId,
-    release::{FEATURES, FEATURES_KEY},
+    release::{FEATURES, FEATURES_KEY, RELEASE_KEY},
     token::JoinToken,
     wire::{
         GetNodeRequest, GetRootCaCertificateRequest, GetUnlockKeyRequest, GetUnlockKeyResponse,
@@ -267,6 +267,8 @@ fn join_request(own_address: &str) -> Request<JoinRequest> {
     }
 
     request.metadata_mut().insert(FEATURES_KEY, AsciiMetadataValue::from_static(FEATURES));
+    let release = AsciiMetadataValue::from_static(env!("CARGO_PKG_VERSION"));
+    request.metadata_mut().insert(RELEASE_KEY, release);
     request
 }
 

@@ -44,8 +44,10 @@ pub(super) fn check_settings<S>(
 /// Refuses a node as a new manager if its `swarmd` is too old, or if it may lose something that the cluster uses.
 pub fn check_manager(view: &View, id: &str, program: NodeProgram) -> Result<(), Error> {
     let reason = match program {
-        NodeProgram::Swarmd(ReleaseAge::Previous | ReleaseAge::Current) => None,
-        NodeProgram::Swarmd(ReleaseAge::Retired) => {
+        NodeProgram::Swarmd(ReleaseAge::Current) => None,
+        // Once the cluster is upgraded, a leader of the previous release would not see the records of projects.
+        NodeProgram::Swarmd(ReleaseAge::Previous) if !view.is_upgraded() => None,
+        NodeProgram::Swarmd(ReleaseAge::Previous | ReleaseAge::Retired) => {
             Some(format!("its swarmd is too old: upgrade it to {} first", Release::own()))
         }
         NodeProgram::Docker => lost_by_docker(view)
@@ -174,13 +176,26 @@ mod tests {
     #[test]
     fn only_swarmd_can_be_a_manager_while_a_setting_is_in_use() {
         let store = store_with_singleton();
-        assert_eq!(check_manager(&store, "n", NodeProgram::Swarmd(ReleaseAge::Previous)), Ok(()));
+        assert_eq!(check_manager(&store, "n", NodeProgram::Swarmd(ReleaseAge::Current)), Ok(()));
 
         for program in [NodeProgram::Docker, NodeProgram::Unknown] {
             let refusal = check_manager(&store, "n", program).unwrap_err().to_string();
             assert!(refusal.starts_with("node n "), "{refusal}");
             assert!(refusal.contains("singleton of service web"), "{refusal}");
         }
+    }
+
+    #[test]
+    fn previous_release_can_become_a_manager_only_until_the_cluster_is_upgraded() {
+        let check_beside = |release| {
+            let store = store_with_node(NodeRole::Manager, NodeDescription::of_swarmd(release));
+            check_manager(&store, "new", NodeProgram::Swarmd(ReleaseAge::Previous))
+        };
+
+        assert_eq!(check_beside(Release::of("0.6.0")), Ok(()));
+
+        let refusal = check_beside(Release::own()).unwrap_err().to_string();
+        assert!(refusal.contains("too old: upgrade it"), "{refusal}");
     }
 
     #[test]

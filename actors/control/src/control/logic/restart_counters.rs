@@ -2,10 +2,7 @@
 //! updates, these keep the containers of a project.
 
 use actors_state::store::Transaction;
-use protocol::{
-    objects::Service,
-    swarm::{ProjectData, RestartCounters},
-};
+use protocol::{objects::Service, swarm::RestartCounters};
 use rollout::NAMESPACE_LABEL;
 
 use crate::control::Error;
@@ -20,7 +17,7 @@ fn project_of(service: &Service) -> &str {
 
 /// Records that a restart has changed a service from `before` to `after`.
 pub fn record(tx: &mut Transaction, before: &Service, after: &Service) -> Result<(), Error> {
-    let Some(mut record) = tx.state::<ProjectData>(project_of(after)) else { return Ok(()) };
+    let Some(mut record) = tx.project_data(project_of(after)) else { return Ok(()) };
     if counter(before) == counter(after) {
         return Ok(());
     }
@@ -34,7 +31,7 @@ pub fn record(tx: &mut Transaction, before: &Service, after: &Service) -> Result
     record.restarts.insert(after.id.to_string(), RestartCounters { first, last: counter(after) });
     record.restarts.retain(|id, _| tx.service(&id.as_str().into()).is_some());
 
-    Ok(tx.put_state(project_of(after), &record)?)
+    Ok(tx.put_project_data(project_of(after), Some(&record))?)
 }
 
 /// Forgets the restarts of a service if an update raises its counter to a value that a restart has had. That happens
@@ -47,11 +44,11 @@ pub(super) fn forget_if_reused(
     if counter(after) <= counter(before) {
         return Ok(());
     }
-    let Some(mut record) = tx.state::<ProjectData>(project_of(after)) else { return Ok(()) };
+    let Some(mut record) = tx.project_data(project_of(after)) else { return Ok(()) };
 
     match record.restarts.remove(after.id.as_str()) {
         Some(restarts) if counter(after) <= restarts.last => {
-            Ok(tx.put_state(project_of(after), &record)?)
+            Ok(tx.put_project_data(project_of(after), Some(&record))?)
         }
         Some(_) | None => Ok(()),
     }

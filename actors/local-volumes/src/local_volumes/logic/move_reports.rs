@@ -10,7 +10,7 @@ use protocol::{
     swarm::{LocalVolume, MoveProgress, VolumeMove, volume_move::Phase},
 };
 
-use super::moves::{history, is_open, last_of};
+use super::moves::{history, last_of};
 
 /// Says in one line what a move is doing, or how it has ended.
 pub(crate) fn summary(view: &View, stored: &VolumeMove) -> String {
@@ -107,7 +107,7 @@ pub(crate) fn add_to_listing(view: &View, copies: &mut [LocalVolume]) {
             continue;
         }
 
-        if is_open(last) {
+        if last.is_open() {
             copy.last_move = summary(view, last);
         } else if last.phase() == Phase::Failed {
             copy.last_move =

@@ -30,14 +30,6 @@ use crate::control::Error;
 /// How many ended moves a new move leaves in the store.
 pub(crate) const ENDED_MAX: usize = 64;
 
-/// Whether a move has yet to end.
-pub(crate) fn is_open(stored: &VolumeMove) -> bool {
-    match stored.phase() {
-        Phase::Checking | Phase::Stopping | Phase::Copying => true,
-        Phase::Moved | Phase::Failed | Phase::Cancelled => false,
-    }
-}
-
 /// Returns all stored moves, in the order of their last change.
 pub(crate) fn history(view: &View) -> Vec<VolumeMove> {
     let mut moves: Vec<VolumeMove> = view.all_states().collect();
@@ -55,7 +47,7 @@ pub(crate) fn repeated_by(view: &View, request: &BindVolumeRequest) -> Option<Vo
     let last = last_of(&history(view), &request.name)?.clone();
     let source = source_of(view, request)?;
 
-    let is_repeated = if is_open(&last) {
+    let is_repeated = if last.is_open() {
         let accepts_target = request.node_id.is_empty() || request.node_id == last.to_node_id;
         source == last.from_node_id && accepts_target
     } else {
@@ -88,6 +80,8 @@ pub(crate) fn create(
     id: &str,
     request: &BindVolumeRequest,
 ) -> Result<VolumeMove, Error> {
+    tx.check_upgraded().map_err(refused)?;
+
     let name = &request.name;
     let Some(source) = source_of(tx, request) else {
         return Err(refused(format!(
@@ -96,7 +90,7 @@ pub(crate) fn create(
     };
     let group = VolumeGroup::reaching(tx, name, &source, reach_for(&request.node_id))?;
 
-    let (open, ended): (Vec<_>, Vec<_>) = history(tx).into_iter().partition(is_open);
+    let (open, ended): (Vec<_>, Vec<_>) = history(tx).into_iter().partition(VolumeMove::is_open);
     if let Some(other) = group.volumes.iter().find_map(|volume| last_of(&open, volume)) {
         return Err(refused(move_reports::summary(tx, other)));
     }
@@ -173,7 +167,7 @@ pub(crate) fn update(
     id: &str,
     change: impl FnOnce(&mut VolumeMove),
 ) -> Result<(), Error> {
-    let Some(mut stored) = tx.state(id).filter(is_open) else {
+    let Some(mut stored) = tx.state(id).filter(VolumeMove::is_open) else {
         return Err(refused("the move has ended"));
     };
 
@@ -205,7 +199,7 @@ pub(crate) fn commit(
 
 /// Records why a move has failed, unless it has ended. A commit whose outcome was unknown may have ended it.
 pub(crate) fn fail(tx: &mut Transaction, id: &str, failure: String) -> Result<(), store::Error> {
-    let Some(stored) = tx.state(id).filter(is_open) else { return Ok(()) };
+    let Some(stored) = tx.state(id).filter(VolumeMove::is_open) else { return Ok(()) };
 
     abort(tx, &VolumeMove { phase: Phase::Failed.into(), failure, ..stored })
 }
@@ -213,7 +207,7 @@ pub(crate) fn fail(tx: &mut Transaction, id: &str, failure: String) -> Result<()
 /// Cancels a move, and returns the message for the operator. A request with an ID can be repeated.
 pub(crate) fn cancel(tx: &mut Transaction, request: &CancelMoveRequest) -> Result<String, Error> {
     let found = if request.move_id.is_empty() {
-        last_of(&history(tx), &request.name).cloned().filter(is_open)
+        last_of(&history(tx), &request.name).cloned().filter(VolumeMove::is_open)
     } else {
         tx.state(&request.move_id)
     };
@@ -227,7 +221,7 @@ pub(crate) fn cancel(tx: &mut Transaction, request: &CancelMoveRequest) -> Resul
     if stored.phase() == Phase::Moved {
         return Err(refused(format!("too late to cancel: {}", move_reports::summary(tx, &stored))));
     }
-    if is_open(&stored) {
+    if stored.is_open() {
         stored.set_phase(Phase::Cancelled);
         abort(tx, &stored)?;
     }

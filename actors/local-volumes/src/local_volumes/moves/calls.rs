@@ -31,7 +31,7 @@ impl VolumeCalls {
             None => self.begin_move(request).await?,
         };
 
-        if moves::is_open(&stored) {
+        if stored.is_open() {
             return self.follow_move(stored.id, progress).await;
         }
 
@@ -78,7 +78,7 @@ impl VolumeCalls {
     /// Sends the steps of a move as they are committed. A slow reader misses no step, and does not delay the move.
     async fn report(&self, id: &str, progress: &mpsc::Sender<MoveProgress>) -> Result<(), Error> {
         let mut reported = VolumeMove::default();
-        while moves::is_open(&reported) {
+        while reported.is_open() {
             sleep(FOLLOW_INTERVAL).await;
 
             let stored = self.stored_move(id)?;
@@ -86,7 +86,7 @@ impl VolumeCalls {
                 progress.send(report).await.ok();
             }
 
-            if moves::is_open(&stored) && self.has_lost_leadership(id).await {
+            if stored.is_open() && self.has_lost_leadership(id).await {
                 return Ok(());
             }
             reported = stored;

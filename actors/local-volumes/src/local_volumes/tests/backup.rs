@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::swarm::{CopyIdentity, RestoreGroupRequest, SavedGroup, SavedVolume, StackPlaces};
+use protocol::swarm::{CopyIdentity, RestoreGroupRequest, SavedGroup, SavedVolume};
 use rand::{SeedableRng, rngs::StdRng};
 
 use super::*;
@@ -67,9 +67,9 @@ fn pin(tx: &mut Transaction, name: &str) {
     });
     tx.update(service).unwrap();
 
-    let mut places: StackPlaces = tx.state("shop").unwrap_or_default();
-    places.services.insert(name.into(), "down".into());
-    tx.put_state("shop", &places).unwrap();
+    let mut record = tx.project("shop").unwrap_or_default();
+    record.homes.insert(name.into(), "down".into());
+    tx.put_project("shop", &record).unwrap();
 }
 
 #[test]
@@ -119,6 +119,17 @@ fn copy_that_a_global_service_has_taken_over_fails_no_backup() {
 #[test]
 fn missing_copy_fails_a_backup() {
     assert!(catalog::select_copies(&cluster_bound_to("a"), DATA, "a", &[]).unwrap_err().is_failure);
+}
+
+#[test]
+fn restore_is_refused_beside_a_manager_of_the_previous_release() {
+    let mut tx = cluster_bound_to("a");
+    let saved = restore_of(&tx, "a").saved;
+    actors_state::store::testing::add_manager(&mut tx, "old", "0.6.0");
+
+    let refusal = GroupRestore::new(&tx, saved).err().expect("it is refused").to_string();
+
+    assert!(refusal.contains("manager old runs an older swarmd"), "{refusal}");
 }
 
 #[test]
@@ -260,14 +271,14 @@ fn pinned_service_follows_its_volume_and_creates_no_empty_folder() {
     let spec = &tx.service_named("db").unwrap().spec;
     assert_eq!(spec.constraints(), ["node.id==a"]);
     assert!(!spec.container().unwrap().mounts[1].bind_options.unwrap().createmountpoint);
-    assert_eq!(tx.state::<StackPlaces>("shop").unwrap().services["db"], "a");
+    assert_eq!(tx.project("shop").unwrap().homes["db"], "a");
 }
 
 #[test]
 fn restore_does_not_change_a_pin_that_the_user_has_written() {
     let mut tx = cluster_bound_to("down");
     pin(&mut tx, "db");
-    tx.put_state("shop", &StackPlaces::default()).unwrap();
+    tx.put_project("shop", &Default::default()).unwrap();
 
     let restore = restore_of(&tx, "down");
     let checked = restore.check_target(&tx, tx.node(&"a".into()).unwrap(), NOW, &mut random());

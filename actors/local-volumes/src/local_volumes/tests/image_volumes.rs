@@ -304,7 +304,7 @@ fn add_hook(tx: &mut Transaction, named_volumes: &[&str]) -> Task {
 
     let images = ImagePaths { paths: vec![PATH.into()] };
     let record = ProjectData { images: [("db".into(), images)].into(), ..Default::default() };
-    tx.put_state("shop", &record).unwrap();
+    tx.put_project_data("shop", Some(&record)).unwrap();
 
     add_service(tx, "hook", named_volumes);
     let mut job = Service::clone(tx.service_named("hook").unwrap());

@@ -39,6 +39,17 @@ fn cancel(tx: &mut Transaction) -> Result<String, Error> {
 }
 
 #[test]
+fn manager_of_the_previous_release_refuses_only_new_moves() {
+    let mut tx = cluster_with_move();
+    actors_state::store::testing::add_manager(&mut tx, "old", "0.6.0");
+
+    commit(&mut tx).unwrap();
+    let refusal = moves::create(&mut tx, "second", &move_to("a")).unwrap_err().to_string();
+
+    assert!(refusal.contains("manager old runs an older swarmd"), "{refusal}");
+}
+
+#[test]
 fn cancelled_move_cannot_commit() {
     let mut tx = cluster_with_move();
     cancel(&mut tx).unwrap();

@@ -5,8 +5,8 @@ use actors_state::store::Transaction;
 use protocol::{
     project_path::volume_of,
     swarm::{
-        BindVolumeRequest, CopyIdentity, LocalVolume, MountPlace, ProjectData, RestoredFolders,
-        SavedGroup, SavedVolume, StackPlaces, VolumeRecord,
+        BindVolumeRequest, CopyIdentity, LocalVolume, MountPlace, ProjectData, ProjectRecord,
+        RestoredFolders, SavedGroup, SavedVolume, VolumeRecord,
     },
     wire::{Mount, mount::Type},
 };
@@ -49,13 +49,13 @@ fn project_on(node: &str) -> Transaction {
             .push(format!("node.id=={node}"));
     });
 
-    let mut places = StackPlaces::default();
-    places.services.insert("db".into(), node.into());
-    places.paths.insert(
+    let mut record = ProjectRecord::default();
+    record.homes.insert("db".into(), node.into());
+    record.places.insert(
         "./pg".into(),
         MountPlace { node_id: node.into(), path: "/shop/pg".into(), ..Default::default() },
     );
-    tx.put_state("shop", &places).unwrap();
+    tx.put_project("shop", &record).unwrap();
     tx
 }
 
@@ -137,9 +137,9 @@ fn folder_can_move_after_a_restore_of_the_managers() {
 fn folder_that_has_become_a_part_of_a_volume_is_not_restored() {
     let mut tx = project_on("a");
     let saved = saved(&tx);
-    let mut places = StackPlaces::default();
-    places.paths.insert("./pg".into(), MountPlace { part_of: ".".into(), ..Default::default() });
-    tx.put_state("shop", &places).unwrap();
+    let mut record = ProjectRecord::default();
+    record.places.insert("./pg".into(), MountPlace { part_of: ".".into(), ..Default::default() });
+    tx.put_project("shop", &record).unwrap();
 
     let refusal = GroupRestore::new(&tx, saved).err().expect("it is refused").to_string();
 
@@ -155,15 +155,15 @@ fn reader_of_an_inner_folder_follows_a_move() {
     let moved = GroupMove { group: group(&tx), found_paths };
     moved.relocate(&mut tx, "b", NOW, &mut StdRng::seed_from_u64(1)).unwrap();
 
-    let places: StackPlaces = tx.state("shop").unwrap();
-    assert_eq!(places.paths["./pg/log"].part_of, "./pg");
+    let record = tx.project("shop").unwrap();
+    assert_eq!(record.places["./pg/log"].part_of, "./pg");
 }
 
 /// Returns a restored store that has learnt of a copy of `./pg` on the node `b`.
 fn after_report_of_moved_folder(progress: RestoredFolders) -> Transaction {
     let mut tx = project_on("a");
-    tx.put_state("shop", &ProjectData { restored_folders: Some(progress), ..Default::default() })
-        .unwrap();
+    let data = ProjectData { restored_folders: Some(progress), ..Default::default() };
+    tx.put_project_data("shop", Some(&data)).unwrap();
 
     let identity = Some(CopyIdentity { id: "moved".into(), generation: 1, is_superseded: false });
     let copy = LocalVolume { name: name(), node_id: "b".into(), identity, ..Default::default() };

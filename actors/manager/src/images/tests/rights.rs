@@ -114,5 +114,5 @@ fn docker_cannot_join_a_cluster_with_images_as_a_manager() {
     let can_join = |program| check_manager(&tx, "new", program).is_ok();
 
     assert!(!can_join(NodeProgram::Docker));
-    assert!(can_join(NodeProgram::Swarmd(ReleaseAge::Previous)));
+    assert!(can_join(NodeProgram::Swarmd(ReleaseAge::Current)));
 }

@@ -11,6 +11,7 @@ use protocol::{
     swarm::{
         CommandRequest, CommandStep, ListLocalVolumesResponse, ProjectCommand, RevisionAuthor,
         Stack,
+        command_request::Verb,
         command_step::{Action, RemovedKind},
         project_command::State,
     },
@@ -31,6 +32,7 @@ use crate::{
     },
     stacks::logic::{
         commands::{self, Intention},
+        data_record,
         ending::{RolloutEnd, finish},
         observe, revisions,
         rights::check_takeover,
@@ -72,6 +74,8 @@ impl PlannedCommand {
             let name = view.node_name(manager.id.as_str());
             return Err(Error::FailedPrecondition(refusal_beside_docker(name)));
         }
+
+        check_upgraded(view, request)?;
 
         let mut project = snapshot::take(view, request);
         project.volumes = volumes;
@@ -178,6 +182,17 @@ impl PlannedCommand {
         finish(tx, &mut stack, RolloutEnd::Superseded(reason), now);
         Ok(tx.put_state(project, &stack)?)
     }
+}
+
+/// Refuses a command while a manager of the previous release remains. `restart` goes on, so that a hanging service can be helped.
+fn check_upgraded(view: &View, request: &CommandRequest) -> Result<(), Error> {
+    if matches!(&request.verb, Some(Verb::Start(start)) if start.is_restart) {
+        return Ok(());
+    }
+
+    let running = observe::running(view, &request.project);
+    let specs = running.values().filter_map(|service| service.spec.as_ref());
+    data_record::check_upgraded(view, &request.project, specs)
 }
 
 /// Whether a command is a `down` without the names of services. Only that deletes the revisions.

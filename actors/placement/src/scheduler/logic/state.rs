@@ -7,11 +7,11 @@ use std::{
     time::Instant,
 };
 
-use actors_state::store::{Changes, ObjectChange, View, state_key};
+use actors_state::store::{Changes, ObjectChange, View, project_key, state_key};
 use protocol::{
     id::{NodeId, TaskId, VolumeId},
     objects::{List, Service, Task, TaskState},
-    swarm::{ProjectData, VolumeRecord},
+    swarm::VolumeRecord,
     wire::{GenericResource, VolumeAttachment},
 };
 
@@ -156,8 +156,7 @@ impl SchedulerState {
         // The cluster spec says whether tasks wait for their local volumes by default. A changed
         // record may end a wait: the nodes have reported their copies, or a move or export has
         // finished. `state_key` also matches the bindings and the records of copies.
-        let is_record =
-            |id| state_key::<VolumeRecord>(id).or(state_key::<ProjectData>(id)).is_some();
+        let is_record = |id| state_key::<VolumeRecord>(id).or(project_key(id)).is_some();
         if has_cluster_changed || changes.resources.keys().any(is_record) {
             self.queue.bound.all_due();
         }

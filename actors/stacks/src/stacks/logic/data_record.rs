@@ -35,7 +35,19 @@ pub(super) fn is_kept<'s>(
     stack: &str,
     mut specs: impl Iterator<Item = &'s ServiceSpec>,
 ) -> bool {
-    view.state_version::<ProjectData>(stack).is_some() || specs.any(ServiceSpec::is_of_project)
+    view.project_data(stack).is_some() || specs.any(ServiceSpec::is_of_project)
+}
+
+/// Refuses to change a project while a manager of the previous release could lose its facts. A plain stack has none.
+pub fn check_upgraded<'s>(
+    view: &View,
+    stack: &str,
+    specs: impl Iterator<Item = &'s ServiceSpec>,
+) -> Result<(), Error> {
+    match view.check_upgraded() {
+        Err(refusal) if is_kept(view, stack, specs) => Err(Error::FailedPrecondition(refusal)),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Returns those of some volumes that a project protects, each with the name of that project.
@@ -43,12 +55,10 @@ pub fn protecting_projects(view: &View, volumes: &[String]) -> BTreeMap<String, 
     let asked = BTreeSet::from_iter(volumes.iter().map(String::as_str));
     let mut projects = BTreeMap::new();
 
-    for (project, _) in view.states::<ProjectData>("") {
-        let record = view.state(project).unwrap_or_default();
-
-        for volume in protected_volumes(&record) {
+    for (project, record) in view.projects() {
+        for volume in protected_volumes(&record.data.unwrap_or_default()) {
             if asked.contains(volume) {
-                projects.insert(volume.to_owned(), project.to_owned());
+                projects.insert(volume.to_owned(), project.clone());
             }
         }
     }
@@ -57,8 +67,8 @@ pub fn protecting_projects(view: &View, volumes: &[String]) -> BTreeMap<String, 
 
 /// Refuses a record that the managers have no room for.
 pub(super) fn check_limits(view: &View, project: &str, record: &ProjectData) -> Result<(), Error> {
-    let is_new = view.state_version::<ProjectData>(project).is_none();
-    if is_new && view.states::<ProjectData>("").count() >= PROJECTS_MAX {
+    let is_new = view.project_data(project).is_none();
+    if is_new && !has_room_for_project(view) {
         return Err(Error::invalid(format!(
             "the cluster already records the data of {PROJECTS_MAX} projects: delete the volumes \
              of removed projects"
@@ -71,11 +81,17 @@ pub(super) fn check_limits(view: &View, project: &str, record: &ProjectData) -> 
     }
 }
 
+/// A removed project may keep only its places, and then does not count. Records are decoded only near the limit.
+fn has_room_for_project(view: &View) -> bool {
+    view.project_names().len() < PROJECTS_MAX
+        || view.projects().filter(|(_, record)| record.data.is_some()).count() < PROJECTS_MAX
+}
+
 /// Says by how much a record is too large, if it is. A move of folders can leave the stored record above the limit, so
 /// any change that does not enlarge it is allowed.
 fn describe_excess(view: &View, project: &str, record: &ProjectData) -> Option<String> {
     let bytes = record.encoded_len();
-    let stored_bytes = || view.state::<ProjectData>(project).unwrap_or_default().encoded_len();
+    let stored_bytes = || view.project_data(project).unwrap_or_default().encoded_len();
     if bytes <= RECORD_BYTES_MAX || bytes <= stored_bytes() {
         return None;
     }
@@ -95,7 +111,7 @@ pub(super) fn store(
     record: &ProjectData,
 ) -> Result<(), Error> {
     check_limits(tx, project, record)?;
-    Ok(write_if_changed(tx, project, record)?)
+    Ok(tx.put_project_data(project, Some(record))?)
 }
 
 /// Writes the record for a rollout or a removal, which a refusal would keep from ever ending. If it is too large, the
@@ -106,7 +122,7 @@ fn store_or_warn(
     record: &ProjectData,
 ) -> Result<Option<String>, store::Error> {
     let Some(excess) = describe_excess(tx, project, record) else {
-        write_if_changed(tx, project, record)?;
+        tx.put_project_data(project, Some(record))?;
         return Ok(None);
     };
 
@@ -114,20 +130,9 @@ fn store_or_warn(
     Ok(Some(format!("the newest mounts are not recorded or protected, because {excess}")))
 }
 
-fn write_if_changed(
-    tx: &mut Transaction,
-    project: &str,
-    record: &ProjectData,
-) -> Result<(), store::Error> {
-    if tx.state(project).as_ref() == Some(record) {
-        return Ok(());
-    }
-    tx.put_state(project, record)
-}
-
 /// Adds the volumes of images after a rollout has completed, and names the data that new images have left.
 pub(super) fn review(tx: &mut Transaction, stack: &mut Stack) -> Result<(), store::Error> {
-    if tx.state_version::<ProjectData>(&stack.name).is_none() {
+    if tx.project_data(&stack.name).is_none() {
         return Ok(());
     }
 
@@ -157,7 +162,7 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
     let owner = VolumeOwner::of_volume(volume);
     let is_named_after = |id: &str| owner.is_some_and(|owner| owner.service_id == id);
     let is_concerned = |project: &&str| {
-        let record = tx.state(project).unwrap_or_default();
+        let record = tx.project_data(project).unwrap_or_default();
         let has_volume = data_snapshot::volumes_in(&record).any(|own| own == volume)
             || record.reserved_service_ids.values().any(|id| is_named_after(id));
         has_volume
@@ -165,11 +170,11 @@ pub fn note_deleted_volume(tx: &mut Transaction, volume: &str) -> Result<(), sto
             && !data_snapshot::is_deployed(tx, project)
     };
 
-    let projects = tx.states::<ProjectData>("").map(|(project, _)| project).filter(is_concerned);
+    let projects = tx.project_names().into_iter().filter(is_concerned);
     for project in Vec::from_iter(projects.take(SHARERS_MAX).map(str::to_owned)) {
-        let mut record: ProjectData = tx.state(&project).unwrap_or_default();
+        let mut record = tx.project_data(&project).unwrap_or_default();
         record.reserved_service_ids.retain(|_, id| !is_named_after(id));
-        write_if_changed(tx, &project, &record)?;
+        tx.put_project_data(&project, Some(&record))?;
 
         store_remains(tx, &project, &Running::new())?;
     }
@@ -182,15 +187,15 @@ fn forget_left_volume(tx: &mut Transaction, volume: &str) -> Result<(), store::E
         |left: &DataUse| left.location == volume && of_volume(tx, volume).next().is_none();
 
     let mut changed = Vec::new();
-    for (project, _) in tx.states::<ProjectData>("") {
-        let mut record: ProjectData = tx.state(project).unwrap_or_default();
+    for (project, record) in tx.projects() {
+        let mut record = record.data.unwrap_or_default();
 
         if record.left_uses.iter().any(is_deleted) && changed.len() < SHARERS_MAX {
             record.left_uses.retain(|left| !is_deleted(left));
-            changed.push((project.to_owned(), record));
+            changed.push((project, record));
         }
     }
-    changed.iter().try_for_each(|(project, record)| tx.put_state(project, record))
+    changed.iter().try_for_each(|(project, record)| tx.put_project_data(project, Some(record)))
 }
 
 fn store_remains(
@@ -200,6 +205,6 @@ fn store_remains(
 ) -> Result<(), store::Error> {
     match record_after_removal(running, &data_snapshot::take(tx, project)) {
         Some(record) => store_or_warn(tx, project, &record).map(drop),
-        None => tx.remove_state::<ProjectData>(project),
+        None => tx.put_project_data(project, None),
     }
 }

@@ -49,15 +49,14 @@ pub fn ticket(view: &View, now: Timestamp, random: &mut impl RngCore) -> Deploym
 }
 
 /// Answers `Stacks/Get`, except for the ticket, which the caller adds. With `with_specs`, the answer has the specs of a
-/// revision and how the running services differ. Otherwise it has the places, and an unknown stack is no error.
+/// revision and how the running services differ. Otherwise it has the record of the data, and an unknown stack is no error.
 pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, Error> {
     let name = &request.name;
     if !request.with_specs {
         return Ok(GetStackResponse {
             stack: view.state(name),
-            places: view.state(name),
             restrictions: view.state(name),
-            data: view.state(name).map(Box::new),
+            data: view.project_data(name).map(Box::new),
             is_being_removed: commands::is_being_removed(view, name),
             ..Default::default()
         });

@@ -27,7 +27,7 @@ pub(super) fn reserve_for_hook(
         return Ok(());
     }
     record.reserved_service_ids.insert(service.to_owned(), ServiceId::random(random).to_string());
-    tx.put_state(project, &record)
+    tx.put_project_data(project, Some(&record))
 }
 
 /// Returns the ID for a new service, and ends its reservation. The service gets the volumes that it has left.
@@ -42,7 +42,7 @@ pub(super) fn take(
 
     let reserved = record.reserved_service_ids.remove(spec.name());
     if reserved.is_some() {
-        tx.put_state(project, &record)?;
+        tx.put_project_data(project, Some(&record))?;
     }
     let id = reserved.map_or_else(|| ServiceId::random(random), |id| id.as_str().into());
 
@@ -89,5 +89,5 @@ fn left_volumes(
 
 fn record_of<'s>(tx: &Transaction, spec: &'s ServiceSpec) -> Option<(&'s str, ProjectData)> {
     let project = spec.label(NAMESPACE_LABEL)?;
-    Some((project, tx.state(project)?))
+    Some((project, tx.project_data(project)?))
 }

@@ -4,7 +4,7 @@
 use actors_placement::succession::is_required_by_default;
 use actors_state::store::View;
 use project_plan::data::left_by_update;
-use protocol::{finding::Finding, harm, objects::Service, swarm::ProjectData, wire::ServiceSpec};
+use protocol::{finding::Finding, harm, objects::Service, wire::ServiceSpec};
 use rollout::{
     NAMESPACE_LABEL,
     plan::{
@@ -98,7 +98,7 @@ impl ServiceChange<'_> {
 
         // So far, the findings concern only the data of the service itself.
         let project = self.wanted.label(NAMESPACE_LABEL);
-        let record = project.and_then(|name| view.state::<ProjectData>(name));
+        let record = project.and_then(|name| view.project_data(name));
         if record.is_some_and(|record| record.is_disposable()) {
             findings.clear();
         }

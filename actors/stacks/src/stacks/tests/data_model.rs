@@ -13,10 +13,7 @@ use protocol::{
     facts::labels::COMPOSE_LABEL,
     finding::{Finding, FindingCode},
     image_volume::VolumeOwner,
-    swarm::{
-        DataFacts, ImagePaths, ProjectData, ProjectFacts, ReportedImage, ServiceImages,
-        VolumeBinding,
-    },
+    swarm::{DataFacts, ImagePaths, ProjectFacts, ReportedImage, ServiceImages, VolumeBinding},
     wire::mount::Type,
 };
 
@@ -221,7 +218,7 @@ impl DataModel {
             self.rig.write(|tx, _| service::remove(tx, id.as_str())).unwrap();
         }
         if self.disabled == Some(DisabledPart::RecordAfterDown) {
-            self.rig.write(|tx, _| tx.remove_state::<ProjectData>(STACK)).unwrap();
+            self.rig.write(|tx, _| tx.put_project_data(STACK, None)).unwrap();
         }
     }
 

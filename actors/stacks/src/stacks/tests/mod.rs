@@ -17,6 +17,7 @@ mod reruns;
 mod rollbacks;
 mod takeover;
 mod unused;
+mod upgrade;
 
 use actors_runtime::environment::PlanTime;
 use actors_state::{

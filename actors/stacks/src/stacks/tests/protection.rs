@@ -19,7 +19,7 @@ impl StackRig {
     }
 
     fn record(&self) -> ProjectData {
-        self.view.state(STACK).unwrap()
+        self.view.project_data(STACK).unwrap()
     }
 }
 

@@ -14,13 +14,13 @@ use super::{
 
 /// Whether `a_web` writes to a long path of its node, which needs room in the record.
 #[derive(Clone, Copy, PartialEq)]
-enum Mounts {
+pub(super) enum Mounts {
     None,
     LongPath,
 }
 
 impl StackRig {
-    fn deploy_project(&mut self, mounts: Mounts) -> Result<(), Error> {
+    pub(super) fn deploy_project(&mut self, mounts: Mounts) -> Result<(), Error> {
         let mut request = self.request(CONTAINER);
         let spec = request.services[0].spec.as_mut().unwrap();
         spec.annotations.as_mut().unwrap().labels.insert(COMPOSE_LABEL.into(), "true".into());
@@ -45,12 +45,12 @@ impl StackRig {
         };
         let record = ProjectData { uses: vec![data_use], is_protected: true, ..Default::default() };
 
-        self.write(|tx, _| tx.put_state(STACK, &record)).unwrap();
+        self.write(|tx, _| tx.put_project_data(STACK, Some(&record))).unwrap();
         record
     }
 
     fn stored_record(&self) -> ProjectData {
-        self.view.state(STACK).unwrap()
+        self.view.project_data(STACK).unwrap()
     }
 }
 
@@ -116,7 +116,7 @@ fn record_above_the_limit_can_shrink() {
     let mut rig = StackRig::new();
     let mut large = rig.fill_record(RECORD_BYTES_MAX);
     large.own_volumes.push("a_deleted".into());
-    rig.write(|tx, _| tx.put_state(STACK, &large)).unwrap();
+    rig.write(|tx, _| tx.put_project_data(STACK, Some(&large))).unwrap();
 
     rig.write(|tx, _| forget(tx, STACK)).unwrap();
 

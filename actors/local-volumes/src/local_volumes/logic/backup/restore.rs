@@ -55,6 +55,7 @@ impl GroupRestore {
         if saved.volumes.is_empty() || saved.node_id.is_empty() {
             return Err(Error::incomplete());
         }
+        view.check_upgraded().map_err(refused)?;
         saved.volumes.iter().try_for_each(|volume| check_name(&volume.name))?;
         paths::follow_places(view, &mut saved).map_err(refused)?;
 

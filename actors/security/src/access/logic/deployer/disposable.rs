@@ -2,10 +2,7 @@
 
 use actors_state::{api::Error, store::View};
 use protocol::{
-    image_volume::VolumeOwner,
-    objects::Kind,
-    operator::resource_name,
-    swarm::{ProjectData, VolumeRecord},
+    image_volume::VolumeOwner, objects::Kind, operator::resource_name, swarm::VolumeRecord,
 };
 
 use super::{refuse_unless, spec::SharedVolumes};
@@ -16,7 +13,7 @@ pub(super) fn check_removal(deployer: &str, volume: &str, view: &View) -> Result
     let mut is_own = false;
     let mut is_needed = SharedVolumes::of(view).contains(volume);
 
-    for record in view.all_states::<ProjectData>() {
+    for record in view.projects().filter_map(|(_, project)| project.data) {
         let is_disposable =
             !record.is_protected && key.is_some_and(|id| id.as_str() == record.disposable_by);
         let is_owner = record.own_volumes.iter().any(|own| own == volume);

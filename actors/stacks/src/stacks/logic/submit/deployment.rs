@@ -62,6 +62,8 @@ impl Submission {
         let name = &request.name;
         check_name(name)?;
         check_services(name, &request.services)?;
+        let specs = request.services.iter().filter_map(|service| service.spec.as_ref());
+        data_record::check_upgraded(view, name, specs)?;
         if let Some(places) = &request.places {
             rights::check_places(view, &author, name, places)?;
         }

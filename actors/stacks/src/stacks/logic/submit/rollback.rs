@@ -35,6 +35,8 @@ impl Submission {
 
         let target = requested_target(&stack, request.revision)?;
         let restoration = revisions::restoration(view, &stack, target, |_name| true)?;
+        let specs = restoration.services.iter().filter_map(|service| service.spec.as_ref());
+        data_record::check_upgraded(view, &stack.name, specs)?;
 
         let cluster = cluster_snapshot::take(view, &request.name, now);
         submission.plan = Plan::of_rollback(
