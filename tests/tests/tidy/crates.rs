@@ -80,6 +80,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("actors-control", &["actors-*", "rollout"]),
     ("actors-stacks", &["actors-*", "project-plan", "rollout"]),
     ("actors-local-volumes", &["actors-*", "project-plan", "rollout"]),
+    ("actors-migrations", &["actors-loops", "actors-placement", "actors-runtime", "actors-state"]),
     ("actors-manager", &["actors-*", "problems", "project-plan", "rollout"]),
     ("actors", &["actors-*"]),
     ("network", &["actors-agent", "actors-runtime", "node-os"]),

@@ -7,6 +7,7 @@ use std::{
 
 use actors_runtime::supervision::Recipient;
 use actors_state::raft::{GetStatus, MemberRemoval, MembershipError, RemoveMember};
+use protocol::id::NodeId;
 use tokio::time::timeout;
 
 use super::logic::MemberNodes;
@@ -43,6 +44,11 @@ impl RaftClient {
     pub(super) async fn members(&self) -> Option<MemberNodes> {
         let answer = timeout(RESPONSE_TIMEOUT, self.0.get()?.status.send(GetStatus)).await;
         answer.ok()?.ok()?.map(MemberNodes::from)
+    }
+
+    /// Returns the nodes of all members, including learners, or none if raft does not report them.
+    pub async fn member_node_ids(&self) -> Option<Vec<NodeId>> {
+        Some(self.members().await?.nodes.into_values().collect())
     }
 
     /// Removes a member from the raft group.

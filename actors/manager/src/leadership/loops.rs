@@ -12,6 +12,7 @@ use actors_loops::{
     roles::{self, RoleManager},
     volumes::VolumeManager,
 };
+use actors_migrations::migrations::Migrator;
 use actors_placement::{allocator::Allocator, scheduler::Scheduler};
 use actors_runtime::{
     csi::CsiControllers,
@@ -179,6 +180,10 @@ impl LeaderLoops {
         let roles = store_child(&tree, "roles", store, move |store, own| {
             RoleManager::new(store, raft.clone(), own)
         });
+
+        // The loop that converts what the previous release has stored.
+        let members = dependencies.raft.clone();
+        control_loop!(move |_| Migrator::new(members.clone()));
 
         // The actors that talk to agents.
         let (leader, for_dispatcher) = (node_id.clone(), dispatcher_handle.clone());

@@ -6,6 +6,7 @@
 mod adoption;
 mod engine_restarts;
 mod engines;
+mod erasure;
 mod groups;
 mod identity;
 mod lasting;
