@@ -1,7 +1,7 @@
 //! `swarmctl cluster`.
 
 mod absent_managers;
-mod backup;
+pub(crate) mod backup;
 mod ca;
 mod flags;
 mod http_flags;

@@ -7,5 +7,6 @@ mod majority;
 pub(crate) mod on_server;
 mod package;
 mod saved_context;
+mod saved_state;
 mod server;
 pub(crate) mod upgrade;

@@ -22,6 +22,7 @@ use super::{
     formation::{self, is_meant_to_manage},
     majority::await_majority_without,
     package::Package,
+    saved_state,
     server::{Server, on_all},
 };
 use crate::{connection::Connection, text};
@@ -78,7 +79,7 @@ pub(crate) async fn run(flags: UpgradeNodes, connection: &Connection) -> Result<
         member.server.check_fits(&package)?;
     }
 
-    let outcome = Box::pin(upgrade_all(client, &members, &package)).await;
+    let outcome = Box::pin(upgrade_all(client, connection, &members, &package)).await;
     on_all(members.iter().map(|member| member.server.run(&["unstage"]))).await.ok();
     outcome
 }
@@ -112,6 +113,7 @@ fn members_in_order(mut nodes: Vec<Node>, servers: &[Server]) -> Result<Vec<Memb
 
 async fn upgrade_all(
     client: &mut Client,
+    connection: &Connection,
     members: &[Member<'_>],
     package: &Package,
 ) -> Result<(), Error> {
@@ -121,6 +123,11 @@ async fn upgrade_all(
     let release = release_in(version);
     for member in members {
         check_step(member.release(), release).map_err(|problem| member.server.error(problem))?;
+    }
+
+    if is_first_step_to(release, members) {
+        saved_state::check_idle(client).await?;
+        saved_state::save(connection, release).await?;
     }
 
     let unlock_key = read_unlock_key(client).await?;
@@ -139,6 +146,13 @@ async fn upgrade_all(
         outcome.map_err(|error| with_nodes_left(error, nodes_left))?;
     }
     text::print_line(format!("All nodes run {version}."))
+}
+
+/// Whether no manager runs the new release yet. Once one does, only the rest of the upgrade opens all commands again, so nothing
+/// may delay a repeated command.
+fn is_first_step_to(release: Release, members: &[Member<'_>]) -> bool {
+    let mut managers = members.iter().filter(|member| is_meant_to_manage(&member.node));
+    managers.all(|manager| manager.release().age_for(release) != ReleaseAge::Current)
 }
 
 /// Fails unless a node can go from one release to another while its cluster runs.

@@ -11,18 +11,21 @@ use std::{
     process, thread,
 };
 
-use backup::{BackupWriter, Contents, PART_BYTES_MAX, Passphrase};
+use backup::{BackupWriter, Contents, Inventory, PART_BYTES_MAX, Passphrase};
 use clap::Args;
-use protocol::swarm::{
-    BackupPart, ExportRequest, backups_client::BackupsClient,
-    local_manager_client::LocalManagerClient,
+use protocol::{
+    swarm::{
+        BackupPart, ExportRequest, backups_client::BackupsClient,
+        local_manager_client::LocalManagerClient,
+    },
+    wire::Resource,
 };
-use swarm_client::{Error, context::file_beside, error::reason};
+use swarm_client::{Client, Error, context::file_beside, error::reason};
 use tokio::sync::oneshot;
 use tonic::{Code, Streaming, transport::Channel};
 
 use self::{
-    sink::{BackupSink, Destination, unwritable},
+    sink::{BackupSink, Destination, incomplete, unwritable},
     volumes::WriterHandling,
 };
 use crate::{connection::Connection, signals::Signals, text};
@@ -31,7 +34,7 @@ use crate::{connection::Connection, signals::Signals, text};
 const PARTIAL_EXIT_CODE: i32 = 3;
 
 /// The arguments of `cluster backup`.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct BackupArguments {
     /// File with the passphrase that encrypts the backup
     #[arg(long, value_name = "PATH")]
@@ -105,6 +108,33 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
         }
         outcome => outcome,
     }
+}
+
+/// Writes a backup without images and volumes.
+pub(crate) async fn write_state(
+    file: &Path,
+    passphrase_file: &Path,
+    connection: &Connection,
+) -> Result<(), Error> {
+    let passphrase =
+        Passphrase::read(passphrase_file).map_err(|error| Error::Failed(error.to_string()))?;
+    let arguments = BackupArguments { no_images: true, ..Default::default() };
+
+    let job = BackupJob { arguments: &arguments, passphrase, connection };
+    Box::pin(job.write_to_file(file)).await.map(drop)
+}
+
+/// Returns the resources that a backup would contain. No other call lists the typed state among them.
+pub(crate) async fn read_resources(client: &Client) -> Result<Vec<Resource>, Error> {
+    let request = ExportRequest { with_images: false };
+    let mut parts = start_export(client.channel.clone(), request).await?;
+
+    let mut inventory = Inventory::default();
+    let mut resources = Vec::new();
+    while let Some(part) = parts.message().await? {
+        resources.extend(inventory.add(&part).map_err(incomplete)?.resources);
+    }
+    Ok(resources)
 }
 
 /// What a backup needs, wherever it is written.

@@ -48,7 +48,7 @@ pub(super) fn unwritable(error: impl Into<io::Error>) -> Error {
     Error::Failed(format!("cannot write the backup: {}", reason(&error.into())))
 }
 
-fn incomplete(error: backup::Error) -> Error {
+pub(super) fn incomplete(error: backup::Error) -> Error {
     let cause = match error {
         backup::Error::Damaged(cause) => cause,
         backup::Error::NoBackup | backup::Error::Passphrase => error.to_string(),

@@ -82,10 +82,23 @@ fn managers_of_the_last_release_are_backed_up_and_upgraded_over_ssh() {
     );
     assert_has(&contents, "shop");
 
-    let report = machines.run("swarmctl node upgrade");
+    // The upgrade is refused while the rollout is unfinished.
+    eventually("the end of the rollout", || {
+        machines.try_run("swarmctl stack history shop | grep -w completed")
+    });
+    let report = machines.run("XDG_STATE_HOME=$PWD/kept swarmctl node upgrade");
     assert_eq!(report.matches(": is back").count(), 3, "{report}");
     assert_has(&report, concat!("All nodes run swarmd ", env!("CARGO_PKG_VERSION")));
     assert_eq!(machines.run(upgrades::LIST_CONTAINERS), containers);
+
+    assert_has(&report, "Saved the state of the cluster");
+    machines.run(
+        "saved=$(echo kept/swarmctl/before-*)
+        swarmd inspect --passphrase-file $saved/passphrase $saved/state.backup",
+    );
+
+    machines.run("swarmctl up --resolve-image never");
+    assert_eq!(machines.run(upgrades::LIST_CONTAINERS), containers, "after an unchanged `up`");
 }
 
 fn refuse_unsuitable_servers(machines: &Machines) {

@@ -75,8 +75,8 @@ fn upgrade_from_the_last_release_leaves_a_running_project_alone() {
 struct Observation {
     /// The state and the time of the last start of each container, including the ended ones, by its ID.
     containers: BTreeMap<String, String>,
-    /// The spec of each service, by its ID.
-    specs: BTreeMap<String, Value>,
+    /// The spec of each service without its typed facts, and the version of that spec, by the ID of the service.
+    specs: BTreeMap<String, [Value; 2]>,
 }
 
 impl Observation {
@@ -94,9 +94,10 @@ impl Observation {
         let listing = site.manager().swarmctl("service ls --format json");
         let services: Vec<Value> = serde_json::from_str(&listing).expect("JSON");
         let mut specs = BTreeMap::new();
-        for service in services {
-            assert!(service["spec"].is_object(), "{service}");
-            specs.insert(service["id"].to_string(), service["spec"].clone());
+        for mut service in services {
+            service["spec"].as_object_mut().expect("a spec").remove("compose");
+            let spec_with_version = [service["spec"].take(), service["spec_version"].take()];
+            specs.insert(service["id"].to_string(), spec_with_version);
         }
 
         Self { containers, specs }
