@@ -4,7 +4,7 @@ use actors_state::store::View;
 use protocol::{
     image_volume::VolumeOwner,
     objects::{Service, Task, TaskState},
-    swarm::{HookVolumes, ProjectData},
+    swarm::HookVolumes,
 };
 use rollout::NAMESPACE_LABEL;
 
@@ -15,7 +15,7 @@ pub fn of_hook(view: &View, job: &Service) -> Option<HookVolumes> {
     let in_spec = job.spec.compose.as_ref()?.hook_volumes.clone()?;
     let name = job.spec.hook_owner()?;
     let project = job.spec.label(NAMESPACE_LABEL)?;
-    let mut record: ProjectData = view.state(project)?;
+    let mut record = view.project_data(project)?;
     let paths = record.images.remove(name).unwrap_or_default().paths;
 
     let Some(service) = view.service_named(name) else {
