@@ -8,6 +8,7 @@
 mod accept;
 mod annotations;
 mod arguments;
+mod backup;
 mod cluster;
 mod compose_flags;
 mod connection;

@@ -1,4 +1,4 @@
-//! `cluster backup`.
+//! `cluster backup`, and the backup that `node upgrade` makes.
 
 mod completeness;
 mod sink;
@@ -81,7 +81,7 @@ impl BackupArguments {
 }
 
 /// Writes an encrypted backup. If a bound volume cannot be read, the rest is still written, and the command fails.
-pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> Result<(), Error> {
+pub(crate) async fn run(arguments: BackupArguments, connection: &Connection) -> Result<(), Error> {
     let passphrase = Passphrase::read(&arguments.passphrase_file)
         .map_err(|error| Error::Failed(error.to_string()))?;
     let job = BackupJob { arguments: &arguments, passphrase, connection };

@@ -1,7 +1,6 @@
 //! `swarmctl cluster`.
 
 mod absent_managers;
-pub(crate) mod backup;
 mod ca;
 mod flags;
 mod http_flags;
@@ -33,6 +32,7 @@ use swarm_client::{
 
 use self::flags::{ClusterChanges, UpdateCluster};
 use crate::{
+    backup,
     connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     status, text,

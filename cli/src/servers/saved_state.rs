@@ -18,7 +18,7 @@ use rand::rngs::OsRng;
 use swarm_client::{Client, Error, context::file_beside, error::reason};
 use tempfile::TempDir;
 
-use crate::{cluster::backup, connection::Connection, text, user_state};
+use crate::{backup, connection::Connection, text, user_state};
 
 /// Fails while a rollout or a move is unfinished, because the mixed cluster would refuse the commands that repair it.
 pub(super) async fn check_idle(client: &Client) -> Result<(), Error> {

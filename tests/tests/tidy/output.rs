@@ -5,7 +5,7 @@ use crate::{assert_none, sources::sources};
 
 /// The files that may write output that is not escaped.
 const RAW_WRITERS: [(&str, &str); 11] = [
-    ("cli/src/cluster/backup/mod.rs", "a backup for a pipe"),
+    ("cli/src/backup/mod.rs", "a backup for a pipe"),
     ("cli/src/image/builder.rs", "the progress of a build"),
     ("cli/src/image/build_output.rs", "the output of a build"),
     ("cli/src/events/mod.rs", "JSON"),
