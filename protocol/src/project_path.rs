@@ -1,7 +1,10 @@
 //! The folders and files of a project, and the volumes that stand for them. A *key* is a path as in the compose file,
 //! such as `./pg`. A *part* is a file or folder within such a volume.
 
-use std::{ffi::OsStr, path::Path};
+use std::{
+    ffi::OsStr,
+    path::{Path, PathBuf},
+};
 
 use crate::{
     container_option::volume_name,
@@ -54,6 +57,18 @@ impl MountPlace {
     pub fn is_volume(&self) -> bool {
         self.path.is_empty() && self.node_id.is_empty()
     }
+
+    /// Returns the project folder in which this place lies, if its key is a path such as `./data`.
+    pub fn project_folder(&self, key: &str) -> Option<String> {
+        let inner = Path::new(key.strip_prefix("./")?);
+        let path = Path::new(&self.path);
+        if !path.ends_with(inner) {
+            return None;
+        }
+
+        let folder = path.ancestors().nth(inner.components().count())?;
+        Some(PathBuf::from_iter(folder).display().to_string())
+    }
 }
 
 impl Mount {
@@ -77,7 +92,7 @@ impl TaskSpec {
     pub fn may_mount_project_paths(&self) -> bool {
         let mut mounts = self.container().into_iter().flat_map(|container| &container.mounts);
 
-        mounts.any(|mount| mount.r#type() == Type::Bind) && self.pins().next().is_some()
+        mounts.any(|mount| mount.r#type() == Type::Bind) && self.required_node().is_some()
     }
 }
 

@@ -10,6 +10,7 @@ mod deployed;
 pub mod deployment;
 mod edit;
 mod execute;
+pub mod facts;
 pub mod mounts;
 pub mod moved_paths;
 mod plan;

@@ -156,7 +156,7 @@ impl SecondWriter<'_> {
     fn is_harm(&self, images: &BTreeMap<String, ImagePaths>) -> bool {
         let Self { new, old, data, .. } = self;
 
-        let homes = new.pins().last().zip(old.pins().last());
+        let homes = new.required_node().zip(old.required_node());
         if homes.is_some_and(|(new_home, old_home)| new_home != old_home) {
             return false;
         }

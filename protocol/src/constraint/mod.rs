@@ -3,6 +3,7 @@
 //! A value is compared as a whole and case-insensitively. Characters of patterns are allowed in it
 //! but have no special meaning.
 
+mod required_node;
 mod satisfiable;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,7 @@ use std::{
 
 use ipnet::{IpNet, Ipv6Net};
 
-pub use self::satisfiable::Unsatisfiable;
+pub use self::{required_node::node_required_by, satisfiable::Unsatisfiable};
 use crate::{address::subnet, objects::Node, wire};
 
 /// Prefix of labels that users set on a node.

@@ -8,6 +8,7 @@ mod fresh_start;
 pub mod labels;
 mod of_spec;
 mod of_task;
+mod places;
 mod stopped;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,7 @@
-//! The encodings in which the store keeps the facts of a Compose project.
+//! The forms that release 0.6 has given to pins, and to the volumes that stand for paths.
 //!
-//! Stored objects have them, and the daemons of the previous release read and write them. Only this folder knows them: all other code
-//! calls its methods. A new fact gets a typed field instead (`docs/internals/design/settings.md`).
+//! Stored specs have them, so they never change. Only `lift` and `compile` interpret them
+//! (`docs/internals/design/project-facts.md`).
 
 mod path_volumes;
 mod pins;
-mod project_paths;

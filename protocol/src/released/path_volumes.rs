@@ -1,8 +1,10 @@
-//! Recognises the mounts of volumes that stand for a folder or a file of a project. A node sees only the mount.
+//! Recognises the mounts of volumes that stand for a folder or a file of a project. It needs no record, so
+//! a node can do that too.
 
 use crate::{
     local_volume::is_name,
-    wire::{Mount, mount::Type},
+    swarm::ServicePlaces,
+    wire::{Mount, TaskSpec, mount::Type},
 };
 
 /// The only label of such a volume. It has the name of the project.
@@ -13,6 +15,19 @@ const COMPOSE_KEY_LABEL: &str = "com.docker.compose.volume";
 
 /// The number of hexadecimal digits at the end of the volume's name.
 const CHECKSUM_DIGITS: usize = 8;
+
+impl TaskSpec {
+    /// Returns the mounts of the volumes that stand for paths of a project. Without the `places` of the spec, it lifts
+    /// them from the form of the mounts.
+    pub fn path_volumes(&self, places: Option<&ServicePlaces>) -> Vec<&Mount> {
+        let is_placed = |mount: &&Mount| match places {
+            Some(places) => places.of_mount(mount).is_some(),
+            None => mount.stands_for_project_path(),
+        };
+
+        self.binding_mounts().filter(is_placed).collect()
+    }
+}
 
 impl Mount {
     /// Whether this volume was generated for a path of a project. Unlike an anonymous volume, it gets no files from the

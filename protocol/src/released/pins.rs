@@ -1,62 +1,65 @@
 //! A *pin* is the constraint `node.id==ID`. With it, `swarmctl up` keeps a service on the node that it has chosen.
 //!
-//! Users can write the same constraint, so only the project's record of places proves that a pin is generated. The
-//! generated pin follows all constraints of the user.
+//! Users can write the same constraint. The generated pin follows all of theirs, and the places of its spec name its node.
 
-use std::collections::BTreeMap;
-
-use crate::{
-    swarm::StackPlaces,
-    wire::{ServiceSpec, TaskSpec},
-};
+use crate::{constraint::node_required_by, swarm::StackPlaces, wire::ServiceSpec};
 
 fn pin_to(node_id: &str) -> String {
     format!("node.id=={node_id}")
 }
 
-/// Returns the ID of the node that a constraint demands, if the constraint is a pin.
-fn node_of(constraint: &str) -> Option<&str> {
-    let (key, value) = constraint.split_once("==")?;
-    (key.trim() == "node.id").then_some(value.trim())
-}
-
-impl TaskSpec {
-    /// Returns the IDs of the nodes in the pins of the spec, in their order.
-    pub fn pins(&self) -> impl Iterator<Item = &str> {
-        let constraints = self.placement.iter().flat_map(|placement| &placement.constraints);
-        constraints.filter_map(|constraint| node_of(constraint))
-    }
-}
-
 impl ServiceSpec {
-    /// See [`TaskSpec::pins`].
+    /// Returns the IDs of the nodes in all constraints that have the form of a pin, in their order.
     pub fn pins(&self) -> impl Iterator<Item = &str> {
-        self.task.iter().flat_map(TaskSpec::pins)
+        self.constraints().iter().filter_map(|constraint| node_required_by(constraint))
     }
 
-    /// Adds a pin after all other constraints.
+    /// Adds the generated pin after all other constraints.
     pub fn add_pin(&mut self, node_id: &str) {
-        let placement = self.task.get_or_insert_default().placement.get_or_insert_default();
-        placement.constraints.push(pin_to(node_id));
+        self.constraints_mut().push(pin_to(node_id));
+        self.record_pin(node_id);
     }
 
-    /// Changes the last pin to the node `from`, and leaves any earlier one to its user. Returns whether there was one.
-    pub fn change_last_pin(&mut self, from: &str, to: &str) -> bool {
-        let Some(position) = self.position_of_last_pin(from) else { return false };
-
-        self.constraints_mut()[position] = pin_to(to);
-        true
-    }
-
-    /// Removes the last pin to a node, if there is one.
-    pub fn remove_last_pin(&mut self, node_id: &str) {
-        if let Some(position) = self.position_of_last_pin(node_id) {
-            self.constraints_mut().remove(position);
+    /// Gives the generated pin another node, if there is such a pin.
+    pub fn move_pin(&mut self, node_id: &str) {
+        if let Some(position) = self.position_of_pin() {
+            self.constraints_mut()[position] = pin_to(node_id);
+            self.record_pin(node_id);
         }
     }
 
-    fn position_of_last_pin(&self, node_id: &str) -> Option<usize> {
-        self.constraints().iter().rposition(|constraint| node_of(constraint) == Some(node_id))
+    /// Removes the generated pin, if there is one.
+    pub fn remove_pin(&mut self) {
+        if let Some(position) = self.position_of_pin() {
+            self.constraints_mut().remove(position);
+            self.record_pin("");
+        }
+    }
+
+    /// Replaces a node in the generated pin and in the constraints of the user, because its machine has another ID now.
+    pub fn replace_node(&mut self, old_id: &str, new_id: &str) {
+        if self.pinned_node() == Some(old_id) {
+            self.record_pin(new_id);
+        }
+
+        let placement = self.task.iter_mut().flat_map(|task| &mut task.placement);
+        for constraint in placement.flat_map(|placement| &mut placement.constraints) {
+            if node_required_by(constraint) == Some(old_id) {
+                *constraint = pin_to(new_id);
+            }
+        }
+    }
+
+    fn position_of_pin(&self) -> Option<usize> {
+        let node_id = self.pinned_node()?;
+        let is_pin = |constraint: &String| node_required_by(constraint) == Some(node_id);
+
+        self.constraints().iter().rposition(is_pin)
+    }
+
+    fn record_pin(&mut self, node_id: &str) {
+        let places = self.compose.get_or_insert_default().places.get_or_insert_default();
+        node_id.clone_into(&mut places.pinned_node_id);
     }
 
     fn constraints_mut(&mut self) -> &mut Vec<String> {
@@ -65,14 +68,6 @@ impl ServiceSpec {
 }
 
 impl StackPlaces {
-    /// Whether `swarmctl up` has pinned a service to a node, in the present revision or in an earlier one.
-    pub fn has_generated_pin(&self, service: &str, node_id: &str) -> bool {
-        let names_node = |nodes: &BTreeMap<String, String>| {
-            nodes.get(service).is_some_and(|recorded| recorded == node_id)
-        };
-        names_node(&self.services) || names_node(&self.former_nodes)
-    }
-
     /// Returns these places as the successor of the `stored` ones, with the nodes that services have left.
     #[must_use]
     pub fn succeeding(mut self, stored: &Self) -> Self {
@@ -99,7 +94,7 @@ mod tests {
         spec.constraints_mut().push("node.id == a".to_owned());
         spec.add_pin("a");
 
-        assert!(spec.change_last_pin("a", "b"));
+        spec.move_pin("b");
 
         assert_eq!(spec.constraints(), ["node.id == a", "node.id==b"]);
     }

@@ -38,7 +38,7 @@ impl DeployedMounts {
             node_id: only_node.map(ToString::to_string),
             is_compose: spec.is_of_project(),
             is_bound: is_bound_by_image || mounts.iter().any(Mount::binds),
-            is_pinned: spec.pins().next().is_some(),
+            is_pinned: spec.required_node().is_some(),
             mounts,
         })
     }

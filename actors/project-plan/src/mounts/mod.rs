@@ -14,11 +14,9 @@ pub mod moves;
 mod nested;
 mod node_needs;
 mod parts;
-pub mod relocation;
 mod rewrite;
 mod sources;
 mod together;
-mod volume_mount;
 mod volume_nodes;
 mod warnings;
 

@@ -8,14 +8,13 @@ use std::{
 use protocol::{
     container_option::PortAddress,
     finding::FindingCode,
-    project_path::{FILE_NAME, volume_of},
+    project_path::volume_of,
     swarm::{MountPlace, ProjectPath},
     wire::{ContainerSpec, Mount, ServiceSpec, mount::Type},
 };
 
-use super::{
-    FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder, volume_mount::VolumePlace,
-};
+use super::{FileKind, MountPlanner, RESET_ADVICE, SentFile, SentFolder};
+use crate::facts::volume_mount::VolumePlace;
 
 /// How much of the name of a sent file's secret may precede its checksum. Later versions add a number.
 const SECRET_WORDS_BYTES_MAX: usize = 48;
@@ -97,7 +96,7 @@ impl MountPlanner<'_> {
         let homes = &mut self.plan.places.services;
         let Some(former_home) = homes.get(spec.name()) else { return };
 
-        if spec.pins().any(|node_id| node_id == former_home) {
+        if spec.requires_node(former_home) {
             homes.remove(spec.name());
         }
     }
@@ -354,9 +353,7 @@ impl MountPlanner<'_> {
             );
         }
 
-        let inner = own_key.strip_prefix(key).unwrap_or_default().trim_start_matches('/');
-        let subpath = if place.is_file { FILE_NAME } else { inner };
-        VolumePlace { project: self.project.stack, key, subpath }.mount(mount, spec)
+        VolumePlace::of(self.project.stack, own_key, place).mount(mount, spec)
     }
 
     /// Plans the secret that stands for a file or a read-only folder.

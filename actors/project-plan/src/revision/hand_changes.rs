@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
+    constraint::node_required_by,
     finding::{Finding, FindingCode},
     wire::{ContainerSpec, ServiceSpec},
 };
@@ -62,11 +63,9 @@ fn settings_of(spec: &ServiceSpec) -> NamedSettings {
         settings.entry(name).or_default().push_str(&format!("{port:?}"));
     }
 
-    let mut unpinned = spec.clone();
-    for node_id in spec.pins() {
-        unpinned.remove_last_pin(node_id);
-    }
-    settings.insert("the constraints".into(), format!("{:?}", unpinned.constraints()));
+    let mut constraints = spec.constraints().to_vec();
+    constraints.retain(|constraint| node_required_by(constraint).is_none());
+    settings.insert("the constraints".into(), format!("{constraints:?}"));
     settings.insert("the schedule".into(), format!("{:?}", spec.schedule));
 
     if let Some(annotations) = &spec.annotations {

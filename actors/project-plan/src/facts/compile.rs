@@ -1,0 +1,165 @@
+//! Makes the pin and the mounts of a spec agree with the record of its project, after data has moved.
+
+use std::{mem, path::Path};
+
+use protocol::{
+    local_volume::is_system_path,
+    swarm::{MountPlace, ProjectPath, ProjectRecord, Relocation, ServicePlaces},
+    wire::{Mount, ServiceSpec, mount::Type},
+};
+
+use super::{
+    lift::{lift_mounts, places_or_lifted},
+    moves::{concerns, mounts_data_of, part_of_copy, past_moves, provider},
+    volume_mount::VolumePlace,
+};
+use crate::moved_paths::follow_moves;
+
+/// Lets a spec follow all that has moved since it was planned. The spec then has its places. Compiling it again changes
+/// nothing.
+pub fn compile(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) {
+    spec.set_places(places_or_lifted(spec, spec.name(), record));
+
+    follow_project_folders(spec, record);
+    if !has_followed_all_moves(spec, record) {
+        for moved in past_moves(record) {
+            follow_move(spec, moved, record);
+        }
+    }
+    follow_places(spec, project, record);
+    complete_places(spec, record);
+}
+
+/// Follows the project folders that have got another path on their node.
+fn follow_project_folders(spec: &mut ServiceSpec, record: &ProjectRecord) {
+    let Some(data) = &record.data else { return };
+
+    for mount in mounts_mut(spec) {
+        follow_moves(&mut mount.source, &data.moved_folders);
+    }
+}
+
+/// A service can return to a node that it has left. Its present spec must not make the earlier moves again.
+fn has_followed_all_moves(spec: &ServiceSpec, record: &ProjectRecord) -> bool {
+    let is_at_home = spec.pinned_node() == record.homes.get(spec.name()).map(String::as_str);
+
+    is_at_home && !past_moves(record).iter().any(|moved| mounts_data_of(moved, spec))
+}
+
+/// Gives a spec the new home, and the volumes that its paths have become, if a move concerns it. The spec must have its
+/// places.
+pub fn follow_move(spec: &mut ServiceSpec, moved: &Relocation, record: &ProjectRecord) {
+    if spec.pinned_node() != Some(moved.from_node_id.as_str()) || !concerns(moved, spec) {
+        return;
+    }
+    spec.move_pin(&moved.to_node_id);
+
+    let mut mounts = take_mounts(spec);
+    mounts.extend(nested_data(&moved.paths, &mounts));
+
+    for mount in mounts {
+        match provider(&moved.paths, &mount) {
+            Some(path) => {
+                let subpath = &part_of_copy(path, &mount.source);
+                let copy = VolumePlace { project: &path.project, key: &path.key, subpath };
+                mount_volume(&copy, mount, spec);
+            }
+            None => push_mount(mount, spec),
+        }
+    }
+
+    forbid_new_folders(spec);
+    complete_places(spec, record);
+}
+
+/// Returns a mount for each written path inside a read-only folder, whose copy would not show later writes.
+fn nested_data(paths: &[ProjectPath], mounts: &[Mount]) -> Vec<Mount> {
+    let is_only_read = |mount: &&Mount| provider(paths, mount).is_some_and(|path| !path.is_written);
+
+    let mut nested = Vec::<Mount>::new();
+    for outer in mounts.iter().filter(is_only_read) {
+        for written in paths.iter().filter(|path| path.is_written) {
+            let Ok(rest) = Path::new(&written.path).strip_prefix(&outer.source) else { continue };
+            let target = Path::new(&outer.target).join(rest);
+
+            let hides_data = |other: &Mount| {
+                target.starts_with(&other.target) && other.target.len() > outer.target.len()
+            };
+            if !mounts.iter().any(hides_data) {
+                nested.push(Mount {
+                    source: written.path.clone(),
+                    target: target.display().to_string(),
+                    ..outer.clone()
+                });
+            }
+        }
+    }
+    nested
+}
+
+/// Gives each written path the present location of its place, also if the record no longer lists the move.
+fn follow_places(spec: &mut ServiceSpec, project: &str, record: &ProjectRecord) {
+    let places = spec.places().cloned().unwrap_or_default();
+
+    for mount in take_mounts(spec) {
+        match written_place(&mount, &places, record) {
+            Some((key, place)) if place.path.is_empty() => {
+                mount_volume(&VolumePlace::of(project, key, place), mount, spec);
+            }
+            Some((_, place)) if Path::new(&place.path) != Path::new(&mount.source) => {
+                push_mount(Mount { source: place.path.clone(), ..mount }, spec);
+            }
+            Some(_) | None => push_mount(mount, spec),
+        }
+    }
+}
+
+/// Returns the key and the place of a writable bind mount, unless a deployment has chosen another place since.
+fn written_place<'r>(
+    mount: &Mount,
+    places: &ServicePlaces,
+    record: &'r ProjectRecord,
+) -> Option<(&'r String, &'r MountPlace)> {
+    if mount.r#type() != Type::Bind || mount.readonly {
+        return None;
+    }
+
+    let fact = places.of_mount(mount).filter(|fact| !fact.place_id.is_empty())?;
+    record.places.get_key_value(&fact.key).filter(|(_, place)| place.id == fact.place_id)
+}
+
+/// Makes a task fail on a node that lacks a mounted folder. It would otherwise start with a new, empty one.
+pub fn forbid_new_folders(spec: &mut ServiceSpec) {
+    for mount in mounts_mut(spec).filter(|mount| !is_system_path(&mount.source)) {
+        if let Some(options) = &mut mount.bind_options {
+            options.createmountpoint = false;
+        }
+    }
+}
+
+/// Adds the facts of the mounts that have none yet, such as nested ones.
+fn complete_places(spec: &mut ServiceSpec, record: &ProjectRecord) {
+    let mut places = spec.places().cloned().unwrap_or_default();
+
+    places.mounts = lift_mounts(spec, &places.mounts, record);
+    spec.set_places(places);
+}
+
+fn mount_volume(place: &VolumePlace<'_>, bind: Mount, spec: &mut ServiceSpec) {
+    // Only a name that no stack can have makes this fail.
+    place.mount(bind, spec).ok();
+}
+
+fn mounts_mut(spec: &mut ServiceSpec) -> impl Iterator<Item = &mut Mount> {
+    spec.container_mut().into_iter().flat_map(|container| &mut container.mounts)
+}
+
+fn take_mounts(spec: &mut ServiceSpec) -> Vec<Mount> {
+    spec.container_mut().map(|container| mem::take(&mut container.mounts)).unwrap_or_default()
+}
+
+fn push_mount(mount: Mount, spec: &mut ServiceSpec) {
+    if let Some(container) = spec.container_mut() {
+        container.mounts.push(mount);
+    }
+}
