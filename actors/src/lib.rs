@@ -6,7 +6,7 @@ pub use actors_loops::{orchestrator, roles, volumes};
 pub use actors_manager::{
     control, http, images, leadership, local_volumes, monitor, project_commands, stacks, tree,
 };
-pub use actors_placement::{allocator, bindings, scheduler};
+pub use actors_placement::{allocator, bindings, project_specs, scheduler};
 pub use actors_runtime::{csi, environment, injected_bug, injected_bugs, supervised, supervision};
 pub use actors_security::{access, ca};
 pub use actors_sessions::{dispatcher, exec, gossip, ingress, log_broker, node_calls, overlay};

@@ -9,6 +9,7 @@ mod elections;
 mod identities;
 mod loops;
 mod members;
+mod recompilation;
 mod regressions;
 mod roles;
 mod stacks;

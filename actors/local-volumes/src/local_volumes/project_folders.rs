@@ -11,10 +11,7 @@ use futures_util::future::{join_all, try_join_all};
 use protocol::{
     image_volume::VolumeOwner,
     project_path::volume_of,
-    swarm::{
-        FolderState, LocalVolume, MarkCopyRequest, MountPlace, ProjectPath, StackPlaces,
-        VolumeBinding,
-    },
+    swarm::{FolderState, LocalVolume, MarkCopyRequest, MountPlace, ProjectPath, VolumeBinding},
     wire::node_status::State,
 };
 
@@ -86,8 +83,8 @@ impl VolumeCalls {
         let view = self.store.view();
         let mut names_by_node = BTreeMap::<String, Vec<String>>::new();
 
-        let places: StackPlaces = view.state(project).unwrap_or_default();
-        let recorded = BTreeSet::from_iter(places.paths.keys().map(|key| volume_of(project, key)));
+        let places = view.project(project).unwrap_or_default().places;
+        let recorded = BTreeSet::from_iter(places.keys().map(|key| volume_of(project, key)));
 
         for (key, _) in view.states::<VolumeBinding>(&format!("{project}_")).take(PATHS_MAX) {
             let Some(name) = key.strip_suffix('/') else { continue };

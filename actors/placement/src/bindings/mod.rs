@@ -11,7 +11,6 @@ pub mod copies;
 pub mod hook_volumes;
 pub mod image_volumes;
 mod keeping;
-pub mod moved_volumes;
 pub mod pinned;
 pub mod project_paths;
 pub mod remedies;

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use actors_state::store::View;
+use project_plan::facts::seen_paths;
 use protocol::{
-    local_volume::is_system_path,
-    objects::Service,
-    swarm::{ProjectPath, StackPlaces},
-    wire::ServiceSpec,
+    local_volume::is_system_path, objects::Service, swarm::ProjectPath, wire::ServiceSpec,
 };
-use rollout::NAMESPACE_LABEL;
 
 use super::project_paths;
-use crate::spec::satisfies_constraints;
+use crate::{
+    recorded_service::{RecordedService, places_of},
+    spec::satisfies_constraints,
+};
 
 /// A service of a project that is pinned to a node.
 #[derive(Clone)]
@@ -24,45 +24,27 @@ pub struct PinnedService {
     pub paths: Vec<ProjectPath>,
 }
 
-/// Returns the node to which `swarmctl up` has pinned a spec of a service. A pin that only its user has written does not
-/// count.
-pub fn generated_pin<'s>(view: &View, service: &Service, spec: &'s ServiceSpec) -> Option<&'s str> {
-    let node = spec.pins().last()?;
-    let deployed = source_of_run(view, service).unwrap_or(service);
-    let places: StackPlaces = view.state(deployed.spec.label(NAMESPACE_LABEL)?)?;
-
-    places.has_generated_pin(deployed.name(), node).then_some(node)
-}
-
-/// Returns the service from which a one-off run was made. The run has the pin of that service.
-fn source_of_run<'v>(view: &'v View, run: &Service) -> Option<&'v Service> {
-    let source_id = run.runs()?.source_id.as_str().into();
-    view.service(&source_id).map(Arc::as_ref)
-}
-
-/// Returns a service with its node and its paths, if `swarmctl up` has pinned it.
+/// Returns a service with its node and its paths, if `swarmctl up` has pinned it to its present home.
 pub fn pinned_service(view: &View, service: &Arc<Service>) -> Option<PinnedService> {
-    // Most services have no pin, and so need no record to be decoded.
-    service.spec.pins().next()?;
+    // Most services can run on any node, and so need no record to be decoded.
+    service.spec.required_node()?;
 
-    let deployed = source_of_run(view, service).unwrap_or(service);
-    let project = deployed.spec.label(NAMESPACE_LABEL)?;
-    let places: StackPlaces = view.state(project)?;
-    let node = places.pinned_node(deployed.name(), &service.spec)?;
+    let recorded = RecordedService::of(view, service)?;
+    let places = recorded.places(&service.spec);
+    let RecordedService { project, name, record } = recorded;
+    let home =
+        record.homes.get(&name).filter(|home| places.pinned_node() == Some(home.as_str()))?;
 
-    let paths = service.spec.seen_paths(project_paths::on_node(view, project, &places, node));
-    Some(PinnedService {
-        service: service.clone(),
-        project: project.to_owned(),
-        node_id: node.to_owned(),
-        paths,
-    })
+    let paths = seen_paths(&service.spec, project_paths::on_node(view, &project, &record, home));
+    Some(PinnedService { service: service.clone(), project, node_id: home.clone(), paths })
 }
 
 /// Returns the services that are pinned to a node.
 pub fn services_pinned_to(view: &View, node: &str) -> Vec<PinnedService> {
-    let pinned = view.services().filter(|service| service.spec.pins().last() == Some(node));
-    pinned.filter_map(|service| pinned_service(view, service)).collect()
+    let on_node = view.services().filter(|service| service.spec.required_node() == Some(node));
+    let pinned = on_node.filter_map(|service| pinned_service(view, service));
+
+    pinned.filter(|pinned| pinned.node_id == node).collect()
 }
 
 impl PinnedService {
@@ -114,10 +96,12 @@ impl PinnedService {
     }
 
     fn allows_other_node(&self, view: &View) -> bool {
-        view.nodes().filter(|node| node.id.as_str() != self.node_id).any(|node| {
-            let mut spec = ServiceSpec::clone(&self.service.spec);
-            spec.change_last_pin(&self.node_id, node.id.as_str());
-            spec.task.is_some_and(|task| satisfies_constraints(&task, node))
-        })
+        let mut unpinned = ServiceSpec::clone(&self.service.spec);
+        unpinned.set_places(places_of(view, &self.service));
+        unpinned.remove_pin();
+        let Some(task) = &unpinned.task else { return false };
+
+        let mut others = view.nodes().filter(|node| node.id.as_str() != self.node_id);
+        others.any(|node| satisfies_constraints(task, node))
     }
 }

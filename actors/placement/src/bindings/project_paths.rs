@@ -3,47 +3,44 @@
 use std::collections::BTreeSet;
 
 use actors_state::store::View;
+use project_plan::facts::paths_on_node;
 use protocol::{
     project_path::volume_of,
     remedy,
-    swarm::{ProjectData, ProjectPath, StackPlaces},
+    swarm::{ProjectPath, ProjectRecord},
 };
 
 use super::{VolumeUser, of_volume, remedies::node_argument};
 
 /// Returns the paths of all projects.
 pub fn all(view: &View) -> Vec<ProjectPath> {
-    view.states::<StackPlaces>("").flat_map(|(project, _)| of_project(view, project)).collect()
+    view.projects().flat_map(|(project, record)| of_record(view, &project, &record)).collect()
 }
 
 /// Returns the paths of one project, on all nodes.
 pub fn of_project(view: &View, project: &str) -> Vec<ProjectPath> {
-    let places: StackPlaces = view.state(project).unwrap_or_default();
-    let of_paths = places.paths.values().map(|place| &place.node_id);
-    let nodes = BTreeSet::from_iter(of_paths.chain(places.services.values()));
+    of_record(view, project, &view.project(project).unwrap_or_default())
+}
+
+fn of_record(view: &View, project: &str, record: &ProjectRecord) -> Vec<ProjectPath> {
+    let of_places = record.places.values().map(|place| &place.node_id);
+    let nodes = BTreeSet::from_iter(of_places.chain(record.homes.values()));
 
     let named_nodes = nodes.into_iter().filter(|node| !node.is_empty());
-    named_nodes.flat_map(|node| on_node(view, project, &places, node)).collect()
+    named_nodes.flat_map(|node| on_node(view, project, record, node)).collect()
 }
 
 /// Returns the path with data that has a name such as `shop_data-CHECKSUM`.
 pub fn written_with_name(view: &View, name: &str) -> Option<ProjectPath> {
-    let projects = view.states::<StackPlaces>("").map(|(project, _)| project);
-    let mut paths = projects
-        .filter(|project| name.starts_with(project))
-        .flat_map(|project| of_project(view, project));
+    let mut paths = projects_in_name(name).flat_map(|project| of_project(view, project));
 
     paths.find(|path| path.is_written && path.name() == name)
 }
 
 /// Returns the recorded place on a node that has this name, even if it lies within another, or no service mounts it.
 pub fn place_with_name(view: &View, name: &str, node: &str) -> Option<ProjectPath> {
-    let projects = view.states::<StackPlaces>("").map(|(project, _)| project);
-
-    for project in projects.filter(|project| name.starts_with(project)) {
-        let places: StackPlaces = view.state(project).unwrap_or_default();
-
-        for (key, place) in places.paths {
+    for project in projects_in_name(name) {
+        for (key, place) in view.project(project).unwrap_or_default().places {
             if place.node_id == node
                 && volume_of(project, &key) == name
                 && !is_mounted_volume(view, name)
@@ -62,10 +59,15 @@ pub fn place_with_name(view: &View, name: &str, node: &str) -> Option<ProjectPat
     None
 }
 
+/// Returns the projects that may have a path with this name: `my` and `my_shop` for `my_shop_data-CHECKSUM`.
+fn projects_in_name(name: &str) -> impl Iterator<Item = &str> {
+    name.match_indices('_').map(move |(position, _)| &name[..position])
+}
+
 /// Says why the tasks of a path wait after a restore of the managers, with the remedies. `None` if they do not.
 pub(super) fn describe_restore(view: &View, path: &ProjectPath) -> Option<String> {
     let progress =
-        view.state::<ProjectData>(&path.project)?.restored_folders.filter(|_| path.is_written)?;
+        view.project_data(&path.project)?.restored_folders.filter(|_| path.is_written)?;
     let name = path.name();
     let choice_of = |node: &str| remedy::use_volume(&name, node_argument(view, node)).to_string();
 
@@ -93,13 +95,12 @@ pub(super) fn describe_restore(view: &View, path: &ProjectPath) -> Option<String
 pub(super) fn on_node(
     view: &View,
     project: &str,
-    places: &StackPlaces,
+    record: &ProjectRecord,
     node: &str,
 ) -> Vec<ProjectPath> {
-    let record: ProjectData = view.state(project).unwrap_or_default();
     let deployed_spec = |name: &str| view.service_named(name).map(|service| &*service.spec);
 
-    let mut paths = places.paths_on_node(project, node, &record, deployed_spec);
+    let mut paths = paths_on_node(project, node, record, deployed_spec);
     paths.retain(|path| !is_mounted_volume(view, &path.name()));
     paths
 }

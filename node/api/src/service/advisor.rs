@@ -7,7 +7,7 @@ use actors_manager::control::{
     Error,
     logic::{explain, plan, viewer},
 };
-use actors_manager::stacks::logic::service_harms::ServiceChange;
+use actors_manager::stacks::logic::service_harms;
 use actors_runtime::environment::Clock;
 use node_os::blocking::spawn_blocking;
 use protocol::operator::OperatorRole;
@@ -16,7 +16,6 @@ use protocol::swarm::{
     PlanResponse, advisor_server,
 };
 use rand::rngs::OsRng;
-use rollout::plan::consequences::Occasion;
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -68,14 +67,9 @@ impl advisor_server::Advisor for Advisor {
         let now = plan::PlanTime { wall: self.clock.now(), instant };
         run_blocking(move || {
             let request = request.into_inner();
-            let change = ServiceChange {
-                stored: view.service(&request.service_id.as_str().into()).map(|stored| &**stored),
-                wanted: &request.spec.clone().unwrap_or_default(),
-                occasion: Occasion::Deployment,
-            };
+            let plan = plan::answer(&view, request.clone(), now, &mut OsRng)?;
 
-            let plan = plan::answer(&view, request, now, &mut OsRng)?;
-            Ok(PlanResponse { findings: change.findings(&view), ..plan })
+            Ok(PlanResponse { findings: service_harms::of_plan(&view, request), ..plan })
         })
         .await
     }

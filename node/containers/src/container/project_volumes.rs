@@ -13,9 +13,9 @@ use crate::{kind::ExecutorKind, sent_folder::parts::ReachableVolume, volumes::En
 const MOUNTS_PARTS_SINCE: usize = 45;
 
 impl TaskContainer {
-    fn project_volumes(&self) -> impl Iterator<Item = &wire::Mount> {
-        let mounts = self.task.spec.iter().flat_map(wire::TaskSpec::binding_mounts);
-        mounts.filter(|mount| mount.stands_for_project_path())
+    fn project_volumes(&self) -> Vec<&wire::Mount> {
+        let Some(spec) = &self.task.spec else { return Vec::new() };
+        spec.path_volumes(self.task.facts().places.as_ref())
     }
 
     /// Creates the volumes of folders that did not exist, so that the user of the container gets them.

@@ -234,6 +234,11 @@ fn no_change_takes_the_data_from_a_path_unasked() {
         assert_has(&refusal(&machine, line), "--leave-data shop_db");
     }
 
+    let ui = Ui::start(swarmctl(&machine.manager.socket(), &["ui"]));
+    for action in ["rollback", "restore?to=0"] {
+        ui.await_text(&format!("/services/shop_db/{action}"), "This change does harm");
+    }
+
     machine.run("service rollback shop_db --leave-data shop_db");
 }
 

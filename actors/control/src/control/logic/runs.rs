@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use actors_loops::orchestrator::{runs, task::is_wanted};
-use actors_placement::{bindings::image_volumes, singleton::is_live};
+use actors_placement::{bindings::image_volumes, project_specs, singleton::is_live};
 use actors_runtime::injected_bug;
 use actors_state::store::{self, Transaction, View};
 use prost_types::Timestamp;
@@ -126,6 +126,7 @@ fn create_one_off(
         check_no_second_server(tx, source, &spec)?;
     }
 
+    project_specs::admit_run(tx, source, &mut spec);
     let valid = ValidService::try_from(Some(spec))?;
     task_payloads::check(tx, id.as_str(), &valid)?;
     service::create(tx, id.clone(), &valid, now)?;

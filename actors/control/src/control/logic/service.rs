@@ -10,10 +10,7 @@ use actors_loops::orchestrator::{
         rollback_target, with_proven_spec,
     },
 };
-use actors_placement::{
-    bindings::moved_volumes, former_addresses, spec::history_up_to,
-    succession::is_required_by_default,
-};
+use actors_placement::{former_addresses, project_specs, spec::history_up_to};
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
@@ -26,7 +23,6 @@ use protocol::{
         service_spec::Mode, update_status::UpdateState,
     },
     workload::RolloutPhase,
-    writers::enforce_stop_first,
 };
 
 use super::{
@@ -242,9 +238,7 @@ fn with_earlier_spec(
     }
 
     service.spec = workloads::with_kept_replicas(&stored.spec, &service.spec);
-    let restored = Arc::make_mut(&mut service.spec);
-    enforce_stop_first(Some(&*stored.spec), restored, is_required_by_default(view));
-    moved_volumes::keep_with_data(view, get(view, stored.id.as_str())?, restored);
+    project_specs::restore(view, Some(stored), Arc::make_mut(&mut service.spec));
 
     // What the previous spec refers to may have been removed since.
     check_references(view, &service.spec)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use actors_loops::orchestrator::replicated::REPLICAS_MAX;
 use actors_placement::{
     docker::docker_manager,
+    project_specs,
     spec::{SPEC_BYTES_MAX, spec_bytes},
     succession::is_required_by_default,
 };
@@ -38,6 +39,14 @@ impl ValidService {
     /// stored.
     pub fn checked_before(spec: ServiceSpec) -> Self {
         Self { spec: Arc::new(spec), is_restored: false }
+    }
+
+    /// Completes a spec that a client has sent for the service `id`. It gets its facts, and then its settings.
+    pub fn admitted(mut self, view: &View, id: &str, client: ClientProgram) -> Result<Self, Error> {
+        let stored = view.service(&id.into()).map(|service| &**service);
+        project_specs::admit(view, stored, Arc::make_mut(&mut self.spec));
+
+        self.with_settings(view, id, client)
     }
 
     /// Completes the spec, and checks its settings again. Settings that are given as labels become fields. Settings that

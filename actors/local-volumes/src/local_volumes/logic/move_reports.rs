@@ -4,7 +4,6 @@ use std::path::Path;
 
 use actors_placement::bindings::remedies::node_argument;
 use actors_state::store::View;
-use project_plan::mounts::relocation::pinned_node;
 use protocol::{
     remedy,
     swarm::{LocalVolume, MoveProgress, VolumeMove, volume_move::Phase},
@@ -76,7 +75,9 @@ fn remaining_readers<'v>(view: &'v View, stored: &VolumeMove) -> impl Iterator<I
     };
 
     view.services()
-        .filter(|service| pinned_node(&service.spec).is_none_or(|node| node == stored.from_node_id))
+        .filter(|service| {
+            service.spec.required_node().is_none_or(|node| node == stored.from_node_id)
+        })
         .filter(move |service| service.spec.bind_mounts().any(|mount| overlaps(&mount.source)))
         .map(|service| service.name())
 }

@@ -8,7 +8,6 @@ use protocol::{
     objects::Node,
     swarm::{
         BindVolumeRequest, CopyRecord, LocalVolume, ProjectData, ProjectPath, RestoredFolders,
-        StackPlaces,
     },
     wire::node_status::State,
 };
@@ -25,7 +24,7 @@ use crate::control::Error;
 
 /// Returns what a project waits for since a restore, if anything.
 pub(crate) fn progress(view: &View, project: &str) -> Option<RestoredFolders> {
-    view.state::<ProjectData>(project)?.restored_folders
+    view.project_data(project)?.restored_folders
 }
 
 /// Whether a node has yet to report.
@@ -199,11 +198,11 @@ pub(crate) fn adopt_copy(
 
 /// Records that an admin has chosen the present folder of a path. Its project then waits for no node.
 pub(crate) fn accept_folder(tx: &mut Transaction, path: &ProjectPath) -> Result<(), store::Error> {
-    if let Some(mut places) = tx.state::<StackPlaces>(&path.project) {
+    if let Some(mut record) = tx.project(&path.project) {
         // The project folder may be a new one, which must not count as a loss of this data.
-        let accepted = places.paths.values_mut().filter(|place| path.provides(&place.path));
+        let accepted = record.places.values_mut().filter(|place| path.provides(&place.path));
         accepted.for_each(|place| place.folder_identity.clear());
-        tx.put_state(&path.project, &places)?;
+        tx.put_project(&path.project, &record)?;
     }
 
     let Some(mut progress) = progress(tx, &path.project) else { return Ok(()) };
@@ -220,11 +219,11 @@ fn store_progress(
     let names = Vec::from_iter(written_paths(tx, project).iter().map(ProjectPath::name));
     progress.rival_node_ids.retain(|name, _| names.contains(name));
 
-    let stored: ProjectData = tx.state(project).unwrap_or_default();
+    let stored = tx.project_data(project).unwrap_or_default();
     let restored_folders =
         Some(progress).filter(|progress| *progress != RestoredFolders::default());
     if stored.restored_folders == restored_folders {
         return Ok(());
     }
-    tx.put_state(project, &ProjectData { restored_folders, ..stored })
+    tx.put_project_data(project, Some(&ProjectData { restored_folders, ..stored }))
 }

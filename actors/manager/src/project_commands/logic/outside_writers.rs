@@ -48,7 +48,7 @@ struct NodeFolder {
 
 /// Returns the folders to which a service writes. A stopped service counts, because `start` checks nothing.
 fn folders_of(spec: &ServiceSpec) -> Vec<NodeFolder> {
-    let Some(node_id) = spec.pins().last() else { return Vec::new() };
+    let Some(node_id) = spec.required_node() else { return Vec::new() };
     let mut started = spec.clone();
     started.start();
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actors_state::store::View;
 use bytes::Bytes;
+use project_plan::facts::places_or_lifted;
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
@@ -45,7 +46,7 @@ pub(super) fn split(
     parts
 }
 
-/// Reads the specs of a revision. Fails if a part is missing or cannot be decoded.
+/// Reads the specs of a revision, with their facts. Fails if a part is missing or cannot be decoded.
 pub fn load(view: &View, stack: &str, revision: &StackRevision) -> Result<StackContent, Error> {
     let lost = || {
         let number = revision.number;
@@ -56,7 +57,22 @@ pub fn load(view: &View, stack: &str, revision: &StackRevision) -> Result<StackC
     for key in keys(stack, revision) {
         parts.push(view.state::<StackPart>(&key).ok_or_else(lost)?.data);
     }
-    StackContent::decode(parts.concat().as_slice()).map_err(|_| lost())
+    let mut content = StackContent::decode(parts.concat().as_slice()).map_err(|_| lost())?;
+
+    lift(view, stack, &mut content);
+    Ok(content)
+}
+
+/// Adds the facts that the revisions of release 0.6 lack. Stored content never changes, because its ID identifies a release.
+fn lift(view: &View, stack: &str, content: &mut StackContent) {
+    let record = view.project(stack);
+
+    for spec in content.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        spec.record_facts();
+        if let Some(record) = &record {
+            spec.set_places(places_or_lifted(spec, spec.name(), record));
+        }
+    }
 }
 
 /// Returns the specs of all services in the content of a revision.

@@ -74,8 +74,10 @@ fn added_volumes(later: &ServiceSpec, earlier: &ServiceSpec) -> Vec<Mount> {
     let is_unmounted =
         |path: &str| earlier.task.as_ref().is_some_and(|task| task.mount_around(path).is_none());
 
-    let mounts = later.container().into_iter().flat_map(|container| &container.mounts);
-    let volumes = mounts.filter(|mount| mount.binds() && !mount.stands_for_project_path());
+    let Some(task) = &later.task else { return Vec::new() };
+    let path_volumes = task.path_volumes(later.places());
+
+    let volumes = task.binding_mounts().filter(|mount| !path_volumes.contains(mount));
     volumes.filter(|mount| !mount.readonly && is_unmounted(&mount.target)).cloned().collect()
 }
 

@@ -2,6 +2,7 @@
 //! loop.
 
 mod advance;
+mod changed_places;
 pub mod chores;
 mod cluster_snapshot;
 pub mod commands;

@@ -5,22 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use actors_placement::{
-    bindings::{moved_volumes, pinned::generated_pin},
-    succession::is_required_by_default,
-};
+use actors_placement::project_specs;
 use actors_state::store::View;
-use project_plan::{
-    mounts::relocation::{self, move_pin},
-    moved_paths::follow_moves,
-};
 use protocol::{
     finding::{Finding, FindingCode},
     http::restriction,
-    objects::Service,
-    swarm::{ProjectData, StackContent, StackRevision, StackService},
-    wire::{ServiceSpec, node_status::State},
-    writers::enforce_stop_first,
+    swarm::{StackContent, StackRevision, StackService},
+    wire::ServiceSpec,
 };
 use rollout::{NAMESPACE_LABEL, isolation};
 
@@ -29,28 +20,14 @@ use super::{content, kept_volumes};
 /// Changes the specs of a revision into those that a rollback to it writes. Returns a finding for each route that is left out.
 pub(super) fn adapt(view: &View, content: &mut StackContent) -> Vec<Finding> {
     let project = content::specs(content).find_map(|spec| spec.label(NAMESPACE_LABEL));
-    let record: ProjectData = project.and_then(|name| view.state(name)).unwrap_or_default();
     let foreign_routes = routes_of_other_stacks(view, project);
     let mut findings = Vec::new();
 
     for spec in content.services.iter_mut().filter_map(|service| service.spec.as_mut()) {
         findings.extend(leave_out_routes(spec, &foreign_routes));
 
-        for mount in spec.container_mut().into_iter().flat_map(|container| &mut container.mounts) {
-            follow_moves(&mut mount.source, &record.moved_folders);
-        }
-        for moved in &record.relocations {
-            relocation::apply(moved, spec);
-        }
-
-        let running = view.service_named(spec.name());
-        let deployed = running.map(|service| &*service.spec);
-        enforce_stop_first(deployed, spec, is_required_by_default(view));
-
-        if let Some(running) = running {
-            keep_moved_pin(view, running, spec);
-            moved_volumes::keep_with_data(view, running, spec);
-        }
+        let running = view.service_named(spec.name()).map(|service| &**service);
+        project_specs::restore(view, running, spec);
     }
 
     let deployed = Vec::from_iter(view.services().map(|service| &**service));
@@ -134,22 +111,4 @@ fn keep_restrictions(
 
     let mut specs = Vec::from_iter(restored.iter_mut().filter_map(|service| service.spec.as_mut()));
     restriction::keep(&routes, &mut specs)
-}
-
-/// Gives an earlier spec the pin of the running service, if `volume restore` has moved that pin off a lost node.
-fn keep_moved_pin(view: &View, running: &Service, earlier: &mut ServiceSpec) {
-    let Some(old_node) = earlier.pins().last().map(str::to_owned) else { return };
-    let Some(present_node) = generated_pin(view, running, &running.spec) else { return };
-
-    // A restore changes all specs that a service keeps. If one still has the old pin, an operator has changed the
-    // pin, and a rollback undoes that.
-    let history = running.history.iter().map(|entry| &entry.spec);
-    let mut kept_specs = history.chain(&running.previous_spec).chain([&running.spec]);
-    let has_old_pin = kept_specs.any(|spec| spec.pins().last() == Some(old_node.as_str()));
-
-    let node = view.node(&old_node.as_str().into());
-    let is_lost = node.is_none_or(|node| node.status.state() != State::Ready);
-    if is_lost && !has_old_pin {
-        move_pin(earlier, &old_node, present_node);
-    }
 }

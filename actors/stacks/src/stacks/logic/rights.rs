@@ -8,7 +8,6 @@ use std::path::Path;
 
 use actors_security::access::logic::deployer::{DeployerLimits, check_sent_folder};
 use actors_state::{api::Caller, store::View};
-use project_plan::mounts::relocation::pinned_node;
 use prost::Message;
 use protocol::{
     objects::Kind,
@@ -249,7 +248,7 @@ fn moved_admin_service<'a>(
         |name: &str| stored.services.get(name).map(String::as_str) != node_in_new(name);
 
     let running = DeployerLimits::new(view).find_admin_service(|service| {
-        let present_node = pinned_node(&service.spec).unwrap_or_default();
+        let present_node = service.spec.required_node().unwrap_or_default();
         is_changed(service.name()) && node_in_new(service.name()) != Some(present_node)
     });
     if let Some(service) = running {

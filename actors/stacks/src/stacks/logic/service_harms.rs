@@ -1,10 +1,10 @@
 //! Judges the creation or the change of a single service by the rules of a deployment
 //! (`docs/internals/design/harms.md`).
 
-use actors_placement::succession::is_required_by_default;
+use actors_placement::{project_specs, succession::is_required_by_default};
 use actors_state::store::View;
 use project_plan::data::left_by_update;
-use protocol::{finding::Finding, harm, objects::Service, wire::ServiceSpec};
+use protocol::{finding::Finding, harm, objects::Service, swarm::PlanRequest, wire::ServiceSpec};
 use rollout::{
     NAMESPACE_LABEL,
     plan::{
@@ -17,6 +17,15 @@ use rollout::{
 
 use super::data_snapshot;
 use crate::control::Error;
+
+/// Returns the harms of the spec that the request of a dry run would store.
+pub fn of_plan(view: &View, request: PlanRequest) -> Vec<Finding> {
+    let stored = view.service(&request.service_id.as_str().into()).map(|stored| &**stored);
+    let mut wanted = request.spec.unwrap_or_default();
+    project_specs::admit(view, stored, &mut wanted);
+
+    ServiceChange { stored, wanted: &wanted, occasion: Occasion::Deployment }.findings(view)
+}
 
 /// A write of one service through the control API.
 pub struct ServiceChange<'c> {

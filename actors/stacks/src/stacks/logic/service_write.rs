@@ -153,7 +153,8 @@ pub(super) fn spec_to_write(
         without_routes_of(&mut spec, &holder.spec);
     }
 
-    (running != Some(&spec)).then_some(spec)
+    let is_written = running.is_some_and(|running| running.is_equivalent_to(&spec));
+    (!is_written).then_some(spec)
 }
 
 /// Changes the service of a step outside that step's own write. The step records the new version, so that the change

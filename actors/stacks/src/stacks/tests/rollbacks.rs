@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use actors_placement::bindings;
-use project_plan::mounts::relocation::move_pin;
 use protocol::{
     objects::Service,
     swarm::{Sticky, VolumeBinding},
@@ -86,6 +85,9 @@ fn rig_after_move(is_pin_generated: bool) -> StackRig {
     let mut rig = StackRig::new();
     let mut tied = writer("old", UpdateOrder::StopFirst);
     tied.add_pin("n1");
+    if !is_pin_generated {
+        tied.set_places(Default::default());
+    }
 
     rig.roll_out_with_home(tied, if is_pin_generated { "n1" } else { "" });
     rig.roll_out_with_home(writer("new", UpdateOrder::StopFirst), "");
@@ -152,7 +154,7 @@ fn stack_rollback_keeps_a_pin_that_a_restore_has_moved() {
     rig.roll_out(pinned("old", "lost"));
 
     let mut restored = rig.web();
-    move_pin(Arc::make_mut(&mut restored.spec), "lost", "spare");
+    Arc::make_mut(&mut restored.spec).replace_node("lost", "spare");
     rig.write(|tx, _| tx.update(restored)).unwrap();
     let homes = [("a_web".to_owned(), "spare".to_owned())].into();
     let places = StackPlaces { services: homes, ..Default::default() };

@@ -104,7 +104,7 @@ pub(super) async fn run(
         text::report_line(format!("Running the scheduled job {key} as it is deployed"));
     } else {
         let additions = flags.overrides.read(&project.client, files.outline()?.as_ref())?;
-        run.mounts_local_paths = additions.pins().next().is_some();
+        run.mounts_local_paths = additions.required_node().is_some();
 
         let options = flags.options(&mut project, &key, additions, &files, connection).await?;
         run.options = Some(Box::new(options));

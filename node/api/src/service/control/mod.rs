@@ -243,7 +243,7 @@ impl control_server::Control for Control {
 
         let created = id.clone();
         let change = move |transaction: &mut Transaction| {
-            let valid = valid.with_settings(transaction, id.as_str(), client)?;
+            let valid = valid.admitted(transaction, id.as_str(), client)?;
             service::create(transaction, id, &valid, now)?;
 
             let change = ServiceChange {
@@ -315,7 +315,7 @@ impl control_server::Control for Control {
 
         let (updated, now) = (id.clone(), self.now());
         let change = move |transaction: &mut Transaction| {
-            let valid = valid.with_settings(transaction, &id, client)?;
+            let valid = valid.admitted(transaction, &id, client)?;
             let stored = service::get(transaction, &id)?.clone();
             service::update(transaction, &id, version, &valid, direction, now)?;
 

@@ -80,11 +80,8 @@ fn write_spec(
     let PlanRequest { spec, service_id, service_version } = request;
 
     if service_id.is_empty() {
-        let valid = ValidService::try_from(spec)?.with_settings(
-            tx,
-            &service_id,
-            ClientProgram::Swarmctl,
-        )?;
+        let valid =
+            ValidService::try_from(spec)?.admitted(tx, &service_id, ClientProgram::Swarmctl)?;
         let id = ServiceId::random(random);
         task_payloads::check(tx, id.as_str(), &valid)?;
         service::create(tx, id.clone(), &valid, now.wall)?;
@@ -92,8 +89,7 @@ fn write_spec(
     }
 
     let version = validate::version(&service_id, service_version)?;
-    let valid =
-        ValidService::try_from(spec)?.with_settings(tx, &service_id, ClientProgram::Swarmctl)?;
+    let valid = ValidService::try_from(spec)?.admitted(tx, &service_id, ClientProgram::Swarmctl)?;
     task_payloads::check(tx, &service_id, &valid)?;
     service::update(tx, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
     Ok(ServiceId::from(&*service_id))

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use actors_loops::orchestrator::task::is_global;
 use actors_placement::bindings::{MAIN, copies, of_volume, record, users_on};
 use actors_state::store::View;
-use project_plan::mounts::relocation::pinned_node;
 use protocol::{
     swarm::{
         BackupOmission, CopyFault, LocalVolume, ProjectPath, SavedGroup, SavedVolume,
@@ -47,7 +46,7 @@ pub(crate) fn plan(view: &View, written: &[ProjectPath]) -> VolumeCatalog {
 
     for service in view.services() {
         let of_its_node =
-            written.iter().filter(|path| pinned_node(&service.spec) == Some(&path.node_id));
+            written.iter().filter(|path| service.spec.required_node() == Some(&path.node_id));
 
         let mut omissions = unsaved::of_service(view, service);
         omissions.retain(|omitted| !of_its_node.clone().any(|path| path.provides(&omitted.source)));

@@ -8,7 +8,6 @@ use protocol::{
     remedy,
     swarm::{
         BackupOmission, FolderState, LocalVolume, MountPlace, ProjectPath, SavedGroup, SavedVolume,
-        StackPlaces,
     },
 };
 
@@ -105,7 +104,7 @@ pub(super) fn follow_places(view: &View, saved: &mut SavedGroup) -> Result<(), S
 }
 
 fn place_of(view: &View, path: &ProjectPath) -> Option<MountPlace> {
-    view.state::<StackPlaces>(&path.project)?.paths.remove(&path.key)
+    view.project(&path.project)?.places.remove(&path.key)
 }
 
 /// Whether a listed path is the saved one, or was restored from its archive, and has not been emptied.
@@ -133,25 +132,29 @@ pub(crate) fn record_restore(
     found: &ProjectPath,
     target: &str,
 ) -> Result<(), Error> {
-    let mut places: StackPlaces = tx.state(&found.project).unwrap_or_default();
+    let mut record = tx.project(&found.project).unwrap_or_default();
+
+    // A place that the record has forgotten is known by its archive, so a repeated restore gives it the same ID.
+    let id = record.places.get(&found.key).map_or(&volume.archive_id, |place| &place.id);
     let place = MountPlace {
+        id: id.clone(),
         node_id: target.to_owned(),
         path: found.path.clone(),
         restoration: restoration(volume, found),
         ..Default::default()
     };
-    places.paths.insert(found.key.clone(), place);
+    record.places.insert(found.key.clone(), place);
 
-    for place in places.paths.values_mut().filter(|place| found.provides(&place.path)) {
+    for place in record.places.values_mut().filter(|place| found.provides(&place.path)) {
         target.clone_into(&mut place.node_id);
         // The project folder may be a new one, which must not count as a loss of this data.
         place.folder_identity.clear();
     }
-    for (name, home) in &mut places.services {
+    for (name, home) in &mut record.homes {
         if *home == found.node_id && *home != target && tx.service_named(name).is_none() {
             home.clear();
         }
     }
 
-    tx.put_state(&found.project, &places)
+    tx.put_project(&found.project, &record)
 }

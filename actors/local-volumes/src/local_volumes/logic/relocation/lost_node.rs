@@ -1,17 +1,20 @@
 //! Lets services follow restored volumes although a *pin*, the constraint `node.id==ID`, ties them to a lost node.
-//! `swarmctl up` adds pins for bind mounts and port addresses, and remembers them in `StackPlaces`.
+//! `swarmctl up` adds pins for bind mounts and port addresses, and records their nodes as the homes of the services.
 
 use std::collections::BTreeSet;
 
-use actors_placement::bindings::{VolumeUser, pinned::generated_pin, users_on};
+use actors_placement::{
+    bindings::{VolumeUser, users_on},
+    project_specs::places_of,
+};
 use actors_state::store::{Error, Transaction, View};
-use project_plan::mounts::relocation::{move_pin, record_data};
+use project_plan::facts::{follow_move, forbid_new_folders, record_move};
 use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
     local_volume::is_system_path,
     objects::Service,
-    swarm::{ProjectData, ProjectPath, Relocation, StackPlaces},
+    swarm::{ProjectPath, ProjectRecord, Relocation},
     wire::ServiceSpec,
 };
 use rand::RngCore;
@@ -67,21 +70,13 @@ impl PinChange {
     }
 
     fn is_pinned(&self, view: &View, service: &Service) -> bool {
-        let pin = match self.kind {
-            TargetKind::OtherMachine => generated_pin(view, service, &service.spec),
-            TargetKind::SameMachine => service.spec.pins().last(),
-        };
-        pin == Some(self.lost.as_str())
-    }
+        if !service.spec.requires_node(&self.lost) {
+            return false;
+        }
 
-    fn change_pins(&self, spec: &mut ServiceSpec) {
-        let changed_pins = match self.kind {
-            TargetKind::OtherMachine => 1,
-            TargetKind::SameMachine => spec.pins().count().max(1),
-        };
-
-        for _ in 0..changed_pins {
-            move_pin(spec, &self.lost, &self.target);
+        match self.kind {
+            TargetKind::OtherMachine => places_of(view, service).pinned_node_id == self.lost,
+            TargetKind::SameMachine => true,
         }
     }
 
@@ -95,46 +90,49 @@ impl PinChange {
     ) -> Result<(), Error> {
         let Some(service) = tx.service(id).cloned() else { return Ok(()) };
 
-        rewrite(tx, &service, |spec| self.change_pins(spec), now, random)?;
-        self.change_places(tx, &service)?;
-        self.record_for_rollbacks(tx, &service)
-    }
-
-    /// A later move names the target as its source, so a rollback needs this step to follow that move.
-    fn record_for_rollbacks(&self, tx: &mut Transaction, service: &Service) -> Result<(), Error> {
-        let Some(project) = stack_of(service) else { return Ok(()) };
-        let Some(mut record) = tx.state::<ProjectData>(&project) else { return Ok(()) };
-
         let moved = Relocation {
             from_node_id: self.lost.clone(),
             to_node_id: self.target.clone(),
             services: vec![service.name().to_owned()],
             paths: Vec::new(),
         };
-        record_data(&moved, &mut record);
-        tx.put_state(&project, &record)
+        let project = stack_of(&service).unwrap_or_default();
+        let record = tx.project(&project);
+
+        let known = record.clone().unwrap_or_default();
+        rewrite(tx, &service, |spec| self.change_spec(spec, &moved, &known), now, random)?;
+
+        let Some(mut record) = record else { return Ok(()) };
+        // No path becomes a volume, so no place needs an ID.
+        record_move(&mut record, &moved, String::new);
+        self.move_places(tx, &mut record);
+        tx.put_project(&project, &record)
     }
 
-    /// Makes the next `swarmctl up` choose the target too.
-    fn change_places(&self, tx: &mut Transaction, service: &Service) -> Result<(), Error> {
-        let Some(stack) = stack_of(service) else { return Ok(()) };
-        let Some(mut places) = tx.state::<StackPlaces>(&stack) else { return Ok(()) };
+    fn change_spec(&self, spec: &mut ServiceSpec, moved: &Relocation, record: &ProjectRecord) {
+        match self.kind {
+            TargetKind::OtherMachine => follow_move(spec, moved, record),
+            TargetKind::SameMachine => {
+                spec.replace_node(&self.lost, &self.target);
+                forbid_new_folders(spec);
+            }
+        }
+    }
 
+    /// Makes the next `swarmctl up` look for the paths on the target.
+    fn move_places(&self, view: &View, record: &mut ProjectRecord) {
         // A path stays with the services that have yet to follow their own data.
-        let others = places.services.keys().filter_map(|name| tx.service_named(name));
+        let others = record.homes.keys().filter_map(|name| view.service_named(name));
         let of_others = others
-            .filter(|other| self.is_pinned(tx, other))
+            .filter(|other| self.is_pinned(view, other))
             .flat_map(|other| other.spec.bind_mounts());
         let awaited = BTreeSet::from_iter(of_others.map(|mount| &mount.source));
 
-        let moved = places.paths.values_mut().filter(|place| !awaited.contains(&place.path));
-        let of_paths = moved.map(|place| &mut place.node_id);
-        for node in of_paths.chain(places.services.get_mut(service.name())) {
-            if *node == self.lost {
-                node.clone_from(&self.target);
+        for place in record.places.values_mut() {
+            if place.node_id == self.lost && !awaited.contains(&place.path) {
+                place.node_id.clone_from(&self.target);
             }
         }
-        tx.put_state(&stack, &places)
     }
 
     /// Tells the operator about the new pin of a service, and which paths the target needs beside the `restored` ones.

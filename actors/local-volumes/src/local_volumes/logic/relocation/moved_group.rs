@@ -10,17 +10,13 @@ use actors_placement::bindings::{
     MAIN, key, of_volume, pinned::pinned_service, project_paths, record,
 };
 use actors_state::store::{Transaction, View};
-use project_plan::mounts::relocation;
+use project_plan::facts::{follow_move, record_move};
 use prost_types::Timestamp;
 use protocol::{
-    objects::Node,
-    objects::Service,
+    id::Id,
+    objects::{Node, Service},
     project_path::INNER_FOLDERS_SINCE,
-    swarm::MountPlace,
-    swarm::{
-        LocalVolume, ProjectData, ProjectPath, Relocation, Stack, StackPlaces, VolumeBinding,
-        VolumeRecord,
-    },
+    swarm::{LocalVolume, MountPlace, ProjectPath, Relocation, Stack, VolumeBinding, VolumeRecord},
     wire::Mount,
 };
 use rand::RngCore;
@@ -119,7 +115,7 @@ fn outsider_of<'v>(view: &'v View, path: &ProjectPath) -> Option<&'v Arc<Service
         is_around || path.provides(&mount.source)
     };
     let is_on_node = |service: &Service| {
-        service.spec.pins().last() == Some(&path.node_id)
+        service.spec.required_node() == Some(&path.node_id)
             || view.tasks_of_service(&service.id).any(|task| task.node_id.as_str() == path.node_id)
     };
 
@@ -185,9 +181,6 @@ impl GroupMove {
         now: Timestamp,
         random: &mut impl RngCore,
     ) -> Result<(), Error> {
-        let mut places: StackPlaces = tx.state(project).unwrap_or_default();
-        let mut record: ProjectData = tx.state(project).unwrap_or_default();
-
         let pinned = self.group.pinned.iter().filter(|pinned| pinned.project == project);
         let services =
             Vec::from_iter(pinned.filter_map(|pinned| tx.service(&pinned.service.id).cloned()));
@@ -203,21 +196,20 @@ impl GroupMove {
                 .collect(),
         };
 
+        let mut record = tx.project(project).unwrap_or_default();
+        record_move(&mut record, &moved, || Id::random(random).to_string());
         for service in &services {
-            rewrite(tx, service, |spec| relocation::apply(&moved, spec), now, random)?;
+            rewrite(tx, service, |spec| follow_move(spec, &moved, &record), now, random)?;
         }
-        relocation::record_places(&moved, &mut places);
-        relocation::record_data(&moved, &mut record);
 
         // A removed service gets its next home from the places of its mounts.
-        for (name, home) in &mut places.services {
+        for (name, home) in &mut record.homes {
             if *home == self.group.node && tx.service_named(name).is_none() {
                 home.clear();
             }
         }
 
-        tx.put_state(project, &places)?;
-        Ok(tx.put_state(project, &record)?)
+        Ok(tx.put_project(project, &record)?)
     }
 
     fn describe_old_engine(&self, node: &Node) -> Option<String> {

@@ -1,8 +1,7 @@
 //! Changes the specs of a service that follows its data.
 
-use std::sync::Arc;
-
 use actors_loops::orchestrator::{replacement::replace, task::is_wanted};
+use actors_placement::project_specs::{edit_all_specs, with_facts};
 use actors_state::store::{Error, Transaction};
 use prost_types::Timestamp;
 use protocol::{
@@ -13,6 +12,8 @@ use rand::RngCore;
 
 /// Changes the present spec and all to which it can be rolled back, and replaces the tasks. This is no update of the
 /// service, which would run a job again, start canaries, and make the old node the target of a rollback.
+///
+/// `change` gets each spec with its facts. Missing ones are lifted, so the caller stores the changed record afterwards.
 pub(super) fn rewrite(
     tx: &mut Transaction,
     stored: &Service,
@@ -20,13 +21,8 @@ pub(super) fn rewrite(
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<(), Error> {
-    let mut service = stored.clone();
-    let mut history = service.history.to_vec();
-    let earlier = history.iter_mut().map(|entry| &mut entry.spec);
-    for spec in earlier.chain(&mut service.previous_spec).chain([&mut service.spec]) {
-        change(Arc::make_mut(spec));
-    }
-    service.history = history.into();
+    let mut service = with_facts(tx, stored).unwrap_or_else(|| stored.clone());
+    edit_all_specs(&mut service, change);
 
     // The scheduler assumes that the tasks of one version have the same constraints.
     service.spec_version = Some(service.meta.version);

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use actors_placement::{
-    bindings::moved_volumes,
+    project_specs,
     pull::{PULLING, needs_image, only_pulls},
     spec::history,
-    succession::is_required_by_default,
 };
 use actors_state::{
     reconciler::TransactionCapacity,
@@ -20,7 +19,6 @@ use protocol::{
     objects::{Service, Task, TaskState},
     swarm::{UpdateReason, update_reason::Kind},
     wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
-    writers::enforce_stop_first,
 };
 use rand::RngCore;
 use rollout::isolation;
@@ -323,8 +321,7 @@ pub(super) fn rolled_back(
         return paused(service, reason);
     }
 
-    enforce_stop_first(Some(&*service.spec), &mut spec, is_required_by_default(view));
-    moved_volumes::keep_with_data(view, service, &mut spec);
+    project_specs::restore(view, Some(service), &mut spec);
 
     if let Some(kept) = restriction::keep(&service.spec.http, &mut [&mut spec]).first() {
         reason.remarks.push(kept.message.clone());
@@ -418,11 +415,11 @@ mod tests {
         service.spec_version = Some(2);
         service.set_stable(1, Some(earlier));
 
-        let mut places = protocol::swarm::StackPlaces::default();
-        places.former_nodes.insert("shop_db".into(), "n1".into());
+        let mut record = protocol::swarm::ProjectRecord::default();
+        record.former_homes.insert("shop_db".into(), "n1".into());
         let binding = protocol::swarm::VolumeBinding { node_id: "n2".into(), ..Default::default() };
         let mut tx = Transaction::begin(&View::default());
-        tx.put_state("shop", &places).unwrap();
+        tx.put_project("shop", &record).unwrap();
         tx.put_state(&actors_placement::bindings::key(&volume, "shop_db.1"), &binding).unwrap();
 
         let restored = rolled_back(&tx, &service, Kind::RolledBack.into(), Timestamp::default());

@@ -55,10 +55,10 @@ pub fn check(deployer: &str, rpc: &Rpc, message: &[u8], view: &View) -> Result<(
         "/swarm.v1.ClusterImages/UploadBlob"
         | "/swarm.v1.ClusterImages/CommitPush"
         | "/swarm.v1.ClusterImages/RemoveImage" => Ok(()),
-        "/docker.swarmkit.v1.Control/CreateService" => check_new(
-            &decode::<wire::CreateServiceRequest>(message)?.spec.unwrap_or_default(),
-            view,
-        ),
+        "/docker.swarmkit.v1.Control/CreateService" => {
+            let request: wire::CreateServiceRequest = decode(message)?;
+            check_submitted(None, request.spec.unwrap_or_default(), view)
+        }
         "/docker.swarmkit.v1.Control/UpdateService" => check_update(decode(message)?, view),
         "/docker.swarmkit.v1.Control/RemoveService" => {
             service(&decode::<wire::RemoveServiceRequest>(message)?.service_id, view).map(drop)
@@ -285,9 +285,20 @@ fn check_update(request: wire::UpdateServiceRequest, view: &View) -> Result<(), 
         check_new(previous, view)?;
     }
 
-    // The service keeps facts that the request leaves out, such as the owner of a hook.
-    let mut spec = request.spec.unwrap_or_default();
-    admit_labels(Some(&*stored.spec), &mut spec);
+    // The service keeps its facts, such as the owner of a hook. Only a return to an earlier spec gives it those that the
+    // request's labels state.
+    let spec = request.spec.unwrap_or_default();
+    check_submitted(Some(&*stored.spec), spec.clone(), view)?;
+    check_submitted(None, spec, view)
+}
+
+/// Checks a spec with the facts that the leader gives it. Those that the request claims count for nothing.
+fn check_submitted(
+    stored: Option<&wire::ServiceSpec>,
+    mut spec: wire::ServiceSpec,
+    view: &View,
+) -> Result<(), Error> {
+    admit_labels(stored, &mut spec);
     check_new(&spec, view)
 }
 

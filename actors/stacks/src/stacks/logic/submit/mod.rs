@@ -33,7 +33,7 @@ pub use self::{
     dry_run::ServiceRefusal,
 };
 use super::{
-    chores,
+    changed_places, chores,
     commands::{self, Intention},
     content::{self, KeyedPart},
     data_record, last_written, observe, revisions,
@@ -148,6 +148,8 @@ impl Submission {
 
         // The steps are planned again, because an older rollout may have written more services.
         let steps = self.plan.steps(&observe::running(tx, &self.name));
+        changed_places::store(tx, &self.plan.planner, &steps, &self.author())?;
+
         let changes_services = steps.iter().any(is_change);
         if changes_services
             || self.plan.chores.is_preparing

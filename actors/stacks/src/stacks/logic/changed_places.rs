@@ -1,0 +1,59 @@
+//! Stores the facts of pins and mounts that are all that a deployment changes in a service.
+//!
+//! That is no update of the service, which would run a job again and displace the target of its rollback.
+
+use std::sync::Arc;
+
+use actors_state::store::{Error, Transaction};
+use prost::Message;
+use protocol::{
+    objects::Service,
+    swarm::{RevisionAuthor, RolloutStep},
+    wire,
+};
+use rollout::planner::{Planner, is_change};
+
+use super::{observe, rights::AuthorRights};
+
+/// How many services one deployment writes in this way. The others keep their facts until the next deployment.
+const SERVICES_MAX: usize = 64;
+
+/// How large these services can be together. They share a transaction with the revision.
+const BYTES_MAX: usize = 128 << 10;
+
+/// Gives the services that a rollout leaves as they are their planned places, if its author may change them.
+pub(super) fn store(
+    tx: &mut Transaction,
+    planner: &Planner,
+    steps: &[RolloutStep],
+    author: &RevisionAuthor,
+) -> Result<(), Error> {
+    if !tx.is_upgraded() {
+        return Ok(());
+    }
+
+    let rights = AuthorRights::new(tx, author);
+    let mut changed = Vec::new();
+    let mut free_bytes = BYTES_MAX;
+
+    for step in steps.iter().filter(|step| !is_change(step)) {
+        let Some(places) = planner.spec(&step.name).and_then(|spec| spec.places()) else {
+            continue;
+        };
+        let Some(stored) = observe::service(tx, step) else { continue };
+        if stored.spec.places() == Some(places) || rights.check(planner, step).is_err() {
+            continue;
+        }
+
+        let mut service = Service::clone(stored);
+        Arc::make_mut(&mut service.spec).set_places(places.clone());
+
+        let bytes = wire::Service::from(&service).encoded_len();
+        if bytes <= free_bytes && changed.len() < SERVICES_MAX {
+            free_bytes -= bytes;
+            changed.push(service);
+        }
+    }
+
+    changed.into_iter().try_for_each(|service| tx.update(service))
+}
